@@ -730,7 +730,7 @@ fn seeds(options: &Options) -> Vec<String> {
     match &options.network {
         Network::Tcp { seeds, .. } => seeds.iter().map(ToString::to_string).collect(),
         // The coordinator has joined the group.
-        Network::Corosync { .. } | Network::Spread(_) => systems::others().unwrap_or_default(),
+        _ => systems::others().unwrap_or_default(),
     }
 }
 
@@ -771,7 +771,7 @@ pub(super) fn place(network: &Network) -> std::result::Result<Place, String> {
             let listen = found.map_err(|e| format!("could not find address {address}: {e}"))?;
             Ok(Place { address, listen })
         }
-        Network::Corosync { .. } | Network::Spread(_) => Ok(Place {
+        _ => Ok(Place {
             address: systems::join(network).map_err(|e| e.to_string())?,
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         }),

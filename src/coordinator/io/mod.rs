@@ -2,8 +2,6 @@
 
 pub mod backend;
 mod conn;
-#[expect(unsafe_code, reason = "calls of a C library")]
-mod corosync;
 mod dial;
 mod gather;
 pub mod join;
@@ -17,10 +15,8 @@ pub mod reread;
 pub mod resolve;
 pub mod secret;
 mod segments;
-mod spread;
 pub mod start;
 pub mod systems;
-pub mod tunnel;
 #[expect(
     unsafe_code,
     reason = "memory and descriptors that the kernel works on"

@@ -1,13 +1,15 @@
 //! Group communication systems that carry the connections of members: the one that this process has joined, and the
 //! addresses of servers in it.
 
-use super::tunnel::{Join, Tunnel};
-use super::{corosync, spread};
+pub mod carrier;
+mod tunnel;
+
 use crate::gcs::options::Network;
 use crate::gcs::streams::Node;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tunnel::Tunnel;
 
 /// What this process has joined. No lock is held while it joins, because the coordinator's loop must not wait.
 static JOINED: Mutex<Option<(Network, Arc<Tunnel>)>> = Mutex::new(None);
@@ -72,12 +74,8 @@ pub fn join(network: &Network) -> io::Result<String> {
     let is_joined = joined().as_ref().is_some_and(|(there, _)| there == network);
     if !is_joined {
         *joined() = None;
-        let join: Join = match network.clone() {
-            Network::Corosync { group } => Box::new(move || corosync::join(&group)),
-            Network::Spread(there) => Box::new(move || spread::join(&there)),
-            Network::Tcp { .. } => return Err(io::Error::other("TCP needs no system")),
-        };
-        let tunnel = Tunnel::new(join)?;
+        let there = network.clone();
+        let tunnel = Tunnel::new(Box::new(move || carrier::join(&there)))?;
         *joined() = Some((network.clone(), tunnel));
     }
     let (system, tunnel) = tunnel()?;

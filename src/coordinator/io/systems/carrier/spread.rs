@@ -2,7 +2,7 @@
 //!
 //! Each client has a name of its own at its daemon. That of a member is `r` and its number, as in `#r1#machine`.
 
-use super::tunnel::{Arrival, Carrier};
+use super::{Arrival, Carrier};
 use crate::gcs::options::{Address, SPREAD_GROUP_BYTES_MAX, Spread};
 use crate::gcs::streams::Node;
 use bytes::{Buf, Bytes, BytesMut};

@@ -4,7 +4,8 @@
 //! are encrypted and authenticated as ever, and the order of messages does not depend on what the system promises. The
 //! thread has all signals blocked and uses nothing of the server.
 
-use super::quiet_thread;
+use super::carrier::{Arrival, Carrier};
+use crate::coordinator::io::{net, quiet_thread};
 use crate::gcs::streams::{CHUNK_BYTES, Event, Node, StreamId, Streams};
 use bytes::{Buf, Bytes};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -12,7 +13,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -24,34 +25,7 @@ const BUSY_MS: u16 = 1;
 /// Messages that wait for the system. Beyond that nothing more is read from members.
 const MESSAGES_MAX: usize = 16;
 
-/// What a system delivers.
-#[derive(Clone, Debug)]
-pub enum Arrival {
-    /// A message that a server has sent to all.
-    Message(Node, Bytes),
-    /// The servers that are there now, and those that have gone since the last time. A server can be in both.
-    Servers(BTreeSet<Node>, Vec<Node>),
-}
-
-/// A group communication system, joined by this server.
-pub trait Carrier {
-    /// Number of this server.
-    fn me(&self) -> Node;
-    /// Becomes readable when something has arrived.
-    fn fd(&self) -> BorrowedFd<'_>;
-    /// Sends a message to all servers. Returns false if the system takes none now.
-    ///
-    /// # Errors
-    /// If the system is lost.
-    fn multicast(&mut self, message: &[u8]) -> io::Result<bool>;
-    /// Appends what has arrived, without waiting.
-    ///
-    /// # Errors
-    /// If the system is lost.
-    fn receive(&mut self, out: &mut Vec<Arrival>) -> io::Result<()>;
-}
-
-/// Joins a system. The first call of [`Carrier::receive`] says which servers are there.
+/// Joins a system, as [`super::carrier::join`] does.
 pub type Join = Box<dyn Fn() -> io::Result<Box<dyn Carrier + Send>> + Send>;
 
 /// What the coordinator and the thread share.
@@ -393,7 +367,7 @@ impl Worker {
 
 impl Link {
     fn new(socket: TcpStream) -> io::Result<Link> {
-        super::net::prepare(&socket, true)?;
+        net::prepare(&socket, true)?;
         Ok(Link {
             socket,
             pending: VecDeque::new(),
@@ -405,6 +379,7 @@ impl Link {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::fd::BorrowedFd;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Instant;
 

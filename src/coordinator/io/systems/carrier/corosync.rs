@@ -1,7 +1,7 @@
 //! Corosync's closed process groups, by `libcpg`, which is loaded when it is needed. Servers have the numbers of their
 //! machines in `corosync.conf`.
 
-use super::tunnel::{Arrival, Carrier};
+use super::{Arrival, Carrier};
 use crate::gcs::streams::Node;
 use bytes::Bytes;
 use libloading::Library;
