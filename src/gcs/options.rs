@@ -3,24 +3,27 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-const EGCS_EXAMPLE: &str = "egcs:listen=127.0.0.1:7001;seeds=127.0.0.1:7002,127.0.0.1:7003";
-const COROSYNC_EXAMPLE: &str = "corosync:group=app";
-const SPREAD_EXAMPLE: &str = "spread:node=1;group=app;daemon=127.0.0.1:4803";
+/// Names of the engines.
+pub const ENGINES: [&str; 5] = ["egcs", "corosync", "spread", "ensemble", "appia"];
 
 /// Longest name of a group in Corosync.
 pub const COROSYNC_GROUP_BYTES_MAX: usize = 128;
 /// Longest name of a group in Spread.
 pub const SPREAD_GROUP_BYTES_MAX: usize = 31;
-/// The default of both.
+/// Longest name of a group in Ensemble.
+const ENSEMBLE_GROUP_BYTES_MAX: usize = 63;
+/// Longest name of a group at Appia's gateway.
+const APPIA_GROUP_BYTES_MAX: usize = 128;
+/// Default name of the group.
 const GROUP: &str = "postgres-r";
-/// Port of Spread's daemons.
+
+// Default ports of the daemons.
 const SPREAD_PORT: u16 = 4803;
+const ENSEMBLE_PORT: u16 = 5002;
+const APPIA_PORT: u16 = 4810;
 
 /// Default file of the group secret, in the data directory.
 pub const DEFAULT_SECRET: &str = "pg_group.secret";
-
-/// Engines that the design has names for, but that are not implemented.
-const LATER: [&str; 2] = ["ensemble", "appia"];
 
 /// A parsed value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,6 +32,35 @@ pub struct Options {
     pub network: Network,
     /// File of the group secret. A relative path starts in the data directory.
     pub secret: String,
+}
+
+/// The canonical text, which [`parse`] turns into the same value.
+impl fmt::Display for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:", self.network.engine())?;
+        match &self.network {
+            Network::Tcp { listen, seeds } => {
+                write!(f, "listen={listen}")?;
+                if !seeds.is_empty() {
+                    let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
+                    write!(f, ";seeds={}", seeds.join(","))?;
+                }
+            }
+            Network::Corosync { group } => write!(f, "group={group}")?,
+            Network::Spread(there) | Network::Ensemble(there) | Network::Appia(there) => {
+                let Endpoint {
+                    daemon,
+                    group,
+                    node,
+                } = there;
+                write!(f, "node={node};group={group};daemon={daemon}")?;
+            }
+        }
+        if self.secret != DEFAULT_SECRET {
+            write!(f, ";secret={}", self.secret)?;
+        }
+        Ok(())
+    }
 }
 
 /// How members reach each other.
@@ -47,12 +79,42 @@ pub enum Network {
         group: String,
     },
     /// By Spread.
-    Spread(Spread),
+    Spread(Endpoint),
+    /// By Ensemble.
+    Ensemble(Endpoint),
+    /// By Appia. Its daemon is the gateway.
+    Appia(Endpoint),
 }
 
-/// A server in Spread.
+impl Network {
+    /// One of [`ENGINES`].
+    #[must_use]
+    pub fn engine(&self) -> &'static str {
+        match self {
+            Network::Tcp { .. } => "egcs",
+            Network::Corosync { .. } => "corosync",
+            Network::Spread(_) => "spread",
+            Network::Ensemble(_) => "ensemble",
+            Network::Appia(_) => "appia",
+        }
+    }
+
+    /// Name of the group in the group communication system, if one is used.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        match self {
+            Network::Tcp { .. } => None,
+            Network::Corosync { group } => Some(group),
+            Network::Spread(there) | Network::Ensemble(there) | Network::Appia(there) => {
+                Some(&there.group)
+            }
+        }
+    }
+}
+
+/// A server in a system whose daemon it reaches by TCP.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Spread {
+pub struct Endpoint {
     /// Where the daemon listens.
     pub daemon: Address,
     /// Name of the group.
@@ -130,15 +192,36 @@ impl std::error::Error for OptionsError {}
 /// An example for a value that is meant like this one.
 #[must_use]
 pub fn example(value: &str) -> &'static str {
-    match value.trim().split(':').next() {
-        Some("corosync") => COROSYNC_EXAMPLE,
-        Some("spread") => SPREAD_EXAMPLE,
-        _ => EGCS_EXAMPLE,
+    let engine = value.split(':').next().unwrap_or_default();
+    match find(&ENGINES, engine) {
+        Some("corosync") => "corosync:group=app",
+        Some("spread") => "spread:node=1;group=app;daemon=127.0.0.1:4803",
+        Some("ensemble") => "ensemble:node=1;group=app;daemon=127.0.0.1:5002",
+        Some("appia") => "appia:node=1;group=app;daemon=127.0.0.1:4810",
+        _ => "egcs:listen=127.0.0.1:7001;seeds=127.0.0.1:7002,127.0.0.1:7003",
     }
+}
+
+/// Looks a name up, in any letter case and with spaces around it.
+fn find(known: &[&'static str], name: &str) -> Option<&'static str> {
+    known
+        .iter()
+        .copied()
+        .find(|k| k.eq_ignore_ascii_case(name.trim()))
+}
+
+fn unknown(what: &str, name: &str, known: &[&str]) -> OptionsError {
+    let (name, known) = (name.trim(), known.join(", "));
+    OptionsError(format!("there is no {what} \"{name}\"; known are {known}"))
 }
 
 /// Parses a value. An empty one gives `None`: this server takes part in no group.
 pub fn parse(value: &str) -> Result<Option<Options>, OptionsError> {
+    parse_for(value, 0, DEFAULT_SECRET)
+}
+
+/// Parses a value, with defaults for `node` and `secret`. With a `node` of 0 that option has no default.
+pub fn parse_for(value: &str, node: u16, secret: &str) -> Result<Option<Options>, OptionsError> {
     let value = value.trim();
     if value.is_empty() {
         return Ok(None);
@@ -146,45 +229,34 @@ pub fn parse(value: &str) -> Result<Option<Options>, OptionsError> {
     let (engine, rest) = value.split_once(':').ok_or_else(|| {
         OptionsError("it names no engine: the part before the first colon".to_owned())
     })?;
+    let engine = find(&ENGINES, engine).ok_or_else(|| unknown("engine", engine, &ENGINES))?;
     let known: &[&str] = match engine {
         "egcs" => &["listen", "seeds", "secret"],
         "corosync" => &["group", "secret"],
-        "spread" => &["node", "group", "daemon", "secret"],
-        later if LATER.contains(&later) => {
-            let message = format!("engine \"{later}\" is not built in yet");
-            return Err(OptionsError(message));
-        }
-        other => {
-            let message =
-                format!("there is no engine \"{other}\"; known are egcs, corosync and spread");
-            return Err(OptionsError(message));
-        }
+        _ => &["node", "group", "daemon", "secret"],
     };
     let mut given = BTreeMap::new();
     for option in rest.split(';').map(str::trim).filter(|o| !o.is_empty()) {
         let (name, text) = option
             .split_once('=')
             .ok_or_else(|| OptionsError(format!("option \"{option}\" has no value")))?;
-        let name = name.trim();
-        if !known.contains(&name) {
-            return Err(OptionsError(format!(
-                "there is no option \"{name}\"; known are {}",
-                known.join(", ")
-            )));
-        }
+        let name = find(known, name).ok_or_else(|| unknown("option", name, known))?;
         if given.insert(name, text.trim()).is_some() {
             return Err(OptionsError(format!("option \"{name}\" is given twice")));
         }
     }
-    let secret = given.get("secret").copied().unwrap_or(DEFAULT_SECRET);
-    if secret.is_empty() || secret.contains('\0') {
+    let secret = given.get("secret").copied().unwrap_or(secret);
+    if secret.is_empty() || secret.contains(['\0', ';']) {
         return Err(OptionsError("option \"secret\" names no file".to_owned()));
     }
+    let at = |port, group_bytes_max| endpoint(&given, node, port, group_bytes_max);
     let network = match engine {
         "corosync" => Network::Corosync {
             group: group(&given, COROSYNC_GROUP_BYTES_MAX)?,
         },
-        "spread" => Network::Spread(spread(&given)?),
+        "spread" => Network::Spread(at(SPREAD_PORT, SPREAD_GROUP_BYTES_MAX)?),
+        "ensemble" => Network::Ensemble(at(ENSEMBLE_PORT, ENSEMBLE_GROUP_BYTES_MAX)?),
+        "appia" => Network::Appia(at(APPIA_PORT, APPIA_GROUP_BYTES_MAX)?),
         _ => {
             let listen = (given.get("listen"))
                 .ok_or_else(|| OptionsError("option \"listen\" is missing".to_owned()))?;
@@ -215,21 +287,26 @@ fn group(given: &Given<'_>, bytes_max: usize) -> Result<String, OptionsError> {
     Ok(group.to_owned())
 }
 
-fn spread(given: &Given<'_>) -> Result<Spread, OptionsError> {
+fn endpoint(
+    given: &Given<'_>,
+    node: u16,
+    port: u16,
+    group_bytes_max: usize,
+) -> Result<Endpoint, OptionsError> {
     let node = given
         .get("node")
-        .and_then(|n| n.parse().ok())
+        .map_or(Some(node), |n| n.parse().ok())
         .filter(|n| *n > 0);
-    let group = group(given, SPREAD_GROUP_BYTES_MAX)?;
+    let group = group(given, group_bytes_max)?;
     if !group.chars().all(|c| c.is_ascii_graphic() && c != '#') {
         let message = "option \"group\" needs letters and digits".to_owned();
         return Err(OptionsError(message));
     }
     let daemon = given.get("daemon").map(|d| Address::parse(d)).transpose()?;
-    Ok(Spread {
+    Ok(Endpoint {
         daemon: daemon.unwrap_or_else(|| Address {
             host: "127.0.0.1".to_owned(),
-            port: SPREAD_PORT,
+            port,
         }),
         group,
         node: node.ok_or_else(|| {
@@ -242,6 +319,7 @@ fn spread(given: &Given<'_>) -> Result<Spread, OptionsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     fn right(value: &str) -> Options {
         parse(value).expect("right").expect("some")
@@ -269,7 +347,7 @@ mod tests {
         assert_eq!(right(example("corosync:x")).network, corosync("app"));
         assert_eq!(right("corosync:").network, corosync(GROUP));
         let spread = |group: &str, node| {
-            Network::Spread(Spread {
+            Network::Spread(Endpoint {
                 daemon: Address::parse("127.0.0.1:4803").expect("right"),
                 group: group.to_owned(),
                 node,
@@ -283,7 +361,9 @@ mod tests {
     fn wrong_values_are_told_what_is_wrong() {
         for (value, what) in [
             ("127.0.0.1", "names no engine"),
-            ("appia:", "not built in yet"),
+            ("appia:", "\"node\" needs a number"),
+            ("ensemble:node=1;NODE=2", "given twice"),
+            ("ensemble:node=1;group=", "1 to 63 bytes"),
             ("spread:", "\"node\" needs a number"),
             ("spread:node=0", "\"node\" needs a number"),
             ("spread:node=1;group=a#b", "letters and digits"),
@@ -308,6 +388,46 @@ mod tests {
         ] {
             let error = parse(value).expect_err(value).to_string();
             assert!(error.contains(what), "{value}: {error}");
+        }
+    }
+
+    #[test]
+    fn each_engine_has_an_example_in_canonical_form() {
+        for engine in ENGINES {
+            let example = example(&format!(" {} :x", engine.to_uppercase()));
+            let options = right(example);
+            assert_eq!(options.to_string(), example);
+            assert_eq!(options.network.engine(), engine);
+            assert_eq!(options.network.group(), (engine != "egcs").then_some("app"));
+        }
+    }
+
+    #[test]
+    fn defaults_fill_in_only_what_is_missing() {
+        for engine in ["Spread", "ENSEMBLE", "appia"] {
+            let filled = parse_for(&format!(" {engine} : Group = app"), 1, "s");
+            assert_eq!(filled, parse(&format!("{};secret=s", example(engine))));
+            let whole = format!("{engine}:node=2;secret=t");
+            assert_eq!(parse_for(&whole, 1, "s"), parse(&whole));
+        }
+        assert!(parse_for("spread:node=x", 1, "s").is_err());
+    }
+
+    fn values() -> impl Strategy<Value = String> {
+        let address = r"([a-zA-Z0-9._-]{1,9}|\[::[1-9a-f]\]):[1-9][0-9]{0,3}";
+        let text = r"[a-zA-Z/=:,é][^;\x00]{0,20}";
+        let egcs = format!("egcs:listen={address}(;seeds={address}(, ?{address}){{0,3}})?");
+        let corosync = format!("Corosync :(group={text})?");
+        let options = format!("NODE=[1-9]{{1,4}}(;group=[<-~]{{1,31}})?(;daemon={address})?");
+        let all = format!("({egcs}|{corosync}|(spread|ensemble|appia):{options})(;secret={text})?");
+        prop::string::string_regex(&all).expect("a regular expression")
+    }
+
+    proptest! {
+        #[test]
+        fn the_canonical_text_gives_the_same_value(value in values()) {
+            let options = right(&value);
+            prop_assert_eq!(right(&options.to_string()), options);
         }
     }
 }

@@ -4,7 +4,7 @@
 pub mod carrier;
 mod tunnel;
 
-use crate::gcs::options::Network;
+use crate::gcs::options::{ENGINES, Network};
 use crate::gcs::streams::Node;
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ impl Server {
     #[must_use]
     pub fn at(address: &str) -> Option<Server> {
         let (name, node) = address.split_once(":node=")?;
-        let system = ["corosync", "spread"].into_iter().find(|s| *s == name)?;
+        let system = ENGINES.into_iter().find(|s| *s == name)?;
         let node = node.parse().ok()?;
         Some(Server { system, node })
     }
@@ -53,16 +53,8 @@ impl Server {
     }
 }
 
-fn name(network: &Network) -> &'static str {
-    match network {
-        Network::Tcp { .. } => "egcs",
-        Network::Corosync { .. } => "corosync",
-        Network::Spread { .. } => "spread",
-    }
-}
-
 fn tunnel() -> io::Result<(&'static str, Arc<Tunnel>)> {
-    let joined = joined().as_ref().map(|(n, t)| (name(n), Arc::clone(t)));
+    let joined = joined().as_ref().map(|(n, t)| (n.engine(), Arc::clone(t)));
     joined.ok_or_else(|| io::Error::other("this server has joined no such system"))
 }
 

@@ -46,6 +46,7 @@ pub fn join(network: &Network) -> io::Result<Box<dyn Carrier + Send>> {
     match network {
         Network::Corosync { group } => corosync::join(group),
         Network::Spread(there) => spread::join(there),
+        Network::Ensemble(_) | Network::Appia(_) => Err(io::ErrorKind::Unsupported.into()),
         Network::Tcp { .. } => Err(io::Error::other("TCP needs no system")),
     }
 }

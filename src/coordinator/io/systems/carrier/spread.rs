@@ -3,7 +3,7 @@
 //! Each client has a name of its own at its daemon. That of a member is `r` and its number, as in `#r1#machine`.
 
 use super::{Arrival, Carrier};
-use crate::gcs::options::{Address, SPREAD_GROUP_BYTES_MAX, Spread};
+use crate::gcs::options::{Address, Endpoint, SPREAD_GROUP_BYTES_MAX};
 use crate::gcs::streams::Node;
 use bytes::{Buf, Bytes, BytesMut};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -123,7 +123,7 @@ struct Client {
 ///
 /// # Errors
 /// If the daemon can't be used.
-pub fn join(there: &Spread) -> io::Result<Box<dyn Carrier + Send>> {
+pub fn join(there: &Endpoint) -> io::Result<Box<dyn Carrier + Send>> {
     Ok(Box::new(Client::join(there, PATIENCE)?))
 }
 
@@ -134,7 +134,7 @@ fn failed(what: &str, daemon: &Address) -> impl Fn(io::Error) -> io::Error {
 
 impl Client {
     /// An earlier client of this server may still have its name for a while, up to `patience`.
-    fn join(there: &Spread, patience: Duration) -> io::Result<Client> {
+    fn join(there: &Endpoint, patience: Duration) -> io::Result<Client> {
         let (daemon, begun) = (&there.daemon, Instant::now());
         let (socket, own) = loop {
             let mut socket = connect(daemon).map_err(failed("connect with", daemon))?;
@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// Joins the group and waits until the daemon says who is in it.
-    fn await_place(&mut self, there: &Spread) -> io::Result<()> {
+    fn await_place(&mut self, there: &Endpoint) -> io::Result<()> {
         let join = Message {
             kind: JOIN,
             sender: self.name,

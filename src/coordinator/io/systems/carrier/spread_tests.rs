@@ -100,7 +100,7 @@ fn serve(daemon: &Mutex<Daemon>, mut socket: TcpStream) {
 }
 
 fn client(daemon: &Address, node: u16) -> io::Result<Client> {
-    let there = Spread {
+    let there = Endpoint {
         daemon: daemon.clone(),
         group: "app".into(),
         node,
