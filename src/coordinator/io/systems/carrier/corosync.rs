@@ -1,22 +1,20 @@
 //! Corosync's closed process groups, by `libcpg`, which is loaded when it is needed. Servers have the numbers of their
 //! machines in `corosync.conf`.
 
-use super::{Arrival, Carrier};
+use super::deadline::Deadline;
+use super::{Arrival, Carrier, failed};
 use crate::gcs::streams::Node;
 use bytes::Bytes;
 use libloading::Library;
-use nix::poll::{PollFd, PollFlags, poll};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_uint, c_void};
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIBRARY: &str = "libcpg.so.4";
-/// How long Corosync may refuse a request for the moment, for example while machines come and go.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE_MS: u16 = 50;
+const PAUSE: Duration = Duration::from_millis(50);
 /// `CPG_MAX_NAME_LENGTH`
 const NAME_BYTES_MAX: usize = crate::gcs::options::COROSYNC_GROUP_BYTES_MAX;
 
@@ -80,7 +78,7 @@ impl Functions {
     fn load() -> io::Result<Functions> {
         let failed = |e: libloading::Error| {
             io::Error::other(format!(
-                "{LIBRARY} can't be loaded, is Corosync installed? {e}"
+                "could not load {LIBRARY}, is Corosync installed? {e}"
             ))
         };
         // SAFETY: the library's initialization has no effects on this process. The types are those of cpg.h, which has
@@ -101,11 +99,12 @@ impl Functions {
     }
 }
 
+// Both are empty outside of `Group::receive`. So groups can share a thread, and move to another one.
 thread_local! {
     /// What the callbacks have got since the call of `cpg_dispatch`.
     static ARRIVED: RefCell<Vec<Arrival>> = const { RefCell::new(Vec::new()) };
-    /// Numbers of machines that have two processes in the group.
-    static CROWDED: RefCell<BTreeSet<Node>> = const { RefCell::new(BTreeSet::new()) };
+    /// Numbers of machines that have two processes in the group, if its members have changed.
+    static CROWDED: RefCell<Option<BTreeSet<Node>>> = const { RefCell::new(None) };
 }
 
 extern "C" fn deliver(
@@ -143,7 +142,7 @@ extern "C" fn change(
     };
     let mut present = BTreeSet::new();
     let crowded = nodes(members, members_count).filter(|node| !present.insert(*node));
-    CROWDED.set(crowded.collect());
+    CROWDED.set(Some(crowded.collect()));
     let arrival = Arrival::Servers(present, nodes(left, left_count).collect());
     ARRIVED.with_borrow_mut(|arrived| arrived.push(arrival));
 }
@@ -154,19 +153,28 @@ struct Group {
     handle: Handle,
     fd: RawFd,
     me: Node,
+    /// Whether another process of this machine is in the group.
+    is_crowded: bool,
     /// What arrived while the group was joined.
     first: Vec<Arrival>,
 }
 
 impl Group {
-    fn join(name: &str) -> io::Result<Group> {
+    fn join(name: &str, deadline: Deadline) -> io::Result<Group> {
         let functions = Functions::load()?;
         let mut callbacks = Callbacks { deliver, change };
+        let mut handle = 0;
+        patiently(deadline, "connect with Corosync", || {
+            // SAFETY: both pointers are valid during the call.
+            unsafe { (functions.initialize)(&raw mut handle, &raw mut callbacks) }
+        })?;
+        let joining = format!("join group \"{name}\" of Corosync");
         let mut group = Group {
             functions,
-            handle: 0,
+            handle,
             fd: -1,
             me: 0,
+            is_crowded: false,
             first: Vec::new(),
         };
         let mut to = Name {
@@ -175,7 +183,6 @@ impl Group {
         };
         to.value[..name.len()].copy_from_slice(name.as_bytes());
         let Functions {
-            initialize,
             fd_get,
             local_get,
             join,
@@ -183,46 +190,43 @@ impl Group {
         } = group.functions;
         // SAFETY: all pointers are valid during the calls.
         unsafe {
-            patiently("connect with Corosync", || {
-                initialize(&raw mut group.handle, &raw mut callbacks)
+            patiently(deadline, "watch Corosync", || {
+                fd_get(group.handle, &raw mut group.fd)
             })?;
-            patiently("watch Corosync", || fd_get(group.handle, &raw mut group.fd))?;
-            patiently("ask Corosync for this machine's number", || {
+            patiently(deadline, "ask Corosync for this machine's number", || {
                 local_get(group.handle, &raw mut group.me)
             })?;
-            patiently("join a group of Corosync", || {
-                join(group.handle, &raw const to)
-            })?;
+            patiently(deadline, &joining, || join(group.handle, &raw const to))?;
         }
-        group.await_place(name)?;
+        group
+            .await_place(deadline)
+            .map_err(|e| failed(&joining, &e))?;
         Ok(group)
     }
 
     /// Waits until this process is the only one of its machine. An earlier one of this server may still be leaving.
-    fn await_place(&mut self, name: &str) -> io::Result<()> {
-        let begun = Instant::now();
+    fn await_place(&mut self, deadline: Deadline) -> io::Result<()> {
         let mut first = Vec::new();
-        while begun.elapsed() < PATIENCE {
-            self.receive(&mut first)?;
-            let is_crowded = CROWDED.with_borrow(|nodes| nodes.contains(&self.me));
-            if !first.is_empty() && !is_crowded {
-                self.first = first;
-                return Ok(());
+        while first.is_empty() || self.is_crowded {
+            // Messages so far were meant for the other process.
+            first.retain(|arrival| matches!(arrival, Arrival::Servers(..)));
+            match deadline.wait(self.fd()) {
+                Ok(()) => self.receive(&mut first)?,
+                Err(_) if self.is_crowded => {
+                    let message = "another server of this machine is in it: name another group";
+                    return Err(io::Error::new(io::ErrorKind::AddrInUse, message));
+                }
+                Err(e) => return Err(e),
             }
-            // Whoever leaves is reported.
-            let mut fds = [PollFd::new(self.fd(), PollFlags::POLLIN)];
-            let _ = poll(&mut fds, PAUSE_MS);
         }
-        let message = format!(
-            "another server of this machine is in group \"{name}\" of Corosync: name another group in \"replication_gcs\""
-        );
-        Err(io::Error::other(message))
+        self.first = first;
+        Ok(())
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // SAFETY: nobody uses the handle any more. Corosync ignores an invalid one.
+        // SAFETY: nobody uses the handle any more.
         unsafe { (self.functions.finalize)(self.handle) };
     }
 }
@@ -254,6 +258,9 @@ impl Carrier for Group {
         let code = unsafe { (self.functions.dispatch)(self.handle, DISPATCH_ALL) };
         out.append(&mut self.first);
         out.append(&mut ARRIVED.take());
+        if let Some(nodes) = CROWDED.take() {
+            self.is_crowded = nodes.contains(&self.me);
+        }
         match code {
             TRY_AGAIN => Ok(()),
             code => check("receive from Corosync", code),
@@ -262,14 +269,11 @@ impl Carrier for Group {
 }
 
 /// Repeats a request while Corosync refuses it for the moment.
-fn patiently(what: &str, mut request: impl FnMut() -> c_int) -> io::Result<()> {
-    let begun = Instant::now();
+fn patiently(deadline: Deadline, what: &str, mut request: impl FnMut() -> c_int) -> io::Result<()> {
     loop {
         match request() {
             // Nothing tells when it is ready.
-            TRY_AGAIN if begun.elapsed() < PATIENCE => {
-                std::thread::sleep(Duration::from_millis(PAUSE_MS.into()));
-            }
+            TRY_AGAIN if deadline.left().is_ok() => std::thread::sleep(PAUSE),
             code => return check(what, code),
         }
     }
@@ -279,8 +283,9 @@ fn check(what: &str, code: c_int) -> io::Result<()> {
     let reason = match code {
         OK => return Ok(()),
         2 => "its daemon does not answer",
-        TRY_AGAIN => "it is busy",
+        TRY_AGAIN => "timed out while it was busy",
         11 => "this user may not, see uidgid.d in corosync.conf(5)",
+        14 => "this server is in it already",
         _ => "see cs_error_t in corotypes.h",
     };
     let message = format!("could not {what}: {reason} (error {code})");
@@ -291,6 +296,6 @@ fn check(what: &str, code: c_int) -> io::Result<()> {
 ///
 /// # Errors
 /// If Corosync can't be used.
-pub fn join(group: &str) -> io::Result<Box<dyn Carrier + Send>> {
-    Ok(Box::new(Group::join(group)?))
+pub fn join(group: &str, deadline: Deadline) -> io::Result<Box<dyn Carrier + Send>> {
+    Ok(Box::new(Group::join(group, deadline)?))
 }

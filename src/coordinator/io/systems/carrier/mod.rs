@@ -1,15 +1,29 @@
 //! Clients of group communication systems, behind one interface.
 
+mod appia;
+mod client;
 #[expect(unsafe_code, reason = "calls of a C library")]
 mod corosync;
+mod deadline;
+mod ensemble;
+mod protocol;
+mod roster;
+mod socket;
 mod spread;
 
 use crate::gcs::options::Network;
 use crate::gcs::streams::Node;
 use bytes::Bytes;
+use deadline::Deadline;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+/// Largest message that every system takes. Ensemble's limit is 32 KiB with all headers.
+pub const MESSAGE_BYTES_MAX: usize = 31 << 10;
+/// How long joining may take.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What a system delivers.
 #[derive(Clone, Debug)]
@@ -24,7 +38,7 @@ pub enum Arrival {
 pub trait Carrier {
     /// Number of this server.
     fn me(&self) -> Node;
-    /// Becomes readable when something has arrived.
+    /// Becomes readable when [`Carrier::receive`] must be called. That also sends the rest of a message.
     fn fd(&self) -> BorrowedFd<'_>;
     /// Sends a message to all servers. Returns false if the system takes none now.
     ///
@@ -38,15 +52,30 @@ pub trait Carrier {
     fn receive(&mut self, out: &mut Vec<Arrival>) -> io::Result<()>;
 }
 
-/// Joins a system. The first call of [`Carrier::receive`] says which servers are there.
+/// Joins a system. The first call of [`Carrier::receive`] says which servers are known to be there.
+/// In Ensemble that is only this one: the others follow, or the error that its number is taken.
 ///
 /// # Errors
 /// If it can't be joined. The text names the phase and the cause.
 pub fn join(network: &Network) -> io::Result<Box<dyn Carrier + Send>> {
+    join_within(network, PATIENCE)
+}
+
+/// [`join`] with another time limit.
+///
+/// # Errors
+/// If the system can't be joined.
+pub fn join_within(network: &Network, patience: Duration) -> io::Result<Box<dyn Carrier + Send>> {
+    let deadline = Deadline::after(patience);
     match network {
-        Network::Corosync { group } => corosync::join(group),
-        Network::Spread(there) => spread::join(there),
-        Network::Ensemble(_) | Network::Appia(_) => Err(io::ErrorKind::Unsupported.into()),
+        Network::Corosync { group } => corosync::join(group, deadline),
+        Network::Spread(there) => client::join::<spread::Spread>(there, deadline),
+        Network::Ensemble(there) => client::join::<ensemble::Ensemble>(there, deadline),
+        Network::Appia(there) => client::join::<appia::Appia>(there, deadline),
         Network::Tcp { .. } => Err(io::Error::other("TCP needs no system")),
     }
+}
+
+fn failed(phase: &str, cause: &io::Error) -> io::Error {
+    io::Error::new(cause.kind(), format!("could not {phase}: {cause}"))
 }

@@ -1,0 +1,32 @@
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+
+/** Lets the servers of a machine use Appia. See docs/appia-gateway.md. */
+public final class Gateway {
+    private Gateway() {}
+
+    public static void main(String[] args) throws IOException {
+        if (args.length != 3 || !args[0].matches("[0-9]{1,5}")) {
+            System.err.println("usage: Gateway PORT OWN_HOST:PORT GOSSIP_HOST:PORT[,...]");
+            System.exit(2);
+        }
+        Thread.setDefaultUncaughtExceptionHandler((thread, cause) -> fail(cause));
+        Stack stack = new Stack(args[1], args[2]);
+        Groups groups = new Groups(stack);
+        stack.join(groups);
+        InetAddress loopback = InetAddress.getByName("127.0.0.1");
+        try (ServerSocket listener = new ServerSocket(Integer.parseInt(args[0]), 0, loopback)) {
+            System.out.println("listening at 127.0.0.1:" + listener.getLocalPort());
+            while (true) {
+                new Thread(new Connection(listener.accept(), groups)).start();
+            }
+        }
+    }
+
+    /** Appia does not recover from the loss of a thread. Servers notice an exit, but not a gateway that hangs. */
+    static void fail(Throwable cause) {
+        cause.printStackTrace();
+        Runtime.getRuntime().halt(1);
+    }
+}
