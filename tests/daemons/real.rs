@@ -61,6 +61,7 @@ impl Real {
     }
 
     /// A segment for each daemon needs no broadcast. Spread tells daemons apart by their addresses.
+    /// Version 5 wants them on an interface: `ip addr add 127.0.1.1/32 dev lo`, and so on.
     fn spread(&mut self, program: &str, ports: &[u16]) {
         let mut conf = format!("RuntimeDir = {}\n", self.folder.display());
         conf += "DaemonUser = daemon\nDaemonGroup = daemon\nSocketPortReuse = ON\n";
@@ -81,6 +82,8 @@ impl Real {
         let file = self.folder.join("ensemble.conf");
         let mut conf = format!("ENS_GOSSIP_PORT={}\n", self.port());
         conf += "ENS_GOSSIP_HOSTS=127.0.0.1\nENS_HOST_IP=127.0.0.1\nENS_MODES=UDP\nENS_ID=pgr\n";
+        // The default loses datagrams under load.
+        conf += "ENS_SOCK_BUF=1000000\n";
         fs::write(&file, conf).expect("a file");
         let mut gossip = Command::new(Path::new(program).with_file_name("gossip"));
         gossip.env("ENS_CONFIG_FILE", &file);

@@ -12,6 +12,10 @@ use std::io;
 const GROUP: u32 = 1;
 /// Views, reliable FIFO multicast and flow control.
 const PROPERTIES: &str = "Vsync";
+/// The daemon keeps 1 MiB for messages that are not known to be stable, and by default finds that out once a second.
+/// Flow control stops all senders until a dead daemon is suspected, by default for 15 s. Views look for each other at
+/// each `top_sweep`, by default every 5 s.
+const PARAMETERS: &str = "stable_sweep=0.05:time;suspect_max_idle=5:int;top_sweep=1:time";
 const SIZES_BYTES: usize = 8;
 
 // Types of frames to the daemon.
@@ -33,9 +37,9 @@ impl Protocol for Ensemble {
     const DAEMON: &str = "Ensemble's daemon";
 
     fn begin(there: &Endpoint, out: &mut BytesMut) -> Ensemble {
-        let (parameters, principal, is_secure) = ("", "", false);
+        let (principal, is_secure) = ("", false);
         let mut arguments = Vec::new();
-        for text in [&there.group, PROPERTIES, parameters, principal] {
+        for text in [&there.group, PROPERTIES, PARAMETERS, principal] {
             arguments.put_u32(text.len() as u32);
             arguments.put_slice(text.as_bytes());
         }
