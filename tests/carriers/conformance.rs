@@ -68,12 +68,16 @@ fn expect(servers: &mut [Server], count: usize) {
     run_until(servers, |servers| servers.iter().all(has_all));
     for server in servers {
         for from in others(server) {
-            assert!(
-                server
-                    .messages_of(from)
-                    .cloned()
-                    .eq((0..count).map(|n| message(from, n)))
-            );
+            let got: Vec<_> = server.messages_of(from).collect();
+            if let Some(n) = (0..got.len()).find(|n| *got[*n] != message(from, *n)) {
+                let heads: Vec<_> = got[n..]
+                    .iter()
+                    .map(|m| m.slice(..m.len().min(8)))
+                    .take(20)
+                    .collect();
+                panic!("{} of {count}, from number {n} on: {heads:?}", got.len());
+            }
+            assert_eq!(got.len(), count);
         }
         server.messages.clear();
     }
@@ -135,12 +139,23 @@ fn await_gone(servers: &mut [Server], node: u32) {
     }
 }
 
+/// A new server may get messages that were in flight when it joined. They end at a mark.
+fn await_return(servers: &mut [Server]) {
+    run_until(servers, all_see_all);
+    servers
+        .iter_mut()
+        .for_each(|s| s.unsent.push_back("mark".into()));
+    let marks = |s: &Server| s.messages.iter().filter(|(_, m)| m == "mark").count();
+    run_until(servers, |all| all.iter().all(|s| marks(s) == all.len() - 1));
+    servers.iter_mut().for_each(|s| s.messages.clear());
+    exchange(servers, LIGHT);
+}
+
 fn a_server_leaves_and_returns(daemons: &Daemons, servers: &mut Vec<Server>) {
     servers.pop();
     await_gone(servers, 3);
     servers.push(Server::join(&daemons.gcs(3, GROUP)));
-    run_until(servers, all_see_all);
-    exchange(servers, LIGHT);
+    await_return(servers);
 }
 
 fn a_daemon_dies_and_returns(daemons: &mut Daemons, servers: &mut Vec<Server>) {
@@ -154,6 +169,5 @@ fn a_daemon_dies_and_returns(daemons: &mut Daemons, servers: &mut Vec<Server>) {
     assert!(error.starts_with("could not connect with"), "{error}");
     daemons.start(1);
     servers.insert(0, Server::join(&gcs));
-    run_until(servers, all_see_all);
-    exchange(servers, LIGHT);
+    await_return(servers);
 }
