@@ -97,7 +97,10 @@ impl Real {
 
     fn appia(&mut self, classes: &str, ports: &[u16]) {
         let classes = format!("{classes}:{}:{GATEWAY}", self.folder.display());
-        let mut javac = command("javac", "-Xlint:all -Werror Gateway.java TopLayer.java -d");
+        let mut javac = command(
+            "javac",
+            "-Xlint:all -Werror Gossip.java Gateway.java TopLayer.java -d",
+        );
         javac
             .arg(&self.folder)
             .env("CLASSPATH", &classes)
@@ -109,9 +112,7 @@ impl Real {
             java
         };
         let gossip = self.port();
-        let mut server = java(format!(
-            "net.sf.appia.gossip.GossipServer -solo -port {gossip}"
-        ));
+        let mut server = java(format!("Gossip 127.0.0.1:{gossip}"));
         self.gossip = Some(spawn(&mut server, &self.folder, "gossip"));
         for port in ports {
             let own = self.port();

@@ -1,17 +1,25 @@
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import net.sf.appia.protocols.common.RegisterSocketEvent;
 
 /** Lets the servers of a machine use Appia. See docs/appia-gateway.md. */
 public final class Gateway {
+    private static final String PORT = "[0-9]{1,5}";
+    static final String ADDRESS = "[\\w.-]+:" + PORT;
+
     private Gateway() {}
 
     public static void main(String[] args) throws IOException {
-        if (args.length != 3 || !args[0].matches("[0-9]{1,5}")) {
+        if (args.length != 3
+                || !args[0].matches(PORT)
+                || !args[1].matches(ADDRESS)
+                || !args[2].matches(ADDRESS + "(," + ADDRESS + ")*")) {
             System.err.println("usage: Gateway PORT OWN_HOST:PORT GOSSIP_HOST:PORT[,...]");
             System.exit(2);
         }
         Thread.setDefaultUncaughtExceptionHandler((thread, cause) -> fail(cause));
+        UdpLayer.host = InetAddress.getByName(args[1].split(":")[0]);
         Stack stack = new Stack(args[1], args[2]);
         Groups groups = new Groups(stack);
         stack.join(groups);
@@ -21,6 +29,13 @@ public final class Gateway {
             while (true) {
                 new Thread(new Connection(listener.accept(), groups)).start();
             }
+        }
+    }
+
+    /** Appia would go on without a socket. */
+    static void checkBound(RegisterSocketEvent socket) {
+        if (socket.error) {
+            fail(new IOException("could not listen: the address is in use or is not one of this machine"));
         }
     }
 

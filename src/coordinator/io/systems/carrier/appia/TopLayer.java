@@ -1,4 +1,3 @@
-import java.io.IOException;
 import net.sf.appia.core.Event;
 import net.sf.appia.core.Session;
 import net.sf.appia.jgcs.protocols.top.JGCSGroupEvent;
@@ -17,9 +16,8 @@ public final class TopLayer extends TOPLayer {
                     // What arrives during a view change is delivered after it, with the sender's old rank. That may
                     // be out of range then. Messages name their senders themselves.
                     message.orig = 0;
-                } else if (event instanceof RegisterSocketEvent socket && socket.error) {
-                    // Appia would go on without a socket.
-                    Gateway.fail(new IOException("could not listen at " + socket.localHost + ":" + socket.port));
+                } else if (event instanceof RegisterSocketEvent socket) {
+                    Gateway.checkBound(socket);
                 }
                 super.handle(event);
             }

@@ -29,6 +29,9 @@
     <session name="top"><protocol>TopLayer</protocol></session>
   </template>
   <channel name="gateways" template="fifo">
+    <chsession name="gossip">
+      <parameter name="UDP_LAYER">UdpLayer</parameter>
+    </chsession>
     <chsession name="top">
       <parameter name="local_address">@ADDRESS@</parameter>
       <parameter name="gossip_address">@GOSSIPS@</parameter>
