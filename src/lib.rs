@@ -7,6 +7,7 @@ compile_error!(
     "`server` is the library inside PostgreSQL and `cli` the command outside: build them apart"
 );
 
+pub mod auto_conf;
 pub mod capture;
 pub mod certifier;
 pub mod changeset;

@@ -153,6 +153,10 @@ pub const HELPER_RUN_BYTES: usize = 64 << 10;
 pub const CHECKPOINT_BYTES_MAX: usize = 512 << 20;
 /// Maximum length of an address `host:port`.
 pub const ADDRESS_BYTES_MAX: usize = 255;
+/// Maximum size of a member's setting in a hot swap, and of a reason against it.
+pub const SWAP_TEXT_BYTES_MAX: usize = 1024;
+/// Ticks that members have to try the settings of a hot swap, and then again to move.
+pub const SWAP_TICKS: u32 = 300;
 /// Maximum size of a part of a frame. Longer messages of the engine are sent in parts.
 pub const FRAME_PART_BYTES: usize = 1 << 20;
 /// Maximum size of a message of the engine, which may consist of several parts.

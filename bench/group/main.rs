@@ -10,6 +10,7 @@ mod comparison;
 #[path = "../cpu_quota.rs"]
 mod cpu_quota;
 mod curves;
+mod engines;
 mod instructions;
 mod measure;
 mod pauses;
@@ -47,6 +48,12 @@ fn main() {
         ),
     };
     std::fs::create_dir_all(&settings.out).expect("folder for the results");
+    let parts: Vec<String> = list("BENCH_PARTS", "throughput,migrations,instructions");
+    let measures = |part: &str| parts.iter().any(|p| p == part);
+    if measures("engines") {
+        // Their daemons listen at all addresses.
+        postgres_r::local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
+    }
     let members = setting("BENCH_MEMBERS", 3);
     let mut setups = Setups::make(&Size {
         scale: setting("BENCH_SCALE", 20),
@@ -57,8 +64,6 @@ fn main() {
     let wanted: Vec<String> = list("BENCH_SETUPS", "");
     let named = |name: &str| wanted.iter().any(|w| w.is_empty() || w == name);
     setups.all.retain(|s| named(s.name));
-    let parts: Vec<String> = list("BENCH_PARTS", "throughput,migrations,instructions");
-    let measures = |part: &str| parts.iter().any(|p| p == part);
     let mut results = Vec::new();
     let scripts = &settings.scripts;
     for script in scripts.iter().filter(|_| measures("throughput")) {
@@ -80,6 +85,11 @@ fn main() {
     } else {
         Vec::new()
     };
+    if measures("engines") {
+        let table = engines::measure(&setups, settings.rounds, settings.seconds);
+        print!("{table}");
+        std::fs::write(settings.out.join("engines.txt"), table).expect("write the table");
+    }
     let equal = setups.verify();
     let (mut instructions, mut captured) = (None, None);
     if measures("instructions") {

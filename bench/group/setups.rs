@@ -26,7 +26,7 @@ pub struct Setup {
 pub struct Setups {
     /// In the order of the report.
     pub all: Vec<Setup>,
-    group: LocalGroup,
+    pub group: LocalGroup,
     plain: Vec<Server>,
     dir: PathBuf,
     quotas: Result<CpuQuotas, String>,

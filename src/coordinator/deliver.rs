@@ -142,6 +142,10 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 self.stream_applied(id.member, first, fragments, out);
             }
+            Ok(Message::Swap(report, content)) => {
+                self.replicated.report(id.member, report);
+                out.push(Effect::Swap(seq, id.member, content));
+            }
             Ok(Message::Release(report, member, position)) => {
                 self.replicated.report(id.member, report);
                 self.replicated.release(member, position);

@@ -273,6 +273,8 @@ pub enum Event {
     AbandonGroup,
     /// An administrator removes another member, which is not running.
     RemoveMember(MemberId),
+    /// A message of a hot swap for all members. It is dropped unless this member is online.
+    Swap(Bytes),
     /// The member leaves the group. The core refuses new multicasts and waits for those in flight.
     StopGroup,
 }
@@ -311,6 +313,8 @@ pub enum Effect {
     SetState(GroupState),
     /// The membership has changed.
     SetView(View),
+    /// A message of a hot swap was delivered: its position, its sender and its content.
+    Swap(u64, MemberId, Bytes),
     /// This member can't continue and accepts no more writes. The text is the reason, for
     /// administrators. The state is [`GroupState::Failed`], and the core ignores all later events
     /// except for refusing requests.

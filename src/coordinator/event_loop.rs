@@ -5,6 +5,7 @@
 //! [`Host`].
 
 use super::io::backend::{Backend, Completion, Op, Outcome as Done, Token};
+use super::io::listeners::Listeners;
 use super::io::log::{LogFailure, LogFiles};
 use super::io::peers::{Notice, Peers};
 use super::io::reread::Reread;
@@ -20,19 +21,9 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-
-/// Where a server is to be reached.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Place {
-    /// The address for the other members.
-    pub address: String,
-    /// The address on which it listens.
-    pub listen: SocketAddr,
-}
 
 /// The server around the coordinator. No method may wait.
 pub trait Host {
@@ -78,15 +69,13 @@ pub trait Host {
     fn new_trust(&mut self) -> Option<Trust> {
         None
     }
-    /// Another place for this server, if its configuration names one since the last call.
-    fn new_place(&mut self) -> Option<Place> {
+    /// Called at each tick, so that the member can listen elsewhere. Returns its address if it has moved. It must then start
+    /// there, too.
+    fn relocate(&mut self, _listeners: &mut Listeners) -> Option<String> {
         None
     }
-    /// Tells whether the loop can listen at the new place, and on which address it does. Returns whether the member moves. It
-    /// must then start there, too.
-    fn moves(&mut self, _to: &Place, _listens: io::Result<SocketAddr>) -> bool {
-        false
-    }
+    /// See [`Effect::Swap`].
+    fn swap(&mut self, _seq: u64, _from: MemberId, _content: Bytes) {}
 }
 
 /// Reason for the end of the loop.
@@ -316,6 +305,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 }
             }
             Effect::SetView(view) => self.host.view(&view),
+            Effect::Swap(seq, from, content) => self.host.swap(seq, from, content),
             Effect::Fail(reason, cure) => {
                 self.host.failed(&reason);
                 self.peers.close_all(&mut *self.backend);
@@ -370,29 +360,15 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         if let Some(trust) = self.host.new_trust() {
             self.peers.set_trust(trust);
         }
-        if stats.common.features >= feature::MOVES {
-            if let Some(place) = self.host.new_place() {
-                self.go_to(place);
-            }
-            self.gcs.settle_at(&self.address);
-        }
         let peers = &self.peers;
         self.host.tick(&stats, &|member| peers.connected(member));
-    }
-
-    /// Listens at another place, if that is possible. Members that are connected remain so.
-    fn go_to(&mut self, place: Place) {
-        let listener = match self.peers.bind(place.listen, &*self.backend) {
-            Ok(listener) => listener,
-            Err(e) => {
-                self.host.moves(&place, Err(e));
-                return;
-            }
-        };
-        if self.host.moves(&place, listener.local_addr()) {
-            self.peers.listen_on(listener, &mut *self.backend);
-            self.address = place.address;
+        match self.host.relocate(&mut self.peers.listeners) {
+            // The address is the same in the new network, so no view will tell of the move.
+            Some(address) if address == self.address => self.peers.dial_again(),
+            Some(address) => self.address = address,
+            None => {}
         }
+        self.gcs.settle_at(&self.address);
     }
 
     fn sleep(&mut self, sleep_max: Duration) {
@@ -434,7 +410,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                         self.log_failed(&e);
                     }
                 }
-                Token::Listener | Token::Dial(_) | Token::Recv(_) | Token::Send(_) => {
+                Token::Listener(_) | Token::Dial(_) | Token::Recv(_) | Token::Send(_) => {
                     self.peers
                         .completed(token, outcome, &mut *self.backend, &mut self.inputs);
                 }

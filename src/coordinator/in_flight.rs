@@ -23,13 +23,15 @@ pub struct Own {
     payload: Bytes,
 }
 
-/// A message that a worker sends ahead of its changeset.
+/// A message that waits in the queue of changesets, and goes ahead of later ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ahead {
     /// A fragment of this transaction.
     Fragment(Ticket),
     /// No changeset follows the fragments of this transaction.
     Drop(Ticket),
+    /// A message of a hot swap.
+    Swap,
 }
 
 /// The worker that must learn that a message was not sent.

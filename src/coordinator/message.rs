@@ -20,6 +20,7 @@
 //! | fragment | the fragment, as in [`crate::changeset::fragment`] |
 //! | drop | worker u32, ticket u64 of the fragments that are not needed |
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
+//! | swap | a message of a hot swap, as in [`super::swap::message`] |
 
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
@@ -42,6 +43,7 @@ const KIND_RELEASE: u8 = 4;
 const KIND_FRAGMENT: u8 = 5;
 const KIND_DROP: u8 = 6;
 const KIND_APPLIED: u8 = 7;
+const KIND_SWAP: u8 = 8;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
@@ -91,8 +93,10 @@ pub mod feature {
     pub const OWN_OIDS: u8 = 7;
     /// Members that move to another address.
     pub const MOVES: u8 = 8;
+    /// A group that changes its engine by one statement.
+    pub const HOT_SWAP: u8 = 9;
     /// Newest feature of this release.
-    pub const ALL: u8 = MOVES;
+    pub const ALL: u8 = HOT_SWAP;
 }
 
 /// The sender's part of the envelope.
@@ -141,6 +145,8 @@ pub enum Message {
     /// The sender has applied this many fragments of the transaction whose first fragment has this
     /// position.
     Applied(Report, u64, u32),
+    /// A step of a hot swap.
+    Swap(Report, Bytes),
 }
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
@@ -192,6 +198,15 @@ pub fn drop_fragments(sender: impl Into<Sender>, of: FragmentsOf) -> Bytes {
     let mut out = vec![0; ENVELOPE_BYTES];
     envelope(&mut out, KIND_DROP, sender);
     out.extend_from_slice(&of.encode());
+    Bytes::from(out)
+}
+
+/// Encodes [`Message::Swap`].
+#[must_use]
+pub fn swap(sender: impl Into<Sender>, content: &[u8]) -> Bytes {
+    let mut out = vec![0; ENVELOPE_BYTES];
+    envelope(&mut out, KIND_SWAP, sender);
+    out.extend_from_slice(content);
     Bytes::from(out)
 }
 
@@ -249,6 +264,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
     };
     match payload[0] {
         KIND_CHANGESET => Ok(Message::Changeset(report, payload.slice(ENVELOPE_BYTES..))),
+        KIND_SWAP => Ok(Message::Swap(report, payload.slice(ENVELOPE_BYTES..))),
         KIND_STATUS if payload.len() == STATUS_BYTES => {
             let point = DigestPoint {
                 gid: Gid(get(payload, ENVELOPE_BYTES)),

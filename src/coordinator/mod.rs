@@ -22,6 +22,7 @@ mod replicated;
 mod reserving;
 mod step;
 mod streaming;
+pub mod swap;
 mod waiting;
 
 pub use event::{

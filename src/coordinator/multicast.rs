@@ -67,6 +67,15 @@ impl Coordinator {
         }
     }
 
+    /// Accepts a message of a hot swap.
+    pub(super) fn swap(&mut self, content: &[u8], out: &mut Vec<Effect>) {
+        if self.state == GroupState::Online {
+            let payload = message::swap(self.sender(), content);
+            self.in_flight.hold_ahead(Ahead::Swap, payload);
+            self.offer_held(out);
+        }
+    }
+
     /// Offers the oldest held message to the engine. The next one follows when the engine has
     /// accepted it.
     pub(super) fn offer_held(&mut self, out: &mut Vec<Effect>) {

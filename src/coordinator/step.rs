@@ -280,6 +280,7 @@ impl Coordinator {
             Event::Tick => self.tick(out),
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
+            Event::Swap(content) => self.swap(&content, out),
             Event::StopGroup => self.stopping = true,
         }
         if !matches!(self.state, GroupState::Failed | GroupState::Left) {

@@ -183,7 +183,7 @@ pub trait Gcs {
     fn stable(&mut self, own: Gid, all: Gid);
     /// Asks the group to remove a member, for STOP REPLICATION or by an administrator.
     fn remove(&mut self, member: MemberId);
-    /// Has the others reach this member at `address`, if they know another one. To be repeated until [`Event::View`] shows
+    /// Has the others reach this member at `address`, if they know another one. To be repeated at each tick until [`Event::View`] shows
     /// it. All members must be able to read this change.
     fn settle_at(&mut self, address: &str);
     /// This member goes on alone, because the majority is lost for good. It delivers its whole log,

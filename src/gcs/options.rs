@@ -87,6 +87,15 @@ pub enum Network {
 }
 
 impl Network {
+    /// Whether a server is reached in the same way in both. Seeds are of no account.
+    #[must_use]
+    pub fn is_same_place(&self, other: &Network) -> bool {
+        match (self, other) {
+            (Network::Tcp { listen: one, .. }, Network::Tcp { listen: other, .. }) => one == other,
+            _ => self == other,
+        }
+    }
+
     /// One of [`ENGINES`].
     #[must_use]
     pub fn engine(&self) -> &'static str {

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// Number of a server in the system.
 pub type Node = u32;
 
-/// Most bytes that one message carries.
-pub const CHUNK_BYTES: usize = 64 << 10;
+/// Most bytes that one message carries. Ensemble has the lowest limit, 32 kB.
+pub const CHUNK_BYTES: usize = 30 << 10;
 /// Most bytes of a stream that its reader has not taken yet.
 const WINDOW_BYTES: usize = 1 << 20;
 /// A reader tells the other end when it has taken this many more bytes.

@@ -15,6 +15,7 @@ use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
 use super::row_hashes::RowHashes;
 use super::search_hints::SearchHints;
+use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64};
 use super::turn::Turn;
 use crate::limits::{HELPER_RUN_MAX, HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
@@ -99,6 +100,10 @@ pub struct Control {
     pub database_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text,
+    /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the coordinator.
+    pub engine_problem: Text,
+    /// The statement that changes the engine.
+    pub swap: SwapRequest,
     /// Members, for the statistics view. Written by the coordinator.
     pub members: MemberTable,
     /// Large transactions, for the statistics view. Written by the coordinator.
@@ -288,6 +293,8 @@ impl Control {
             group_name: Text::new(),
             database_name: Text::new(),
             failure: Text::new(),
+            engine_problem: Text::new(),
+            swap: SwapRequest::new(),
             members: MemberTable::new(),
             open_transactions: OpenTable::new(),
             counters: Counters {

@@ -6,7 +6,7 @@ use crate::limits::{MEMBERS_MAX, OPEN_TRANSACTIONS_MAX};
 
 const TEXT_WORDS: usize = 32;
 
-/// Bytes that a [`Text`] holds. A longer text is cut at a character boundary.
+/// Bytes that a [`Text`] holds by default. A longer text is cut at a character boundary.
 pub const TEXT_BYTES: usize = TEXT_WORDS * 8;
 
 /// Words that change together. There is one writer; a reader tries again if the writer was active
@@ -59,15 +59,15 @@ impl<const N: usize> Words<N> {
 /// A short text with one writer.
 #[repr(C)]
 #[derive(Debug)]
-pub struct Text(Words<TEXT_WORDS>);
+pub struct Text<const WORDS: usize = TEXT_WORDS>(Words<WORDS>);
 
-impl Default for Text {
+impl<const WORDS: usize> Default for Text<WORDS> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Text {
+impl<const WORDS: usize> Text<WORDS> {
     /// An empty text.
     #[must_use]
     pub fn new() -> Self {
@@ -76,7 +76,7 @@ impl Text {
 
     /// Replaces the text. Only the one writer may call this.
     pub fn set(&self, text: &str) {
-        self.0.store(&pack(text, TEXT_BYTES));
+        self.0.store(&pack(text, WORDS * 8));
     }
 
     /// The current text.
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn what_is_set_is_read_back() {
-        let text = Text::new();
+        let text: Text = Text::new();
         assert_eq!(text.get(), "");
         text.set("group ä");
         assert_eq!(text.get(), "group ä");

@@ -17,6 +17,7 @@ pub mod ranges;
 pub mod readers;
 pub mod row_hashes;
 pub mod search_hints;
+pub mod swap;
 mod sync;
 pub mod turn;
 pub mod wake;

@@ -2,6 +2,7 @@
 
 use super::server::{StopMode, wait_for};
 use super::{Account, LocalGroupError, Result, Server, db_error, status};
+use crate::auto_conf;
 use std::fmt::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -226,6 +227,28 @@ impl LocalGroup {
         )
     }
 
+    /// The host of [`LocalGroup::group_address`].
+    pub fn group_host(&self, server: &Server) -> String {
+        let address = self.group_address(server);
+        address.split(':').next().unwrap_or(&address).to_owned()
+    }
+
+    /// The `replication_gcs` that has a member listen at that address.
+    pub fn tcp_gcs(&self, server: &Server) -> String {
+        format!("egcs:listen={}", self.group_address(server))
+    }
+
+    /// The statement that gives each member another `replication_gcs`.
+    pub fn set_gcs(&self, value: impl Fn(&Server) -> String) -> String {
+        let of = |s| format!("'{}' FOR MEMBER {}", value(s).replace('\'', "''"), s.number);
+        let values: Vec<String> = self.servers.iter().map(of).collect();
+        let database = self.database.replace('"', "\"\"");
+        format!(
+            "ALTER DATABASE \"{database}\" SET REPLICATION GCS {}",
+            values.join(", ")
+        )
+    }
+
     /// Port for the group traffic of the member with this number.
     pub(crate) fn group_port(&self, number: usize) -> u16 {
         self.port + number as u16 - 1 + GROUP_PORT_OFFSET
@@ -412,6 +435,8 @@ impl LocalGroup {
                 "--no-sync",
             ],
         )?;
+        auto_conf::reset_gcs(&server.data)
+            .map_err(|e| LocalGroupError::on(&server, "configuring the copy", e))?;
         self.prepared(server)
     }
 

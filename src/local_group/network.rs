@@ -22,8 +22,7 @@ pub fn enter_own() -> Result<bool> {
 pub fn cut(group: &LocalGroup, server: &Server) -> Result<()> {
     // Each member listens on a loopback address of its own, and connects from it. Clients always
     // use 127.0.0.1 on both sides.
-    let address = group.group_address(server);
-    let host = address.split(':').next().unwrap_or(&address);
+    let host = &group.group_host(server);
     let (first, last) = (group.group_port(1), group.group_port(10));
     let ports = format!("{first}-{last}");
     let table = table(server);
@@ -31,8 +30,13 @@ pub fn cut(group: &LocalGroup, server: &Server) -> Result<()> {
     let hook = "{ type filter hook input priority 0; }";
     tool("nft", &["add", "chain", "inet", &table, "in", hook])?;
     for side in ["saddr", "daddr"] {
-        for port in ["sport", "dport"] {
-            let rule = ["ip", side, host, "tcp", port, &ports, "drop"];
+        // Corosync uses UDP.
+        for what in [
+            ["tcp", "sport", &ports],
+            ["tcp", "dport", &ports],
+            ["ip", "protocol", "udp"],
+        ] {
+            let rule = [&["ip", side, host], &what[..], &["drop"]].concat();
             let add = ["add", "rule", "inet", &table, "in"];
             tool("nft", &[&add[..], &rule[..]].concat())?;
         }

@@ -85,6 +85,10 @@ pub static mut replication_sequence_range: c_int = 32;
 pub static mut replication_consistency: c_int = 0;
 
 unsafe extern "C" {
+    fn pgr_shim_allows_alter_system() -> bool;
+    fn pgr_shim_is_above_files(name: *const c_char) -> bool;
+    fn pgr_shim_alter_system_begin();
+    fn pgr_shim_alter_system_end(reload: bool);
     fn pgr_shim_take_reload() -> bool;
     fn pgr_shim_reload(e: *mut *mut sys::ErrorData) -> c_int;
     fn pgr_shim_guc_refuse(detail: *const c_char, hint: *const c_char);
@@ -310,6 +314,31 @@ pub fn reload_if_asked() -> Result<()> {
 #[must_use]
 pub fn reloads() -> u32 {
     RELOADS.get()
+}
+
+/// Fails if ALTER SYSTEM could not change `replication_gcs`.
+pub fn check_gcs_is_alterable() -> std::result::Result<(), &'static str> {
+    // SAFETY: both read settings; this one exists.
+    match unsafe {
+        (
+            pgr_shim_allows_alter_system(),
+            pgr_shim_is_above_files(c"replication_gcs".as_ptr()),
+        )
+    } {
+        (false, _) => Err("\"allow_alter_system\" is off"),
+        (_, true) => Err("\"replication_gcs\" is set on the server's command line"),
+        _ => Ok(()),
+    }
+}
+
+/// Lets `write` change `postgresql.auto.conf` while no other process does. Then the server reloads its configuration.
+pub fn alter_system(write: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<()> {
+    // SAFETY: this process has a PGPROC and holds no other lightweight lock.
+    unsafe { pgr_shim_alter_system_begin() };
+    let written = write();
+    // SAFETY: the lock is held.
+    unsafe { pgr_shim_alter_system_end(written.is_ok()) };
+    written
 }
 
 /// Whether a transaction of this session first waits for everything that the group has

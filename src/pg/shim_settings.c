@@ -7,7 +7,9 @@
 
 #include "access/htup_details.h"
 #include "catalog/pg_index.h"
+#include "miscadmin.h"
 #include "nodes/pg_list.h"
+#include "storage/lwlock.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 #include "utils/rel.h"
@@ -99,4 +101,31 @@ int
 pgr_shim_end_settings(int level, ErrorData **edata)
 {
 	GUARD(AtEOXact_GUC(false, level));
+}
+
+bool
+pgr_shim_allows_alter_system(void)
+{
+	return AllowAlterSystem;
+}
+
+/* Whether a setting has a value that no configuration file can replace. */
+bool
+pgr_shim_is_above_files(const char *name)
+{
+	return find_option(name, false, true, DEBUG1)->source > PGC_S_FILE;
+}
+
+void
+pgr_shim_alter_system_begin(void)
+{
+	LWLockAcquire(AutoFileLock, LW_EXCLUSIVE);
+}
+
+void
+pgr_shim_alter_system_end(bool reload)
+{
+	LWLockRelease(AutoFileLock);
+	if (reload)
+		(void) kill(PostmasterPid, SIGHUP);
 }

@@ -7,12 +7,14 @@
 
 use super::copying::{self, NoCopy};
 use super::host::{self, PgHost};
+use super::moving::{self, Moving};
 use super::{backup, helpers, prepared, rejoin, subscription, trust};
 use crate::coordinator::compatibility;
-use crate::coordinator::event_loop::{End, Loop, Place};
+use crate::coordinator::event_loop::{End, Loop};
 use crate::coordinator::io::backend::Choice;
+use crate::coordinator::io::places::Place;
 use crate::coordinator::io::start::{self, Site, Started};
-use crate::coordinator::io::{join, resolve, systems};
+use crate::coordinator::io::{join, systems};
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::{Cure, GroupParameters, Ticket};
 use crate::diverged;
@@ -36,7 +38,6 @@ use crate::process::left;
 use crate::process::starting::{self, Stage};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int};
-use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::ptr;
@@ -343,6 +344,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     });
     subscription::run(false);
     helpers::stop_all();
+    systems::keep(&[]);
     if starting::stage() == Stage::Forming {
         unform(control)?;
         if let (Some(session), Ok(End::Failed(reason, _)) | Err(reason)) = (command, &end) {
@@ -532,7 +534,7 @@ fn begin_and_run(
     let Some(()) = fetch_secret(control, group)? else {
         return Ok(End::Stopped);
     };
-    let site = site(false)?;
+    let (site, network) = (site(false)?, network()?);
     let identity = site.identity().map_err(|e| e.to_string())?;
     let identity = identity.filter(|i| i.member.0 != 0);
     if identity.is_none() {
@@ -547,6 +549,7 @@ fn begin_and_run(
             group_file::NAME
         ));
     }
+    let record = moving::recover(&site, &network)?;
     let Started {
         mut parts,
         identity,
@@ -572,7 +575,9 @@ fn begin_and_run(
         .incarnation
         .store(identity.incarnation.0, Ordering::SeqCst);
     announce(parts.core.state());
-    let host = PgHost::new(recovered, guc::helpers(), waiting.take());
+    let listen = parts.peers.listeners.main();
+    let moving = Moving::new(identity.member, site, network, listen, record);
+    let host = PgHost::new(recovered, guc::helpers(), waiting.take(), moving);
     let mut main_loop = Loop::new(host, parts)
         .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
@@ -624,17 +629,15 @@ fn join_group(
 fn ask_members<T>(
     control: &Control,
     ask: impl FnOnce(
-        &[String],
+        join::Seeds<'_>,
         &mut dyn FnMut(Option<&str>) -> bool,
     ) -> std::result::Result<T, join::JoinError>,
 ) -> std::result::Result<Option<T>, String> {
-    let seeds = seeds(&configured()?);
-    if seeds.is_empty() {
-        return Err("this copy has not joined its group, and knows no server to ask".into());
-    }
+    check_seeds().map_err(|_| "this copy has not joined its group, and knows no server to ask")?;
+    let options = configured()?;
     let (mut broken, mut is_late, begun) = (None, false, Instant::now());
     let mut last = String::new();
-    let answer = ask(&seeds, &mut |news| {
+    let answer = ask(&|| seeds(&options), &mut |news| {
         if let Some(problem) = news.filter(|p| *p != last) {
             elog::log(
                 sys::LOG,
@@ -671,7 +674,10 @@ pub fn answers_elsewhere(name: &str) -> Option<String> {
     let trust = trust::load(&options.secret, false).or_else(|_| trust::stranger());
     let site = site_of(&options, trust.ok()?).ok()?;
     let mut places = left.members.into_iter().chain(seeds(&options));
-    places.find(|place| join::answers(&site, place, left.group))
+    let found = places.find(|place| join::answers(&site, place, left.group));
+    // The coordinator needs this server's name in the system.
+    systems::keep(&[]);
+    found
 }
 
 /// Describes the group that this server leaves, if other members continue with it.
@@ -730,7 +736,7 @@ fn seeds(options: &Options) -> Vec<String> {
     match &options.network {
         Network::Tcp { seeds, .. } => seeds.iter().map(ToString::to_string).collect(),
         // The coordinator has joined the group.
-        _ => systems::others().unwrap_or_default(),
+        system => systems::others(system),
     }
 }
 
@@ -761,42 +767,8 @@ pub(super) fn network() -> std::result::Result<Network, String> {
     configured().map(|options| options.network)
 }
 
-/// Where this server is to be reached in a network. Joins it if necessary, which can take a while. Uses nothing of the
-/// server, so any thread may call it.
-pub(super) fn place(network: &Network) -> std::result::Result<Place, String> {
-    match network {
-        Network::Tcp { listen, .. } => {
-            let address = listen.to_string();
-            let found = resolve::first(&address);
-            let listen = found.map_err(|e| format!("could not find address {address}: {e}"))?;
-            Ok(Place { address, listen })
-        }
-        _ => Ok(Place {
-            address: systems::join(network).map_err(|e| e.to_string())?,
-            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-        }),
-    }
-}
-
-/// Makes this the address of this member, which listens on `at`.
-pub(super) fn settle(address: &str, at: SocketAddr) -> std::result::Result<(), String> {
-    let control = shmem::shared().control();
-    let me = control.member.load(Ordering::Relaxed);
-    let members = control.members.get();
-    let other = members
-        .iter()
-        .find(|m| m.address == address && u32::from(m.id.0) != me);
-    if let Some(other) = other {
-        return Err(format!("member {} has the address {address}", other.id));
-    }
-    start::settle(&Path::new(shmem::DATA_DIR).join(DIR), address).map_err(|e| e.to_string())?;
-    // Members that are still in the system which this one leaves reach it there, too.
-    let _ = systems::listens_at(at);
-    Ok(())
-}
-
 fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String> {
-    let Place { address, listen } = place(&options.network)?;
+    let Place { address, listen } = Place::find(&options.network)?;
     Ok(Site {
         dir: Path::new(shmem::DATA_DIR).join(DIR),
         listen,

@@ -29,6 +29,7 @@ mod maintenance;
 mod refuse;
 mod reindex;
 mod remove_member;
+mod set_gcs;
 mod suitable;
 
 pub use index_builds::await_members as await_index;
@@ -427,7 +428,7 @@ impl Claim {
             if other != 0 && unsafe { pgr_shim_process_lives(other.cast_signed()) } {
                 return Err(PgError::new(
                     "55006",
-                    "another session is starting or stopping replication",
+                    "another session is starting or stopping replication, or changes its engine",
                 ));
             }
             held_by = other;

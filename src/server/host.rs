@@ -8,7 +8,8 @@ use super::outbox::Outbox;
 use super::positions::Positions;
 use super::{coordinator, subscription};
 use crate::changeset::decode::Changeset;
-use crate::coordinator::event_loop::{Host, Place};
+use crate::coordinator::event_loop::Host;
+use crate::coordinator::io::listeners::Listeners;
 use crate::coordinator::io::peers::Notice;
 use crate::coordinator::message::ENVELOPE_BYTES;
 use crate::coordinator::{Event, Failure, Outcome, Stats};
@@ -31,7 +32,6 @@ use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -67,7 +67,7 @@ impl PgHost {
     /// Creates a host for a member that has all GIDs up to `recovered` in flushed WAL. The session
     /// `command` waits until the member is online.
     #[must_use]
-    pub fn new(recovered: Gid, helpers: u32, command: Option<SlotNo>) -> PgHost {
+    pub fn new(recovered: Gid, helpers: u32, command: Option<SlotNo>, moving: Moving) -> PgHost {
         let shared = shmem::shared();
         let mut helpers = Helpers::new(helpers);
         if shared.control().database.load(Ordering::SeqCst) != 0 {
@@ -87,7 +87,7 @@ impl PgHost {
             broken: None,
             interrupted: None,
             reloads: guc::reloads(),
-            moving: Moving::new(),
+            moving,
         }
     }
 
@@ -382,6 +382,7 @@ impl Host for PgHost {
         for helper in self.helpers.take_ended() {
             self.helper_gone(helper, out);
         }
+        out.extend(self.moving.messages().map(Event::Swap));
         self.outbox.send_answers();
         self.send_work();
         if self.positions.have_moved(self.shared) {
@@ -636,12 +637,12 @@ impl Host for PgHost {
         coordinator::new_trust().map_err(keep).ok()
     }
 
-    fn new_place(&mut self) -> Option<Place> {
-        self.moving.look()
+    fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
+        self.moving.tick(listeners)
     }
 
-    fn moves(&mut self, to: &Place, listens: io::Result<SocketAddr>) -> bool {
-        self.moving.settle(to, listens)
+    fn swap(&mut self, seq: u64, from: MemberId, content: Bytes) {
+        self.moving.delivered(seq, from, content);
     }
 }
 

@@ -1,104 +1,285 @@
-//! Moves a running member to another address or network after `replication_gcs` has changed.
+//! Moves a running member to another address or network: with its group in a hot swap (`src/coordinator/swap`), or alone
+//! after its `replication_gcs` has changed.
+
+mod trial;
 
 use super::coordinator;
 use super::host::is_reloaded;
-use crate::coordinator::event_loop::Place;
-use crate::coordinator::io::quiet_thread;
-use crate::gcs::options::Network;
-use crate::pg::{elog, guc, sys};
-use std::io;
+use crate::coordinator::io::listeners::Listeners;
+use crate::coordinator::io::places::{Place, Places};
+use crate::coordinator::io::start::{self, Site};
+use crate::coordinator::io::systems;
+use crate::coordinator::message::feature;
+use crate::coordinator::swap::message::{Message, RECORD_FILE, Record};
+use crate::coordinator::swap::{Progress, Server as _, Swap, plan};
+use crate::gcs::options::{self, DEFAULT_SECRET, Network, Options};
+use crate::group_state::GroupState;
+use crate::ids::MemberId;
+use crate::imsg::swap::Stage;
+use crate::pg::{elog, guc, latch, shmem, sys};
+use crate::process::channel::control;
+use crate::worker::commit;
+use crate::{auto_conf, group_file};
+use bytes::Bytes;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
-
-/// A place that was found, or the reason why there is none.
-type Found = Result<Place, String>;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use trial::Member;
 
 /// Where a member is, and where it goes.
 pub struct Moving {
-    /// Its network, unless that is unknown.
-    now: Option<Network>,
-    /// The network to which it goes, and the thread that joins it.
-    next: Option<(Network, Receiver<Found>)>,
+    member: Member,
+    swap: Swap,
+    /// What is in the file.
+    stored: Record,
+    /// The network that an administrator has configured, while the member is not there.
+    wanted: Option<Network>,
+    /// Why the member could not follow its group.
+    obstacle: Option<String>,
     /// [`guc::reloads`] when the setting was read last.
     reloads: u32,
 }
 
+/// Reads the member's record before it starts. If it ended with its new setting and its old identity, completes that move.
+pub fn recover(site: &Site, network: &Network) -> Result<Record, String> {
+    let file = site.dir.join(RECORD_FILE);
+    let record = match std::fs::read(&file) {
+        Ok(bytes) => {
+            Record::decode(&bytes).map_err(|_| format!("file \"{}\" is damaged", file.display()))?
+        }
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Record::default()),
+        Err(e) => return Err(format!("could not read file \"{}\": {e}", file.display())),
+    };
+    if let Some(identity) = site.identity().map_err(|e| e.to_string())?
+        && record.is_due
+        && plan::network(&record.settings, identity.member)?.is_same_place(network)
+    {
+        start::settle(&site.dir, &site.address).map_err(|e| e.to_string())?;
+    }
+    Ok(record)
+}
+
 impl Moving {
-    pub fn new() -> Moving {
+    /// Begins an incarnation of a member that listens on `listen` for this network.
+    pub fn new(
+        me: MemberId,
+        site: Site,
+        network: Network,
+        listen: SocketAddr,
+        record: Record,
+    ) -> Moving {
+        let address = site.address.clone();
         Moving {
-            now: coordinator::network().ok(),
-            next: None,
+            member: Member::new(me, site, Places::new(network, Place { address, listen })),
+            swap: Swap::new(me, record.clone()),
+            stored: record,
+            wanted: None,
+            obstacle: None,
             reloads: guc::reloads(),
         }
     }
 
-    /// Returns the new place of this server once it is known.
-    pub fn look(&mut self) -> Option<Place> {
-        if is_reloaded(&mut self.reloads) {
-            self.next = None;
-            let wanted = coordinator::network().ok();
-            if let Some(wanted) = wanted.filter(|wanted| !is_same(self.now.as_ref(), wanted)) {
-                self.begin(wanted);
-            }
-        }
-        let (_, found) = self.next.as_ref()?;
-        let problem = match found.try_recv() {
-            Ok(Ok(place)) => return Some(place),
-            Err(TryRecvError::Empty) => return None,
-            Ok(Err(problem)) => problem,
-            Err(TryRecvError::Disconnected) => "the attempt has ended".into(),
-        };
-        self.stay(&problem);
-        None
-    }
-
-    fn begin(&mut self, wanted: Network) {
-        let is_tcp = |network: &Network| matches!(network, Network::Tcp { .. });
-        if self.now.as_ref().is_some_and(|now| !is_tcp(now)) && !is_tcp(&wanted) {
-            return self.stay("let all members go to TCP first");
-        }
-        let (tell, found) = channel();
-        let network = wanted.clone();
-        let look = move || drop(tell.send(coordinator::place(&network)));
-        match quiet_thread::spawn("pgr move", look) {
-            Ok(()) => self.next = Some((wanted, found)),
-            Err(e) => self.stay(&e.to_string()),
+    /// Handles a delivered message. All members skip one that can't be read.
+    pub fn delivered(&mut self, seq: u64, from: MemberId, content: Bytes) {
+        if let Ok(message) = Message::decode(content) {
+            self.swap.delivered(seq, from, message, is_online());
         }
     }
 
-    /// Ends the search for a place. Returns whether the member moves there.
-    pub fn settle(&mut self, to: &Place, listens: io::Result<SocketAddr>) -> bool {
-        let listens = listens.map_err(|e| format!("could not listen on {}: {e}", to.listen));
-        match listens.and_then(|at| coordinator::settle(&to.address, at)) {
-            Ok(()) => {
-                self.now = self.next.take().map(|(network, _)| network);
-                let news = format!("replication group: this member moves to {}", to.address);
-                elog::log(sys::LOG, &news);
-                true
-            }
-            Err(problem) => {
-                self.stay(&problem);
-                false
-            }
-        }
+    /// Takes out the messages to multicast.
+    pub fn messages(&mut self) -> impl Iterator<Item = Bytes> {
+        self.swap
+            .messages()
+            .into_iter()
+            .map(|message| message.encode())
     }
 
-    fn stay(&mut self, problem: &str) {
-        self.next = None;
-        let news = format!(
-            "replication group: this member stays at its address, set \"replication_gcs\" back or correct it: {problem}"
+    /// Counts a tick. Returns the member's address if it has moved.
+    pub fn tick(&mut self, listeners: &mut Listeners) -> Option<String> {
+        if control().features.load(Ordering::Relaxed) < feature::MOVES.into() {
+            return None;
+        }
+        let before = self.member.places.own().clone();
+        self.follow_setting();
+        if let Err(why) = self.follow_group() {
+            self.obstacle = Some(format!(
+                "could not follow the group to its new engine: {why}"
+            ));
+        }
+        self.swap.tick(&mut self.member, is_online());
+        self.serve_statement();
+        self.stay_in_reach();
+        self.member.places.tick(listeners);
+        let unstored = self.store().err();
+        let own = self.member.places.own();
+        let obstacle = self.obstacle.clone().filter(|_| self.swap.record.is_due);
+        show_problem(
+            &systems::problem(own)
+                .or(obstacle)
+                .or(unstored)
+                .unwrap_or_default(),
         );
-        elog::log(sys::WARNING, &news);
+        (*own != before).then(|| self.member.site.address.clone())
+    }
+
+    fn follow_setting(&mut self) {
+        let own = self.member.places.own();
+        if is_reloaded(&mut self.reloads) {
+            self.wanted = coordinator::network()
+                .ok()
+                .filter(|wanted| !wanted.is_same_place(own));
+        }
+        let Some(wanted) = self.wanted.take() else {
+            return;
+        };
+        // The others could not tell by its address that this member is elsewhere.
+        let entered = if wanted.engine() == own.engine() && wanted.group() != own.group() {
+            Poll::Ready(Err(
+                "only ALTER DATABASE ... SET REPLICATION GCS can change the group".into(),
+            ))
+        } else {
+            self.member.enter(&wanted)
+        };
+        match entered.map(|address| self.move_to(&wanted, address?, |_| Ok(()))) {
+            Poll::Pending => self.wanted = Some(wanted),
+            Poll::Ready(Ok(())) => {}
+            Poll::Ready(Err(why)) => {
+                let news = format!(
+                    "replication group: this member stays at its address, set \"replication_gcs\" back or correct it: {why}"
+                );
+                elog::log(sys::WARNING, &news);
+            }
+        }
+    }
+
+    fn follow_group(&mut self) -> Result<(), String> {
+        // Until a member is online, later swaps may follow in the log.
+        if !self.swap.record.is_due || !is_online() {
+            return Ok(());
+        }
+        match self.member.join(&self.swap.record.settings)? {
+            Poll::Ready(address) => {
+                let network = plan::network(&self.swap.record.settings, self.member.me)?;
+                self.move_to(&network, address, configure)
+            }
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// Makes a network that was entered the member's own. A crash between any two steps leaves a member that starts, and
+    /// that the others find.
+    fn move_to(
+        &mut self,
+        network: &Network,
+        address: String,
+        configure: fn(&Network) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let former = Options {
+            network: self.member.places.own().clone(),
+            secret: DEFAULT_SECRET.into(),
+        };
+        self.swap.record.former.insert(former.to_string());
+        self.store()?;
+        configure(network)?;
+        start::settle(&self.member.site.dir, &address).map_err(|e| e.to_string())?;
+        elog::log(
+            sys::LOG,
+            &format!("replication group: this member moves to {address}"),
+        );
+        self.member.places.settle_in(network);
+        self.member.site.address = address;
+        (self.swap.record.is_due, self.obstacle, self.wanted) = (false, None, None);
+        Ok(())
+    }
+
+    /// Stays in the former networks in which another member may still look for this one.
+    fn stay_in_reach(&mut self) {
+        let (member, record) = (&mut self.member, &mut self.swap.record);
+        record.former.retain(|setting| {
+            let Ok(Some(Options { network, .. })) = options::parse(setting) else {
+                return false;
+            };
+            let is_there = |address: &str| {
+                systems::Server::at(address).is_some_and(|s| s.engine == network.engine())
+            };
+            let has_members = network.engine() != member.places.own().engine()
+                && control().members.get().iter().any(|m| is_there(&m.address));
+            let is_needed =
+                !is_online() || !record.pending.is_empty() || !member.is_settled() || has_members;
+            if is_needed {
+                // A failure harms only a member that is still there, and it is tried again.
+                let _ = member.places.enter(&network);
+            }
+            is_needed
+        });
+    }
+
+    /// Passes on what the session of the statement wants, and how far the swap is.
+    fn serve_statement(&mut self) {
+        let request = &control().swap;
+        let state @ (number, stage) = request.state();
+        let answer = |to: Stage, text: &str| {
+            request.answer.set(text);
+            request.advance(state, to);
+        };
+        let progress = self.swap.progress().filter(|(token, _)| *token == number);
+        match (stage, progress.map(|(_, progress)| progress)) {
+            (Stage::Idle | Stage::Refused | Stage::Switched | Stage::Unknown, _) => self.swap.end(),
+            (Stage::Asked, None) => self.swap.begin(number, request.settings(), &self.member),
+            (Stage::Prepared, None) => answer(Stage::Refused, "the coordinator has restarted"),
+            (Stage::Asked, Some(Progress::Prepared)) => answer(Stage::Prepared, ""),
+            (Stage::Decided, Some(Progress::Prepared)) => self.swap.decide(&self.member),
+            (Stage::Decided, None) | (_, Some(Progress::Unknown)) => answer(Stage::Unknown, ""),
+            (_, Some(Progress::Refused(why))) => answer(Stage::Refused, why),
+            (_, Some(Progress::Switched(rest))) => {
+                let rest: Vec<String> = rest.iter().map(ToString::to_string).collect();
+                answer(Stage::Switched, &rest.join(", "));
+            }
+            (_, Some(Progress::Preparing | Progress::Prepared | Progress::Switching)) => {}
+        }
+    }
+
+    fn store(&mut self) -> Result<(), String> {
+        if self.stored != self.swap.record {
+            let dir = &self.member.site.dir;
+            group_file::replace(dir, RECORD_FILE, &self.swap.record.encode()).map_err(|e| {
+                format!(
+                    "could not write file \"{}\": {e}",
+                    dir.join(RECORD_FILE).display()
+                )
+            })?;
+            self.stored.clone_from(&self.swap.record);
+        }
+        Ok(())
     }
 }
 
-/// Whether a server has the same address in both.
-fn is_same(one: Option<&Network>, other: &Network) -> bool {
-    match (one, other) {
-        (Some(Network::Tcp { listen: one, .. }), Network::Tcp { listen: other, .. }) => {
-            one == other
-        }
-        (Some(one), other) => one == other,
-        (None, _) => false,
+fn is_online() -> bool {
+    commit::state() == Some(GroupState::Online)
+}
+
+/// Makes a network the server's `replication_gcs`.
+fn configure(network: &Network) -> Result<(), String> {
+    let options = Options {
+        network: network.clone(),
+        secret: coordinator::secret_file()?,
+    };
+    guc::alter_system(|| auto_conf::set_gcs(Path::new(shmem::DATA_DIR), &options.to_string()))
+        .map_err(|e| format!("could not write file \"postgresql.auto.conf\": {e}"))?;
+    if latch::is_attached(c"replication-swap-configured") {
+        return Err("a test holds the member here".into());
+    }
+    Ok(())
+}
+
+/// Tells administrators what is wrong with the engine. The text is empty if nothing is.
+fn show_problem(problem: &str) {
+    let shown = &control().engine_problem;
+    let before = shown.get();
+    shown.set(problem);
+    if !problem.is_empty() && shown.get() != before {
+        elog::log(sys::WARNING, &format!("replication group: {problem}"));
     }
 }

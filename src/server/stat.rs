@@ -91,7 +91,12 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     };
     let database = c.database.load(Relaxed);
     let state = GroupState::from_u32(c.state.load(Relaxed)).unwrap_or_default();
-    let failure = Some(c.failure.get()).filter(|f| state == GroupState::Failed && !f.is_empty());
+    let failure = if state == GroupState::Failed {
+        &c.failure
+    } else {
+        &c.engine_problem
+    };
+    let failure = Some(failure.get()).filter(|text| !text.is_empty());
     let members = c.members.get();
     let n = &c.counters;
     // Committed GIDs have been ordered, even if the coordinator has not published that yet.

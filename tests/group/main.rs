@@ -14,7 +14,12 @@ mod conflicts;
 mod consistency;
 mod contained;
 mod coordinator;
+#[path = "../daemons/corosync.rs"]
+mod corosync;
 mod crash;
+#[path = "../daemons/mod.rs"]
+mod daemons;
+mod engines;
 mod fairness;
 mod giving_way;
 mod group;

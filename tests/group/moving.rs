@@ -1,9 +1,8 @@
 //! Members move to other addresses while clients write.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group, until_committed};
+use crate::engines::{TABLE, while_writing};
+use crate::support::{PATIENCE, TestGroup, group};
 use postgres_r::local_group::server::wait_for;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
 /// Has a running member listen on another address of this machine.
 fn relocate(group: &TestGroup, member: usize, host: &str) {
@@ -26,27 +25,8 @@ fn relocate(group: &TestGroup, member: usize, host: &str) {
 
 #[test]
 fn members_move_to_other_addresses_while_clients_write() {
-    let group = group(
-        "moving",
-        3,
-        "CREATE TABLE t (member int4, n int8, PRIMARY KEY (member, n))",
-    );
-    let stop = AtomicBool::new(false);
-    let written = thread::scope(|scope| {
-        let _stop = Stop(&stop);
-        let writers = [1, 2, 3].map(|member| {
-            let (group, stop) = (&group, &stop);
-            scope.spawn(move || {
-                let mut client = group.client(member);
-                let mut n = 0i64;
-                while !stop.load(Ordering::Relaxed) {
-                    n += 1;
-                    let row = format!("INSERT INTO t VALUES ({member}, {n})");
-                    until_committed(&mut client, |t| t.batch_execute(&row)).expect("insert");
-                }
-                n
-            })
-        });
+    let group = group("moving", 3, TABLE);
+    while_writing(&group, || {
         for member in 1..=3 {
             let host = format!("127.0.0.{}", member + 1);
             relocate(&group, member, &host);
@@ -57,10 +37,8 @@ fn members_move_to_other_addresses_while_clients_write() {
                 group.await_value(server, &sql, 3);
             }
         }
-        stop.store(true, Ordering::Relaxed);
-        writers.map(|writer| writer.join().expect("a writer"))
     });
-    assert_eq!(group.assert_identical(), written.iter().sum::<i64>() as u64);
+    group.assert_identical();
     for member in 1..=3 {
         group.member(member).expect("member").kill().expect("kill");
     }

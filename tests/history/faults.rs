@@ -153,7 +153,7 @@ impl<'a> Faults<'a> {
     fn end(&self, fault: Fault, member: &Server) -> Result<(), LocalGroupError> {
         self.ends(fault.name(), member);
         match fault {
-            Fault::Kill => member.start(PATIENCE)?,
+            Fault::Kill => self.group.start(member)?,
             Fault::Pause => member.signal_all(Signal::SIGCONT)?,
             Fault::Cut => network::heal(member)?,
         }
@@ -190,11 +190,11 @@ impl<'a> Faults<'a> {
                 .into_iter()
                 .try_for_each(|kill| kill.join().expect("a kill"))
         })?;
-        first.start(PATIENCE)?;
+        self.group.start(first)?;
         let others = self.others(first);
         others
             .iter()
-            .try_for_each(|member| member.start(PATIENCE))?;
+            .try_for_each(|member| self.group.start(member))?;
         self.ends(KILL_ALL, first);
         let mut members = self.members.iter();
         members.try_for_each(|member| status::wait_online(member, PATIENCE))

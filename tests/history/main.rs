@@ -5,6 +5,8 @@
 
 mod client;
 mod control;
+#[path = "../daemons/corosync.rs"]
+mod corosync;
 mod faults;
 mod judge;
 mod level;
@@ -60,18 +62,34 @@ fn file(name: &str, level: Level) -> PathBuf {
 
 #[test]
 fn a_group_keeps_the_promises_of_each_isolation_level_under_faults() {
-    let seed = seed();
     let cuts = network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     if !cuts {
         eprintln!("no member is cut off: only root can make a network namespace");
     }
-    let group = Group::of_three();
-    for level in level::chosen() {
+    keeps_promises("group", &Group::of_three(), &level::chosen(), cuts);
+}
+
+#[test]
+fn so_does_a_group_that_uses_corosync() {
+    if corosync::Corosync::is_available() {
+        network::enter_own().unwrap_or_else(|e| panic!("{e}"));
+        keeps_promises(
+            "corosync",
+            &Group::of_three().on_corosync(),
+            &level::chosen()[..1],
+            true,
+        );
+    }
+}
+
+fn keeps_promises(name: &str, group: &Group, levels: &[Level], cuts: bool) {
+    let seed = seed();
+    for &level in levels {
         let start = Instant::now();
         group.reset();
-        let path = file("group", level);
+        let path = file(name, level);
         let load = Load::new(&group.servers, &group.database, level, seed, &path);
-        let mut faults = Faults::new(&group, &load, cuts);
+        let mut faults = Faults::new(group, &load, cuts);
         load.while_running(|| faults.rounds(setting("PGR_TEST_SCALE").unwrap_or(1)));
         group.assert_identical();
         for server in &group.servers {

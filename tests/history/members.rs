@@ -1,8 +1,9 @@
 //! The group whose history is recorded.
 
+use crate::corosync::Corosync;
 use crate::{PATIENCE, reload, sequence};
 use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, UpOptions, verify};
+use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions, verify};
 use std::ops::Deref;
 use std::path::PathBuf;
 
@@ -37,7 +38,7 @@ pub fn folder(name: &str) -> PathBuf {
 }
 
 /// Three members in a folder that is removed in the end.
-pub struct Group(LocalGroup);
+pub struct Group(LocalGroup, Option<Corosync>);
 
 impl Deref for Group {
     type Target = LocalGroup;
@@ -57,8 +58,25 @@ impl Group {
         options.init = Some(init);
         let made = LocalGroup::up(&dir, &options, &mut |_| {});
         // Whatever came up is cleaned up, also when the rest did not.
-        let group = LocalGroup::open(&dir).map(Group);
+        let group = LocalGroup::open(&dir).map(|group| Group(group, None));
         made.and(group).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// Moves the group to real daemons of Corosync.
+    pub fn on_corosync(mut self) -> Group {
+        self.1 = Some(Corosync::beside(&self));
+        let statement = self.set_gcs(|_| "corosync:".into());
+        let moved = self.servers[0].execute(&self.database, "changing the engine", &statement);
+        moved.unwrap_or_else(|e| panic!("{e}"));
+        self
+    }
+
+    /// Starts a member that was killed.
+    pub fn start(&self, member: &Server) -> Result<()> {
+        match &self.1 {
+            Some(corosync) => corosync.start(member),
+            None => member.start(PATIENCE),
+        }
     }
 
     /// No list has an element, and no value of the sequence is given, when a history begins.
@@ -90,6 +108,7 @@ impl Drop for Group {
                 eprintln!("--- log of member {} ---\n{tail}", server.number);
             }
         }
+        self.1 = None;
         let purged = self.stop_all(StopMode::Immediate).is_ok()
             && std::fs::remove_dir_all(&self.dir).is_ok();
         if !purged {

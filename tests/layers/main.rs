@@ -16,6 +16,7 @@ const LAYERS: [&str; 22] = [
     "left_group",
     "diverged",
     "new_copy",
+    "auto_conf",
     "replayed",
     "imsg",
     "certifier",

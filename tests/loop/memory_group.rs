@@ -1,9 +1,10 @@
 //! Several members in one thread, over loopback sockets and temporary directories.
 
 use super::server::{HELPERS, Row, Server, Shared};
-use postgres_r::coordinator::event_loop::{End, Loop, Parts, Place};
+use postgres_r::coordinator::event_loop::{End, Loop, Parts};
 use postgres_r::coordinator::io::backend::Choice;
 use postgres_r::coordinator::io::join::{JoinError, join};
+use postgres_r::coordinator::io::places::Place;
 use postgres_r::coordinator::io::start::{Site, bootstrap, restart, settle};
 use postgres_r::coordinator::message::{Capabilities, feature};
 use postgres_r::coordinator::{GroupParameters, Stats};
@@ -129,7 +130,7 @@ impl MemoryGroup {
                 }
                 !told.load(Ordering::Relaxed)
             };
-            tell.send(join(&site, &seeds, GROUP, gid, &mut go_on))
+            tell.send(join(&site, &|| seeds.clone(), GROUP, gid, &mut go_on))
                 .unwrap();
         });
         let start = Instant::now();

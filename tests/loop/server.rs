@@ -6,8 +6,10 @@ use postgres_r::changeset::decode::Changeset;
 use postgres_r::changeset::encode::Builder;
 use postgres_r::changeset::header::Header;
 use postgres_r::changeset::{Key, LockMode};
-use postgres_r::coordinator::event_loop::{Host, Place};
+use postgres_r::coordinator::event_loop::Host;
+use postgres_r::coordinator::io::listeners::Listeners;
 use postgres_r::coordinator::io::peers::Notice;
+use postgres_r::coordinator::io::places::Place;
 use postgres_r::coordinator::message::ENVELOPE_BYTES;
 use postgres_r::coordinator::{Event, Outcome, Stats};
 use postgres_r::gcs::View;
@@ -20,7 +22,6 @@ use postgres_r::writeset::read_set::Detail;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
@@ -300,12 +301,13 @@ impl Host for Shared {
     fn notice(&mut self, notice: &Notice) {
         self.0.borrow_mut().notices.push(notice.clone());
     }
-    fn new_place(&mut self) -> Option<Place> {
-        self.0.borrow_mut().place.take()
-    }
-    fn moves(&mut self, _to: &Place, listens: io::Result<SocketAddr>) -> bool {
-        self.0.borrow_mut().could_listen.push(listens.is_ok());
-        listens.is_ok()
+    fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
+        let mut server = self.0.borrow_mut();
+        let place = server.place.take()?;
+        let listens = listeners.add(place.listen);
+        server.could_listen.push(listens.is_ok());
+        listeners.keep(&[listens.ok()?]);
+        Some(place.address)
     }
     fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
         let s = self.0.borrow();

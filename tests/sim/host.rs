@@ -157,6 +157,7 @@ impl Server {
                     self.left = true;
                 }
             }
+            Effect::Swap(..) => unreachable!("no member sends one"),
             Effect::SetView(view) => {
                 ctx.check.view(&view);
                 ctx.trace(|| {

@@ -2,6 +2,8 @@
 //! they find passwords and certificates where users keep them.
 
 use super::commands::{programs, progress};
+use postgres_r::auto_conf;
+use postgres_r::gcs::options::{self, Network, Options};
 use postgres_r::local_group::server::wait_for;
 use postgres_r::local_group::{Account, LocalGroupError, Result};
 use std::fs::{self, OpenOptions};
@@ -72,22 +74,31 @@ pub fn join(from: &str, data: &Path, listen: &str, port: Option<u16>) -> Result<
     let [database, gcs, seeds] = group.split('\t').collect::<Vec<_>>()[..] else {
         return Err(LocalGroupError::new(step, "the server belongs to no group"));
     };
+    let Ok(Some(Options {
+        network: Network::Tcp { .. },
+        secret,
+    })) = options::parse(gcs)
+    else {
+        let why = format!(
+            "the group uses \"{gcs}\": take a base backup and start it, as the manual says for that engine"
+        );
+        return Err(LocalGroupError::new(step, why));
+    };
     say("copying the data");
     let place = data.display().to_string();
     programs.run("pg_basebackup", &["-d", from, "-D", &place, "-c", "fast"])?;
     // A file with the secret lies at the same place on all machines.
-    let secret = gcs
-        .split([';', ':'])
-        .find(|part| part.starts_with("secret="));
-    let secret = secret.map_or_else(String::new, |secret| format!(";{secret}"));
-    let gcs = format!("egcs:listen={listen};seeds={seeds}{secret}").replace('\'', "''");
+    let gcs = auto_conf::gcs_line(&format!(
+        "egcs:listen={listen};seeds={seeds};secret={secret}"
+    ));
     let port = port.map_or_else(String::new, |port| format!("port = {port}\n"));
-    let lines = format!("\n# by pgr join\n{port}replication_gcs = '{gcs}'\n");
+    let lines = format!("\n# by pgr join\n{port}{gcs}");
     let configuration = data.join("postgresql.conf");
     OpenOptions::new()
         .append(true)
         .open(configuration)
         .and_then(|mut file| file.write_all(lines.as_bytes()))
+        .and_then(|()| auto_conf::reset_gcs(&data))
         .map_err(failed)?;
 
     say("starting the server");

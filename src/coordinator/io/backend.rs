@@ -26,8 +26,8 @@ pub type ConnId = u64;
 pub enum Token {
     /// Waiting for the eventfd, to which other processes of this server write.
     Wake,
-    /// Accepting a connection.
-    Listener,
+    /// Accepting a connection on the socket with this number.
+    Listener(u64),
     /// Connecting to a member.
     Dial(ConnId),
     /// Receiving data.

@@ -39,7 +39,7 @@ fn pair(backend: &mut dyn Backend) -> (Rc<TcpStream>, Rc<TcpStream>) {
     let nonblocking = backend.nonblocking_sockets();
     let listener = Rc::new(net::listen("127.0.0.1:0".parse().unwrap(), nonblocking).unwrap());
     let address = listener.local_addr().unwrap();
-    backend.submit(Token::Listener, Op::Accept { listener });
+    backend.submit(Token::Listener(1), Op::Accept { listener });
     let socket = Rc::new(net::unconnected(address, address, nonblocking).unwrap());
     backend.submit(
         Token::Dial(1),
@@ -49,7 +49,7 @@ fn pair(backend: &mut dyn Backend) -> (Rc<TcpStream>, Rc<TcpStream>) {
         },
     );
     let mut others = Vec::new();
-    let Outcome::Accepted(Ok(peer)) = expect(backend, Token::Listener, &mut others) else {
+    let Outcome::Accepted(Ok(peer)) = expect(backend, Token::Listener(1), &mut others) else {
         panic!()
     };
     let Outcome::Connected(Ok(())) = expect(backend, Token::Dial(1), &mut others) else {

@@ -32,6 +32,8 @@ struct Target {
     state: State,
     /// Number of failed attempts since the last connection.
     failures: u32,
+    /// Whether one of the two has moved since the last attempt began.
+    is_stale: bool,
 }
 
 enum State {
@@ -76,20 +78,30 @@ impl Dials {
                 address: String::new(),
                 state: State::Pausing(pause),
                 failures: 0,
+                is_stale: false,
             });
             let moves = has_moved || !target.address.is_empty() && target.address != m.address;
-            if moves && self.me < m.id {
-                target.state = State::Pausing(0);
-            }
+            target.is_stale |= moves && self.me < m.id;
             target.address.clone_from(&m.address);
         }
         gone
+    }
+
+    /// Dials again as after a change of this member's address.
+    pub fn again(&mut self) {
+        for (_, target) in self.targets.range_mut(self.me..) {
+            target.is_stale = true;
+        }
     }
 
     /// Counts a tick, and appends the members that must be dialled now, with their addresses.
     pub fn tick(&mut self, now: &mut Vec<(MemberId, SocketAddr)>) {
         let mut failed = Vec::new();
         for (id, target) in &mut self.targets {
+            // An attempt at the old address ends first, or its connection could replace the new one.
+            if !matches!(target.state, State::Dialling) && std::mem::take(&mut target.is_stale) {
+                target.state = State::Pausing(0);
+            }
             let lookup = match std::mem::replace(&mut target.state, State::Dialling) {
                 State::Pausing(0) => Lookup::start(&target.address),
                 State::Pausing(ticks) => {
@@ -233,6 +245,16 @@ mod tests {
         assert_eq!((dialled(1, 1), dialled(1, 3)), (vec![2, 3], vec![3]));
         assert_eq!((dialled(2, 2), dialled(2, 1)), (vec![3], vec![]));
         assert!(dialled(3, 3).is_empty());
+    }
+
+    #[test]
+    fn a_connection_that_was_dialled_before_a_move_is_replaced() {
+        let mut dials = Dials::new(MemberId(1));
+        dials.set_view(&view(&[1, 2]));
+        assert_eq!(ticks_until(&mut dials, 2), 0);
+        dials.again();
+        dials.up(MemberId(2));
+        assert_eq!(ticks_until(&mut dials, 2), 0);
     }
 
     #[test]

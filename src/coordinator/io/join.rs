@@ -25,6 +25,9 @@ const ANSWER_TICKS: u32 = 300;
 /// Ticks between two rounds over the seeds.
 const PAUSE_TICKS: u32 = 5;
 
+/// Returns the addresses to ask. A system may take a while to find the other servers.
+pub type Seeds<'a> = &'a dyn Fn() -> Vec<String>;
+
 /// Reason why the server did not become a member.
 #[derive(Debug)]
 pub enum JoinError {
@@ -63,7 +66,7 @@ impl<E: Into<StartError>> From<E> for JoinError {
 /// the reason why the last seed did not help, if there is a new one.
 pub fn join(
     site: &Site,
-    seeds: &[String],
+    seeds: Seeds<'_>,
     group: GroupId,
     gid: Gid,
     go_on: &mut dyn FnMut(Option<&str>) -> bool,
@@ -100,7 +103,7 @@ pub fn join(
     let mut asking = Asking::new(site, group, nonces, go_on);
     asking.request = request.encode();
     loop {
-        for seed in seeds {
+        for seed in &asking.seeds(seeds)? {
             match asking.ask(seed) {
                 Ok(JoinReply::Accepted { member, .. }) => {
                     recover::create_empty(&site.fresh_log()?, group, member)?;
@@ -122,7 +125,7 @@ pub fn join(
 /// [`join`].
 pub fn secrets(
     site: &Site,
-    seeds: &[String],
+    seeds: Seeds<'_>,
     group: GroupId,
     until: u32,
     go_on: &mut dyn FnMut(Option<&str>) -> bool,
@@ -132,7 +135,7 @@ pub fn secrets(
     asking.local.incarnation = Incarnation(until);
     asking.takes_plain = false;
     loop {
-        for seed in seeds {
+        for seed in &asking.seeds(seeds)? {
             match asking.ask_secrets(seed) {
                 Ok(secrets) => return Ok(secrets),
                 Err(Ask::Stopped) => return Err(JoinError::Stopped),
@@ -157,6 +160,24 @@ pub fn answers(site: &Site, address: &str, group: GroupId) -> bool {
             let why = e.get_ref().and_then(|e| e.downcast_ref::<AuthError>());
             matches!(why, Some(AuthError::Secret | AuthError::Refused))
         }
+    }
+}
+
+/// Completes a handshake with a member, and ends the connection.
+///
+/// # Errors
+/// If nobody answers at the address, or somebody else.
+pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId) -> io::Result<()> {
+    let go_on = &mut |_: Option<&str>| true;
+    let channel = Channel::dial(&site.trust.credentials)?;
+    match Asking::new(site, group, Nonces::new()?, go_on).connect_by(address, Some(channel)) {
+        Ok((_, session)) if session.peer == member => Ok(()),
+        Ok((_, session)) => Err(io::Error::other(format!(
+            "member {} answers there",
+            session.peer
+        ))),
+        Err(Ask::Failed(e)) => Err(e),
+        Err(Ask::Stopped) => Err(ErrorKind::Interrupted.into()),
     }
 }
 
@@ -203,6 +224,14 @@ impl<'a> Asking<'a> {
             request: Bytes::new(),
             go_on,
         }
+    }
+
+    fn seeds(&mut self, seeds: Seeds<'_>) -> Result<Vec<String>, JoinError> {
+        let seeds = seeds();
+        if seeds.is_empty() {
+            self.report("the engine knows no other server in this group")?;
+        }
+        Ok(seeds)
     }
 
     fn report(&mut self, problem: &str) -> Result<(), JoinError> {

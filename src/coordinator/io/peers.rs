@@ -1,9 +1,10 @@
 //! All connections of this member: the listening socket, members that it dials, members that dial
 //! it, and servers that ask to join. Two members have at most one connection that is up.
 
-use super::backend::{Backend, ConnId, Op, Outcome, Token};
+use super::backend::{Backend, ConnId, Outcome, Token};
 use super::conn::{Arrived, Closed, Conn, Link};
 use super::dial::Dials;
+use super::listeners::Listeners;
 use super::net;
 use super::nonce::Nonces;
 use crate::gcs::egcs::auth::{Handshake, Local};
@@ -14,7 +15,7 @@ use crate::limits::HALF_OPEN_MAX;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -50,11 +51,8 @@ pub struct Peers {
     /// Members that did not answer an encrypted connection. The next one is not encrypted.
     maybe_plain: BTreeSet<MemberId>,
     nonces: Nonces,
-    listener: Rc<TcpListener>,
-    /// Whether an accept operation is pending.
-    accepting: bool,
-    /// Whether the last accept operation failed. The next one begins after a tick.
-    accept_pause: bool,
+    /// Where other members connect.
+    pub listeners: Listeners,
     conns: BTreeMap<ConnId, Conn>,
     next: ConnId,
     /// For each member, its connection that is up.
@@ -82,7 +80,6 @@ impl Peers {
         listen: SocketAddr,
         backend: &dyn Backend,
     ) -> io::Result<Peers> {
-        let listener = Rc::new(net::listen(listen, backend.nonblocking_sockets())?);
         Ok(Peers {
             dials: Dials::new(local.member),
             credentials,
@@ -90,9 +87,7 @@ impl Peers {
             maybe_plain: BTreeSet::new(),
             local,
             nonces: Nonces::new()?,
-            listener,
-            accepting: false,
-            accept_pause: false,
+            listeners: Listeners::new(listen, backend.nonblocking_sockets())?,
             conns: BTreeMap::new(),
             next: 1,
             up: BTreeMap::new(),
@@ -103,31 +98,9 @@ impl Peers {
         })
     }
 
-    /// Address of the listening socket.
-    ///
-    /// # Errors
-    /// If the socket no longer works.
-    pub fn listens_at(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-
-    /// A socket that listens on this address: the present one if it does.
-    ///
-    /// # Errors
-    /// If the address can't be used.
-    pub fn bind(&self, address: SocketAddr, backend: &dyn Backend) -> io::Result<Rc<TcpListener>> {
-        if self.listens_at()? == address {
-            return Ok(self.listener.clone());
-        }
-        net::listen(address, backend.nonblocking_sockets()).map(Rc::new)
-    }
-
-    /// Accepts connections on this socket from now on.
-    pub fn listen_on(&mut self, listener: Rc<TcpListener>, backend: &mut dyn Backend) {
-        if self.accepting && !Rc::ptr_eq(&self.listener, &listener) {
-            backend.cancel(Token::Listener);
-        }
-        self.listener = listener;
+    /// Replaces the connections that this member has dialled, because it has moved.
+    pub fn dial_again(&mut self) {
+        self.dials.again();
     }
 
     /// Whether the member is connected.
@@ -204,11 +177,7 @@ impl Peers {
     /// Begins all possible operations on all connections. Called once in each turn, so that the
     /// frames of a turn are sent together.
     pub fn drive(&mut self, backend: &mut dyn Backend) {
-        if !self.accepting && !self.accept_pause {
-            self.accepting = true;
-            let listener = self.listener.clone();
-            backend.submit(Token::Listener, Op::Accept { listener });
-        }
+        self.listeners.drive(backend);
         for conn in self.conns.values_mut() {
             conn.drive(backend);
         }
@@ -223,12 +192,10 @@ impl Peers {
         inputs: &mut Vec<Input>,
     ) {
         let (id, result) = match (token, outcome) {
-            (Token::Listener, Outcome::Accepted(result)) => {
-                self.accepting = false;
-                match result {
-                    Ok(stream) => self.accepted(stream, backend, inputs),
-                    // This is temporary: the other end has already gone, or no descriptor is left.
-                    Err(_) => self.accept_pause = true,
+            (Token::Listener(number), Outcome::Accepted(result)) => {
+                self.listeners.completed(number, result.is_err());
+                if let Ok(stream) = result {
+                    self.accepted(stream, backend, inputs);
                 }
                 return;
             }
@@ -262,7 +229,7 @@ impl Peers {
 
     /// Counts a tick: dials members, sends keep-alives, and closes silent connections.
     pub fn tick(&mut self, backend: &mut dyn Backend, inputs: &mut Vec<Input>) {
-        self.accept_pause = false;
+        self.listeners.tick();
         let mut ended = Vec::new();
         for (id, conn) in &mut self.conns {
             if let Err(why) = conn.tick() {
@@ -289,9 +256,8 @@ impl Peers {
         self.up.clear();
         self.half_open.clear();
         self.joining.clear();
-        if self.accepting {
-            backend.cancel(Token::Listener);
-        }
+        self.listeners.keep(&[]);
+        self.listeners.drive(backend);
     }
 
     /// Whether the kernel has accepted everything that was queued.
@@ -309,7 +275,7 @@ impl Peers {
     ) -> io::Result<()> {
         let socket = Rc::new(net::unconnected(
             address,
-            self.listener.local_addr()?,
+            self.listeners.main(),
             backend.nonblocking_sockets(),
         )?);
         let shake = Handshake::dial(self.local.clone(), member, self.nonces.fresh()?);

@@ -9,6 +9,7 @@ use crate::gcs::egcs::tls;
 use crate::ids::GroupId;
 use crate::limits::{HANDSHAKE_TICKS, SECRET_BYTES, SILENCE_TICKS};
 use std::io::{Read, Write};
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 struct End {
@@ -47,7 +48,7 @@ impl End {
     }
 
     fn address(&self) -> SocketAddr {
-        self.peers.listener.local_addr().unwrap()
+        self.peers.listeners.main()
     }
 
     fn turn(&mut self) {

@@ -2,13 +2,13 @@
 //!
 //! A numeric address needs no lookup. For a name, the system's resolver can block for seconds if a
 //! name server is unreachable. In this time the member could lose its leadership. So a separate
-//! thread looks up each name. Members that use Corosync or Spread have an address of their own kind there.
+//! thread looks up each name. Members that use a system such as Corosync have an address of their own kind there.
 
-use super::quiet_thread;
+use super::quiet_thread::Task;
 use super::systems::Server;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::task::Poll;
 
 /// A lookup.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub enum Lookup {
     /// The result was available at once.
     Known(io::Result<SocketAddr>),
     /// The lookup is running. [`Lookup::poll`] returns its result.
-    Running(Receiver<io::Result<SocketAddr>>),
+    Running(Task<SocketAddr>),
 }
 
 impl Lookup {
@@ -28,26 +28,18 @@ impl Lookup {
         if Server::at(address).is_some() {
             return Lookup::Known(first(address));
         }
-        let (answer, receiver) = channel();
         let address = address.to_owned();
-        let started = quiet_thread::spawn("pgr resolver", move || {
-            // This fails if the caller no longer waits for the result.
-            let _ = answer.send(first(&address));
-        });
-        match started {
-            Ok(()) => Lookup::Running(receiver),
-            Err(e) => Lookup::Known(Err(e)),
-        }
+        let look = move || first(&address).map_err(|e| e.to_string());
+        Lookup::Running(Task::spawn("pgr resolver", look))
     }
 
     /// Returns the result, or the lookup itself if it is still running.
     pub fn poll(self) -> Result<io::Result<SocketAddr>, Lookup> {
         match self {
             Lookup::Known(answer) => Ok(answer),
-            Lookup::Running(receiver) => match receiver.try_recv() {
-                Ok(answer) => Ok(answer),
-                Err(TryRecvError::Empty) => Err(Lookup::Running(receiver)),
-                Err(TryRecvError::Disconnected) => Ok(Err(io::Error::other("the resolver died"))),
+            Lookup::Running(task) => match task.poll() {
+                Poll::Ready(answer) => Ok(answer.map_err(io::Error::other)),
+                Poll::Pending => Err(Lookup::Running(task)),
             },
         }
     }
@@ -60,7 +52,7 @@ impl Lookup {
 /// If the name doesn't exist, or the port is missing.
 pub fn first(address: &str) -> io::Result<SocketAddr> {
     if let Some(server) = Server::at(address) {
-        return server.reach();
+        return server.reach(None);
     }
     let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     address.to_socket_addrs()?.next().ok_or_else(none)

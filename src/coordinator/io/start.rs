@@ -9,9 +9,9 @@ use super::log::LogFiles;
 use super::nonce::Nonces;
 use super::peers::Peers;
 use super::reread::Reread;
-use super::systems::{self, Server};
 use crate::coordinator::event_loop::Parts;
 use crate::coordinator::message::{Capabilities, feature};
+use crate::coordinator::swap::message::RECORD_FILE;
 use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters};
 use crate::gcs::egcs::auth::{Local, kind};
 use crate::gcs::egcs::disk::{Disk, FileDisk};
@@ -259,12 +259,7 @@ fn listen(local: Local, site: &Site, backend: &dyn Backend) -> Result<Peers, Sta
     let failed = |e| StartError::Io(format!("listen on {}", site.listen), e);
     let credentials = site.trust.credentials.clone();
     let peers = Peers::new(local, credentials, site.takes_plain(), site.listen, backend);
-    let peers = peers.map_err(failed)?;
-    if Server::at(&site.address).is_some() {
-        let listens = peers.listens_at().and_then(systems::listens_at);
-        listens.map_err(failed)?;
-    }
-    Ok(peers)
+    peers.map_err(failed)
 }
 
 /// Whether this member is a voter in the newest checkpoint. If it became a voter later, it starts
@@ -294,6 +289,9 @@ pub fn forget(dir: &Path) -> Result<(), StartError> {
     if Identity::load(&disk)?.is_some() {
         disk.remove(egcs::members::IDENTITY_FILE).map_err(failed)?;
         disk.sync_dir().map_err(failed)?;
+    }
+    if dir.join(RECORD_FILE).exists() {
+        disk.remove(RECORD_FILE).map_err(failed)?;
     }
     empty_log(&dir.join(LOG_DIR)).map(drop)
 }

@@ -487,10 +487,7 @@ impl Gcs for Node {
     fn settle_at(&mut self, address: &str) {
         let me = self.config.me;
         let known = self.order.members().get(&me);
-        if self.life != Life::Running
-            || !self.ticks.is_multiple_of(RETRY_TICKS)
-            || known.is_none_or(|m| m.address == address)
-        {
+        if self.life != Life::Running || known.is_none_or(|m| m.address == address) {
             return;
         }
         if self.is_leader() {

@@ -14,6 +14,7 @@ use super::{index_builds, libraries, maintenance, reindex, remove_member};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::{schema, transaction, trigger};
 use crate::coordinator::message::feature;
+use crate::coordinator::swap::plan::Value;
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::{backend, query, relation, shmem, sys};
 use crate::process::channel::control;
@@ -162,6 +163,9 @@ fn utility(
     if let Some((database, number)) = removes_member(statement) {
         return remove_member::remove(database, number, top_level).map(|()| None);
     }
+    if let Some((database, values)) = sets_gcs(statement) {
+        return super::set_gcs::set(database, &values, top_level).map(|()| None);
+    }
     if !membership::enabled() {
         server_wide::begin(statement, context)?;
     }
@@ -291,6 +295,28 @@ fn is_option<'a>(statement: *mut sys::Node, first: &CStr, second: &CStr) -> Opti
     let option = nodes(alter.options).next()?;
     // SAFETY: the statement names a database.
     reads(option, first, second).then(|| unsafe { CStr::from_ptr(alter.dbname) })
+}
+
+/// Returns the database and the values of ALTER DATABASE ... SET REPLICATION GCS. The grammar makes options of them: each
+/// value, and behind it its member if it has one.
+fn sets_gcs<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, Vec<Value>)> {
+    let database = is_option(statement, c"replication", c"gcs")?;
+    let mut values: Vec<Value> = Vec::new();
+    for option in nodes(altered_database(statement)?.options).skip(1) {
+        // SAFETY: see `reads`.
+        unsafe {
+            let arg = node::<sys::DefElem>(option).arg;
+            match arg.as_ref()?.type_ {
+                sys::T_String => {
+                    let value = CStr::from_ptr(node::<sys::String>(arg).sval);
+                    values.push((value.to_string_lossy().into_owned(), None));
+                }
+                sys::T_Integer => values.last_mut()?.1 = Some(node::<sys::Integer>(arg).ival),
+                _ => return None,
+            }
+        }
+    }
+    Some((database, values))
 }
 
 /// Returns the database and the number of ALTER DATABASE ... REMOVE MEMBER NUMBER n, which PostgreSQL

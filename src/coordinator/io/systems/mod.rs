@@ -1,5 +1,5 @@
-//! Group communication systems that carry the connections of members: the one that this process has joined, and the
-//! addresses of servers in it.
+//! Group communication systems that carry the connections of members: those that this process has joined, and the
+//! addresses of servers in them.
 
 pub mod carrier;
 mod tunnel;
@@ -11,17 +11,28 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tunnel::Tunnel;
 
-/// What this process has joined. No lock is held while it joins, because the coordinator's loop must not wait.
-static JOINED: Mutex<Option<(Network, Arc<Tunnel>)>> = Mutex::new(None);
+type Joined = Vec<(Network, Arc<Tunnel>)>;
 
-fn joined() -> MutexGuard<'static, Option<(Network, Arc<Tunnel>)>> {
+/// What this process has joined, the preferred system first. No lock is held while it joins, because the coordinator's
+/// loop must not wait.
+static JOINED: Mutex<Joined> = Mutex::new(Vec::new());
+
+fn joined() -> MutexGuard<'static, Joined> {
     JOINED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A server in one of these systems. Its address is `SYSTEM:node=NUMBER`; no host has such a port.
+fn tunnel(network: &Network) -> Option<Arc<Tunnel>> {
+    joined()
+        .iter()
+        .find(|(there, _)| there == network)
+        .map(|(_, tunnel)| Arc::clone(tunnel))
+}
+
+/// A server in one of these systems. Its address is `ENGINE:node=NUMBER`; no host has such a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Server {
-    system: &'static str,
+    /// Name of the system.
+    pub engine: &'static str,
     node: Node,
 }
 
@@ -30,32 +41,33 @@ impl Server {
     #[must_use]
     pub fn at(address: &str) -> Option<Server> {
         let (name, node) = address.split_once(":node=")?;
-        let system = ENGINES.into_iter().find(|s| *s == name)?;
+        let engine = ENGINES.into_iter().find(|engine| *engine == name)?;
         let node = node.parse().ok()?;
-        Some(Server { system, node })
+        Some(Server { engine, node })
     }
 
-    fn address(self) -> String {
-        format!("{}:node={}", self.system, self.node)
-    }
-
-    /// Returns an address at which the server can be reached.
+    /// Returns an address at which the server can be reached: in this network, or else in the first one of its engine
+    /// that has it.
     ///
     /// # Errors
     /// If it is not there.
-    pub fn reach(self) -> io::Result<SocketAddr> {
-        let (system, tunnel) = tunnel()?;
-        if system != self.system {
-            let message = format!("this server is in {system}, and not in {}", self.system);
-            return Err(io::Error::other(message));
+    pub fn reach(self, only: Option<&Network>) -> io::Result<SocketAddr> {
+        let fits = |there: &Network| {
+            there.engine() == self.engine && only.is_none_or(|only| only == there)
+        };
+        let mut found = Err(io::Error::other(format!(
+            "this server is not in {}",
+            self.engine
+        )));
+        for (_, tunnel) in joined().iter().filter(|(there, _)| fits(there)) {
+            found = found.or_else(|_| tunnel.reach(self.node));
         }
-        tunnel.reach(self.node)
+        found
     }
 }
 
-fn tunnel() -> io::Result<(&'static str, Arc<Tunnel>)> {
-    let joined = joined().as_ref().map(|(n, t)| (n.engine(), Arc::clone(t)));
-    joined.ok_or_else(|| io::Error::other("this server has joined no such system"))
+fn address(network: &Network, node: Node) -> String {
+    format!("{}:node={node}", network.engine())
 }
 
 /// Joins a system, unless this process is in it, and returns the address of this server there.
@@ -63,34 +75,44 @@ fn tunnel() -> io::Result<(&'static str, Arc<Tunnel>)> {
 /// # Errors
 /// If it can't be joined.
 pub fn join(network: &Network) -> io::Result<String> {
-    let is_joined = joined().as_ref().is_some_and(|(there, _)| there == network);
-    if !is_joined {
-        *joined() = None;
-        let there = network.clone();
-        let tunnel = Tunnel::new(Box::new(move || carrier::join(&there)))?;
-        *joined() = Some((network.clone(), tunnel));
+    if let Some(tunnel) = tunnel(network) {
+        return Ok(address(network, tunnel.me()));
     }
-    let (system, tunnel) = tunnel()?;
-    let node = tunnel.me();
-    Ok(Server { system, node }.address())
+    let there = network.clone();
+    let tunnel = Tunnel::new(Box::new(move || carrier::join(&there)))?;
+    let me = tunnel.me();
+    joined().push((network.clone(), tunnel));
+    Ok(address(network, me))
 }
 
-/// Addresses of the other servers that are there now.
-///
-/// # Errors
-/// If this process has joined no system.
-pub fn others() -> io::Result<Vec<String>> {
-    let (system, tunnel) = tunnel()?;
-    let others = tunnel.others().into_iter();
-    Ok(others
-        .map(|node| Server { system, node }.address())
-        .collect())
+/// Leaves all systems but these, which are preferred in this order.
+pub fn keep(networks: &[&Network]) {
+    let rank = |there: &Network| networks.iter().position(|network| *network == there);
+    let mut joined = joined();
+    for (_, tunnel) in joined.extract_if(.., |(there, _)| rank(there).is_none()) {
+        tunnel.close();
+    }
+    joined.sort_by_key(|(there, _)| rank(there));
 }
 
-/// Passes connections from other servers to this address.
-///
-/// # Errors
-/// If this process has joined no system.
-pub fn listens_at(listener: SocketAddr) -> io::Result<()> {
-    tunnel().map(|(_, tunnel)| tunnel.listens_at(listener))
+/// Addresses of the other servers that are in a system now.
+#[must_use]
+pub fn others(network: &Network) -> Vec<String> {
+    let others = tunnel(network)
+        .into_iter()
+        .flat_map(|tunnel| tunnel.others());
+    others.map(|node| address(network, node)).collect()
+}
+
+/// Why a system that was joined can't be used now.
+#[must_use]
+pub fn problem(network: &Network) -> Option<String> {
+    tunnel(network)?.problem()
+}
+
+/// Passes connections from other servers in a system to this address.
+pub fn listens_at(network: &Network, listener: SocketAddr) {
+    if let Some(tunnel) = tunnel(network) {
+        tunnel.listens_at(listener);
+    }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -38,9 +38,10 @@ struct Shared {
     doors: BTreeMap<Node, Arc<TcpListener>>,
     /// Why the system can't be used now.
     problem: Option<String>,
+    is_closed: bool,
 }
 
-/// This server's part of the system. The thread ends a second after the last reference to this value.
+/// This server's part of the system. The thread runs until [`Tunnel::close`].
 pub struct Tunnel {
     me: Node,
     shared: Mutex<Shared>,
@@ -60,8 +61,8 @@ impl Tunnel {
             wake: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
         });
         let worker = Worker::new(carrier, &tunnel)?;
-        let weak = Arc::downgrade(&tunnel);
-        quiet_thread::spawn("pgr tunnel", move || run(&weak, worker, &join))?;
+        let there = Arc::clone(&tunnel);
+        quiet_thread::spawn("pgr tunnel", move || run(&there, worker, &join))?;
         Ok(tunnel)
     }
 
@@ -109,6 +110,18 @@ impl Tunnel {
             .collect()
     }
 
+    /// Why the system can't be used now.
+    pub fn problem(&self) -> Option<String> {
+        self.shared().problem.clone()
+    }
+
+    /// Has the thread leave the system and end.
+    pub fn close(&self) {
+        self.shared().is_closed = true;
+        // This fails only if the thread has been woken already.
+        let _ = self.wake.write(1);
+    }
+
     fn shared(&self) -> MutexGuard<'_, Shared> {
         // No code can panic halfway through a change.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
@@ -116,19 +129,19 @@ impl Tunnel {
 }
 
 /// Main function of the thread.
-fn run(tunnel: &Weak<Tunnel>, mut worker: Worker, join: &Join) {
-    while let Err(lost) = worker.run(tunnel) {
+fn run(there: &Tunnel, mut worker: Worker, join: &Join) {
+    while let Err(lost) = worker.run(there) {
         drop(worker);
         let mut problem = lost;
         worker = loop {
-            let Some(there) = tunnel.upgrade() else {
-                return;
-            };
             there.shared().present.clear();
             there.shared().problem = Some(problem.to_string());
             // Nothing tells when the system is back.
             thread::sleep(PAUSE);
-            match join().and_then(|carrier| Worker::new(carrier, &there)) {
+            if there.shared().is_closed {
+                return;
+            }
+            match join().and_then(|carrier| Worker::new(carrier, there)) {
                 Ok(worker) => break worker,
                 Err(e) => problem = e,
             }
@@ -187,14 +200,14 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Runs until the tunnel is dropped. An error means that the system is lost.
-    fn run(&mut self, tunnel: &Weak<Tunnel>) -> io::Result<()> {
-        while let Some(there) = tunnel.upgrade() {
+    /// Runs until the tunnel is closed. An error means that the system is lost.
+    fn run(&mut self, there: &Tunnel) -> io::Result<()> {
+        while !there.shared().is_closed {
             let doors = there.shared().doors.clone();
-            for (source, events) in self.wait(&there, &doors)? {
+            for (source, events) in self.wait(there, &doors)? {
                 match source {
                     Source::Wake => drop(there.wake.read()),
-                    Source::Carrier => self.receive(&there)?,
+                    Source::Carrier => self.receive(there)?,
                     Source::Door(node) => {
                         let is_there = there.shared().present.contains(&node);
                         self.accept(node, &doors[&node], is_there);

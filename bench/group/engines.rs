@@ -1,0 +1,72 @@
+//! The same group on one engine after the other.
+
+#[path = "../../tests/daemons/corosync.rs"]
+mod corosync;
+#[path = "../../tests/daemons/mod.rs"]
+mod daemons;
+
+use crate::comparison::median;
+use crate::measure::{Run, Script, run};
+use crate::setups::Setups;
+use corosync::Corosync;
+use daemons::Daemons;
+use std::fmt::Write as _;
+
+/// Returns a table of latency and throughput, for the engines whose real daemons are there.
+pub fn measure(setups: &Setups, rounds: u32, seconds: u32) -> String {
+    setups.lift_quotas();
+    let group = &setups.group;
+    let setup = setups
+        .all
+        .iter()
+        .find(|s| s.name == "group all")
+        .expect("engines need the set-up \"group all\"");
+    let mut engines = vec![("egcs", group.set_gcs(|s| group.tcp_gcs(s)))];
+    let corosync = Corosync::is_available().then(|| Corosync::beside(group));
+    engines.extend(
+        corosync
+            .iter()
+            .map(|_| ("corosync", group.set_gcs(|_| "corosync:".into()))),
+    );
+    let real = ["spread", "ensemble", "appia"]
+        .map(|engine| (engine, Daemons::real(engine, group.servers.len())));
+    for (engine, daemons) in &real {
+        engines.extend(
+            daemons
+                .iter()
+                .map(|d| (*engine, group.set_gcs(|s| d.gcs(s.number, "bench")))),
+        );
+    }
+    let swap = |statement: &str| {
+        let done = group.servers[0].execute(&group.database, "changing the engine", statement);
+        done.unwrap_or_else(|e| panic!("{e}"));
+    };
+    let mut runs: Vec<(&str, [Run; 2])> = Vec::new();
+    for _ in 0..rounds {
+        for (engine, statement) in &engines {
+            swap(statement);
+            runs.push((
+                engine,
+                [1, 12].map(|clients| run(setup, Script::Simple, clients, seconds)),
+            ));
+        }
+    }
+    swap(&engines[0].1);
+    let mut table = format!(
+        "{:<10} {:>16} {:>18}\n",
+        "engine", "ms of 1 client", "tps of 12 clients"
+    );
+    for (engine, _) in engines {
+        let runs = || {
+            runs.iter()
+                .filter(|(of, _)| *of == engine)
+                .map(|(_, runs)| runs)
+        };
+        let (ms, tps) = (
+            median(runs().map(|r| r[0].latency_ms)),
+            median(runs().map(|r| r[1].tps)),
+        );
+        let _ = writeln!(table, "{engine:<10} {ms:>16.2} {tps:>18.0}");
+    }
+    table
+}

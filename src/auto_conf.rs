@@ -1,0 +1,72 @@
+//! `replication_gcs` in `postgresql.auto.conf`, which PostgreSQL lets other programs change.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+const NAME: &str = "postgresql.auto.conf";
+const SETTING: &str = "replication_gcs";
+
+/// Sets the value durably, as ALTER SYSTEM does. The caller keeps that statement out meanwhile.
+pub fn set_gcs(data_dir: &Path, value: &str) -> io::Result<()> {
+    let content = match fs::read(data_dir.join(NAME)) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    let content = [without_gcs(&content), gcs_line(value).into()].concat();
+    crate::group_file::replace(data_dir, NAME, &content)
+}
+
+/// Takes the value of the original out of a copy that does not run yet.
+pub fn reset_gcs(data_dir: &Path) -> io::Result<()> {
+    let file = data_dir.join(NAME);
+    match fs::read(&file) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        read => fs::write(file, without_gcs(&read?)),
+    }
+}
+
+/// The setting as a line of a configuration file.
+#[must_use]
+pub fn gcs_line(value: &str) -> String {
+    let quoted = value
+        .replace('\\', "\\\\")
+        .replace('\'', "''")
+        .replace('\n', "\\n");
+    format!("{SETTING} = '{quoted}'\n")
+}
+
+fn without_gcs(content: &[u8]) -> Vec<u8> {
+    let sets_it = |line: &[u8]| {
+        let name = line
+            .trim_ascii_start()
+            .split(|b| b" \t='".contains(b))
+            .next();
+        name.is_some_and(|name| name.eq_ignore_ascii_case(SETTING.as_bytes()))
+    };
+    let lines = content.split_inclusive(|b| *b == b'\n');
+    let mut rest: Vec<u8> = lines
+        .filter(|line| !sets_it(line))
+        .flatten()
+        .copied()
+        .collect();
+    if rest.last().is_some_and(|b| *b != b'\n') {
+        rest.push(b'\n');
+    }
+    rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_lines_stay_and_the_value_stays_text() {
+        let content = b"# replication_gcs\r\n Replication_GCS='a'\r\nreplication_gcs 'b'\nreplication_gcs.x = '\xe4'";
+        assert_eq!(
+            without_gcs(content),
+            b"# replication_gcs\r\nreplication_gcs.x = '\xe4'\n"
+        );
+        assert_eq!(gcs_line("a'\\\nb"), "replication_gcs = 'a''\\\\\\nb'\n");
+    }
+}

@@ -1,0 +1,115 @@
+//! `ALTER DATABASE ... SET REPLICATION GCS`, between its session and the coordinator. Only one session runs it at a time.
+
+use super::members::Text;
+use super::sync::{AtomicU32, AtomicU64, Ordering};
+use crate::ids::MemberId;
+use crate::limits::{MEMBERS_MAX, SWAP_TEXT_BYTES_MAX};
+use std::collections::BTreeMap;
+
+/// How far the statement is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stage {
+    /// No session waits.
+    Idle,
+    /// Set by the session, after the settings.
+    Asked,
+    /// All members can use them.
+    Prepared,
+    /// Set by the session, which can't be cancelled any more.
+    Decided,
+    /// Nothing changes. The answer says why.
+    Refused,
+    /// The group has moved. The answer lists the members that have not yet.
+    Switched,
+    /// The group may or may not move.
+    Unknown,
+}
+
+const STAGES: [Stage; 7] = [
+    Stage::Idle,
+    Stage::Asked,
+    Stage::Prepared,
+    Stage::Decided,
+    Stage::Refused,
+    Stage::Switched,
+    Stage::Unknown,
+];
+
+type LongText = Text<{ SWAP_TEXT_BYTES_MAX / 8 }>;
+
+/// The request and its answer.
+#[repr(C)]
+#[derive(Debug)]
+pub struct SwapRequest {
+    /// Number of the request, above a byte with its stage. So no answer reaches a later request.
+    state: AtomicU64,
+    /// Ends with 0, unless it is full.
+    members: [AtomicU32; MEMBERS_MAX],
+    settings: [LongText; MEMBERS_MAX],
+    /// Written by the coordinator before the stage.
+    pub answer: LongText,
+}
+
+impl SwapRequest {
+    pub(super) fn new() -> SwapRequest {
+        SwapRequest {
+            state: AtomicU64::new(0),
+            members: std::array::from_fn(|_| AtomicU32::new(0)),
+            settings: std::array::from_fn(|_| Text::new()),
+            answer: Text::new(),
+        }
+    }
+
+    /// Number and stage of the last request.
+    #[must_use]
+    pub fn state(&self) -> (u64, Stage) {
+        let state = self.state.load(Ordering::SeqCst);
+        (state >> 8, STAGES[(state & 0xff) as usize])
+    }
+
+    /// Begins the next request.
+    pub fn ask(&self, settings: &BTreeMap<MemberId, String>) {
+        // If the coordinator still reads the settings of the last request, nobody decides for what it has read.
+        self.end();
+        let mut settings = settings.iter();
+        for (member, text) in self.members.iter().zip(&self.settings) {
+            let (id, setting) = settings
+                .next()
+                .map_or((0, ""), |(id, setting)| (id.0, setting));
+            member.store(id.into(), Ordering::Relaxed);
+            text.set(setting);
+        }
+        self.state
+            .store(pack(self.state().0 + 1, Stage::Asked), Ordering::SeqCst);
+    }
+
+    /// What the session has asked for.
+    #[must_use]
+    pub fn settings(&self) -> BTreeMap<MemberId, String> {
+        let members = self
+            .members
+            .iter()
+            .map(|m| MemberId(m.load(Ordering::Relaxed) as u16));
+        members
+            .take_while(|member| member.0 != 0)
+            .zip(self.settings.iter().map(Text::get))
+            .collect()
+    }
+
+    /// Goes to another stage, unless the state has changed since it was read.
+    pub fn advance(&self, (number, from): (u64, Stage), to: Stage) {
+        let (from, to) = (pack(number, from), pack(number, to));
+        let _ = self
+            .state
+            .compare_exchange(from, to, Ordering::SeqCst, Ordering::SeqCst);
+    }
+
+    /// The session waits no more.
+    pub fn end(&self) {
+        self.state.fetch_and(!0xff, Ordering::SeqCst);
+    }
+}
+
+fn pack(number: u64, stage: Stage) -> u64 {
+    number << 8 | stage as u64
+}

@@ -1,0 +1,96 @@
+//! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap (`src/coordinator/swap`).
+
+use super::{Claim, not_in_block, privileged, replicated};
+use crate::coordinator::message::feature;
+use crate::coordinator::swap::plan::{self, Value};
+use crate::group_state::GroupState;
+use crate::ids::MemberId;
+use crate::imsg::swap::Stage;
+use crate::pg::backend::HeldInterrupts;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{elog, latch, sys};
+use crate::process::channel::control;
+use crate::worker::commit;
+use std::ffi::CStr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often the session looks how far the swap is.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Moves the group, and returns when all members that are there have moved.
+pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
+    privileged("change the engine of")?;
+    not_in_block(top_level, c"ALTER DATABASE ... SET REPLICATION GCS")?;
+    replicated(name)?;
+    if commit::state() != Some(GroupState::Online) {
+        return Err(commit::closed(commit::state()));
+    }
+    if control().features.load(Ordering::Relaxed) < feature::HOT_SWAP.into() {
+        let message = "cannot change the engine while a member of the replication group has an earlier release";
+        return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
+    }
+    let members: Vec<MemberId> = control().members.get().iter().map(|m| m.id).collect();
+    let settings = plan::settings(values, &members)
+        .map_err(|wrong| PgError::new("22023", wrong.message).hint(wrong.hint))?;
+    let _claim = Claim::take()?;
+    control().swap.ask(&settings);
+    let outcome = await_swap();
+    control().swap.end();
+    outcome
+}
+
+fn await_swap() -> Result<()> {
+    let request = &control().swap;
+    // After the decision a cancel would tell the client what is not so. The coordinator bounds that time.
+    let mut held = None;
+    loop {
+        let has_coordinator = matches!(
+            commit::state(),
+            Some(GroupState::Online | GroupState::NoQuorum)
+        );
+        let state = request.state();
+        match state.1 {
+            Stage::Refused => return Err(refused(&request.answer.get())),
+            Stage::Switched => {
+                tell_of_rest(&request.answer.get());
+                return Ok(());
+            }
+            Stage::Prepared if has_coordinator => {
+                held.get_or_insert_with(HeldInterrupts::new);
+                request.advance(state, Stage::Decided);
+            }
+            Stage::Asked | Stage::Decided if has_coordinator => {}
+            Stage::Idle | Stage::Asked | Stage::Prepared => {
+                return Err(refused("the coordinator has ended"));
+            }
+            Stage::Decided | Stage::Unknown => {
+                let message = "it is unknown whether the replication group changes its engine";
+                return Err(PgError::new("08007", message)
+                    .detail("This member has lost the group after the change was decided.")
+                    .hint("Keep both engines running. When the group is back, pg_stat_replication_members shows which one it uses."));
+            }
+        }
+        latch::sleep_interruptible(
+            Some(RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+        )?;
+    }
+}
+
+fn refused(why: &str) -> PgError {
+    PgError::new(
+        "58000",
+        format!("could not change the engine of the replication group: {why}"),
+    )
+    .detail("Nothing has changed on any member.")
+}
+
+fn tell_of_rest(members: &str) {
+    if !members.is_empty() {
+        let news = format!(
+            "keep the former engine running until these members have moved, too: {members}"
+        );
+        elog::log(sys::WARNING, &news);
+    }
+}
