@@ -17,9 +17,11 @@ mod rng;
 mod scenario;
 mod server;
 mod session;
+mod system;
+mod tunnel;
 mod world;
 
-use scenario::Plant;
+use scenario::{Plant, Transport};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,14 +34,15 @@ fn variable(name: &str) -> Option<u64> {
     })
 }
 
-fn run(seed: u64, plant: Plant, tracing: bool) -> Result<Summary, String> {
-    catch_unwind(AssertUnwindSafe(|| World::new(seed, plant, tracing).run())).map_err(|panic| {
-        match panic.downcast::<String>() {
-            Ok(text) => *text,
-            Err(other) => other
-                .downcast_ref::<&str>()
-                .map_or("panic".into(), |s| (*s).to_string()),
-        }
+fn run(seed: u64, transport: Transport, plant: Plant) -> Result<Summary, String> {
+    catch_unwind(AssertUnwindSafe(|| {
+        World::new(seed, transport, plant, false).run()
+    }))
+    .map_err(|panic| match panic.downcast::<String>() {
+        Ok(text) => *text,
+        Err(other) => other
+            .downcast_ref::<&str>()
+            .map_or("panic".into(), |s| (*s).to_string()),
     })
 }
 
@@ -47,6 +50,7 @@ fn run(seed: u64, plant: Plant, tracing: bool) -> Result<Summary, String> {
 fn run_all(
     first: u64,
     count: u64,
+    transport: Transport,
     plant: Plant,
     failures_max: usize,
 ) -> (Vec<(u64, String)>, Summary) {
@@ -62,7 +66,7 @@ fn run_all(
                     if seed >= first + count || failures.lock().unwrap().len() >= failures_max {
                         return;
                     }
-                    match run(seed, plant, false) {
+                    match run(seed, transport, plant) {
                         Ok(one) => {
                             let mut sum = sum.lock().unwrap();
                             sum.committed += one.committed;
@@ -80,7 +84,9 @@ fn run_all(
             });
         }
     });
-    (failures.into_inner().unwrap(), sum.into_inner().unwrap())
+    let mut failures = failures.into_inner().unwrap();
+    failures.sort();
+    (failures, sum.into_inner().unwrap())
 }
 
 /// Panics of single seeds are caught and told at the end.
@@ -96,17 +102,26 @@ fn quietly<T>(f: impl FnOnce() -> T) -> T {
 
 #[test]
 fn seeds() {
+    seeds_over(Transport::Tcp);
+}
+
+#[test]
+fn seeds_over_systems() {
+    seeds_over(Transport::System);
+}
+
+fn seeds_over(transport: Transport) {
     let count = variable("SEEDS").unwrap_or(if cfg!(debug_assertions) { 300 } else { 10_000 });
     let first = variable("FIRST").unwrap_or(1);
     let begin = std::time::Instant::now();
-    let (failures, sum) = quietly(|| run_all(first, count, Plant::None, 5));
+    let (failures, sum) = quietly(|| run_all(first, count, transport, Plant::None, 5));
     println!(
-        "{count} seeds from {first} in {:.1?}: {sum:?}",
+        "{count} seeds over {transport:?} from {first} in {:.1?}: {sum:?}",
         begin.elapsed()
     );
     for (seed, why) in &failures {
         println!(
-            "seed {seed}: {why}\n  SEED={seed} cargo test --profile assert --test sim replay -- --nocapture"
+            "seed {seed}: {why}\n  SEED={seed} OVER={transport:?} cargo test --profile assert --test sim replay -- --nocapture"
         );
     }
     assert!(
@@ -136,20 +151,28 @@ fn seeds() {
 /// SEED it shows that a seed is one history.
 #[test]
 fn replay() {
-    match variable("SEED") {
-        Some(seed) => println!("{:?}", World::new(seed, Plant::None, true).run()),
-        None => {
-            let hash = |seed| World::new(seed, Plant::None, false).run().hash;
-            for seed in 1..20 {
-                assert_eq!(hash(seed), hash(seed), "seed {seed} is not one history");
-            }
+    if let Some(seed) = variable("SEED") {
+        let transport = match std::env::var("OVER") {
+            Ok(over) if over.eq_ignore_ascii_case("system") => Transport::System,
+            _ => Transport::Tcp,
+        };
+        return println!("{:?}", World::new(seed, transport, Plant::None, true).run());
+    }
+    for transport in [Transport::Tcp, Transport::System] {
+        let hash = |seed| World::new(seed, transport, Plant::None, false).run().hash;
+        for seed in 1..20 {
+            assert_eq!(hash(seed), hash(seed), "seed {seed} is not one history");
         }
     }
 }
 
-/// A bug that was put in is found within some hundred seeds.
 fn caught(plant: Plant, seeds: u64, said: &[&str]) {
-    let (failures, _) = quietly(|| run_all(1, seeds, plant, 1));
+    caught_over(Transport::Tcp, plant, seeds, said);
+}
+
+/// A bug that was put in is found within some hundred seeds.
+fn caught_over(transport: Transport, plant: Plant, seeds: u64, said: &[&str]) {
+    let (failures, _) = quietly(|| run_all(1, seeds, transport, plant, 1));
     let Some((seed, why)) = failures.first() else {
         panic!("{plant:?} was not caught in {seeds} seeds");
     };
@@ -206,4 +229,23 @@ fn plants_are_caught() {
         100,
         &["another verdict", "another checkpoint", "the reference"],
     );
+}
+
+#[test]
+fn trust_in_a_system_is_caught() {
+    let caught = |plant, said| caught_over(Transport::System, plant, 1000, said);
+    caught(
+        Plant::TrustsDelivery,
+        &["lost", "another message", "committed here"],
+    );
+    caught(
+        Plant::TrustsMessages,
+        &[
+            "another message",
+            "other content",
+            "Checksum",
+            "of the group log",
+        ],
+    );
+    caught(Plant::TrustsViews, &["the group never"]);
 }

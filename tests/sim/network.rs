@@ -14,6 +14,10 @@ impl World {
     /// Frames on their way; nothing for whom there is no connection.
     pub fn route(&mut self) {
         for (from, to, bytes) in std::mem::take(&mut self.ctx.sends) {
+            if self.ctx.scenario.system.is_some() {
+                self.send_through_tunnel(from, to, bytes);
+                continue;
+            }
             let Some(site) = self.site_of(to) else {
                 continue;
             };
@@ -47,6 +51,9 @@ impl World {
     }
 
     pub fn connect_all(&mut self) {
+        if self.ctx.scenario.system.is_some() {
+            return self.watch_tunnels();
+        }
         for a in 0..self.servers.len() {
             for b in a + 1..self.servers.len() {
                 let (one, other) = (&self.servers[a], &self.servers[b]);
@@ -74,8 +81,9 @@ impl World {
         }
     }
 
-    /// A connection breaks. Some of what is under way still arrives, in both directions.
+    /// A connection breaks, or the daemon of `a` ends. Some of what is under way still arrives, in both directions.
     pub fn disconnect(&mut self, a: usize, b: usize) {
+        self.lose_daemon(a);
         self.break_up(a, b, true);
     }
 
@@ -103,6 +111,7 @@ impl World {
 
     /// Nobody is there any more to whom something could arrive.
     pub fn close_all(&mut self, site: usize) {
+        self.tunnels.remove(&site);
         for other in 0..self.servers.len() {
             if other == site {
                 continue;

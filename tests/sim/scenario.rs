@@ -1,6 +1,7 @@
 //! What a seed decides before the first event: size, pace, faults.
 
 use crate::rng::Rng;
+use crate::system::{Flaws, SYSTEMS};
 use postgres_r::coordinator::GroupParameters;
 
 /// A bug put in on purpose, to show that the checkers see it.
@@ -35,11 +36,27 @@ pub enum Plant {
     EarlyAnswer,
     /// One member reads some of the delivered changesets differently.
     WrongVerdict,
+    /// What a system has taken counts as being with its receivers.
+    TrustsDelivery,
+    /// What a system delivers counts as whole and in order.
+    TrustsMessages,
+    /// A connection counts as alive until a system says that its other end is gone.
+    TrustsViews,
+}
+
+/// How members reach each other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Transport {
+    Tcp,
+    /// One of [`SYSTEMS`].
+    System,
 }
 
 #[derive(Clone, Debug)]
 pub struct Scenario {
     pub plant: Plant,
+    /// The system that carries the connections, if one does.
+    pub system: Option<Flaws>,
     /// Members that the group is born with.
     pub members: usize,
     pub sessions: u32,
@@ -102,7 +119,7 @@ impl Scenario {
         self.keep_bytes < KEEP_ALL
     }
 
-    pub fn of(rng: &mut Rng, plant: Plant) -> Scenario {
+    pub fn of(rng: &mut Rng, transport: Transport, plant: Plant) -> Scenario {
         let calm = rng.per_mille(150);
         let weight = |rng: &mut Rng, max| {
             if rng.per_mille(500) {
@@ -131,6 +148,7 @@ impl Scenario {
         };
         Scenario {
             plant,
+            system: (transport == Transport::System).then(|| rng.pick(&SYSTEMS)),
             members: rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]),
             sessions: rng.between(1, 4) as u32,
             helpers: rng.between(1, 3) as u32,

@@ -5,9 +5,11 @@ use crate::database::Database;
 use crate::link::Link;
 use crate::model::GROUP;
 use crate::rng::Rng;
-use crate::scenario::{Plant, Scenario};
+use crate::scenario::{Plant, Scenario, Transport};
 use crate::server::Server;
+use crate::tunnel::Tunnel;
 use bytes::Bytes;
+use postgres_r::coordinator::io::systems::carrier::Arrival;
 use postgres_r::coordinator::{Event, Outcome};
 use postgres_r::gcs::egcs::log::{Checkpoint, Member};
 use postgres_r::gcs::egcs::members::JoinReply;
@@ -75,6 +77,17 @@ pub enum Happening {
         from: MemberId,
         bytes: Bytes,
     },
+    /// A system delivers something to a client.
+    Arrival {
+        site: usize,
+        client: u64,
+        arrival: Arrival,
+    },
+    ToEngine {
+        site: usize,
+        life: u64,
+        input: Input,
+    },
     Connect,
     Start {
         site: usize,
@@ -109,6 +122,8 @@ impl Happening {
                 way: (_, to), life, ..
             } => Some((to, Some(life))),
             Frame { way: (_, to), .. } => Some((to, None)),
+            Arrival { site, .. } => Some((site, None)),
+            ToEngine { site, life, .. } => Some((site, Some(life))),
             AskToJoin { site, life } | CopyAgain { site, life } => Some((site, Some(life))),
             Connect | Start { .. } | GoOn { .. } | Heal | Fault => None,
         }
@@ -205,6 +220,8 @@ pub struct World {
     pub ctx: Context,
     pub servers: Vec<Server>,
     pub links: BTreeMap<(usize, usize), Link>,
+    /// In place of links, if a system carries the connections.
+    pub tunnels: BTreeMap<usize, Tunnel>,
     /// Ordered pairs between which nothing passes, silently.
     pub blocked: BTreeSet<(usize, usize)>,
     pub paused: BTreeMap<usize, Pause>,
@@ -232,9 +249,9 @@ pub struct Summary {
 }
 
 impl World {
-    pub fn new(seed: u64, plant: Plant, tracing: bool) -> World {
+    pub fn new(seed: u64, transport: Transport, plant: Plant, tracing: bool) -> World {
         let mut rng = Rng::new(seed);
-        let scenario = Scenario::of(&mut rng, plant);
+        let scenario = Scenario::of(&mut rng, transport, plant);
         let xids_left = scenario.transactions;
         let ctx = Context {
             now: 0,
@@ -268,6 +285,7 @@ impl World {
             ctx,
             servers,
             links: BTreeMap::new(),
+            tunnels: BTreeMap::new(),
             blocked: BTreeSet::new(),
             paused: BTreeMap::new(),
             stopped: None,
@@ -458,6 +476,12 @@ impl World {
                 from,
                 bytes,
             } => self.frame(way, epoch, number, from, bytes),
+            Happening::Arrival {
+                site,
+                client,
+                arrival,
+            } => self.arrival(site, client, arrival),
+            Happening::ToEngine { site, input, .. } => servers[site].input(ctx, input),
             Happening::Connect => {
                 self.connect_all();
                 self.ctx.later(50, Happening::Connect);
