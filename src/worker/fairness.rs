@@ -11,6 +11,12 @@ use crate::pg::guard::Result;
 use crate::pg::{backend, transaction};
 use crate::process::channel;
 use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+/// A member is in step if it shows what was ordered within this time.
+const IN_STEP: Duration = Duration::from_millis(100);
+/// A member may never get in step. Its session gets through after it has waited so often for what was ordered.
+const CATCH_UP_ROUNDS: u32 = 5;
 
 /// History of the session's transactions.
 #[derive(Clone, Copy, Default)]
@@ -101,6 +107,7 @@ pub fn wants() -> bool {
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.
 /// Without a group the result is `None`, and the transaction continues without a reservation.
 pub fn ask() -> Result<Option<Gid>> {
+    await_in_step()?;
     let mut record = RECORD.get();
     record.asked = transaction::local_id();
     record.holds = true;
@@ -111,6 +118,20 @@ pub fn ask() -> Result<Option<Gid>> {
         relations,
         waits: true,
     })
+}
+
+/// Waits while this member lags. With a reservation, the writers of all other members would wait for that, too.
+fn await_in_step() -> Result<()> {
+    for _ in 0..CATCH_UP_ROUNDS {
+        let Some(gid) = consistency::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
+            break;
+        };
+        let begun = Instant::now();
+        if !consistency::await_visible(gid)? || begun.elapsed() < IN_STEP {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Requests a reservation just before the multicast, if the changeset has keys for these whole

@@ -145,6 +145,43 @@ fn a_schema_change_after_other_work_gets_through_at_once() {
     group.assert_identical();
 }
 
+#[test]
+fn a_member_that_lags_catches_up_before_it_reserves() {
+    let group = group(
+        "lagging",
+        2,
+        &format!("{SCHEMA} CREATE EXTENSION injection_points"),
+    );
+    let point = "'replication-commit-visible'";
+    group.execute(
+        1,
+        &format!("SELECT injection_points_attach({point}, 'wait')"),
+    );
+    beside_a_stream(&group, |stream| {
+        stream.await_commits(5);
+        let mut client = group.client(1);
+        let migration = std::thread::spawn(move || {
+            client.batch_execute("ALTER TABLE hot ADD COLUMN more int4")
+        });
+        let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationConsistency'";
+        group.await_value(&group.servers[0], waits, 1);
+        stream.await_turns(100);
+        assert_eq!(stream.refused.load(Relaxed), 0);
+        let mut client = group.client(1);
+        client
+            .batch_execute(&format!("SELECT injection_points_detach({point})"))
+            .expect("detach");
+        wait_for(PATIENCE, || {
+            // This fails when no helper waits any more.
+            let _ = client.batch_execute(&format!("SELECT injection_points_wakeup({point})"));
+            migration.is_finished().then_some(())
+        })
+        .expect("it gets through");
+        migration.join().expect("a thread").expect("the migration");
+    });
+    group.assert_identical();
+}
+
 /// A session that has lost until its member has the table reserved, and is in the transaction for which.
 fn reserve(group: &TestGroup, stream: &Stream) -> Client {
     let mut client = group.client(1);
