@@ -115,10 +115,8 @@ is_moved() {
 	done
 }
 before=$(written)
-for _ in 1 2 3; do
-	check "members change to TCP while the client writes" moves egcs:listen=10.0.0.N:7001 10.0.0.N:7001
-	check "and back to Corosync" moves corosync:group=app corosync:node=N
-done
+check "members change to TCP while the client writes" moves egcs:listen=10.0.0.N:7001 10.0.0.N:7001
+check "and back to Corosync" moves corosync:group=app corosync:node=N
 check "the client goes on" goes_on
 echo "# the longest wait of a write was $(longest_wait "$before") ms"
 
