@@ -4,11 +4,13 @@
 //! effects. Then it sleeps, which it does in one place only. PostgreSQL is behind the trait
 //! [`Host`].
 
+use super::commit_delay::CommitDelay;
 use super::io::backend::{Backend, Completion, Op, Outcome as Done, Token};
 use super::io::listeners::Listeners;
 use super::io::log::{LogFailure, LogFiles};
 use super::io::peers::{Notice, Peers};
 use super::io::reread::Reread;
+use super::io::run_queue::RunQueue;
 use super::message::feature;
 use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats};
 use crate::gcs::egcs::tls::Trust;
@@ -37,8 +39,16 @@ pub trait Host {
     fn woken(&mut self);
     /// Announces that the loop will sleep, so that senders write to the eventfd. Then checks for
     /// messages once more, and returns `false` if there are any. If `work_waits` is true,
-    /// changesets wait for a free helper, so helpers must also wake the loop.
-    fn prepare_to_sleep(&mut self, work_waits: bool) -> bool;
+    /// changesets wait for a free helper, so helpers must also wake the loop. Of the next `commits`
+    /// sessions that commit, only the last one does.
+    fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool;
+    /// Wakes the processes that got messages in this turn. Any earlier, they would take the processor from the loop, and
+    /// find only the first of their messages.
+    fn flush(&mut self) {}
+    /// Longest time for which a commit waits for others ([`CommitDelay`]).
+    fn commit_delay(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Announces that the loop is awake, so senders need not wake it.
     fn awake(&mut self);
     /// Appends the events of workers, helpers and the server in their order. Where the core needs
@@ -135,6 +145,10 @@ pub struct Loop<H, G> {
     /// Whether a [`Token::Wake`] operation is pending.
     wake_armed: bool,
     next_tick: Instant,
+    delay: CommitDelay,
+    run_queue: RunQueue,
+    /// How many more messages the engine waits for, and for how long.
+    awaited: Option<(usize, Duration)>,
     end: Option<End>,
     // Buffers of one turn. Between two turns only `events` may have content.
     completions: Vec<Completion>,
@@ -173,6 +187,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             wake,
             wake_armed: false,
             next_tick: Instant::now() + tick(),
+            delay: CommitDelay::default(),
+            run_queue: RunQueue::open(),
+            awaited: None,
             end: None,
             completions: Vec::new(),
             inputs: Vec::new(),
@@ -203,6 +220,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.host.collect(&mut self.events);
             self.settle();
             self.peers.drive(&mut *self.backend);
+            self.host.flush();
         }
         if self.end.is_none() {
             self.sleep(sleep_max);
@@ -234,6 +252,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             while let Some(event) = self.events.pop_front() {
                 self.step(event);
             }
+            self.awaited = self.delay.awaits(self.gcs.backlog(), Instant::now());
+            self.gcs.hold(self.awaited.is_some());
             self.gcs.drain(&mut self.outputs);
             let quiet = self.outputs.is_empty();
             for output in std::mem::take(&mut self.outputs) {
@@ -346,6 +366,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         // If this process was suspended, that time must not count as silence of the others.
         self.next_tick = (self.next_tick + tick()).max(now);
+        let starved = self.run_queue.share(now).unwrap_or_default();
+        self.delay.tick(self.host.commit_delay(), starved);
         self.inputs.push(Input::Tick);
         self.events.push_back(Event::Tick);
         self.peers.tick(&mut *self.backend, &mut self.inputs);
@@ -378,12 +400,13 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.backend.submit(Token::Wake, Op::Readable { fd });
         }
         let until_tick = self.next_tick.saturating_duration_since(Instant::now());
+        let (commits, delay) = self.awaited.unwrap_or((1, Duration::MAX));
         let work_waits = self.core.work_waits();
         let idle = self.events.is_empty()
             && self.inputs.is_empty()
-            && self.host.prepare_to_sleep(work_waits);
+            && self.host.prepare_to_sleep(work_waits, commits as u32);
         let timeout = if idle {
-            until_tick.min(sleep_max)
+            until_tick.min(sleep_max).min(delay)
         } else {
             Duration::ZERO
         };

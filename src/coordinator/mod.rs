@@ -4,6 +4,7 @@
 mod availability;
 pub mod backoff;
 mod capabilities;
+mod commit_delay;
 pub mod comparison;
 pub mod compatibility;
 mod deliver;

@@ -162,6 +162,17 @@ pub enum Refused {
     NotPrimary,
 }
 
+/// Messages on their way into the order: this member's, and on the leader those of all.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Backlog {
+    /// Number of those that were not passed on yet.
+    pub waiting: usize,
+    /// Number of those that were, and are not delivered.
+    pub under_way: usize,
+    /// At least the size of those that wait.
+    pub bytes: usize,
+}
+
 /// An engine for group communication.
 pub trait Gcs {
     /// Queues a message for the total order, and returns its id with the next number of this
@@ -171,6 +182,10 @@ pub trait Gcs {
     /// Asks for [`Event::ReadBarrier`] with this number. A later call replaces an earlier one. There is
     /// no answer while this member knows no leader.
     fn read_barrier(&mut self, number: u64);
+    /// The messages that are not delivered yet.
+    fn backlog(&self) -> Backlog;
+    /// Whether messages wait from now on, so that more of them share an entry of the log.
+    fn hold(&mut self, holds: bool);
     /// Passes an input to the engine. [`Gcs::drain`] returns the effects.
     fn step(&mut self, input: Input);
     /// Appends the outputs to `out`.

@@ -82,7 +82,7 @@ pub struct Control {
     pub apply_queue: AtomicU32,
     /// Multicasts of this member that have no verdict yet. Written by the coordinator.
     pub in_flight: AtomicU32,
-    /// 1 while the coordinator sleeps or is about to sleep. See `wake.rs`.
+    /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See `wake.rs`.
     pub coordinator_sleeping: AtomicU32,
     /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
     pub work_waits: AtomicU32,
@@ -591,13 +591,35 @@ pub(crate) mod tests {
         use crate::imsg::wake;
         let region = Region::new(130, 16);
         let shared = region.shared();
-        assert!(wake::prepare_sleep(shared, false));
+        assert!(wake::prepare_sleep(shared, false, 1));
         wake::notify(shared, SlotNo(129));
-        assert!(!wake::prepare_sleep(shared, false));
+        assert!(!wake::prepare_sleep(shared, false, 1));
         let mut seen = Vec::new();
         wake::take_dirty(shared, |s| seen.push(s));
         assert_eq!(seen, [SlotNo(129)]);
-        assert!(wake::prepare_sleep(shared, false));
+        assert!(wake::prepare_sleep(shared, false, 1));
         wake::end_sleep(shared.control());
+    }
+
+    #[test]
+    fn the_last_awaited_commit_wakes_the_coordinator_and_so_does_other_news() {
+        use crate::imsg::wake;
+        let region = Region::new(4, 16);
+        let shared = region.shared();
+        let sleeps = || {
+            shared
+                .control()
+                .coordinator_sleeping
+                .load(crate::imsg::sync::Ordering::SeqCst)
+                != 0
+        };
+        for (awaited, last) in [(2, wake::notify_commit as fn(_, _)), (9, wake::notify)] {
+            assert!(wake::prepare_sleep(shared, false, awaited));
+            wake::notify_commit(shared, SlotNo(1));
+            assert!(sleeps());
+            last(shared, SlotNo(2));
+            assert!(!sleeps());
+            wake::take_dirty(shared, drop);
+        }
     }
 }

@@ -22,6 +22,19 @@ pub fn note(shared: Shared, slot: SlotNo) {
     }
 }
 
+/// As [`notify`], for the changeset of a commit. It wakes the coordinator only if that waits for no further ones.
+pub fn notify_commit(shared: Shared, slot: SlotNo) {
+    mark(shared, slot);
+    let one_less = |awaited| (awaited > 1).then(|| awaited - 1);
+    let sleeping = &shared.control().coordinator_sleeping;
+    if sleeping
+        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
+        .is_err()
+    {
+        wake(shared.control());
+    }
+}
+
 fn mark(shared: Shared, slot: SlotNo) {
     let word = &shared.dirty()[slot.0 as usize / 64];
     word.fetch_or(1 << (slot.0 % 64), Ordering::SeqCst);
@@ -31,8 +44,8 @@ fn mark(shared: Shared, slot: SlotNo) {
 pub fn wake(control: &Control) {
     // The load comes after the caller's stores. Either the coordinator sees them before it sleeps,
     // or this sees that it sleeps.
-    if control.coordinator_sleeping.load(Ordering::SeqCst) == 1
-        && control.coordinator_sleeping.swap(0, Ordering::SeqCst) == 1
+    if control.coordinator_sleeping.load(Ordering::SeqCst) != 0
+        && control.coordinator_sleeping.swap(0, Ordering::SeqCst) != 0
     {
         let fd = control.wake_fd.load(Ordering::Relaxed).cast_signed();
         if fd >= 0 {
@@ -45,13 +58,15 @@ pub fn wake(control: &Control) {
 }
 
 /// Called by the coordinator before it sleeps. Returns false if a message has arrived that it must
-/// read first. `work_waits`: changesets wait for a free helper.
-pub fn prepare_sleep(shared: Shared, work_waits: bool) -> bool {
+/// read first. `work_waits`: changesets wait for a free helper. `commits`: so many wake it, at least 1.
+pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
     let control = shared.control();
     control
         .work_waits
         .store(work_waits.into(), Ordering::SeqCst);
-    control.coordinator_sleeping.store(1, Ordering::SeqCst);
+    control
+        .coordinator_sleeping
+        .store(commits, Ordering::SeqCst);
     if shared.dirty().iter().any(|w| w.load(Ordering::SeqCst) != 0) {
         control.coordinator_sleeping.store(0, Ordering::SeqCst);
         return false;

@@ -17,6 +17,9 @@ pub static mut pgr_takes_part: bool = false;
 /// `replication_helpers`.
 #[unsafe(no_mangle)]
 pub static mut replication_helpers: c_int = 4;
+/// `replication_commit_delay`, in milliseconds.
+#[unsafe(no_mangle)]
+pub static mut replication_commit_delay: c_int = 5;
 /// `replication_imessage_buffers`, in blocks.
 #[unsafe(no_mangle)]
 pub static mut replication_imessage_buffers: c_int = 8192;
@@ -314,6 +317,13 @@ pub fn reload_if_asked() -> Result<()> {
 #[must_use]
 pub fn reloads() -> u32 {
     RELOADS.get()
+}
+
+/// `replication_commit_delay`.
+#[must_use]
+pub fn commit_delay() -> Duration {
+    // SAFETY: as in `gcs`.
+    Duration::from_millis(unsafe { replication_commit_delay }.unsigned_abs().into())
 }
 
 /// Fails if ALTER SYSTEM could not change `replication_gcs`.

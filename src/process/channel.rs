@@ -86,8 +86,12 @@ pub fn set_phase(next: Phase) {
 
 /// Sends a request to the coordinator.
 pub fn request(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
+    let notify = match message {
+        ToCoordinator::Multicast { .. } => wake::notify_commit,
+        _ => wake::notify,
+    };
     slot().requests_up.push(message.into())?;
-    wake::notify(shmem::shared(), shmem::my_slot());
+    notify(shmem::shared(), shmem::my_slot());
     Ok(())
 }
 

@@ -35,6 +35,7 @@ use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 unsafe extern "C" {
     fn pgr_shim_postmaster_lives() -> bool;
@@ -364,9 +365,17 @@ impl Host for PgHost {
         let _ = nix::unistd::read(fd, &mut [0; 8]);
     }
 
-    fn prepare_to_sleep(&mut self, work_waits: bool) -> bool {
+    fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool {
         // Waiting work may need memory, which helpers release when they finish.
-        wake::prepare_sleep(self.shared, work_waits || self.outbox.has_work())
+        wake::prepare_sleep(self.shared, work_waits || self.outbox.has_work(), commits)
+    }
+
+    fn flush(&mut self) {
+        self.outbox.wake();
+    }
+
+    fn commit_delay(&self) -> Duration {
+        guc::commit_delay()
     }
 
     fn awake(&mut self) {

@@ -32,6 +32,8 @@ pub struct Outbox {
     work: VecDeque<Work>,
     /// The last chains that were sent to each helper.
     sent: BTreeMap<u32, VecDeque<Chain>>,
+    /// Processes that have messages, and were not woken yet.
+    to_wake: Vec<SlotNo>,
 }
 
 impl Outbox {
@@ -45,6 +47,7 @@ impl Outbox {
             answers: VecDeque::new(),
             work: VecDeque::new(),
             sent: BTreeMap::new(),
+            to_wake: Vec::new(),
         }
     }
 
@@ -68,8 +71,14 @@ impl Outbox {
             return;
         }
         if self.shared.control().logged.wait(gid, to.0) != Wait::Registered {
-            latch::wake(to);
+            self.to_wake.push(to);
         }
+    }
+
+    /// Wakes the workers that have passed, and the helpers that have got work.
+    pub fn wake(&mut self) {
+        self.to_wake.dedup();
+        self.to_wake.drain(..).for_each(latch::wake);
     }
 
     /// Tries again to send answers whose queue was full.
@@ -120,16 +129,6 @@ impl Outbox {
 
     /// Sends work as long as there is memory. An error means that the protocol was violated.
     pub fn send_work(&mut self, helpers: &Helpers) -> Result<(), String> {
-        // A helper that gets several changesets is woken once, after the last one.
-        let mut to_wake = None;
-        let done = self.send_all(helpers, &mut to_wake);
-        if let Some(slot) = to_wake {
-            latch::wake(slot);
-        }
-        done
-    }
-
-    fn send_all(&mut self, helpers: &Helpers, to_wake: &mut Option<SlotNo>) -> Result<(), String> {
         while let Some(next) = self.work.front() {
             let Some(slot) = helpers.slot(next.helper) else {
                 // The helper has ended, and its work will be withdrawn.
@@ -148,9 +147,7 @@ impl Outbox {
                 }
                 return Err("the queue of a helper is full: it was given too much".into());
             }
-            if let Some(other) = to_wake.replace(slot).filter(|other| *other != slot) {
-                latch::wake(other);
-            }
+            self.to_wake.push(slot);
             if let Some(chain) = chain {
                 let sent = self.sent.entry(helper).or_default();
                 sent.push_back(chain);

@@ -71,6 +71,8 @@ pub struct Scenario {
     /// Writes to the log that take seconds, per mille.
     pub disk_stalls: u64,
     pub think_max: u64,
+    /// Ticks during which messages wait for others, per mille.
+    pub holds: u64,
     /// Frames lost on a connection that stays up, per mille.
     pub loss: u64,
     /// Milliseconds between faults, on average; 0 is never.
@@ -158,6 +160,7 @@ impl Scenario {
             disk_delay_max: rng.pick(&[1, 5, 20, 150]),
             disk_stalls: if calm { 0 } else { rng.pick(&[0, 0, 5, 50]) },
             think_max: rng.pick(&[5, 30, 100]),
+            holds: rng.pick(&[0, 0, 300]),
             loss: if calm {
                 0
             } else {

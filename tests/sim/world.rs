@@ -14,7 +14,7 @@ use postgres_r::coordinator::{Event, Outcome};
 use postgres_r::gcs::egcs::log::{Checkpoint, Member};
 use postgres_r::gcs::egcs::members::JoinReply;
 use postgres_r::gcs::egcs::recover;
-use postgres_r::gcs::{Input, TICK_MS};
+use postgres_r::gcs::{Gcs, Input, TICK_MS};
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, MemberId};
 use std::cmp::Reverse;
@@ -438,6 +438,9 @@ impl World {
         let servers = &mut self.servers;
         match what {
             Happening::Tick { site, life } => {
+                if let Some(running) = &mut servers[site].running {
+                    running.node.hold(ctx.rng.per_mille(ctx.scenario.holds));
+                }
                 servers[site].input(ctx, Input::Tick);
                 servers[site].event(ctx, Event::Tick);
                 servers[site].impatient_clients(ctx);

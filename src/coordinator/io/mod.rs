@@ -15,6 +15,7 @@ mod poll;
 pub mod quiet_thread;
 pub mod reread;
 pub mod resolve;
+pub mod run_queue;
 pub mod secret;
 mod segments;
 pub mod start;

@@ -12,7 +12,7 @@ use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
-use crate::gcs::{Event, Gcs, Input, Output, Refused, View};
+use crate::gcs::{Backlog, Event, Gcs, Input, Output, Refused, View};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
     CHANGESET_BYTES_MAX, ELECTION_TICKS, FRAME_PART_BYTES, HEARTBEAT_TICKS, LOG_RECORD_BYTES_MAX,
@@ -113,6 +113,8 @@ pub struct Node {
     pub(super) view: View,
     pub(super) outbox: Outbox,
     pub(super) proposals: Proposals,
+    /// See [`Gcs::hold`].
+    pub(super) holds: bool,
     /// Members, and other servers that are connected. The next tick drops the rest.
     pub(super) peers: BTreeMap<MemberId, Peer>,
     /// Requests to join that arrived here, by connection, with their age in ticks.
@@ -222,6 +224,7 @@ impl Node {
             out: Vec::new(),
             outbox: Outbox::default(),
             proposals: Proposals::default(),
+            holds: false,
             peers: BTreeMap::new(),
             joins: BTreeMap::new(),
             removals: BTreeSet::new(),
@@ -416,6 +419,23 @@ impl Gcs for Node {
             incarnation: self.config.incarnation,
             number: self.outbox.push(payload),
         })
+    }
+
+    fn backlog(&self) -> Backlog {
+        let own = self.outbox.backlog();
+        if !self.is_leader() {
+            return own;
+        }
+        let all = self.proposals.backlog();
+        Backlog {
+            waiting: own.waiting + all.waiting,
+            under_way: all.under_way,
+            bytes: own.bytes + all.bytes,
+        }
+    }
+
+    fn hold(&mut self, holds: bool) {
+        self.holds = holds;
     }
 
     fn step(&mut self, input: Input) {

@@ -1,6 +1,7 @@
 //! Messages on their way into the total order. Each member keeps its own until they are delivered.
 //! The leader keeps those of all members until they are proposed.
 
+use crate::gcs::Backlog;
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, IN_FLIGHT_MAX, OUTBOX_BYTES_MAX, PROPOSALS_BYTES_MAX,
@@ -60,6 +61,16 @@ impl Outbox {
         self.items.is_empty()
     }
 
+    /// The messages that are not delivered.
+    pub fn backlog(&self) -> Backlog {
+        let under_way = (self.next - self.first) as usize;
+        Backlog {
+            waiting: self.items.len() - under_way,
+            under_way,
+            bytes: self.bytes,
+        }
+    }
+
     /// Sends again from this number on, or from the oldest message if that is later.
     pub fn rewind(&mut self, number: u64) {
         self.next = number.clamp(self.first, self.next);
@@ -88,6 +99,8 @@ impl Outbox {
 pub struct Proposals {
     queue: VecDeque<(MessageId, Bytes)>,
     bytes: usize,
+    /// Messages of the last entry, less those that were delivered since.
+    under_way: usize,
     /// Last message accepted from each member.
     last: BTreeMap<MemberId, (Incarnation, u64)>,
 }
@@ -142,6 +155,16 @@ impl Proposals {
         let seen = (id.incarnation, id.number);
         let last = self.last.entry(id.member).or_insert(seen);
         *last = seen.max(*last);
+        self.under_way = self.under_way.saturating_sub(1);
+    }
+
+    /// The messages that are not delivered.
+    pub fn backlog(&self) -> Backlog {
+        Backlog {
+            waiting: self.queue.len(),
+            under_way: self.under_way,
+            bytes: self.bytes,
+        }
     }
 
     /// Whether there is nothing to propose.
@@ -162,6 +185,47 @@ impl Proposals {
             self.bytes -= payload.len();
             batch.extend(self.queue.pop_front());
         }
+        self.under_way = batch.len();
+        // The others apply and commit consecutive changesets of a member together. Members keep the order in which they
+        // came, because the first one wins a conflict.
+        let mut members = Vec::new();
+        for (id, _) in &batch {
+            if !members.contains(&id.member) {
+                members.push(id.member);
+            }
+        }
+        batch.sort_by_key(|(id, _)| members.iter().position(|member| *member == id.member));
         batch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_has_the_messages_of_each_member_together() {
+        let mut proposals = Proposals::default();
+        for (member, number) in [(3, 1), (1, 1), (3, 2), (2, 1), (1, 2)] {
+            let id = MessageId {
+                member: MemberId(member),
+                incarnation: Incarnation(1),
+                number,
+            };
+            assert_eq!(proposals.offer(id, Bytes::new()), Offered::Taken);
+        }
+        let entry: Vec<_> = proposals
+            .take()
+            .iter()
+            .map(|(id, _)| (id.member.0, id.number))
+            .collect();
+        assert_eq!(entry, [(3, 1), (3, 2), (1, 1), (1, 2), (2, 1)]);
+        assert_eq!(
+            proposals.backlog(),
+            Backlog {
+                under_way: 5,
+                ..Backlog::default()
+            }
+        );
     }
 }

@@ -58,6 +58,9 @@ impl Node {
                 self.proposals.begin(self.order.seen());
             }
         }
+        if self.holds && !self.is_leader() {
+            return;
+        }
         let incarnation = self.config.incarnation;
         while let Some((first, payloads)) = self.outbox.take() {
             if let Some(leader) = self.other_leader() {
@@ -87,7 +90,7 @@ impl Node {
     /// Proposes queued messages. A single message is proposed immediately. While an entry is in
     /// flight, messages are collected for the next one.
     fn propose(&mut self) {
-        while self.is_leader() && !self.proposals.is_empty() {
+        while self.is_leader() && !self.holds && !self.proposals.is_empty() {
             let log = &self.raft.raft.raft_log;
             let under_way = log.last_index() - log.committed;
             if under_way >= PIPELINE_ENTRIES_MAX || self.raft.raft.lead_transferee.is_some() {

@@ -1,0 +1,120 @@
+//! Group commit for servers that are short of processor time.
+//!
+//! An entry of the log costs every member a flush and several wake-ups, however many changesets it has. While processes wait
+//! for a processor anyway, it is quicker for all to let more sessions reach their COMMIT first. With processor time to spare, or
+//! with few sessions, a delay would only add latency, so there is none.
+
+use crate::gcs::Backlog;
+use std::time::{Duration, Instant};
+
+/// The server is short of processor time if the coordinator waits for it for this part of the time.
+const STARVED_FROM: f64 = 0.1;
+/// With fewer commits at a time, none is delayed.
+const SIBLINGS_MIN: usize = 5;
+/// From this size on, the cost of an entry is that of its bytes.
+const BYTES_MAX: usize = 64 << 10;
+
+/// Decides whether messages wait for others.
+#[derive(Debug, Default)]
+pub struct CommitDelay {
+    /// Longest time for which a message waits.
+    longest: Duration,
+    /// Moving average of the part of the time in which the coordinator waits for a processor.
+    starved: f64,
+    /// Most messages that were on their way at a time, in this tick and in the one before.
+    peaks: [usize; 2],
+    /// Until when the next batch is collected.
+    until: Option<Instant>,
+}
+
+impl CommitDelay {
+    /// Counts a tick, in which the coordinator has waited for a processor for this part of the time.
+    pub fn tick(&mut self, longest: Duration, starved: f64) {
+        self.longest = longest;
+        self.starved += (starved.min(1.0) - self.starved) / 4.0;
+        self.peaks = [0, self.peaks[0]];
+    }
+
+    /// How many more messages the next batch waits for, and for how long. `None` if it does not wait.
+    pub fn awaits(&mut self, backlog: Backlog, now: Instant) -> Option<(usize, Duration)> {
+        self.peaks[0] = self.peaks[0].max(backlog.waiting + backlog.under_way);
+        let peak = self.peaks[0].max(self.peaks[1]);
+        if backlog.waiting == 0 {
+            self.until = None;
+            return None;
+        }
+        if self.starved < STARVED_FROM || peak < SIBLINGS_MIN || backlog.bytes >= BYTES_MAX {
+            return None;
+        }
+        // The other sessions keep the processors busy while the batch is ordered.
+        let missing = (peak * 4 / 5).saturating_sub(backlog.waiting);
+        let left = self
+            .until
+            .get_or_insert(now + self.longest)
+            .saturating_duration_since(now);
+        (missing > 0 && !left.is_zero()).then_some((missing, left))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONGEST: Duration = Duration::from_millis(5);
+
+    fn backlog(waiting: usize, under_way: usize) -> Backlog {
+        Backlog {
+            waiting,
+            under_way,
+            bytes: 100,
+        }
+    }
+
+    fn after_a_batch(messages: usize, longest: Duration, starved: f64) -> CommitDelay {
+        let mut delay = CommitDelay::default();
+        (0..10).for_each(|_| delay.tick(longest, starved));
+        assert_eq!(delay.awaits(backlog(0, messages), Instant::now()), None);
+        delay
+    }
+
+    #[test]
+    fn a_batch_waits_for_most_sessions_and_for_a_bounded_time() {
+        let (mut delay, now) = (after_a_batch(10, LONGEST, 0.5), Instant::now());
+        assert_eq!(delay.awaits(backlog(1, 0), now), Some((7, LONGEST)));
+        assert_eq!(
+            delay.awaits(backlog(7, 0), now + LONGEST / 2),
+            Some((1, LONGEST / 2))
+        );
+        assert_eq!(delay.awaits(backlog(8, 0), now), None);
+        assert_eq!(delay.awaits(backlog(7, 0), now + LONGEST), None);
+        assert_eq!(delay.awaits(backlog(0, 7), now + LONGEST), None);
+        assert_eq!(
+            delay.awaits(backlog(1, 7), now + LONGEST),
+            Some((7, LONGEST))
+        );
+    }
+
+    #[test]
+    fn nothing_waits_without_a_reason() {
+        let (one, now) = (backlog(1, 0), Instant::now());
+        assert_eq!(after_a_batch(4, LONGEST, 0.5).awaits(one, now), None);
+        assert_eq!(after_a_batch(10, LONGEST, 0.05).awaits(one, now), None);
+        assert_eq!(
+            after_a_batch(10, Duration::ZERO, 0.5).awaits(one, now),
+            None
+        );
+        let mut delay = after_a_batch(10, LONGEST, 0.5);
+        assert_eq!(
+            delay.awaits(
+                Backlog {
+                    bytes: BYTES_MAX,
+                    ..one
+                },
+                now
+            ),
+            None
+        );
+        (0..2).for_each(|_| delay.tick(LONGEST, 0.5));
+        assert_eq!(delay.awaits(one, now), None, "the others have gone");
+    }
+}
