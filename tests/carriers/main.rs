@@ -1,4 +1,5 @@
-//! The carriers against fake daemons, and against the real ones that the environment names (see `tests/daemons`).
+//! The carriers against fake daemons, and against the real ones that the environment names (see `tests/daemons`). Those need a
+//! network namespace: `unshare -n sh -c 'ip link set lo up && cargo test --offline --test carriers'`.
 
 mod conformance;
 #[path = "../daemons/mod.rs"]

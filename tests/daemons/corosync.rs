@@ -129,7 +129,12 @@ impl Corosync {
             nix::unistd::sethostname(format!("m{}", server.number)).expect("a host name");
             let made = Command::new("sh")
                 .args(["-c", MACHINE])
-                .arg(self.home(server)).args([&self.dir, &server.bin].into_iter().flat_map(|dir| dir.parent()))
+                .arg(self.home(server))
+                .args(
+                    [&self.dir, &server.bin]
+                        .into_iter()
+                        .flat_map(|dir| dir.parent()),
+                )
                 .output()
                 .expect("sh");
             assert!(
