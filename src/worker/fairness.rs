@@ -2,7 +2,7 @@
 //! transaction, the member reserves the relations of the conflicts. From then on, no transaction
 //! of another member can win there.
 
-use super::consistency;
+use super::{consistency, fragments};
 use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::imsg::message::ToCoordinator;
@@ -107,6 +107,8 @@ pub fn wants() -> bool {
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.
 /// Without a group the result is `None`, and the transaction continues without a reservation.
 pub fn ask() -> Result<Option<Gid>> {
+    // Writers must not wait for what other members have left to do of earlier statements.
+    fragments::settle()?;
     await_in_step()?;
     let mut record = RECORD.get();
     record.asked = transaction::local_id();

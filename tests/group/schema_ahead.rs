@@ -62,6 +62,34 @@ fn other_tables_are_written_while_members_build_an_index() {
 }
 
 #[test]
+fn a_table_is_not_locked_while_members_work_on_earlier_statements() {
+    let group = group(
+        "ahead-lock",
+        2,
+        &format!("{SCHEMA} {}; {SLOW}", insert(1, 30_000)),
+    );
+    group.execute(2, "SELECT injection_points_attach('index-entry', 'wait')");
+    let mut client = group.client(1);
+    let sql = "BEGIN; CREATE TABLE copy AS TABLE big; CREATE INDEX ON copy (slow(id))";
+    client.batch_execute(sql).expect(sql);
+    let builds = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'index-entry'";
+    group.await_value(&group.servers[1], builds, 1);
+    let alters =
+        std::thread::spawn(move || client.batch_execute("ALTER TABLE small ADD more int4; COMMIT"));
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationCoordinatorReply'";
+    group.await_value(&group.servers[0], waits, 1);
+    for number in [2, 1] {
+        group.execute(
+            number,
+            &format!("UPDATE small SET v = 1 WHERE id = {number}"),
+        );
+    }
+    group.execute(2, "SELECT injection_points_detach('index-entry'); SELECT injection_points_wakeup('index-entry')");
+    alters.join().expect("the session").expect("the migration");
+    group.assert_identical();
+}
+
+#[test]
 fn a_table_is_written_anew_ahead_of_the_commit() {
     let group = group(
         "ahead-rewrite",
