@@ -23,7 +23,8 @@ fn work(title: &str) -> usize {
         3
     } else if has(&["walsender", "walreceiver", "startup"]) {
         4
-    } else if has(&["127.0.0.1("]) {
+    } else if has(&["127.0.0.1("]) || title.is_empty() {
+        // A session that is ending has no title any more.
         0
     } else {
         5
