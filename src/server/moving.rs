@@ -183,6 +183,9 @@ impl Moving {
         self.swap.record.former.insert(former.to_string());
         self.store()?;
         configure(network)?;
+        if latch::is_attached(c"replication-swap-configured") {
+            return Err("a test holds the member here".into());
+        }
         start::settle(&self.member.site.dir, &address).map_err(|e| e.to_string())?;
         elog::log(
             sys::LOG,
@@ -267,11 +270,7 @@ fn configure(network: &Network) -> Result<(), String> {
         secret: coordinator::secret_file()?,
     };
     guc::alter_system(|| auto_conf::set_gcs(Path::new(shmem::DATA_DIR), &options.to_string()))
-        .map_err(|e| format!("could not write file \"postgresql.auto.conf\": {e}"))?;
-    if latch::is_attached(c"replication-swap-configured") {
-        return Err("a test holds the member here".into());
-    }
-    Ok(())
+        .map_err(|e| format!("could not write file \"postgresql.auto.conf\": {e}"))
 }
 
 /// Tells administrators what is wrong with the engine. The text is empty if nothing is.

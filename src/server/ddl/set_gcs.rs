@@ -6,7 +6,7 @@ use crate::coordinator::swap::plan::{self, Value};
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::imsg::swap::Stage;
-use crate::pg::backend::HeldInterrupts;
+use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, latch, sys};
 use crate::process::channel::control;
@@ -54,6 +54,7 @@ fn await_swap() -> Result<()> {
             Stage::Refused => return Err(refused(&request.answer.get())),
             Stage::Switched => {
                 tell_of_rest(&request.answer.get());
+                backend::forget_cancel();
                 return Ok(());
             }
             Stage::Prepared if has_coordinator => {
