@@ -1,5 +1,6 @@
 //! Records what a transaction does while it runs. See `README.md` in this folder.
 
+pub mod budget;
 pub mod savepoints;
 
 #[cfg(feature = "server")]

@@ -1,5 +1,6 @@
 //! The changeset of the current transaction, which is built in imessage memory.
 
+use super::budget::{Budget, SMALL_BYTES};
 use super::relation::Relation;
 use super::savepoints::{KeyTruncations, Place, Savepoints};
 use super::{read, row_hashes, trigger};
@@ -25,12 +26,6 @@ use std::sync::atomic::Ordering;
 
 /// Builder of a changeset in imessage memory.
 pub type ChainBuilder = Builder<ChainWriter<'static>>;
-
-/// Changesets up to this size are small. Nothing of them is sent ahead of COMMIT, unless an index must be
-/// built, and they may use the last free memory.
-const SMALL_BYTES: usize = 64 << 10;
-/// One part in this many of all memory is kept for small changesets.
-const KEPT_FOR_SMALL: u32 = 16;
 
 /// What a key stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -128,7 +123,8 @@ pub fn excess() -> Excess {
             if keys + entries <= SMALL_BYTES {
                 return Excess::default();
             }
-            let limit = changeset_memory(keys + entries);
+            let limit = budget().share(keys + entries);
+            let limit = limit.min(guc::changeset_memory().max(SMALL_BYTES));
             let (large, keys_count) = (b.has_fragments(), b.counts().0 as usize);
             let entries_max = if large || state.changes_schema {
                 limit.min(FRAGMENT_BYTES)
@@ -165,27 +161,19 @@ pub fn take_ahead() -> Option<Taken<ChainWriter<'static>>> {
     })
 }
 
-/// Memory limit for the entries, or the keys, of a transaction that has `own` bytes now. It is at
-/// most half of the memory that is free or its own, so that idle transactions leave room for
-/// others.
-fn changeset_memory(own: usize) -> usize {
-    let free = shmem::shared().pool().free_blocks(Class::Local) as usize * POOL_BLOCK_BYTES;
-    guc::changeset_memory()
-        .min((free + own) / 2)
-        .max(SMALL_BYTES)
-}
-
 /// Whether the next change would fail for want of memory.
 pub fn lacks_room() -> bool {
-    let is_small = |b: &ChainBuilder| b.total_bytes() <= SMALL_BYTES;
-    with(|state| !state.builder.as_ref().is_none_or(is_small)) && is_scarce()
+    let own = with(|state| state.builder.as_ref().map_or(0, ChainBuilder::total_bytes));
+    own > SMALL_BYTES && budget().lacks_room(own)
 }
 
-/// Whether the remaining memory is kept for small changesets.
-fn is_scarce() -> bool {
+fn budget() -> Budget {
     let pool = shmem::shared().pool();
     let all = BLOCKS.with(|blocks| *blocks.get_or_init(|| pool.total_blocks(Class::Local)));
-    pool.free_blocks(Class::Local) < all / KEPT_FOR_SMALL
+    Budget {
+        all: all as usize * POOL_BLOCK_BYTES,
+        free: pool.free_blocks(Class::Local) as usize * POOL_BLOCK_BYTES,
+    }
 }
 
 fn start() -> Result<()> {
@@ -305,7 +293,7 @@ fn append_to(
     let result = add(builder);
     let bytes = builder.total_bytes();
     match result {
-        Ok(()) if bytes > SMALL_BYTES && is_scarce() => Err(no_memory(bytes)),
+        Ok(()) if bytes > SMALL_BYTES && budget().is_exceeded(bytes) => Err(no_memory(bytes)),
         Ok(()) if bytes <= largest() => Ok(()),
         Ok(()) => Err(too_large(bytes)),
         Err(Full) => Err(no_memory(bytes)),
@@ -337,9 +325,7 @@ pub fn too_large(bytes: usize) -> PgError {
 }
 
 pub fn no_memory(bytes: usize) -> PgError {
-    let pool = shmem::shared().pool();
-    let all = pool.total_blocks(Class::Local) as usize * POOL_BLOCK_BYTES;
-    let free = pool.free_blocks(Class::Local) as usize * POOL_BLOCK_BYTES;
+    let Budget { all, free } = budget();
     // `bytes` doesn't include the data that did not fit; that is larger than `free`.
     if bytes + free >= all / 2 {
         PgError::new("54000", "transaction changes too much to be replicated")

@@ -15,6 +15,14 @@ fn rows(count: u32) -> String {
     )
 }
 
+/// One row of this size.
+fn row(kilobytes: u32) -> String {
+    format!(
+        "INSERT INTO t SELECT 1, string_agg(md5(j::text), '') FROM generate_series(1, {}) j",
+        kilobytes * 32
+    )
+}
+
 /// Files of a member's group log, the oldest first.
 fn log_files(group: &TestGroup, member: usize) -> Vec<PathBuf> {
     let log = &group.member(member).expect("member").data;
@@ -129,6 +137,24 @@ fn idle_transactions_leave_memory_for_others() {
 }
 
 #[test]
+fn a_large_transaction_gets_through_the_memory_that_others_have_left() {
+    let mut options = options(2);
+    options.configuration += "replication_imessage_buffers = 16MB\n";
+    let group = group_with("memory-left", options, TABLES);
+    // Each row takes nearly half of what is left, and stays there. In the end that is less than twice what is kept for small
+    // transactions.
+    let idle = [3900, 2000, 1000, 450].map(|kilobytes| {
+        let mut client = group.client(1);
+        let sql = format!("BEGIN; {}", row(kilobytes));
+        client.batch_execute(&sql).expect("a large row");
+        client
+    });
+    group.execute(1, &rows(100));
+    drop(idle);
+    assert_eq!(group.assert_identical(), 100 + 1);
+}
+
+#[test]
 fn a_transaction_is_as_large_as_the_member_with_least_room_takes() {
     let mut options = options(1);
     options.configuration += "replication_imessage_buffers = 64MB\n";
@@ -139,12 +165,6 @@ fn a_transaction_is_as_large_as_the_member_with_least_room_takes() {
         .expect("configure");
     small.start(PATIENCE).expect("start");
     group.await_online(2);
-    let row = |kilobytes: u32| {
-        format!(
-            "INSERT INTO t SELECT 1, string_agg(md5(j::text), '') FROM generate_series(1, {}) j",
-            kilobytes * 32
-        )
-    };
     let refused = wait_for(PATIENCE, || group.client(1).batch_execute(&row(6000)).err());
     let error = refused.expect("the other has no room for it");
     let db = error.as_db_error().unwrap_or_else(|| panic!("{error:?}"));
