@@ -139,11 +139,10 @@ pub const HELPER_ATTEMPTS_MAX: u32 = 8;
 pub const PAUSE_DOUBLINGS: u32 = HELPER_ATTEMPTS_MAX - 2;
 
 /// Maximum number of changesets that a helper gets at once, if more wait than there are helpers.
-/// They fit into its queue with one or two other messages.
-pub const HELPER_RUN_MAX: usize = 12;
+pub const HELPER_RUN_MAX: usize = 128;
 
 /// Maximum number of small changesets that a helper has while it is busy with the first of them.
-pub const HELPER_SMALL_MAX: usize = 6;
+pub const HELPER_SMALL_MAX: usize = 12;
 const _: () = assert!(HELPER_SMALL_MAX <= HELPER_RUN_MAX);
 
 /// A helper gets no further changesets at once after this many bytes, as they were sent.

@@ -7,32 +7,26 @@
 //! one replication origin. If anything goes wrong, each changeset is applied by itself.
 
 use super::changeset::{self, EntryApplier};
-use super::helper::{self, Helper, cause, next};
+use super::helper::{self, Helper, cause};
+use super::mailbox::{Request, next};
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
 use crate::ids::Gid;
-use crate::imsg::message::{ApplyRequest, ToHelper};
+use crate::imsg::message::ToHelper;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{elog, sys, transaction};
+use bytes::Bytes;
 use std::collections::VecDeque;
-
-/// A changeset that is to be applied, and its bytes.
-pub(super) type Given = (ApplyRequest, Vec<u8>);
 
 /// Takes all changesets that are queued for this helper, beginning with `first`. Also returns the
 /// message of another kind that ended them, if there was one. Taking them at once frees shared
 /// memory, which a lower GID may need.
-pub(super) fn gather(first: ApplyRequest) -> (VecDeque<Given>, Option<ToHelper>) {
-    let (mut given, mut request) = (VecDeque::new(), first);
+pub(super) fn gather(first: Request) -> (VecDeque<Request>, Option<ToHelper<Bytes>>) {
+    let mut given = VecDeque::from([first]);
     loop {
-        let mut bytes = Vec::new();
-        // If this fails, the changeset was sent to an earlier process in this slot.
-        if helper::take(&request, &mut bytes) {
-            given.push_back((request, bytes));
-        }
         match next() {
-            Some(ToHelper::Apply(following)) => request = following,
+            Some(ToHelper::Apply(request)) => given.push_back(request),
             other => return (given, other),
         }
     }
@@ -40,14 +34,13 @@ pub(super) fn gather(first: ApplyRequest) -> (VecDeque<Given>, Option<ToHelper>)
 
 impl Helper {
     /// Applies these changesets, as many of them together as possible.
-    pub(super) fn apply_given(&mut self, mut given: VecDeque<Given>) -> Result<()> {
+    pub(super) fn apply_given(&mut self, mut given: VecDeque<Request>) -> Result<()> {
         while !given.is_empty() {
             let (length, done) = match &together(&given)[..] {
                 run @ [_, _, ..] => (run.len(), self.apply_together(run)?),
                 _ => (1, false),
             };
-            for (request, bytes) in given.drain(..length).filter(|_| !done) {
-                self.bytes = bytes;
+            for request in given.drain(..length).filter(|_| !done) {
                 self.apply(request)?;
             }
         }
@@ -55,14 +48,14 @@ impl Helper {
     }
 
     /// Returns whether all changesets are committed. If not, none is.
-    fn apply_together(&mut self, run: &[(ApplyRequest, Changeset)]) -> Result<bool> {
+    fn apply_together(&mut self, run: &[(&Request, Changeset)]) -> Result<bool> {
         let ((first, _), (last, _)) = (&run[0], &run[run.len() - 1]);
         changeset::set_first(Some(first.gid));
         let done = self.try_together(run);
         changeset::set_current(None);
         changeset::set_first(None);
         let Err(error) = done else {
-            self.committed(run.iter().map(|(request, _)| request))?;
+            self.committed(run.iter().map(|(request, _)| *request))?;
             return Ok(true);
         };
         let (first, last) = (first.gid, last.gid);
@@ -74,12 +67,12 @@ impl Helper {
         Ok(false)
     }
 
-    fn try_together(&mut self, run: &[(ApplyRequest, Changeset)]) -> Result<()> {
+    fn try_together(&mut self, run: &[(&Request, Changeset)]) -> Result<()> {
         let first = run[0].0;
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
         let mut shown = helper::shown();
-        let mut applier = self.begin(&first)?;
+        let mut applier = self.begin(first)?;
         transaction::xid()?;
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();
@@ -112,27 +105,27 @@ impl Helper {
 /// The changesets at the front that can be applied together. They have consecutive GIDs, change
 /// only rows, and come from one replication origin or from none. A single changeset is not
 /// examined.
-fn together(given: &VecDeque<Given>) -> Vec<(ApplyRequest, Changeset<'_>)> {
-    let mut run: Vec<(ApplyRequest, Changeset)> = Vec::new();
+fn together(given: &VecDeque<Request>) -> Vec<(&Request, Changeset<'_>)> {
+    let mut run: Vec<(&Request, Changeset)> = Vec::new();
     if given.len() == 1 {
         return run;
     }
     let mut replorigin = None;
-    for (request, bytes) in given {
+    for request in given {
         if run
             .last()
             .is_some_and(|(last, _)| request.gid != last.gid.next())
         {
             break;
         }
-        let Ok(changeset) = Changeset::parse(bytes) else {
+        let Ok(changeset) = Changeset::parse(&request.changeset) else {
             break;
         };
         let name = changeset.replorigin().map(|s| s.name);
         if !changeset.has_only_rows() || *replorigin.get_or_insert(name) != name {
             break;
         }
-        run.push((*request, changeset));
+        run.push((request, changeset));
     }
     run
 }

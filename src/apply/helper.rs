@@ -3,6 +3,7 @@
 
 use super::batch::gather;
 use super::changeset::index_oids;
+use super::mailbox::{Request, applied, fetch, next, send};
 use super::rows::Applier;
 use super::set_aside::Failed;
 use super::tables::Tables;
@@ -10,8 +11,7 @@ use super::{changeset, rebuild, set_aside};
 use crate::changeset::decode::Changeset;
 use crate::group_file;
 use crate::ids::Gid;
-use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper};
-use crate::imsg::{Chain, Pool};
+use crate::imsg::message::{ToCoordinator, ToHelper};
 use crate::pg::guard::{self, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::replorigin::OriginSession;
@@ -67,7 +67,6 @@ pub fn main(number: u32) -> Result<()> {
     let mut helper = Helper {
         tables: Tables::new()?,
         memory: Context::scratch(c"pgr helper")?,
-        bytes: Vec::new(),
         doubted: None,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
@@ -84,9 +83,10 @@ pub fn main(number: u32) -> Result<()> {
             Some(ToHelper::StreamBegin { first, origin }) => helper.apply_stream(first, origin)?,
             // These belong to an attempt that was given up.
             Some(
-                ToHelper::Fragment { fragment, .. } | ToHelper::StreamFragment { fragment, .. },
-            ) => discard(fragment),
-            Some(ToHelper::StreamEnd { .. }) => {}
+                ToHelper::Fragment { .. }
+                | ToHelper::StreamFragment { .. }
+                | ToHelper::StreamEnd { .. },
+            ) => {}
             // After STOP REPLICATION, so it is no error.
             None if backend::is_terminated() && commit::has_left_group() => return Ok(()),
             None => {
@@ -97,38 +97,17 @@ pub fn main(number: u32) -> Result<()> {
     }
 }
 
-pub(super) fn next() -> Option<ToHelper> {
-    loop {
-        if let Ok(message) = ToHelper::try_from(slot().requests_down.pop()?) {
-            return Some(message);
-        }
-    }
-}
-
-/// Sends a message. The queue has room, because a helper sends one message for each of its jobs.
-pub(super) fn send(message: ToCoordinator) -> Result<()> {
-    channel::reply(message).map_err(|_| internal("the coordinator does not take messages"))
-}
-
-/// Reports a committed changeset. This need not wake the coordinator before there is more to do.
-fn applied(gid: Gid) -> Result<()> {
-    channel::report(ToCoordinator::Applied { gid })
-        .map_err(|_| internal("the coordinator does not take messages"))
-}
-
 /// The state of a helper's process.
 pub struct Helper {
     pub(super) tables: Tables,
     pub(super) memory: Context,
-    /// The current changeset, in one piece.
-    pub(super) bytes: Vec<u8>,
     /// The GID at which an index has failed, and when it failed first.
     doubted: Option<(Gid, Instant)>,
 }
 
 impl Helper {
-    /// Applies the changeset in `bytes`, and reports the result.
-    pub(super) fn apply(&mut self, request: ApplyRequest) -> Result<()> {
+    /// Applies a changeset, and reports the result.
+    pub(super) fn apply(&mut self, request: Request) -> Result<()> {
         if is_committed(&request) {
             return applied(request.gid);
         }
@@ -191,7 +170,7 @@ impl Helper {
     /// tried again at once.
     fn sets_aside(
         &mut self,
-        request: &ApplyRequest,
+        request: &Request,
         (sqlstate, message): &(String, String),
     ) -> Result<bool> {
         let Some(failed) = set_aside::take_failed() else {
@@ -244,7 +223,7 @@ impl Helper {
     /// Reports changesets that were committed together.
     pub(super) fn committed<'r>(
         &mut self,
-        requests: impl Iterator<Item = &'r ApplyRequest>,
+        requests: impl Iterator<Item = &'r Request>,
     ) -> Result<()> {
         let (control, mut last) = (control(), Gid::ZERO);
         for request in requests {
@@ -259,7 +238,7 @@ impl Helper {
     }
 
     /// Begins a transaction that has the GID of this job.
-    pub(super) fn begin(&mut self, request: &ApplyRequest) -> Result<Applier<'_>> {
+    pub(super) fn begin(&mut self, request: &Request) -> Result<Applier<'_>> {
         let snapshot = transaction::begin()?;
         let slot = slot();
         slot.ticket
@@ -277,15 +256,8 @@ impl Helper {
         settled
     }
 
-    fn attempt(&mut self, request: &ApplyRequest) -> Result<()> {
-        let bytes = std::mem::take(&mut self.bytes);
-        let done = self.attempt_with(request, &bytes);
-        self.bytes = bytes;
-        done
-    }
-
-    fn attempt_with(&mut self, request: &ApplyRequest, bytes: &[u8]) -> Result<()> {
-        let changeset = Changeset::parse(bytes).map_err(|e| changeset::damaged(&e))?;
+    fn attempt(&mut self, request: &Request) -> Result<()> {
+        let changeset = Changeset::parse(&request.changeset).map_err(|e| changeset::damaged(&e))?;
         let mut applier = self.begin(request)?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         changeset::apply(&changeset, request.gid, &mut applier, |nth| {
@@ -297,7 +269,7 @@ impl Helper {
 }
 
 /// The transaction to which others must give way.
-pub(super) fn cause(request: &ApplyRequest) -> Cause {
+pub(super) fn cause(request: &Request) -> Cause {
     Cause {
         gid: request.gid,
         origin: request.origin,
@@ -331,62 +303,9 @@ pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
     result
 }
 
-/// Moves the changeset of a job into `bytes`. Returns false if the changeset was not sent to this
-/// process.
-pub(super) fn take(request: &ApplyRequest, bytes: &mut Vec<u8>) -> bool {
-    received(request.changeset, |pool, chain| {
-        bytes.clear();
-        for piece in pool.pieces(chain) {
-            bytes.extend_from_slice(piece);
-        }
-    })
-    .is_some()
-}
-
-/// Takes the bytes of a chain that was sent to this process. `None` if it was not.
-pub(super) fn copy(chain: Chain) -> Option<Vec<u8>> {
-    received(chain, |pool, chain| pool.copy(chain))
-}
-
-/// Reads a chain that was sent to this process, and frees it. `None` if it was not sent here.
-fn received<T>(chain: Chain, read: impl FnOnce(&Pool<'_>, Chain) -> T) -> Option<T> {
-    let pool = shmem::shared().pool();
-    let chain = pool.accept(chain, shmem::my_slot())?;
-    let read = read(&pool, chain);
-    pool.free(chain);
-    Some(read)
-}
-
-/// Frees a chain without reading it.
-pub(super) fn discard(chain: Chain) {
-    shmem::shared().pool().free(chain);
-}
-
-/// Asks the coordinator for a fragment of the current transaction, which it reads from the group
-/// log.
-pub(super) fn fetch(gid: Gid, nth: u32) -> Result<Vec<u8>> {
-    send(ToCoordinator::FragmentWanted { gid, nth })?;
-    let wanted = (gid, nth);
-    loop {
-        match next() {
-            Some(ToHelper::Fragment { gid, nth, fragment }) => {
-                if let Some(bytes) = copy(fragment)
-                    && (gid, nth) == wanted
-                {
-                    return Ok(bytes);
-                }
-            }
-            // This belongs to a transaction that was begun early.
-            Some(ToHelper::StreamFragment { fragment, .. }) => discard(fragment),
-            Some(_) => return Err(internal("the coordinator sent other work meanwhile")),
-            None => latch::sleep_interruptible(None, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?,
-        }
-    }
-}
-
 /// Whether the job is committed already. This happens if a worker was to be replaced, and reached
 /// its turn first.
-pub(super) fn is_committed(request: &ApplyRequest) -> bool {
+pub(super) fn is_committed(request: &Request) -> bool {
     shown() >= request.gid
 }
 

@@ -8,6 +8,7 @@ pub mod helper;
 mod index_entries;
 pub mod keyless;
 mod libraries;
+mod mailbox;
 pub mod rebuild;
 pub mod rows;
 mod schema;

@@ -17,7 +17,8 @@
 //! puts before it and that meets it.
 
 use super::changeset::{self, apply_entries, change_sequences, damaged, open_fragment};
-use super::helper::{self, Helper, next, send};
+use super::helper::{self, Helper};
+use super::mailbox::{self, Request, next, send};
 use super::rows::Applier;
 use super::stream_needs::{Needs, StreamLock};
 use super::{rebuild, set_aside};
@@ -26,7 +27,7 @@ use crate::changeset::decode::{Changeset, DecodeError};
 use crate::changeset::fragment::{Counted, fragment_head};
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::ids::{Gid, MemberId};
-use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper};
+use crate::imsg::message::{ToCoordinator, ToHelper};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::internal;
 use crate::pg::replorigin::OriginSession;
@@ -61,7 +62,7 @@ enum Came {
     /// The fragment that was asked for.
     Fragment(Fragment),
     /// The changeset, which has passed certification.
-    Turn(ApplyRequest),
+    Turn(Request),
     /// The transaction doesn't commit, or its origin has rolled back a part that was applied here.
     End,
     /// Nothing arrived within one interval.
@@ -88,7 +89,7 @@ struct Blocked {
 pub fn check_may_wait() -> Result<()> {
     match STAGE.get() {
         Stage::Placed => Ok(()),
-        Stage::Waits if slot().requests_down.is_empty() => Ok(()),
+        Stage::Waits if mailbox::is_empty() => Ok(()),
         Stage::Early | Stage::Waits => Err(gives_way()),
     }
 }
@@ -122,12 +123,12 @@ impl Helper {
     }
 
     /// Returns true if the transaction is committed; otherwise it must be rolled back. If its turn
-    /// has come by then, `turn` has the job and `bytes` has the changeset.
+    /// has come by then, `turn` has the changeset.
     fn try_stream(
         &mut self,
         first: u64,
         origin: MemberId,
-        turn: &mut Option<ApplyRequest>,
+        turn: &mut Option<Request>,
     ) -> Result<bool> {
         let snapshot = transaction::begin()?;
         let ticket = u64::from(transaction::local_id());
@@ -184,11 +185,8 @@ impl Helper {
                 StreamLock::AtTurn => send(ToCoordinator::StreamBlocked { first })?,
             }
         };
-        if !helper::take(&request, &mut self.bytes) {
-            return Ok(false);
-        }
-        *turn = Some(request);
-        let changeset = Changeset::parse(&self.bytes).map_err(|e| damaged(&e))?;
+        let request = &*turn.insert(request);
+        let changeset = Changeset::parse(&request.changeset).map_err(|e| damaged(&e))?;
         let list = changeset.fragments().filter(|list| {
             // Compare with the fragments that count. A rollback to a savepoint may have removed
             // some of those applied here, without notice to this helper.
@@ -196,7 +194,7 @@ impl Helper {
                 .take(applied.len())
                 .eq(applied.iter().copied())
         });
-        let Some(list) = list.filter(|_| !helper::is_committed(&request)) else {
+        let Some(list) = list.filter(|_| !helper::is_committed(request)) else {
             return Ok(false);
         };
         // From here on the transaction has its place in the order, and higher GIDs give way to it.
@@ -217,7 +215,7 @@ impl Helper {
         change_sequences(&mut applier, position)?;
         let position = Some(position);
         for (nth, counted) in (0..).zip(list.counted()).skip(applied.len()) {
-            let bytes = helper::fetch(request.gid, nth)?;
+            let bytes = mailbox::fetch(request.gid, nth)?;
             let opened = open_fragment(bytes, counted)?;
             apply_entries(opened.entries(), &mut applier, position)?;
         }
@@ -288,19 +286,13 @@ fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<Came> {
                 bytes: counting,
                 base,
                 fragment,
-            }) => {
-                if let Some(bytes) = helper::copy(fragment)
-                    && (first, nth) == wanted
-                {
-                    let fragment = Fragment::new(base, bytes, counting)?;
-                    return Ok(Came::Fragment(fragment));
-                }
+            }) if (first, nth) == wanted => {
+                return Fragment::new(base, fragment.into(), counting).map(Came::Fragment);
             }
             Some(ToHelper::Apply(request)) => return Ok(Came::Turn(request)),
             Some(ToHelper::StreamEnd { first }) if first == wanted.0 => return Ok(Came::End),
             // These belong to earlier work of this helper.
-            Some(ToHelper::StreamEnd { .. } | ToHelper::StreamBegin { .. }) => {}
-            Some(ToHelper::Fragment { fragment, .. }) => helper::discard(fragment),
+            Some(_) => {}
             None if looked && looks => return Ok(Came::Nothing),
             None => {
                 let event = sys::WAIT_EVENT_REPLICATION_HELPER_MAIN;

@@ -21,6 +21,7 @@ use super::streaming::StreamedApplies;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::imsg::message::{ApplyRequest, ToHelper};
+use crate::imsg::run;
 use crate::limits::{
     HELPER_ATTEMPTS_MAX, HELPER_RUN_BYTES, HELPER_RUN_MAX, HELPERS_MAX, PAUSE_DOUBLINGS,
     POOL_BLOCK_BYTES,
@@ -62,7 +63,10 @@ struct Room {
 
 /// Largest changeset that may wait behind others. It takes one block of shared memory until the helper
 /// has time for it. There are blocks for that beside those that a lower GID may need.
-const BEHIND_BYTES_MAX: usize = POOL_BLOCK_BYTES;
+const BEHIND_BYTES_MAX: usize = POOL_BLOCK_BYTES - run::HEADER_BYTES;
+
+/// Changesets for each helper that are read from the log before it is free. Every event looks at all of them.
+const READ_AHEAD_MAX: usize = 32;
 
 /// Where the bytes of a changeset are.
 #[derive(Clone, Debug)]
@@ -447,12 +451,12 @@ impl Dispatch {
             .map(|h| h as u32)
     }
 
-    /// Reads changesets at the head of the queue that are only in the log. It reads as many as all
-    /// helpers can get at once and memory allows, and in any case the first `at_least`.
+    /// Reads changesets at the head of the queue that are only in the log. It reads several for each
+    /// helper as far as memory allows, and in any case the first `at_least`.
     fn read_ahead(&mut self, at_least: usize, out: &mut Vec<Effect>) {
         let ordinary = self.helpers.len() - 1;
         let room = self.bytes_max.min(ordinary * HELPER_RUN_BYTES);
-        let head = self.queue.iter_mut().take(ordinary * HELPER_RUN_MAX);
+        let head = self.queue.iter_mut().take(ordinary * READ_AHEAD_MAX);
         let mut bytes_so_far = 0;
         for (nth, (&gid, work)) in head.enumerate() {
             bytes_so_far += match &work.content {

@@ -42,7 +42,7 @@ pub trait Host {
     /// changesets wait for a free helper, so helpers must also wake the loop. Of the next `commits`
     /// sessions that commit, only the last one does.
     fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool;
-    /// Wakes the processes that got messages in this turn. Any earlier, they would take the processor from the loop, and
+    /// Sends the work of this turn, and wakes the processes that got messages. Any earlier, they would take the processor from the loop, and
     /// find only the first of their messages.
     fn flush(&mut self) {}
     /// Longest time for which a commit waits for others ([`CommitDelay`]).

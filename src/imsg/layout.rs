@@ -18,7 +18,7 @@ use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64};
 use super::turn::Turn;
-use crate::limits::{HELPER_RUN_MAX, HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
+use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
 use std::mem::{align_of, size_of};
 
 /// Number of a process of the server: PostgreSQL's `ProcNumber`.
@@ -28,7 +28,7 @@ pub struct SlotNo(pub u32);
 /// Messages that a ring holds. A worker has at most two under way; a helper has its batch of
 /// changesets.
 pub const RING: usize = 16;
-const _: () = assert!(RING > HELPER_RUN_MAX + 2);
+const _: () = assert!(RING > HELPER_SMALL_MAX + 2);
 
 /// The group's state on this server; there is one.
 ///

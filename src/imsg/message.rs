@@ -265,6 +265,26 @@ pub enum ToHelper<Content = Chain> {
     },
 }
 
+/// What a helper's queue holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HelperWork {
+    /// A single message.
+    One(ToHelper),
+    /// Several of [`ToHelper::Apply`] ([`super::run`]). The helper now owns the chain.
+    Run(Chain),
+}
+
+impl HelperWork {
+    /// The chain that it carries.
+    #[must_use]
+    pub fn chain(&self) -> Option<Chain> {
+        match self {
+            HelperWork::One(message) => message.content().copied(),
+            HelperWork::Run(chain) => Some(*chain),
+        }
+    }
+}
+
 impl<Content> ToHelper<Content> {
     /// The changeset or the fragment that the message carries.
     pub const fn content(&self) -> Option<&Content> {
@@ -564,6 +584,28 @@ impl From<ToHelper> for Words {
                 words![4, first, which, base.0, a, b, c]
             }
             ToHelper::StreamEnd { first } => words![5, first],
+        }
+    }
+}
+
+impl From<HelperWork> for Words {
+    fn from(work: HelperWork) -> Words {
+        match work {
+            HelperWork::One(message) => message.into(),
+            HelperWork::Run(chain) => {
+                let [a, b, c] = chain_words(chain);
+                words![6, a, b, c]
+            }
+        }
+    }
+}
+
+impl TryFrom<Words> for HelperWork {
+    type Error = BadMessage;
+    fn try_from(w: Words) -> Result<Self, BadMessage> {
+        match w[0] {
+            6 => Ok(Self::Run(chain_of([w[1], w[2], w[3]]))),
+            _ => w.try_into().map(Self::One),
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod queue;
 pub mod ranges;
 pub mod readers;
 pub mod row_hashes;
+pub mod run;
 pub mod search_hints;
 pub mod swap;
 mod sync;

@@ -85,6 +85,12 @@ impl<const N: usize> Ring<N> {
         Some(message)
     }
 
+    /// How many messages fit in, at least. Only the one sender may call this.
+    pub fn room(&self) -> usize {
+        let tail = self.tail.0.load(Ordering::Relaxed);
+        N.saturating_sub(tail.wrapping_sub(self.head.0.load(Ordering::Acquire)) as usize)
+    }
+
     /// Whether no message is there. Only the one receiver may call this.
     pub fn is_empty(&self) -> bool {
         self.head.0.load(Ordering::Relaxed) == self.tail.0.load(Ordering::Acquire)

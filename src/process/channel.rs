@@ -3,7 +3,7 @@
 use super::phase::Phase;
 use crate::ids::Gid;
 use crate::imsg::layout::role;
-use crate::imsg::message::{ToCoordinator, ToHelper, ToWorker};
+use crate::imsg::message::{HelperWork, ToCoordinator, ToWorker};
 use crate::imsg::queue::QueueFull;
 use crate::imsg::{Control, ProcSlot, horizon, wake};
 use crate::pg::{commit_gid, latch, shmem, sys};
@@ -55,10 +55,10 @@ pub fn attach(helper: bool) {
 /// Frees changesets that were sent to this slot and that no process will apply.
 fn drop_work() {
     while let Some(words) = slot().requests_down.pop() {
-        if let Ok(message) = ToHelper::try_from(words)
-            && let Some(chain) = message.content()
+        if let Ok(work) = HelperWork::try_from(words)
+            && let Some(chain) = work.chain()
         {
-            shmem::shared().pool().free(*chain);
+            shmem::shared().pool().free(chain);
         }
     }
 }

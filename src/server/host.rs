@@ -115,19 +115,6 @@ impl PgHost {
         self.outbox.answer(to, message);
     }
 
-    fn queue(&mut self, helper: u32, message: ToHelper<Bytes>) {
-        if let Err(reason) = self.outbox.queue(helper, message) {
-            self.broken = Some(reason);
-        }
-        self.send_work();
-    }
-
-    fn send_work(&mut self) {
-        if let Err(reason) = self.outbox.send_work(&self.helpers) {
-            self.broken = Some(reason);
-        }
-    }
-
     fn push_progress(&mut self, out: &mut VecDeque<Event>) {
         out.push_back(self.positions.report(self.shared));
     }
@@ -371,6 +358,9 @@ impl Host for PgHost {
     }
 
     fn flush(&mut self) {
+        if let Err(reason) = self.outbox.send_work(&self.helpers) {
+            self.broken = Some(reason);
+        }
         self.outbox.wake();
     }
 
@@ -393,7 +383,6 @@ impl Host for PgHost {
         }
         out.extend(self.moving.messages().map(Event::Swap));
         self.outbox.send_answers();
-        self.send_work();
         if self.positions.have_moved(self.shared) {
             self.push_progress(out);
         }
@@ -455,7 +444,9 @@ impl Host for PgHost {
         {
             take_down(&request.changeset);
         }
-        self.queue(helper, message);
+        if let Err(reason) = self.outbox.queue(helper, message) {
+            self.broken = Some(reason);
+        }
     }
 
     fn searched(&mut self, relation: u32, detail: Detail) {

@@ -2,12 +2,12 @@
 //! there is no memory for a changeset.
 
 use super::helpers::Helpers;
-use crate::changeset::sink::Sink;
+use crate::changeset::sink::{Full, Sink};
 use crate::ids::Gid;
 use crate::imsg::layout::RING;
-use crate::imsg::message::{ToHelper, ToWorker};
+use crate::imsg::message::{HelperWork, ToHelper, ToWorker};
 use crate::imsg::turn::Wait;
-use crate::imsg::{Chain, ChainWriter, Class, Shared, SlotNo};
+use crate::imsg::{Chain, ChainWriter, Class, Shared, SlotNo, run};
 use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::latch;
 use bytes::Bytes;
@@ -136,12 +136,12 @@ impl Outbox {
                 continue;
             };
             let helper = next.helper;
-            let Some(message) = next.message.place(|bytes| self.place(bytes)) else {
+            let Some((work, count)) = self.place_first() else {
                 break;
             };
-            let chain = message.content().copied();
+            let chain = work.chain();
             let queue = &self.shared.slot(slot).requests_down;
-            if queue.push(message.into()).is_err() {
+            if queue.push(work.into()).is_err() {
                 if let Some(chain) = chain {
                     self.shared.pool().free(chain);
                 }
@@ -155,14 +155,31 @@ impl Outbox {
                     sent.pop_front();
                 }
             }
-            self.work.pop_front();
+            self.work.drain(..count);
         }
         Ok(())
     }
 
-    fn place(&self, changeset: &[u8]) -> Option<Chain> {
+    /// Puts the first message into shared memory; if it is a changeset, together with the next ones of the same helper.
+    /// Returns their number, too. `None` if there is no room.
+    fn place_first(&self) -> Option<(HelperWork, usize)> {
+        let first = self.work.front()?;
+        let mut requests = self.work.iter().map_while(|work| match &work.message {
+            ToHelper::Apply(request) if work.helper == first.helper => Some(request),
+            _ => None,
+        });
+        let count = requests.clone().count();
+        if count > 1 {
+            let run = self.post(|chain| requests.try_for_each(|r| run::append(chain, r)))?;
+            return Some((HelperWork::Run(run), count));
+        }
+        let place = |bytes: &Bytes| self.post(|chain| chain.append(bytes));
+        Some((HelperWork::One(first.message.place(place)?), 1))
+    }
+
+    fn post(&self, write: impl FnOnce(&mut ChainWriter) -> Result<(), Full>) -> Option<Chain> {
         let mut writer = ChainWriter::new(self.shared.pool(), Class::Apply, self.me);
-        writer.append(changeset).ok()?;
+        write(&mut writer).ok()?;
         Some(self.shared.pool().post(writer.finish()))
     }
 }
