@@ -113,16 +113,16 @@ find_place(Relation index, BTScanInsert key, Page page, OffsetNumber low, Offset
 {
 	OffsetNumber high = OffsetNumberNext(PageGetMaxOffsetNumber(page));
 	bool		first = low == P_FIRSTDATAKEY(BTPageGetOpaque(page));
-	OffsetNumber ahead = 0;
 
 	/*
 	 * Ascending keys usually all go to the end of the leaf, or between the
 	 * same two items.  Or each goes behind the old version of its row, which
-	 * is next.  So the steps of the search grow.
+	 * is next.  So these places are tried before a binary search.
 	 */
-	for (int probe = first ? 0 : 1; low < high; probe++)
+	for (int probe = 0; low < high; probe++)
 	{
-		OffsetNumber item = probe == 0 ? high - 1 : low + Min(ahead, (high - low) / 2);
+		OffsetNumber item = first && probe == 0 ? high - 1 :
+			!first && probe < 2 ? low : low + (high - low) / 2;
 		int32		order = _bt_compare(index, key, page, item);
 
 		if (order == 0)
@@ -131,8 +131,6 @@ find_place(Relation index, BTScanInsert key, Page page, OffsetNumber low, Offset
 			high = item;
 		else
 			low = OffsetNumberNext(item);
-		if (probe > 1)
-			ahead = order > 0 ? 2 * ahead + 1 : high;
 	}
 	*place = low;
 	return true;
