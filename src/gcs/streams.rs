@@ -22,7 +22,7 @@ const DATA: u8 = 2;
 const TAKEN: u8 = 3;
 const CLOSE: u8 = 4;
 /// Kind, receiver, number of the stream, and whether the sender has opened it.
-const HEADER_BYTES: usize = 10;
+pub const HEADER_BYTES: usize = 10;
 
 /// A stream, as one end names it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -168,8 +168,8 @@ impl Moving {
         }
     }
 
-    /// Makes a network that was entered the member's own. A crash between any two steps leaves a member that starts, and
-    /// that the others find.
+    /// Makes a network that was entered the member's own. In a hot swap, a crash between any two steps leaves a member that
+    /// starts, and that the others find. After a reload, it needs its former setting to start until the last step is done.
     fn move_to(
         &mut self,
         network: &Network,

@@ -14,8 +14,9 @@ const GROUP: u32 = 1;
 const PROPERTIES: &str = "Vsync";
 /// The daemon keeps 1 MiB for messages that are not known to be stable, and by default finds that out once a second.
 /// Flow control stops all senders until a dead daemon is suspected, by default for 15 s. Views look for each other at
-/// each `top_sweep`, by default every 5 s.
-const PARAMETERS: &str = "stable_sweep=0.05:time;suspect_max_idle=5:int;top_sweep=1:time";
+/// each `top_sweep`, by default every 5 s. The layer that suspects is Suspect or Fz_suspect, each with its own limit.
+const PARAMETERS: &str =
+    "stable_sweep=0.05:time;suspect_max_idle=5:int;fz_suspect_th=5:int;top_sweep=1:time";
 const SIZES_BYTES: usize = 8;
 
 // Types of frames to the daemon.

@@ -12,7 +12,7 @@ mod socket;
 mod spread;
 
 use crate::gcs::options::Network;
-use crate::gcs::streams::Node;
+use crate::gcs::streams::{CHUNK_BYTES, HEADER_BYTES, Node};
 use bytes::Bytes;
 use deadline::Deadline;
 use std::collections::BTreeSet;
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 /// Largest message that every system takes. Ensemble's limit is 32 KiB with all headers.
 pub const MESSAGE_BYTES_MAX: usize = 31 << 10;
+const _: () = assert!(HEADER_BYTES + CHUNK_BYTES <= MESSAGE_BYTES_MAX);
 /// How long joining may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
