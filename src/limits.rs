@@ -169,6 +169,8 @@ pub const OUTBOX_BYTES_MAX: usize = 2 * CHANGESET_BYTES_MAX;
 pub const PROPOSALS_BYTES_MAX: usize = 4 * CHANGESET_BYTES_MAX;
 /// Bytes of log entries that stay in memory for members that lag.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
+/// Likewise while this member knows of none that lags. It may become the leader.
+pub const LOG_CACHE_BYTES_MIN: usize = 2 << 20;
 /// A follower starts an election after this many ticks of silence, or up to twice as many, at
 /// random.
 pub const ELECTION_TICKS: usize = 10;

@@ -9,7 +9,7 @@ use super::store;
 use super::wire::{self, Change, Frame};
 use crate::gcs::{Event, Output};
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::limits::PIPELINE_ENTRIES_MAX;
+use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_CACHE_BYTES_MIN, PIPELINE_ENTRIES_MAX};
 use bytes::Bytes;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, Snapshot};
 
@@ -40,9 +40,18 @@ impl Node {
             self.life = Life::Removed;
             self.emit(Event::Abandoned);
         }
+        self.trim_cache();
+    }
+
+    /// Keeps entries in memory only for followers that lack them.
+    fn trim_cache(&mut self) {
         let log = &self.raft.raft.raft_log;
-        let upto = log.applied.min(log.persisted);
-        self.raft.mut_store().trim(upto);
+        let done = log.applied.min(log.persisted);
+        let followers = self.raft.raft.prs().iter().filter(|_| self.is_leader());
+        let everywhere = followers.map(|(_, p)| p.matched).fold(done, u64::min);
+        let store = self.raft.mut_store();
+        store.trim(everywhere, LOG_CACHE_BYTES_MIN);
+        store.trim(done, LOG_CACHE_BYTES_MAX);
     }
 
     /// Sends own messages to the leader. A new leader gets all of them again.

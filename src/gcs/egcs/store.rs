@@ -4,7 +4,6 @@ use super::log::{self, Checkpoint, EntryKind, Member};
 use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use crate::ids::{Gid, MemberId};
-use crate::limits::LOG_CACHE_BYTES_MAX;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
@@ -169,11 +168,9 @@ impl Store {
         self.marks.clear();
     }
 
-    /// Removes delivered and durable entries up to `index` from memory if the cache is too large.
-    pub fn trim(&mut self, index: u64) {
-        while self.cache_bytes > LOG_CACHE_BYTES_MAX
-            && self.cache.front().is_some_and(|e| e.index <= index)
-        {
+    /// Removes delivered and durable entries up to `index` from memory while it has more than `bytes`.
+    pub fn trim(&mut self, index: u64, bytes: usize) {
+        while self.cache_bytes > bytes && self.cache.front().is_some_and(|e| e.index <= index) {
             self.cache_bytes -= self.cache.pop_front().map_or(0, |e| entry_bytes(&e));
         }
     }
