@@ -1,8 +1,10 @@
 //! What servers use: processor time, bytes between them, bytes of WAL.
 
+use nix::time::ClockId;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::status::group_state;
 use std::process::Command;
+use std::time::Duration;
 
 /// What processes are for, as reports name it.
 pub const WORK: [&str; 6] = [
@@ -31,13 +33,19 @@ fn work(title: &str) -> usize {
     }
 }
 
-/// Processor seconds that all processes of these servers have used.
+/// Processor seconds that the running processes of a server have used, to the nanosecond. Sessions are left out.
 #[allow(dead_code)]
-pub fn cpu_seconds(servers: &[Server]) -> f64 {
-    cpu_by_work(servers).iter().sum()
+pub fn background_seconds(server: &Server) -> f64 {
+    let of = |pid| {
+        let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        let used = ClockId::pid_cpu_clock_id(pid).ok()?.now().ok()?;
+        (work(&title) != 0).then(|| Duration::from(used).as_secs_f64())
+    };
+    server.processes().into_iter().filter_map(of).sum()
 }
 
-/// The same for each kind in [`WORK`].
+/// Processor seconds that all processes of these servers have used, for each kind in [`WORK`].
+#[allow(dead_code)]
 pub fn cpu_by_work(servers: &[Server]) -> [f64; WORK.len()] {
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK)
         .ok()

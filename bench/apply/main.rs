@@ -2,7 +2,7 @@
 //! logical replication and physical replay, on the same statements.
 //!
 //! The follower is stopped while the origin works, so that what is measured afterwards is applying
-//! alone: seconds until it has caught up, and processor seconds of all its processes. Adjustable:
+//! alone: seconds until it has caught up, and processor seconds of all its processes but the session that asks. Adjustable:
 //! `APPLY_ROWS` (rows of the largest cases), `APPLY_ROUNDS`, `APPLY_CASES` (a list of names), `APPLY_HELPERS` (of
 //! the group; a subscription has one process that applies), `APPLY_COMPRESSION` (a list of values of
 //! `replication_compression`, which rounds take in turn).
@@ -92,7 +92,6 @@ fn main() {
 
 fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
     assert!(subject.await_target(), "{} does not catch up", subject.name);
-    let target = std::slice::from_ref(&subject.target);
     let signal = |signal| {
         subject
             .target
@@ -124,14 +123,14 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
     let rows = case.run(&mut client, size) as f64;
     let origin_seconds = usage::process_seconds(backend) - origin_before;
     let (wire_after, changesets_after, wal_after) = (wire(), changesets(), wal());
-    let cpu = usage::cpu_seconds(target);
+    let cpu = usage::background_seconds(&subject.target);
     let start = Instant::now();
     signal(Signal::SIGCONT);
     assert!(subject.await_target(), "{} does not catch up", subject.name);
     Run {
         rows,
         seconds: start.elapsed().as_secs_f64(),
-        cpu_seconds: usage::cpu_seconds(target) - cpu,
+        cpu_seconds: usage::background_seconds(&subject.target) - cpu,
         origin_seconds,
         wal_bytes: wal_after - wal_before,
         changeset_bytes: changesets_before
@@ -144,7 +143,7 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
 }
 
 fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs: &[Run]) {
-    let per_cpu = |run: &Run| run.rows / run.cpu_seconds.max(0.01);
+    let per_cpu = |run: &Run| run.rows / run.cpu_seconds;
     let logical = subjects
         .iter()
         .position(|s| s.name == "logical")
