@@ -12,7 +12,7 @@ mod settings;
 use comparison::{median, sorted};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, Server, UpOptions, verify};
+use postgres_r::local_group::{LocalGroup, Server, UpOptions, status, verify};
 use settings::setting;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -126,6 +126,10 @@ fn main() {
         "identical afterwards: {} rows on {} members",
         identical.rows, identical.members
     );
+    for server in &group.0.servers {
+        status::wait_pool_free(server, Duration::from_secs(10)).unwrap_or_else(|e| panic!("{e}"));
+    }
+    println!("all imessage buffers are free");
 }
 
 /// Starts pgbench, which writes a line for each transaction.

@@ -107,6 +107,29 @@ fn ask(server: &Server, client: &mut Client) -> Result<GroupState> {
     })
 }
 
+/// Waits until no memory for changesets is in use on a member.
+pub fn wait_pool_free(server: &Server, timeout: Duration) -> Result<()> {
+    let doing = "waiting until its imessage buffers are free";
+    let sql = "SELECT pg_log_backend_memory_contexts(pid) FROM pg_stat_activity WHERE backend_type = 'replication coordinator'";
+    let log = || std::fs::read(&server.log).unwrap_or_default();
+    let (known, mut last) = (log().len(), String::from("the log does not say"));
+    wait_for(timeout, || {
+        if let Err(e) = server.execute("postgres", doing, sql) {
+            return Some(Err(e));
+        }
+        let log = log();
+        let new = String::from_utf8_lossy(log.get(known..)?);
+        last = new
+            .rsplit_once("imessage buffers in use: ")?
+            .1
+            .lines()
+            .next()?
+            .to_owned();
+        (last == "0 local, 0 remote").then_some(Ok(()))
+    })
+    .unwrap_or_else(|| Err(LocalGroupError::on(server, doing, last)))
+}
+
 /// Waits until a member accepts clients of its replicated database.
 pub fn wait_online(server: &Server, timeout: Duration) -> Result<()> {
     let (mut last, mut asked) = (String::new(), Asked::new(server));

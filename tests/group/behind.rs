@@ -84,6 +84,30 @@ fn what_waits_is_applied_together_and_ends_the_same() {
 }
 
 #[test]
+fn a_run_may_have_more_results_than_a_queue_has_places() {
+    let group = group("behind-results", 3, TABLES);
+    let mut client = group.client(1);
+    let (transactions, local) = behind(&group, || {
+        for i in 100..700 {
+            let sql = format!("INSERT INTO t VALUES ({i}, 0, {i}); NOTIFY news");
+            client
+                .batch_execute(&sql)
+                .expect("a transaction that is applied by itself");
+        }
+    });
+    assert!(
+        transactions >= 600 && local >= 600,
+        "{local} of {transactions}"
+    );
+    group.assert_identical();
+    let server = group.member(2).expect("member");
+    let log = std::fs::read_to_string(&server.log).expect("its log");
+    assert!(!log.contains("does not take messages"), "{log}");
+    postgres_r::local_group::status::wait_pool_free(server, PATIENCE)
+        .unwrap_or_else(|e| panic!("{e}"));
+}
+
+#[test]
 fn what_counts_by_itself_is_applied_by_itself() {
     let group = group("behind-alone", 3, TABLES);
     let mut listener = group.client(2);

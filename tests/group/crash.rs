@@ -67,6 +67,8 @@ impl Ledger {
     fn check(&self, group: &TestGroup) {
         group.assert_identical();
         for server in group.running() {
+            postgres_r::local_group::status::wait_pool_free(server, PATIENCE)
+                .unwrap_or_else(|e| panic!("{e}"));
             let mut client = server
                 .connect(&group.database)
                 .unwrap_or_else(|e| panic!("{e}"));
