@@ -10,6 +10,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::linux::net::TcpStreamExt;
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -64,7 +65,11 @@ impl Socket {
                     "it has closed the connection",
                 ));
             }
-            Ok(n) => self.received.extend_from_slice(&self.buf[..n]),
+            Ok(n) => {
+                self.received.extend_from_slice(&self.buf[..n]);
+                // Ensemble's daemon lacks TCP_NODELAY, so its next message would wait for a delayed ACK. The option does not last.
+                self.stream.set_quickack(true)?;
+            }
             Err(e) if is_transient(&e) => {}
             Err(e) => return Err(e),
         }
