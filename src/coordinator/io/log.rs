@@ -10,6 +10,7 @@
 //! read again.
 
 use super::backend::{Backend, Flush, Op, Outcome, Token};
+use super::open_segment::OpenSegment;
 use super::segments::SegmentMaker;
 use crate::gcs::egcs::log::Record;
 use crate::gcs::egcs::segment::file_name;
@@ -50,7 +51,7 @@ pub struct LogFiles {
     writer: Writer,
     maker: SegmentMaker,
     /// The segment that was written last.
-    open: Option<(u64, Rc<File>)>,
+    open: Option<OpenSegment>,
     /// Appends that wait for the next batch.
     waiting: Vec<(u64, Vec<Record>)>,
     /// Remaining steps of the current batch.
@@ -127,7 +128,7 @@ impl LogFiles {
         match token {
             Token::Log => {
                 self.writing = false;
-                let segment = self.open.as_ref().map_or(0, |(number, _)| *number);
+                let segment = self.open.as_ref().map_or(0, |open| open.number);
                 result.map_err(|e| failure(segment, "write", e))
             }
             Token::Segment => self.maker.completed(result),
@@ -200,39 +201,35 @@ impl LogFiles {
                 let Some(file) = self.maker.take(segment, bytes) else {
                     return Ok(false);
                 };
-                self.open = Some((segment, file));
+                self.open = Some(self.open_segment(segment, Some(file))?);
                 self.steps.pop_front();
             }
             &Step::Write { segment, .. } | &Step::Sync { segment } => {
-                let file = self.segment_file(segment)?;
+                let mut open = match self.open.take() {
+                    Some(open) if open.number == segment => open,
+                    _ => self.open_segment(segment, None)?,
+                };
                 let (offset, data, flush) = join(&mut self.steps, segment);
-                backend.submit(
-                    Token::Log,
-                    Op::Write {
-                        file,
-                        offset,
-                        data,
-                        flush,
-                    },
-                );
+                backend.submit(Token::Log, open.append(offset, data, flush));
+                self.open = Some(open);
                 self.writing = true;
             }
         }
         Ok(true)
     }
 
-    fn segment_file(&mut self, segment: u64) -> Result<Rc<File>, LogFailure> {
-        if let Some((number, file)) = &self.open
-            && *number == segment
-        {
-            return Ok(file.clone());
-        }
-        let file = OpenOptions::new()
-            .write(true)
-            .open(self.dir.join(file_name(segment)));
-        let file = Rc::new(file.map_err(|e| failure(segment, "open", e))?);
-        self.open = Some((segment, file.clone()));
-        Ok(file)
+    fn open_segment(
+        &self,
+        segment: u64,
+        made: Option<Rc<File>>,
+    ) -> Result<OpenSegment, LogFailure> {
+        let path = self.dir.join(file_name(segment));
+        made.map_or_else(
+            || OpenOptions::new().write(true).open(&path).map(Rc::new),
+            Ok,
+        )
+        .and_then(|file| OpenSegment::new(segment, &path, file))
+        .map_err(|e| failure(segment, "open", e))
     }
 
     /// Removes one segment at a time, and makes each removal durable before the next one. A gap in

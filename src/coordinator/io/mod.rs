@@ -9,6 +9,7 @@ pub mod listeners;
 pub mod log;
 pub mod net;
 pub mod nonce;
+mod open_segment;
 pub mod peers;
 pub mod places;
 mod poll;
