@@ -3,6 +3,7 @@
 use crate::comparison::CONFIGURATION;
 use crate::cpu_quota::CpuQuotas;
 use crate::servers::{SLOW, plain, standby_of};
+use postgres_r::local_group::server::wait_for;
 use postgres_r::local_group::{Account, LocalGroup, Server, UpOptions, verify};
 use std::path::{Path, PathBuf};
 
@@ -151,6 +152,9 @@ impl Setups {
             ),
         ];
         let plain: Vec<Server> = [alone, off, primary].into_iter().chain(standbys).collect();
+        for server in plain.iter().chain(&group.servers) {
+            prewarm(server);
+        }
         let quotas = quotas(cpu, plain.iter().chain(&group.servers));
         Setups {
             all,
@@ -245,6 +249,16 @@ fn quotas<'a>(cpu: f64, servers: impl Iterator<Item = &'a Server>) -> Result<Cpu
 
 fn done(outcome: postgres_r::local_group::Result<()>) {
     outcome.unwrap_or_else(|e| panic!("{e}"));
+}
+
+/// Loads pgbench's tables into shared buffers. Runs are too short for that.
+fn prewarm(server: &Server) {
+    let load = "DO $$ BEGIN
+        IF NOT pg_is_in_recovery() THEN CREATE EXTENSION IF NOT EXISTS pg_prewarm; END IF;
+        PERFORM pg_prewarm(oid) FROM pg_class WHERE relname LIKE 'pgbench%'; END $$";
+    // The extension may still be on its way to this server.
+    let loaded = wait_for(SLOW, || server.execute("app", "prewarming", load).ok());
+    loaded.expect("pg_prewarm");
 }
 
 fn fill(server: &Server, scale: u32) {
