@@ -16,6 +16,7 @@
 //! is still with a worker, first in line with a helper, or in the queue, where helper 0 takes it.
 
 use super::event::{Effect, Failure, GcsCommand};
+use super::gid_map::GidMap;
 use super::open_transactions::Place;
 use super::streaming::StreamedApplies;
 use crate::gcs::Delivery;
@@ -108,8 +109,8 @@ const RUNNING: &str = "a busy helper's work is in `running`";
 /// The queue and the state of the helpers.
 #[derive(Debug)]
 pub struct Dispatch {
-    queue: BTreeMap<Gid, Work>,
-    running: BTreeMap<Gid, Work>,
+    queue: GidMap<Work>,
+    running: GidMap<Work>,
     pub(super) helpers: Vec<Helper>,
     pub(super) streamed: StreamedApplies,
     bytes: usize,
@@ -133,8 +134,8 @@ impl Dispatch {
         assert!(helpers >= 1, "changesets of other members need a helper");
         assert!(helpers as usize <= HELPERS_MAX);
         Dispatch {
-            queue: BTreeMap::new(),
-            running: BTreeMap::new(),
+            queue: GidMap::new(),
+            running: GidMap::new(),
             helpers: vec![Helper::Absent; helpers as usize + 1],
             streamed: StreamedApplies::default(),
             bytes: 0,
@@ -184,11 +185,11 @@ impl Dispatch {
         if let Content::Memory(bytes) = &work.content {
             self.bytes += bytes.len();
         }
-        let old = self.queue.insert(gid, work);
         assert!(
-            old.is_none() && !self.running.contains_key(&gid),
+            self.running.get(gid).is_none(),
             "GID {gid} dispatched twice"
         );
+        self.queue.insert(gid, work);
     }
 
     /// Queues a changeset of this member whose worker has given up.
@@ -201,7 +202,7 @@ impl Dispatch {
         let Some(gid) = self.reading.remove(&seq) else {
             return;
         };
-        if let Some(work) = self.queue.get_mut(&gid) {
+        if let Some(work) = self.queue.get_mut(gid) {
             self.bytes += changeset.len();
             work.content = Content::Memory(changeset);
         }
@@ -217,7 +218,7 @@ impl Dispatch {
         if !self.is_busy(helper, gid) {
             return;
         }
-        let fragments = self.running.get(&gid).map(|work| &work.fragments);
+        let fragments = self.running.get(gid).map(|work| &work.fragments);
         let Some(place) = fragments.and_then(|f| f.get(nth as usize)) else {
             panic!("helper {helper} wants fragment {nth} of GID {gid}, which has none");
         };
@@ -284,7 +285,7 @@ impl Dispatch {
                         .map_err(|attempts| (gid, attempts))?;
                 }
                 for gid in left {
-                    let mut work = self.running.remove(&gid).expect(RUNNING);
+                    let mut work = self.running.remove(gid).expect(RUNNING);
                     work.attempts = work.attempts.max(1);
                     self.enqueue(gid, work);
                 }
@@ -314,13 +315,13 @@ impl Dispatch {
     }
 
     fn finished(&mut self, gid: Gid) -> (Gid, Applied) {
-        let work = self.running.remove(&gid).expect(RUNNING);
+        let work = self.running.remove(gid).expect(RUNNING);
         let replay_for = work.replay_for;
         (gid, Applied { replay_for })
     }
 
     fn again(&mut self, gid: Gid, failure: Failure) -> Result<(), u32> {
-        let mut work = self.running.remove(&gid).expect(RUNNING);
+        let mut work = self.running.remove(gid).expect(RUNNING);
         work.attempts += 1;
         let is_last = failure == Failure::Error && work.attempts >= HELPER_ATTEMPTS_MAX;
         if failure == Failure::Fatal || is_last {
@@ -340,7 +341,7 @@ impl Dispatch {
     pub fn run(&mut self, last_committed: Gid, out: &mut Vec<Effect>) {
         self.begin_awaited(out);
         let mut read_at_least = 0;
-        while let Some((&gid, work)) = self.queue.first_key_value() {
+        while let Some((gid, work)) = self.queue.first() {
             if work.not_before > self.ticks {
                 break;
             }
@@ -359,7 +360,7 @@ impl Dispatch {
             }
             let mut room = self.room(helper);
             let mut given = 0;
-            while let Some((&gid, work)) = self.queue.first_key_value() {
+            while let Some((gid, work)) = self.queue.first() {
                 let Content::Memory(changeset) = &work.content else {
                     break;
                 };
@@ -413,7 +414,8 @@ impl Dispatch {
         if !self.is_small(gid, work) {
             return None;
         }
-        let is_before = |has: &Gid| *has < gid && self.is_small(*has, &self.running[has]);
+        let is_before =
+            |has: &Gid| *has < gid && self.is_small(*has, self.running.get(*has).expect(RUNNING));
         let takes = |helper: &Helper| matches!(helper, Helper::Busy(gids) if gids.len() < self.small_max && gids.iter().all(is_before));
         let ordinary = 1..self.helpers.len();
         // The last busy one becomes free for a schema change that waits.
@@ -458,7 +460,7 @@ impl Dispatch {
         let room = self.bytes_max.min(ordinary * HELPER_RUN_BYTES);
         let head = self.queue.iter_mut().take(ordinary * READ_AHEAD_MAX);
         let mut bytes_so_far = 0;
-        for (nth, (&gid, work)) in head.enumerate() {
+        for (nth, (gid, work)) in head.enumerate() {
             bytes_so_far += match &work.content {
                 Content::Memory(changeset) => changeset.len(),
                 Content::Log { bytes, .. } => *bytes,

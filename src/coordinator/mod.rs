@@ -13,6 +13,7 @@ mod dispatch;
 pub mod event;
 pub mod event_loop;
 mod flow_control;
+mod gid_map;
 mod in_flight;
 pub mod io;
 pub mod message;

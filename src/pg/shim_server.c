@@ -285,12 +285,6 @@ pgr_shim_shutdown_requested(void)
 }
 
 bool
-pgr_shim_memory_log_requested(void)
-{
-	return LogMemoryContextPending;
-}
-
-bool
 pgr_shim_take_reload(void)
 {
 	bool		pending = ConfigReloadPending;

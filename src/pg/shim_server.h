@@ -32,7 +32,6 @@ extern bool pgr_shim_helper_ended(uint32 number);
 extern void pgr_shim_stop_helpers(void);
 extern int	pgr_shim_coordinator_begin(ErrorData **edata);
 extern bool pgr_shim_shutdown_requested(void);
-extern bool pgr_shim_memory_log_requested(void);
 extern bool pgr_shim_take_reload(void);
 extern int	pgr_shim_reload(ErrorData **edata);
 extern void pgr_shim_sleep(long timeout_ms, uint32 wait_event);

@@ -21,7 +21,7 @@ use crate::ids::{Gid, MemberId};
 use crate::imsg::members::{MemberRow, OpenRow};
 use crate::imsg::message::{ToCoordinator, ToHelper, ToWorker};
 use crate::imsg::queue::Words;
-use crate::imsg::{Chain, Class, Control, Shared, SlotNo, wake};
+use crate::imsg::{Chain, Control, Shared, SlotNo, wake};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, shmem, sys};
@@ -41,7 +41,6 @@ unsafe extern "C" {
     fn pgr_shim_postmaster_lives() -> bool;
     fn pgr_shim_exit(code: std::ffi::c_int) -> !;
     fn pgr_shim_shutdown_requested() -> bool;
-    fn pgr_shim_memory_log_requested() -> bool;
 }
 
 /// The server as the event loop sees it. Each incarnation of the member has its own.
@@ -679,24 +678,8 @@ pub fn serve_interrupts() -> Result<()> {
         // SAFETY: the process ends here; what Rust owns ends with it.
         unsafe { pgr_shim_exit(1) }
     }
-    // SAFETY: a flag of this process.
-    if unsafe { pgr_shim_memory_log_requested() } {
-        log_pool();
-    }
     guard::check_interrupts()?;
     guc::reload_if_asked()
-}
-
-fn log_pool() {
-    let pool = shmem::shared().pool();
-    let [local, remote] = [Class::Local, Class::Apply].map(|class| {
-        pool.total_blocks(class)
-            .saturating_sub(pool.free_blocks(class))
-    });
-    elog::log(
-        sys::LOG_SERVER_ONLY,
-        &format!("imessage buffers in use: {local} local, {remote} remote"),
-    );
 }
 
 fn count(n: usize) -> u32 {
