@@ -3,7 +3,7 @@
 
 use super::batch::gather;
 use super::changeset::index_oids;
-use super::mailbox::{Request, applied, fetch, next, send};
+use super::mailbox::{Request, applied, fetch, log_pool, next, send};
 use super::rows::Applier;
 use super::set_aside::Failed;
 use super::tables::Tables;
@@ -90,6 +90,9 @@ pub fn main(number: u32) -> Result<()> {
             // After STOP REPLICATION, so it is no error.
             None if backend::is_terminated() && commit::has_left_group() => return Ok(()),
             None => {
+                if backend::logs_memory() {
+                    log_pool();
+                }
                 guard::check_interrupts()?;
                 latch::sleep(None, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
             }

@@ -3,10 +3,10 @@
 use crate::ids::Gid;
 use crate::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
 use crate::imsg::queue::QueueFull;
-use crate::imsg::{Chain, run, wake};
+use crate::imsg::{Chain, Class, run, wake};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::internal;
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{elog, latch, shmem, sys};
 use crate::process::channel::{self, control, slot};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -96,4 +96,17 @@ pub(super) fn fetch(gid: Gid, nth: u32) -> Result<Vec<u8>> {
             None => latch::sleep_interruptible(None, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?,
         }
     }
+}
+
+/// Logs how much of the shared memory for changesets is in use.
+pub(super) fn log_pool() {
+    let pool = shmem::shared().pool();
+    let [local, remote] = [Class::Local, Class::Apply].map(|class| {
+        pool.total_blocks(class)
+            .saturating_sub(pool.free_blocks(class))
+    });
+    elog::log(
+        sys::LOG_SERVER_ONLY,
+        &format!("imessage buffers in use: {local} local, {remote} remote"),
+    );
 }

@@ -110,7 +110,7 @@ fn ask(server: &Server, client: &mut Client) -> Result<GroupState> {
 /// Waits until no memory for changesets is in use on a member.
 pub fn wait_pool_free(server: &Server, timeout: Duration) -> Result<()> {
     let doing = "waiting until its imessage buffers are free";
-    let sql = "SELECT pg_log_backend_memory_contexts(pid) FROM pg_stat_activity WHERE backend_type = 'replication coordinator'";
+    let sql = "SELECT pg_log_backend_memory_contexts(pid) FROM pg_stat_activity WHERE backend_type = 'replication helper' LIMIT 1";
     let log = || std::fs::read(&server.log).unwrap_or_default();
     let (known, mut last) = (log().len(), String::from("the log does not say"));
     wait_for(timeout, || {

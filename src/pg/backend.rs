@@ -203,6 +203,13 @@ pub fn is_terminated() -> bool {
     unsafe { sys::ProcDiePending != 0 }
 }
 
+/// Whether this process is told to log its memory at the next check for interrupts.
+#[must_use]
+pub fn logs_memory() -> bool {
+    // SAFETY: a flag of this process, set by a signal handler.
+    unsafe { sys::LogMemoryContextPending != 0 }
+}
+
 /// Whether `transaction_timeout` is over.
 #[must_use]
 pub fn is_timed_out() -> bool {
