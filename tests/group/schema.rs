@@ -265,7 +265,7 @@ fn a_migration_gets_through_under_load() {
             scope.spawn(move || write(&mut client, n as i32 * 50));
         }
         for (n, step) in MIGRATION.iter().enumerate() {
-            let mut client = group.client(n % 3 + 1);
+            let mut client = group.client_with(n % 3 + 1, "replication_consistency", "before");
             let before = commits.load(Ordering::Relaxed);
             let tried = until_committed(&mut client, |t| t.batch_execute(step));
             let retries = tried.unwrap_or_else(|e| panic!("{step}: {e:?}"));
