@@ -46,7 +46,7 @@ pub fn session_effects_lost() -> PgError {
         COMMITTED,
         "the transaction is committed, but without its effects on this session",
     )
-    .detail("Its replicated changes are committed in the replication group, which this server left meanwhile. What it did to temporary tables and settings was rolled back.")
+    .detail("Its replicated changes are committed in the replication group, but this session could not wait for its turn. What it did on this server alone, as to temporary tables and settings, was rolled back.")
     .hint("Don't run it again as a whole.")
 }
 

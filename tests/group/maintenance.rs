@@ -1,5 +1,6 @@
 //! REINDEX and CLUSTER in a transaction that does more, and locks that they keep until its end.
 
+use crate::processes::{Stopped, processes};
 use crate::support::{group, group_with, is_serialization_failure, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE INDEX t_v ON t (v); CREATE TABLE done (what text);
@@ -12,7 +13,7 @@ fn a_transaction_may_do_maintenance_and_more() {
         1,
         "BEGIN; INSERT INTO done VALUES ('a'); CLUSTER t USING t_v; UPDATE t SET v = v - 1; REINDEX TABLE t; COMMIT",
     );
-    group.execute(
+    group.execute_caught_up(
         2,
         "DO $$ BEGIN REINDEX INDEX t_v; INSERT INTO done VALUES ('b'); END $$",
     );
@@ -45,6 +46,26 @@ fn a_lock_of_maintenance_is_judged_with_its_transaction() {
     );
     group.execute(1, "REINDEX TABLE t");
     assert_eq!(group.assert_identical(), 101);
+}
+
+#[test]
+fn a_lock_of_maintenance_in_a_function_is_judged_too() {
+    let group = group("maintenance-function", 2, TABLES);
+    let second = group.member(2).expect("member");
+    let starting = "SELECT current_setting('replication_helpers')::int8 + 1 - count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationHelperMain'";
+    group.await_value(second, starting, 0);
+    let helpers = processes(second, "replication helper");
+    let stopped: Vec<_> = helpers.into_iter().map(Stopped::new).collect();
+    group.execute(1, "UPDATE t SET v = 0 WHERE id = 1");
+    let mut client = group.client(2);
+    let sql = "DO $$ BEGIN REINDEX INDEX t_v; INSERT INTO done VALUES ('never'); END $$";
+    let session = std::thread::spawn(move || client.batch_execute(sql));
+    let failures = "SELECT certification_failures FROM pg_stat_replication_group";
+    group.await_value(second, failures, 1);
+    drop(stopped);
+    let error = session.join().expect("session").expect_err(sql);
+    assert!(is_serialization_failure(&error), "{error:?}");
+    assert_eq!(group.assert_identical(), 100);
 }
 
 #[test]

@@ -229,6 +229,14 @@ impl TestGroup {
             .unwrap_or_else(|e| panic!("member {number}: {sql}: {e:?}"));
     }
 
+    /// The same, once the member shows all that others have committed.
+    pub fn execute_caught_up(&self, number: usize, sql: &str) {
+        self.client_with(number, "replication_consistency", "before")
+            .batch_execute("SELECT")
+            .unwrap_or_else(|e| panic!("member {number}: {e:?}"));
+        self.execute(number, sql);
+    }
+
     /// Waits until all members are in step and asserts that they hold the same rows, that commit
     /// and apply left no helper error anywhere, and returns how many rows were compared.
     pub fn assert_identical(&self) -> u64 {

@@ -128,7 +128,7 @@ unsafe extern "C" fn process_utility(
         After::Maintenance { by_itself } => boundary(|| {
             maintenance::end();
             schema::end();
-            in_block::keep_lock(statement)?;
+            in_block::keep_lock(statement, by_itself)?;
             reindex::end(by_itself, !is_concurrent(statement)?)
         }),
         After::Schema => boundary(|| {

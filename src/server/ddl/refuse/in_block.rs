@@ -2,8 +2,8 @@
 
 use crate::capture::{table_lock, transaction};
 use crate::pg::guard::{self, Result};
+use crate::pg::sys;
 use crate::pg::transaction::next_command;
-use crate::pg::{query, sys};
 use std::ffi::c_int;
 
 unsafe extern "C" {
@@ -34,9 +34,9 @@ pub(super) fn begin(statement: *mut sys::Node) -> Result<()> {
 }
 
 /// Adds keys for the lock that REINDEX or CLUSTER still holds, as LOCK TABLE does. So a transaction that
-/// also changes something, in a block or by an event trigger, may wait for its turn.
-pub(super) fn keep_lock(statement: *mut sys::Node) -> Result<()> {
-    if !query::in_block() && transaction::extent() == transaction::Extent::Nothing {
+/// also changes something, in a block, a function or an event trigger, may wait for its turn.
+pub(super) fn keep_lock(statement: *mut sys::Node, by_itself: bool) -> Result<()> {
+    if by_itself && transaction::extent() == transaction::Extent::Nothing {
         return Ok(());
     }
     let (mut table, mut mode) = (0, 0);
