@@ -102,38 +102,46 @@ is_above(Relation index, BTScanInsert key, IndexTuple itup)
 	return key->scantid != NULL && ItemPointerCompare(key->scantid, &itup->t_tid) > 0;
 }
 
+static bool
+is_below_high_key(Relation index, BTScanInsert key, Page page)
+{
+	return P_RIGHTMOST(BTPageGetOpaque(page)) || _bt_compare(index, key, page, P_HIKEY) < 0;
+}
+
 /* ---------------- entries ---------------- */
 
 /*
- * Finds the place of "key" among the items of a leaf, from "low" on.  Returns
- * false if the key is equal to an item, or lies in a posting list.
+ * Finds the place of "key" among the items of a leaf.  *place is that of the
+ * last key, which was lower, or InvalidOffsetNumber.  Returns false if the key
+ * is equal to an item, lies in a posting list, or may belong to a later leaf.
  */
 static bool
-find_place(Relation index, BTScanInsert key, Page page, OffsetNumber low, OffsetNumber *place)
+find_place(Relation index, BTScanInsert key, Page page, OffsetNumber *place)
 {
-	OffsetNumber high = OffsetNumberNext(PageGetMaxOffsetNumber(page));
-	bool		first = low == P_FIRSTDATAKEY(BTPageGetOpaque(page));
+	OffsetNumber last = PageGetMaxOffsetNumber(page);
+	bool		equal;
+
+	if (*place == InvalidOffsetNumber)
+	{
+		*place = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(BTPageGetOpaque(page)), &equal);
+		return !equal && (*place <= last || is_below_high_key(index, key, page));
+	}
+	if (!is_below_high_key(index, key, page))
+		return false;
 
 	/*
-	 * Ascending keys usually all go to the end of the leaf, or between the
-	 * same two items.  Or each goes behind the old version of its row, which
-	 * is next.  So these places are tried before a binary search.
+	 * Ascending keys usually all go between the same two items.  Or each goes
+	 * behind the old version of its row, which is next.
 	 */
-	for (int probe = 0; low < high; probe++)
+	for (int probe = 0; probe < 2 && *place <= last; probe++, (*place)++)
 	{
-		OffsetNumber item = first && probe == 0 ? high - 1 :
-			!first && probe < 2 ? low : low + (high - low) / 2;
-		int32		order = _bt_compare(index, key, page, item);
+		int32		order = _bt_compare(index, key, page, *place);
 
-		if (order == 0)
-			return false;
-		if (order < 0)
-			high = item;
-		else
-			low = OffsetNumberNext(item);
+		if (order <= 0)
+			return order < 0;
 	}
-	*place = low;
-	return true;
+	*place = pgr_btree_lower_bound(index, key, page, *place, &equal);
+	return !equal;
 }
 
 /*
@@ -184,27 +192,25 @@ add_to_leaf(Relation index, Buffer buf, IndexTuple *entries, const OffsetNumber 
  * is full.  If "unique" is set, no entry may have the same key as another.
  */
 static int
-insert_run(Relation index, Relation heap, BTScanInsert key, IndexTuple *entries, int n, bool unique,
+insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool unique,
 		   BlockNumber *full)
 {
 	OffsetNumber places[RUN_MAX];
-	OffsetNumber place;
+	OffsetNumber place = InvalidOffsetNumber;
 	Size		free;
 	Size		bytes = 0;
 	Buffer		buf;
 	Page		page;
-	BTPageOpaque opaque;
-	BTStack		stack;
 	int			count;
 
 	*full = InvalidBlockNumber;
 	set_key(index, key, entries[0], !unique);
 	if (unique && key->anynullkeys)
 		return 0;
-	stack = _bt_search(index, heap, key, &buf, BT_WRITE);
+	buf = pgr_btree_descend(index, key, BT_WRITE);
+	if (!BufferIsValid(buf))
+		return 0;
 	page = BufferGetPage(buf);
-	opaque = BTPageGetOpaque(page);
-	place = P_FIRSTDATAKEY(opaque);
 	free = PageGetExactFreeSpace(page);
 	for (count = 0; count < n && count < RUN_MAX; count++)
 	{
@@ -221,9 +227,7 @@ insert_run(Relation index, Relation heap, BTScanInsert key, IndexTuple *entries,
 			if ((unique && key->anynullkeys) || !is_above(index, key, entries[count - 1]))
 				break;
 		}
-		if (!P_RIGHTMOST(opaque) && _bt_compare(index, key, page, P_HIKEY) >= 0)
-			break;
-		if (!find_place(index, key, page, place, &place))
+		if (!find_place(index, key, page, &place))
 			break;
 		places[count] = place;
 		bytes += size + sizeof(ItemIdData);
@@ -234,7 +238,6 @@ insert_run(Relation index, Relation heap, BTScanInsert key, IndexTuple *entries,
 		add_to_leaf(index, buf, entries, places, count, bytes);
 	}
 	_bt_relbuf(index, buf);
-	_bt_freestack(stack);
 	return count;
 }
 
@@ -276,7 +279,7 @@ btree_insert(Relation index, Relation heap, IndexInfo *info, TupleTableSlot **sl
 		bool		hopeless;
 
 		if (key->heapkeyspace)
-			run = insert_run(index, heap, key, entries + done, n - done,
+			run = insert_run(index, key, entries + done, n - done,
 							 check != UNIQUE_CHECK_NO, &full);
 		if (run > 0)
 		{
@@ -360,7 +363,7 @@ is_inside(PgrFinger *finger, Page page)
 
 	return P_ISLEAF(opaque) && !P_IGNORE(opaque) &&
 		PageGetMaxOffsetNumber(page) >= P_FIRSTDATAKEY(opaque) &&
-		(P_RIGHTMOST(opaque) || _bt_compare(finger->index, finger->key, page, P_HIKEY) < 0) &&
+		is_below_high_key(finger->index, finger->key, page) &&
 		(P_LEFTMOST(opaque) ||
 		 _bt_compare(finger->index, finger->key, page, P_FIRSTDATAKEY(opaque)) > 0);
 }
@@ -374,8 +377,6 @@ find_leaf(PgrFinger *finger)
 {
 	Relation	index = finger->index;
 	Buffer		buf;
-	Page		page;
-	BTPageOpaque opaque;
 
 	if (finger->leaf != InvalidBlockNumber)
 	{
@@ -397,19 +398,17 @@ find_leaf(PgrFinger *finger)
 		_bt_relbuf(index, buf);
 		finger->leaf = InvalidBlockNumber;
 	}
-	_bt_freestack(_bt_search(index, NULL, finger->key, &buf, BT_READ));
+	buf = pgr_btree_descend(index, finger->key, BT_READ);
 	if (!BufferIsValid(buf))
 		return InvalidBuffer;
-	page = BufferGetPage(buf);
-	opaque = BTPageGetOpaque(page);
-	if (!P_RIGHTMOST(opaque) && _bt_compare(index, finger->key, page, P_HIKEY) >= 0)
+	if (!is_below_high_key(index, finger->key, BufferGetPage(buf)))
 	{
 		_bt_relbuf(index, buf);
 		return InvalidBuffer;
 	}
 	finger->leaf = BufferGetBlockNumber(buf);
 	finger->buffer = buf;
-	finger->place = P_FIRSTDATAKEY(opaque);
+	finger->place = InvalidOffsetNumber;
 	return buf;
 }
 
@@ -418,21 +417,15 @@ static OffsetNumber
 first_item(PgrFinger *finger, Page page)
 {
 	OffsetNumber low = P_FIRSTDATAKEY(BTPageGetOpaque(page));
-	OffsetNumber high = OffsetNumberNext(PageGetMaxOffsetNumber(page));
+	OffsetNumber next = finger->place;
+	bool		equal;
 
 	/* If keys ascend, the next one is often right behind the last one. */
-	for (int probe = 0; low < high; probe++)
-	{
-		OffsetNumber item = probe < 2 ? finger->place - probe : 0;
-
-		if (item < low || item >= high)
-			item = low + (high - low) / 2;
-		if (_bt_compare(finger->index, finger->key, page, item) > 0)
-			low = OffsetNumberNext(item);
-		else
-			high = item;
-	}
-	return low;
+	if (next > low && next <= PageGetMaxOffsetNumber(page) &&
+		_bt_compare(finger->index, finger->key, page, next) <= 0 &&
+		_bt_compare(finger->index, finger->key, page, next - 1) > 0)
+		return next;
+	return pgr_btree_lower_bound(finger->index, finger->key, page, low, &equal);
 }
 
 /*

@@ -1,10 +1,11 @@
 /*
- * Structures and functions that shim_index.c shares with Rust and
- * shim_btree.c.
+ * Structures and functions that the shims for indexes share with Rust and with
+ * each other.
  */
 #ifndef PGR_SHIM_INDEX_H
 #define PGR_SHIM_INDEX_H
 
+#include "access/nbtree.h"
 #include "executor/tuptable.h"
 #include "nodes/execnodes.h"
 
@@ -19,5 +20,20 @@ typedef struct PgrComputed
 /* Like FormIndexDatum(), but with the values of expressions given. */
 extern void pgr_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrComputed *computed,
 						   Datum *values, bool *nulls);
+
+/*
+ * Returns the first item from "low" on that is not below "key", or the end of
+ * the page.  *equal says whether _bt_compare() finds that item equal.
+ */
+extern OffsetNumber pgr_btree_lower_bound(Relation index, BTScanInsert key, Page page,
+										  OffsetNumber low, bool *equal);
+
+/*
+ * Like _bt_search(), but it never moves right.  After a concurrent split, the
+ * key may belong to a later leaf, so the caller must check the high key.
+ * Returns InvalidBuffer if the index is empty, or a page on the way is deleted
+ * or half split.
+ */
+extern Buffer pgr_btree_descend(Relation index, BTScanInsert key, int access);
 
 #endif

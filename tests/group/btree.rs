@@ -121,3 +121,38 @@ fn trees_are_sound_on_all_members_and_after_a_crash() {
     group.assert_identical();
     assert_eq!(check_trees(server), 14);
 }
+
+/// First columns that are compared without their operator class. Bytes and the collation disagree about the names.
+#[test]
+fn keys_of_each_type_find_their_place_while_pages_split_and_go() {
+    let tables = "CREATE EXTENSION amcheck;
+        CREATE TABLE kinds (name text COLLATE \"und-x-icu\" PRIMARY KEY, member int4, n int4, big int8 UNIQUE, day date, at timestamptz,
+            id uuid UNIQUE, long varchar COLLATE \"C\");
+        CREATE INDEX ON kinds (n, day); CREATE INDEX ON kinds (day); CREATE INDEX ON kinds (at); CREATE INDEX ON kinds (long)";
+    let group = group_with("btree-kinds", options(3), tables);
+    let work = |member: usize| {
+        for round in 0..3 {
+            let insert = format!(
+                "INSERT INTO kinds SELECT translate(h, '01234567', 'ABCDäÄ_-'), {member}, n, hashtextextended(h, 0),
+                    date '2000-01-01' + nullif(n % 20, 0), to_timestamp(n), h::uuid, repeat(left(h, 2), (ARRAY[0, 1, 2, 100, 900])[i % 5 + 1])
+                 FROM generate_series(1, 1500) i, md5('{member} {round} ' || i) h, hashtext(h) n"
+            );
+            let change = format!(
+                "UPDATE kinds SET big = -big WHERE member = {member} AND n % 3 = 0;
+                 DELETE FROM kinds WHERE member = {member} AND name > 'b'"
+            );
+            for sql in [&insert, &change, "VACUUM kinds"] {
+                group.execute(member, sql);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for member in 1..=3 {
+            scope.spawn(move || work(member));
+        }
+    });
+    assert!(group.assert_identical() > 3_000);
+    for server in &group.servers {
+        assert_eq!(check_trees(server), 7);
+    }
+}

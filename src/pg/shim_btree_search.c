@@ -1,0 +1,159 @@
+/*
+ * Finds the place of a key in a B-tree with few calls of its operator class.
+ *
+ * Most comparisons are decided by the first column.  Integers, dates,
+ * timestamps and UUIDs are compared in line.  Text is compared by its bytes,
+ * which is only a guess at the collation's order: the collation then checks
+ * the two neighbours of the place that was found.
+ */
+#include "shim.h"
+
+#include "common/int.h"
+#include "storage/bufmgr.h"
+#include "utils/fmgroids.h"
+#include "utils/uuid.h"
+
+#include "shim_index.h"
+
+/* How the first column can be compared without the operator class. */
+typedef enum Shortcut
+{
+	SHORTCUT_NONE,
+	SHORTCUT_INT32,
+	SHORTCUT_INT64,
+	SHORTCUT_UUID,
+	SHORTCUT_TEXT,
+} Shortcut;
+
+static inline bool
+is_plain(const char *value)
+{
+	return !VARATT_IS_EXTERNAL(value) && !VARATT_IS_COMPRESSED(value);
+}
+
+/*
+ * Compares "value" with the first column of "entry".  Returns 0 if they are
+ * equal, or if only the operator class can tell.
+ */
+static pg_attribute_always_inline int
+compare_first(Shortcut shortcut, Datum value, IndexTuple entry)
+{
+	const char *stored = (const char *) entry + MAXALIGN(sizeof(IndexTupleData));
+	const char *bytes = DatumGetPointer(value);
+
+	if (IndexTupleHasNulls(entry))
+		return 0;
+	switch (shortcut)
+	{
+		case SHORTCUT_INT32:
+			return pg_cmp_s32(DatumGetInt32(value), *(const int32 *) stored);
+		case SHORTCUT_INT64:
+			return pg_cmp_s64(DatumGetInt64(value), *(const int64 *) stored);
+		case SHORTCUT_UUID:
+			return memcmp(bytes, stored, UUID_LEN);
+		case SHORTCUT_TEXT:
+			if (!is_plain(bytes) || !is_plain(stored))
+				return 0;
+			return memcmp(VARDATA_ANY(bytes), VARDATA_ANY(stored),
+						  Min(VARSIZE_ANY_EXHDR(bytes), VARSIZE_ANY_EXHDR(stored)));
+		case SHORTCUT_NONE:
+			break;
+	}
+	return 0;
+}
+
+static pg_attribute_always_inline OffsetNumber
+bisect(Shortcut shortcut, Relation index, BTScanInsert key, Page page, int low, int high, bool *equal)
+{
+	Datum		value = key->scankeys[0].sk_argument;
+
+	*equal = false;
+	while (low < high)
+	{
+		int			item = (low + high) / 2;
+		int			order = compare_first(shortcut, value, (IndexTuple) PageGetItem(page, PageGetItemId(page, item)));
+
+		if (order == 0)
+			order = _bt_compare(index, key, page, item);
+		*equal |= order == 0;
+		if (order > 0)
+			low = item + 1;
+		else
+			high = item;
+	}
+	return low;
+}
+
+static OffsetNumber
+bisect_text(Relation index, BTScanInsert key, Page page, int low, int high, bool *equal)
+{
+	int			guess = bisect(SHORTCUT_TEXT, index, key, page, low, high, equal);
+	int			order = guess < high ? _bt_compare(index, key, page, guess) : -1;
+
+	if (order > 0)
+		return bisect(SHORTCUT_NONE, index, key, page, guess + 1, high, equal);
+	if (guess > low && _bt_compare(index, key, page, guess - 1) <= 0)
+		return bisect(SHORTCUT_NONE, index, key, page, low, guess, equal);
+	*equal = order == 0;
+	return guess;
+}
+
+OffsetNumber
+pgr_btree_lower_bound(Relation index, BTScanInsert key, Page page, OffsetNumber low, bool *equal)
+{
+	ScanKey		first = &key->scankeys[0];
+	int			high = PageGetMaxOffsetNumber(page) + 1;
+
+	switch (first->sk_flags & (SK_ISNULL | SK_BT_DESC) ? InvalidOid : first->sk_func.fn_oid)
+	{
+		case F_BTINT4CMP:
+		case F_DATE_CMP:
+			return bisect(SHORTCUT_INT32, index, key, page, low, high, equal);
+		case F_BTINT8CMP:
+		case F_TIMESTAMP_CMP:
+		case F_TIMESTAMPTZ_CMP:
+			return bisect(SHORTCUT_INT64, index, key, page, low, high, equal);
+		case F_UUID_CMP:
+			return bisect(SHORTCUT_UUID, index, key, page, low, high, equal);
+		case F_BTTEXTCMP:
+			return bisect_text(index, key, page, low, high, equal);
+		default:
+			return bisect(SHORTCUT_NONE, index, key, page, low, high, equal);
+	}
+}
+
+Buffer
+pgr_btree_descend(Relation index, BTScanInsert key, int access)
+{
+	Buffer		buf = _bt_getroot(index, NULL, BT_READ);
+
+	Assert(key->heapkeyspace && !key->nextkey && !key->backward);
+	if (!BufferIsValid(buf))
+		return InvalidBuffer;
+	if (access == BT_WRITE && P_ISLEAF(BTPageGetOpaque(BufferGetPage(buf))))
+	{
+		_bt_unlockbuf(index, buf);
+		_bt_lockbuf(index, buf, BT_WRITE);
+	}
+	for (;;)
+	{
+		Page		page = BufferGetPage(buf);
+		BTPageOpaque opaque = BTPageGetOpaque(page);
+		OffsetNumber next;
+		IndexTuple	pivot;
+		bool		equal;
+
+		if (P_IGNORE(opaque) || P_INCOMPLETE_SPLIT(opaque))
+		{
+			_bt_relbuf(index, buf);
+			return InvalidBuffer;
+		}
+		if (P_ISLEAF(opaque))
+			return buf;
+		/* The first pivot has no columns, and is below all keys. */
+		next = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(opaque) + 1, &equal);
+		pivot = (IndexTuple) PageGetItem(page, PageGetItemId(page, next - 1));
+		buf = _bt_relandgetbuf(index, buf, BTreeTupleGetDownLink(pivot),
+							   opaque->btpo_level == 1 ? access : BT_READ);
+	}
+}
