@@ -116,6 +116,7 @@ fn a_server_with_other_databases_takes_that_of_a_group() {
         .batch_execute("BEGIN; SELECT * FROM pg_replication_copy_start()")
         .expect("a copy begins");
     group.execute(2, "TRUNCATE bare");
+    group.wait_in_step(PATIENCE).expect("in step");
     copying
         .batch_execute("SELECT 1")
         .expect_err("the copy has ended");

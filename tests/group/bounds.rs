@@ -128,7 +128,7 @@ fn idle_transactions_leave_memory_for_others() {
         idle.push(client);
     }
     for member in [1, 2] {
-        group.execute(member, "UPDATE other SET v = v || 'x'");
+        group.execute_caught_up(member, "UPDATE other SET v = v || 'x'");
     }
     for mut client in idle {
         client.batch_execute("COMMIT").expect("commit");

@@ -104,7 +104,7 @@ fn conflicts_are_counted_by_kind_and_relation_where_they_were_lost() {
         let first = first.to_owned();
         let held = std::thread::spawn(move || session.batch_execute(&first));
         await_waiting(&group, "replication-commit-visible", 1);
-        group.execute(2, elsewhere);
+        group.execute_caught_up(2, elsewhere);
         let local = start(&group, here);
         let answered = || local.is_finished().then_some(());
         let waiting = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event = 'ReplicationCommitTurn'";

@@ -99,7 +99,7 @@ fn all_members_build_an_index_beside_writers() {
         2,
         "ALTER TABLE t ADD PRIMARY KEY USING INDEX t_id; ALTER TABLE t REPLICA IDENTITY DEFAULT; DROP INDEX t_w",
     );
-    group.execute(
+    group.execute_caught_up(
         3,
         "UPDATE t SET v = 0 WHERE id <= 1000; DELETE FROM t WHERE id = 7",
     );
@@ -126,8 +126,7 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
     group.assert_identical();
     client.batch_execute("UPDATE t SET v = id").expect("update");
     // Any member can mend it.
-    let mend = "REINDEX INDEX CONCURRENTLY t_v";
-    group.client(3).batch_execute(mend).expect(mend);
+    group.execute_caught_up(3, "REINDEX INDEX CONCURRENTLY t_v");
     await_valid(&group, "t_v", 1);
     let error =
         (group.client(2).batch_execute("INSERT INTO t VALUES (3, 1)")).expect_err("a duplicate");

@@ -81,7 +81,7 @@ fn what_is_truncated_in_a_stream_is_what_is_committed() {
     let mut client = reloading(&group, &sql, &[2, 3]);
     let helpers = at_work(&group, "AccessExclusiveLock");
     for number in 1..=3 {
-        group.execute(number, "UPDATE small SET v = v + 1 WHERE id = 1");
+        group.execute_caught_up(number, "UPDATE small SET v = v + 1 WHERE id = 1");
     }
     client
         .batch_execute("DELETE FROM big WHERE id % 5 = 0; COMMIT")

@@ -33,7 +33,7 @@ fn other_tables_are_written_while_members_build_an_index() {
     let builds = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication helper' AND wait_event = 'index-entry'";
     group.await_value(second, builds, 1);
     for number in [1, 3] {
-        group.execute(number, "UPDATE small SET v = v + 1 WHERE id = 1");
+        group.execute_caught_up(number, "UPDATE small SET v = v + 1 WHERE id = 1");
     }
     group.await_value(second, "SELECT v FROM small WHERE id = 1", 2);
     assert!(

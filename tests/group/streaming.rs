@@ -65,7 +65,7 @@ fn what_is_streamed_is_what_is_committed() {
     let mut client = begun(&group, &sql, 300);
     let helpers = at_work(&group, "RowExclusiveLock");
     for number in 1..=3 {
-        group.execute(number, "UPDATE small SET v = v + 1 WHERE id = 1");
+        group.execute_caught_up(number, "UPDATE small SET v = v + 1 WHERE id = 1");
     }
     client
         .batch_execute("DELETE FROM big WHERE id % 5 = 0 AND id > 0; COMMIT")

@@ -22,7 +22,7 @@ impl Fed {
     fn create(&self, member: usize, with: &str) {
         let url = self.publishing().url("app");
         let sql = format!("CREATE SUBSCRIPTION s CONNECTION '{url}' PUBLICATION p WITH ({with})");
-        self.group.execute(member, &sql);
+        self.group.execute_caught_up(member, &sql);
     }
 
     /// Some member that does not run the subscription.
@@ -188,7 +188,8 @@ fn a_table_is_copied_once_whichever_member_fails() {
         fed.await_ready(5);
         fed.drop_from(runner);
         fed.group
-            .execute(1, "TRUNCATE keyed, plain, log, hot, mark");
+            .execute_caught_up(1, "TRUNCATE keyed, plain, log, hot, mark");
+        fed.group.wait_in_step(PATIENCE).expect("in step");
         // The member that runs subscriptions remains the same one until it fails.
         let server = fed.group.member(runner).expect("member");
         let mut holder = fed.group.client(runner);
