@@ -256,9 +256,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.gcs.hold(self.awaited.is_some());
             self.gcs.drain(&mut self.outputs);
             let quiet = self.outputs.is_empty();
-            for output in std::mem::take(&mut self.outputs) {
-                self.output(output);
-            }
+            self.drain_with(|this| &mut this.outputs, Self::output);
             // All appends of this round become one write.
             match self.log.drive(&mut *self.backend) {
                 Ok(Some(ticket)) => self.inputs.push(Input::Durable { ticket }),
@@ -299,11 +297,21 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             return;
         }
         self.core.step(event, &mut self.effects);
-        while !self.effects.is_empty() {
-            for effect in std::mem::take(&mut self.effects) {
-                self.carry_out(effect);
-            }
+        self.drain_with(|this| &mut this.effects, Self::carry_out);
+    }
+
+    /// Handles the items of a buffer in order, also those that are added meanwhile. The buffer keeps its memory.
+    fn drain_with<T>(
+        &mut self,
+        buffer: impl Fn(&mut Self) -> &mut Vec<T>,
+        handle: impl Fn(&mut Self, T),
+    ) {
+        let mut items = std::mem::take(buffer(self));
+        while !items.is_empty() {
+            items.drain(..).for_each(|item| handle(self, item));
+            items.append(buffer(self));
         }
+        *buffer(self) = items;
     }
 
     fn carry_out(&mut self, effect: Effect) {
@@ -416,27 +424,25 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             let reason = format!("could not wait for input and output: {e}");
             return self.step(Event::Gcs(gcs::Event::Fatal(reason)));
         }
-        self.take_completions();
+        self.drain_with(|this| &mut this.completions, Self::completed);
     }
 
-    fn take_completions(&mut self) {
-        for Completion { token, outcome } in std::mem::take(&mut self.completions) {
-            match token {
-                Token::Wake => {
-                    self.wake_armed = false;
-                    if let Done::Readable(Ok(())) = outcome {
-                        self.host.woken();
-                    }
+    fn completed(&mut self, Completion { token, outcome }: Completion) {
+        match token {
+            Token::Wake => {
+                self.wake_armed = false;
+                if let Done::Readable(Ok(())) = outcome {
+                    self.host.woken();
                 }
-                Token::Log | Token::Segment | Token::Sweep => {
-                    if let Err(e) = self.log.completed(token, outcome) {
-                        self.log_failed(&e);
-                    }
+            }
+            Token::Log | Token::Segment | Token::Sweep => {
+                if let Err(e) = self.log.completed(token, outcome) {
+                    self.log_failed(&e);
                 }
-                Token::Listener(_) | Token::Dial(_) | Token::Recv(_) | Token::Send(_) => {
-                    self.peers
-                        .completed(token, outcome, &mut *self.backend, &mut self.inputs);
-                }
+            }
+            Token::Listener(_) | Token::Dial(_) | Token::Recv(_) | Token::Send(_) => {
+                self.peers
+                    .completed(token, outcome, &mut *self.backend, &mut self.inputs);
             }
         }
     }
@@ -453,7 +459,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             if self.backend.wait(tick(), &mut self.completions).is_err() {
                 break;
             }
-            self.take_completions();
+            self.drain_with(|this| &mut this.completions, Self::completed);
         }
         self.peers.close_all(&mut *self.backend);
     }
