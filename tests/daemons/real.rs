@@ -99,7 +99,7 @@ impl Real {
         let classes = format!("{classes}:{}:{GATEWAY}", self.folder.display());
         let mut javac = command(
             "javac",
-            "-Xlint:all -Werror Gossip.java Gateway.java TopLayer.java -d",
+            "-Xlint:all -Werror Gossip.java Gateway.java TcpLayer.java TopLayer.java -d",
         );
         javac
             .arg(&self.folder)

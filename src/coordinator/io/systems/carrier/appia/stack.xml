@@ -16,7 +16,7 @@
 ]>
 <appia>
   <template name="fifo">
-    <session name="tcp"><protocol>net.sf.appia.protocols.tcpcomplete.TcpCompleteLayer</protocol></session>
+    <session name="tcp"><protocol>TcpLayer</protocol></session>
     <session name="bottom"><protocol>net.sf.appia.protocols.group.bottom.GroupBottomLayer</protocol></session>
     <session name="gossip"><protocol>net.sf.appia.protocols.group.heal.GossipOutLayer</protocol></session>
     <session name="suspect"><protocol>net.sf.appia.protocols.group.suspect.SuspectLayer</protocol></session>
