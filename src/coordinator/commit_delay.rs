@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The server is short of processor time if the coordinator waits for it for this part of the time.
 const STARVED_FROM: f64 = 0.1;
 /// With fewer commits at a time, none is delayed.
-const SIBLINGS_MIN: usize = 5;
+const SIBLINGS_MIN: usize = 3;
 /// From this size on, the cost of an entry is that of its bytes.
 const BYTES_MAX: usize = 64 << 10;
 
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn nothing_waits_without_a_reason() {
         let (one, now) = (backlog(1, 0), Instant::now());
-        assert_eq!(after_a_batch(4, LONGEST, 0.5).awaits(one, now), None);
+        assert_eq!(after_a_batch(2, LONGEST, 0.5).awaits(one, now), None);
         assert_eq!(after_a_batch(10, LONGEST, 0.05).awaits(one, now), None);
         assert_eq!(
             after_a_batch(10, Duration::ZERO, 0.5).awaits(one, now),
