@@ -242,7 +242,10 @@ impl Peers {
         let mut now = Vec::new();
         self.dials.tick(&mut now);
         for (member, address) in now {
-            if self.dial(member, address, backend).is_err() {
+            // It was connected before a view had it. A second connection would be refused, again and again.
+            if member < self.local.member && self.connected(member) {
+                self.dials.up(member);
+            } else if self.dial(member, address, backend).is_err() {
                 self.dials.failed(member);
             }
         }

@@ -197,6 +197,20 @@ fn read(stream: &mut TcpStream, mut buf: &mut [u8], end: &mut End) -> io::Result
 }
 
 #[test]
+fn who_replays_old_views_does_not_dial_a_member_that_is_connected() {
+    each(|choice| {
+        let mut ends = group(2, choice);
+        connect_all(&mut ends);
+        introduce(&mut ends[1..]);
+        introduce(&mut ends);
+        let next_connection = ends[1].peers.next;
+        (1..SILENCE_TICKS).for_each(|_| ends[1].tick());
+        assert!(ends[1].peers.connected(MemberId(1)));
+        assert_eq!(ends[1].peers.next, next_connection);
+    });
+}
+
+#[test]
 fn members_connect_once_and_frames_keep_their_order() {
     each(|choice| {
         let mut ends = group(3, choice);
