@@ -88,6 +88,12 @@ pub fn provider() -> Arc<CryptoProvider> {
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
             ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
+        // The first one is offered. P-384 would stop the coordinator for milliseconds.
+        kx_groups: vec![
+            ring::kx_group::X25519,
+            ring::kx_group::SECP256R1,
+            ring::kx_group::SECP384R1,
+        ],
         ..ring
     })
 }
