@@ -3,6 +3,7 @@
 pub mod backend;
 mod conn;
 mod dial;
+mod direct;
 mod gather;
 pub mod join;
 pub mod listeners;

@@ -5,15 +5,13 @@
 //! reaches the disk never depends on a cached page that a direct write has outdated.
 
 use super::backend::{Flush, Op};
+use super::direct::{self, BLOCK_BYTES};
 use bytes::Bytes;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::rc::Rc;
 
-/// Unit and alignment of direct writes.
-const BLOCK_BYTES: usize = 4096;
 const DIRECT_BYTES_MAX: usize = 32 << 10;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
@@ -36,7 +34,7 @@ impl OpenSegment {
             number,
             size: buffered.metadata()?.len(),
             buffered,
-            direct: open_direct(path).ok().map(Rc::new),
+            direct: direct::open(path).ok().map(Rc::new),
             end: 0,
             tail: Bytes::new(),
             is_synced: false,
@@ -65,13 +63,7 @@ impl OpenSegment {
                 && bytes.is_multiple_of(BLOCK_BYTES)
                 && offset.is_multiple_of(BLOCK_BYTES as u64)
             {
-                let (mut buf, start) = aligned(bytes);
-                data.iter().for_each(|piece| buf.extend_from_slice(piece));
-                (file, data, flush) = (
-                    direct.clone(),
-                    vec![Bytes::from(buf).slice(start..)],
-                    Flush::No,
-                );
+                (file, data, flush) = (direct.clone(), vec![direct::aligned(&data)], Flush::No);
             }
         }
         Op::Write {
@@ -81,27 +73,6 @@ impl OpenSegment {
             flush,
         }
     }
-}
-
-/// A read shows whether the device takes blocks of this size.
-fn open_direct(path: &Path) -> io::Result<File> {
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .custom_flags(libc::O_DIRECT | libc::O_DSYNC)
-        .open(path)?;
-    let (mut buf, start) = aligned(BLOCK_BYTES);
-    buf.extend_from_slice(&ZEROS);
-    file.read_exact_at(&mut buf[start..], 0)?;
-    Ok(file)
-}
-
-/// A buffer that ends at an aligned address and has room for so many more bytes, and its length.
-fn aligned(bytes: usize) -> (Vec<u8>, usize) {
-    let mut buf: Vec<u8> = Vec::with_capacity(bytes + BLOCK_BYTES);
-    let start = buf.as_ptr().align_offset(BLOCK_BYTES);
-    buf.resize(start, 0);
-    (buf, start)
 }
 
 /// A copy of the last `count` bytes, or of all if there are fewer.

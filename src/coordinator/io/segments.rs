@@ -5,6 +5,7 @@
 //! allocated.
 
 use super::backend::{Backend, Flush, Op, Token};
+use super::direct;
 use super::log::LogFailure;
 use crate::gcs::egcs::segment::file_name;
 use bytes::Bytes;
@@ -54,6 +55,8 @@ struct Made {
     segment: u64,
     bytes: u64,
     file: Rc<File>,
+    /// Zeros in the page cache would only have to be evicted again by direct appends.
+    direct: Option<Rc<File>>,
 }
 
 impl Made {
@@ -64,7 +67,7 @@ impl Made {
 
 impl SegmentMaker {
     pub fn new(dir: PathBuf, dir_file: Rc<File>) -> SegmentMaker {
-        let zeros = Bytes::from(vec![0; CHUNK_BYTES]);
+        let zeros = direct::aligned(&[vec![0; CHUNK_BYTES].into()]);
         SegmentMaker {
             dir,
             dir_file,
@@ -135,11 +138,16 @@ impl SegmentMaker {
             State::Filling { made, at } => {
                 let left = usize::try_from(made.bytes - at).unwrap_or(usize::MAX);
                 let data = vec![self.zeros.slice(..left.min(CHUNK_BYTES))];
+                let (file, flush) = match &made.direct {
+                    // The last write syncs the whole file, with its size.
+                    Some(direct) if left > CHUNK_BYTES => (direct, Flush::No),
+                    _ => (&made.file, Flush::Content),
+                };
                 Op::Write {
-                    file: made.file.clone(),
+                    file: file.clone(),
                     offset: *at,
                     data,
-                    flush: Flush::Content,
+                    flush,
                 }
             }
             State::Naming(_) => Op::Write {
@@ -190,7 +198,7 @@ impl SegmentMaker {
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(path)?;
+            .open(&path)?;
         let len = i64::try_from(bytes).map_err(|_| Errno::EFBIG)?;
         match fallocate(&file, FallocateFlags::empty(), 0, len) {
             Err(Errno::EOPNOTSUPP) => file.set_len(bytes)?,
@@ -201,6 +209,7 @@ impl SegmentMaker {
                 segment,
                 bytes,
                 file: Rc::new(file),
+                direct: direct::open(&path).ok().map(Rc::new),
             },
             at: 0,
         })
