@@ -25,6 +25,12 @@ typedef enum Shortcut
 	SHORTCUT_TEXT,
 } Shortcut;
 
+static inline IndexTuple
+entry_at(Page page, OffsetNumber item)
+{
+	return (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
+}
+
 static inline bool
 is_plain(const char *value)
 {
@@ -71,8 +77,12 @@ bisect(Shortcut shortcut, Relation index, BTScanInsert key, Page page, int low, 
 	while (low < high)
 	{
 		int			item = (low + high) / 2;
-		int			order = compare_first(shortcut, value, (IndexTuple) PageGetItem(page, PageGetItemId(page, item)));
+		int			order;
 
+		/* One of these is next, and leaves are seldom in the processor's cache. */
+		__builtin_prefetch(entry_at(page, (low + item) / 2));
+		__builtin_prefetch(entry_at(page, Min((item + 1 + high) / 2, high - 1)));
+		order = compare_first(shortcut, value, entry_at(page, item));
 		if (order == 0)
 			order = _bt_compare(index, key, page, item);
 		*equal |= order == 0;
@@ -140,7 +150,6 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 		Page		page = BufferGetPage(buf);
 		BTPageOpaque opaque = BTPageGetOpaque(page);
 		OffsetNumber next;
-		IndexTuple	pivot;
 		bool		equal;
 
 		if (P_IGNORE(opaque) || P_INCOMPLETE_SPLIT(opaque))
@@ -152,8 +161,7 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 			return buf;
 		/* The first pivot has no columns, and is below all keys. */
 		next = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(opaque) + 1, &equal);
-		pivot = (IndexTuple) PageGetItem(page, PageGetItemId(page, next - 1));
-		buf = _bt_relandgetbuf(index, buf, BTreeTupleGetDownLink(pivot),
+		buf = _bt_relandgetbuf(index, buf, BTreeTupleGetDownLink(entry_at(page, next - 1)),
 							   opaque->btpo_level == 1 ? access : BT_READ);
 	}
 }
