@@ -8,5 +8,5 @@ use std::ffi::CStr;
 /// has no duplicates, and nothing that was rolled back.
 pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     transaction::enter()?;
-    transaction::append(|builder| builder.notify(channel, payload))
+    transaction::notification(channel, payload)
 }

@@ -43,6 +43,7 @@ struct State {
     local_effects: bool,
     changes_schema: bool,
     drops_replorigin: bool,
+    notifies: bool,
 }
 
 thread_local! {
@@ -55,6 +56,7 @@ thread_local! {
             local_effects: false,
             changes_schema: false,
             drops_replorigin: false,
+            notifies: false,
         }))
     };
     /// Number of blocks for changesets under construction. It never changes.
@@ -271,6 +273,12 @@ pub fn truncated(relations: &[u32]) -> Result<()> {
     append(|builder| builder.truncate(relations))
 }
 
+/// Appends a notification.
+pub fn notification(channel: &CStr, payload: &CStr) -> Result<()> {
+    with(|state| state.notifies = true);
+    append(|builder| builder.notify(channel, payload))
+}
+
 /// Appends a change of a sequence.
 pub fn sequence(oid: u32, change: SequenceChange) -> Result<()> {
     append(|builder| builder.sequence(Oid(oid), change))
@@ -371,6 +379,8 @@ pub struct Pending {
     pub changes_schema: bool,
     /// The transaction drops a replication origin, unless a rollback has undone that.
     pub drops_replorigin: bool,
+    /// The transaction has notifications, which it queues at its turn.
+    pub notifies: bool,
 }
 
 /// Takes the changeset of the transaction. Nothing is captured after this. `None` if the
@@ -383,6 +393,7 @@ pub fn take() -> Option<Pending> {
             local_effects: state.local_effects,
             changes_schema: state.changes_schema,
             drops_replorigin: state.drops_replorigin,
+            notifies: state.notifies,
         })
     })
 }
@@ -445,6 +456,7 @@ pub fn discard() {
         state.local_effects = false;
         state.changes_schema = false;
         state.drops_replorigin = false;
+        state.notifies = false;
         state.builder.take()
     });
     drop(builder);

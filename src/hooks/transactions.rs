@@ -5,7 +5,7 @@ use crate::capture::transaction::{self as captured, Extent, extent};
 use crate::capture::{prepare, read, schema};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
-use crate::process::{channel, membership};
+use crate::process::{channel, membership, proxy};
 use crate::worker::{self, consistency, fragments, victim};
 use std::ffi::{c_int, c_void};
 
@@ -65,6 +65,7 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         if !channel::is_attached() {
             return;
         }
+        proxy::leave();
         channel::leaves();
         consistency::leave();
         // This frees its blocks one by one. `detach` then frees all others that this process owns.

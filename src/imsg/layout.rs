@@ -8,6 +8,7 @@ use super::firing::Firing;
 use super::horizon;
 use super::index_builds::IndexBuilds;
 use super::members::{MemberTable, OpenTable, Text};
+use super::offer::Offer;
 use super::patience::Patience;
 use super::pool::{BlockMeta, FreeLists, Pool};
 use super::queue::Ring;
@@ -23,6 +24,7 @@ use std::mem::{align_of, size_of};
 
 /// Number of a process of the server: PostgreSQL's `ProcNumber`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[repr(transparent)]
 pub struct SlotNo(pub u32);
 
 /// Messages that a ring holds. A worker has at most two under way; a helper has its batch of
@@ -224,6 +226,8 @@ pub struct ProcSlot {
     pub maintenance: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Control::ranges`.
     pub grant: Grant,
+    /// Its transaction, while another process may commit it.
+    pub offer: Offer,
     /// Requests to the coordinator. Requests and replies have separate queues, so that neither
     /// blocks the other.
     pub requests_up: Ring<RING>,
@@ -254,6 +258,7 @@ impl ProcSlot {
             stays_ticket: AtomicU64::new(0),
             maintenance: AtomicU32::new(0),
             grant: Grant::new(),
+            offer: Offer::new(),
             requests_up: Ring::new(),
             replies_up: Ring::new(),
             requests_down: Ring::new(),

@@ -10,6 +10,7 @@ pub mod index_builds;
 pub mod layout;
 pub mod members;
 pub mod message;
+pub mod offer;
 pub mod patience;
 pub mod pool;
 pub mod queue;

@@ -17,6 +17,7 @@ pub mod locks;
 pub mod maintenance;
 pub mod notify;
 pub mod owner;
+pub mod proxy;
 pub mod query;
 pub mod rebuild;
 pub mod relation;

@@ -3,6 +3,7 @@
 
 use super::channel::{control, set_phase};
 use super::phase::Phase;
+use super::proxy::Run;
 use crate::ids::Gid;
 use crate::imsg::SlotNo;
 use crate::imsg::turn::{Turn, Wait};
@@ -14,6 +15,8 @@ use std::time::Duration;
 thread_local! {
     /// First GID that this process commits. The commit record has the last one.
     static FIRST: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+    /// The process that waits for the turn after this one's commit record, and was not woken yet.
+    static NEXT: Cell<Option<SlotNo>> = const { Cell::new(None) };
 }
 
 /// Interval for checking conditions that set no latch: the state of the group, and the end of the
@@ -48,11 +51,19 @@ pub fn enter(first: Gid, last: Gid) {
 /// Passes the turn on after the commit record was written to WAL, which ends at `end`. This runs in
 /// a critical section, so it may use only atomics and a latch.
 pub fn logged(end: u64) {
-    let gid = commit_gid::get();
-    shmem::server().logged_lsn.store(end, Ordering::Relaxed);
-    if let Some(next) = control().logged.pass_all(FIRST.get(), gid) {
-        latch::wake(SlotNo(next));
+    let next = pass_logged(FIRST.get(), commit_gid::get(), end);
+    // The next process would have to sleep again until this one is visible. And this one may commit for it.
+    if control().visible.is(FIRST.get()) {
+        NEXT.set(next);
+    } else if let Some(next) = next {
+        latch::wake(next);
     }
+}
+
+/// Passes the turn of a commit record that ends at `end`. Returns the process that waits for the next one.
+fn pass_logged(first: Gid, last: Gid, end: u64) -> Option<SlotNo> {
+    shmem::server().logged_lsn.store(end, Ordering::Relaxed);
+    control().logged.pass_all(first, last).map(SlotNo)
 }
 
 /// Waits until all earlier commits are visible. They can't fail, so this wait always ends.
@@ -63,21 +74,30 @@ pub fn wait_visible() {
     }
 }
 
-/// Publishes that the commit is visible: moves `last_committed_gid` and wakes the processes that
-/// wait for it.
+/// Called when the commit is visible. Commits the transactions that are offered behind it, moves `last_committed_gid`, and
+/// wakes the processes that wait for any of this.
 pub fn visible() {
-    let gid = commit_gid::get();
-    let control = control();
-    if let Some(next) = control.visible.pass_all(FIRST.get(), gid) {
-        latch::wake(SlotNo(next));
+    let own = commit_gid::get();
+    pass_visible(FIRST.get(), own);
+    let run = Run::commit(own, NEXT.take(), pass_logged);
+    if let count @ 1.. = run.workers().len() {
+        pass_visible(own.next(), Gid(own.0 + count as u64));
     }
-    control
-        .dependents
-        .passed(gid, |slot| latch::wake(SlotNo(slot)));
-    let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
-    control
-        .readers
-        .passed(gid, wants, |slot| latch::wake(SlotNo(slot)));
+    if let Some(next) = run.next {
+        latch::wake(next);
+    }
+    run.release();
     commit_gid::clear();
     backend::forget_cancel();
+}
+
+fn pass_visible(first: Gid, last: Gid) {
+    let control = control();
+    let wake = |slot| latch::wake(SlotNo(slot));
+    if let Some(next) = control.visible.pass_all(first, last) {
+        wake(next);
+    }
+    control.dependents.passed(last, wake);
+    let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
+    control.readers.passed(last, wants, wake);
 }

@@ -4,7 +4,7 @@ use super::sequence;
 use super::{consistency, fairness, fragments, large, outcome, retry, victim};
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
-use crate::capture::{prepare, read};
+use crate::capture::{prepare, read, row_hashes};
 use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
     FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED, FLAG_SCHEMA, Header,
@@ -17,6 +17,7 @@ use crate::imsg::message::{ToCoordinator, ToWorker};
 use crate::imsg::{Chain, ChainWriter, Class};
 use crate::limits::COMPRESSED_FROM_BYTES;
 use crate::pg::guard::{self, PgError, Result};
+use crate::pg::proxy::is_plain;
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
@@ -24,6 +25,7 @@ use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
 use crate::process::left;
 use crate::process::membership;
 use crate::process::phase::Phase;
+use crate::process::proxy::{self, Plain};
 use crate::process::starting::{self, Stage};
 use crate::process::wait_rule::{self, Answer};
 use std::cell::Cell;
@@ -45,7 +47,7 @@ pub fn last_gid() -> Gid {
 }
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
-/// because its turn has come or it needs none. Returns false if its local work must be rolled back,
+/// because its turn has come or it needs none, or if a proxy has committed it. Returns false if its local work must be rolled back,
 /// because a helper commits it.
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
@@ -82,8 +84,8 @@ pub fn pre_commit() -> Result<bool> {
     }
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
-    let sent = multicast(pending, local_effects, replorigin.as_ref())?;
-    let gid = wait_verdict(&sent)?;
+    let mut sent = multicast(pending, local_effects, replorigin.as_ref())?;
+    let gid = wait_verdict(&mut sent)?;
     backend::end_transaction_timeout();
     fairness::won();
     LAST.set(gid);
@@ -96,9 +98,11 @@ pub fn pre_commit() -> Result<bool> {
     } else if control().pause_us.load(Ordering::Relaxed) != 0 {
         consistency::pause_after_commit(sent.since);
     }
-    let commits = wait_turn(gid, &sent, local_effects);
+    let commits = wait_turn(gid, &mut sent, local_effects);
     replorigin::committed();
-    if !commits {
+    if commits {
+        control().counters.commits.fetch_add(1, Ordering::Relaxed);
+    } else {
         replorigin::set_aside();
     }
     Ok(commits)
@@ -166,6 +170,20 @@ struct Sent {
     relations: Vec<u32>,
     xid: u64,
     since: Instant,
+    /// `None` if only this process can commit the transaction.
+    offer: Option<Plain>,
+    /// Whether a proxy has committed it.
+    is_committed: bool,
+}
+
+impl Sent {
+    /// Sleeps until something may have happened to the transaction.
+    fn sleep(&mut self, timeout: Duration, wait_event: u32) {
+        match &self.offer {
+            Some(offer) => self.is_committed = proxy::sleep_offering(offer, timeout, wait_event),
+            None => latch::sleep(Some(timeout), wait_event),
+        }
+    }
 }
 
 fn multicast(
@@ -201,6 +219,11 @@ fn multicast(
         return Err(serialization().detail("Another member runs the subscription now."));
     }
     let (incarnation, xid) = (header.incarnation.0, header.xid);
+    let has_more_to_do = pending.changes_schema || pending.notifies || sequence::has_restarted();
+    let offer = (!has_more_to_do && is_plain()?).then(|| Plain {
+        xid,
+        sums: row_hashes::sums(),
+    });
     let relations = pending.builder.relations();
     let changeset = finish(pending.builder, header)?;
     send(changeset)?;
@@ -211,6 +234,8 @@ fn multicast(
         relations,
         xid,
         since: Instant::now(),
+        offer,
+        is_committed: false,
     })
 }
 
@@ -275,7 +300,7 @@ fn send(changeset: Chain) -> Result<()> {
     Ok(())
 }
 
-fn wait_verdict(sent: &Sent) -> Result<Gid> {
+fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
     loop {
         match channel::receive() {
             Some(ToWorker::Pass { ticket, gid }) if ticket == sent.ticket => {
@@ -317,6 +342,7 @@ fn wait_verdict(sent: &Sent) -> Result<Gid> {
             Some(ToWorker::Busy { ticket }) if ticket == sent.ticket => return Err(busy()),
             Some(_) => {}
             None => {
+                assert!(!sent.is_committed, "a verdict comes before the turn");
                 if may_stop_waiting(sent) {
                     let _ = channel::request(ToCoordinator::Abandon {
                         ticket: sent.ticket,
@@ -324,10 +350,7 @@ fn wait_verdict(sent: &Sent) -> Result<Gid> {
                     backend::end_transaction_timeout();
                     return Err(outcome::unknown(sent.xid));
                 }
-                latch::sleep(
-                    Some(GROUP_RECHECK_INTERVAL),
-                    sys::WAIT_EVENT_REPLICATION_VERDICT,
-                );
+                sent.sleep(GROUP_RECHECK_INTERVAL, sys::WAIT_EVENT_REPLICATION_VERDICT);
             }
         }
     }
@@ -341,7 +364,7 @@ fn failed(relation: u32, kind: Kind) {
 }
 
 /// Waits for the commit turn. Returns false if a helper commits the transaction instead.
-fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool) -> bool {
+fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool) -> bool {
     // Functions may also have left effects on the session. This is checked only if it matters. If
     // the check fails, the transaction counts as one with local effects.
     let local_effects = || local_effects || transaction::keeps_session_state().unwrap_or(true);
@@ -351,12 +374,15 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool) -> bool {
     // written, this member commits nothing. A helper would fail in the same way.
     let (mut queued, mut is_reported) = (0, false);
     loop {
+        if sent.is_committed {
+            backend::forget_cancel();
+            return true;
+        }
         let until_turn = commit_order::until_turn(&control().logged, gid);
         if until_turn.is_none() {
             match notify::queue_ordered(&mut queued) {
                 Ok(()) => {
                     commit_order::enter(gid, gid);
-                    control().counters.commits.fetch_add(1, Ordering::Relaxed);
                     return true;
                 }
                 Err(error) if !is_reported => {
@@ -394,8 +420,8 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool) -> bool {
             Some(Answer::Stays) => slot().stays_ticket.store(sent.ticket, Ordering::Relaxed),
             None => {}
         }
-        latch::sleep(
-            until_turn.or(Some(GROUP_RECHECK_INTERVAL)),
+        sent.sleep(
+            until_turn.unwrap_or(GROUP_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
         );
     }

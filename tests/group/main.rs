@@ -38,6 +38,7 @@ mod notify;
 mod order;
 mod pipeline;
 mod processes;
+mod proxy;
 mod refused;
 mod rejoining;
 mod reload;

@@ -1,0 +1,121 @@
+//! The process that has the turn commits the transactions of the sessions behind it.
+
+use crate::processes::{Stopped, processes};
+use crate::support::{PATIENCE, TestGroup, group_with, options};
+use nix::unistd::Pid;
+use postgres::Error;
+use postgres::fallible_iterator::FallibleIterator;
+use postgres_r::local_group::group::query_one;
+use postgres_r::local_group::server::wait_for;
+use std::thread::JoinHandle;
+
+/// Commits on member 1 while its turn can't come, and stops the session's process once the transaction has a GID.
+fn commit_and_stop(group: &TestGroup, sql: &str) -> (Stopped, JoinHandle<Result<(), Error>>) {
+    let mut client = group.client(1);
+    let row = client.query_one("SELECT pg_backend_pid()", &[]);
+    let pid: i32 = row.expect("pid").get(0);
+    let gid = group.state(1).last_ordered_gid + 1;
+    let sql = sql.to_owned();
+    let session = std::thread::spawn(move || client.batch_execute(&sql));
+    await_ordered(group, gid);
+    (Stopped::new(Pid::from_raw(pid)), session)
+}
+
+fn await_ordered(group: &TestGroup, gid: i64) {
+    let is_ordered = || (group.state(1).last_ordered_gid == gid).then_some(());
+    wait_for(PATIENCE, is_ordered).expect("it is ordered");
+}
+
+/// Stops the helpers of member 1, and has member 2 commit. Later GIDs wait for that on member 1.
+fn hold_up(group: &TestGroup) -> Vec<Stopped> {
+    let helpers = processes(group.member(1).expect("member"), "replication helper");
+    let helpers = helpers.into_iter().map(Stopped::new).collect();
+    group.execute(2, "INSERT INTO t VALUES (0)");
+    await_ordered(group, group.state(2).last_committed_gid);
+    helpers
+}
+
+#[test]
+fn sessions_that_stand_still_are_committed_in_order_with_records_of_their_own() {
+    let mut options = options(3);
+    (options.configuration).push_str("wal_level = logical\ntrack_commit_timestamp = on\n");
+    let group = group_with("proxy", options, "CREATE TABLE t (id int4 PRIMARY KEY)");
+    let first = group.member(1).expect("member");
+    let text = |sql: &str| query_one::<String>(first, "app", sql).unwrap_or_else(|e| panic!("{e}"));
+    let slot = "SELECT pg_create_logical_replication_slot('s', 'test_decoding')";
+    group.execute(1, slot);
+    let helpers = hold_up(&group);
+    let (mut stopped, sessions): (Vec<_>, Vec<_>) = [
+        "INSERT INTO t VALUES (1)",
+        "INSERT INTO t VALUES (2)",
+        "BEGIN; SAVEPOINT s; INSERT INTO t VALUES (3); COMMIT",
+        "INSERT INTO t VALUES (4)",
+    ]
+    .map(|sql| commit_and_stop(&group, sql))
+    .into_iter()
+    .unzip();
+
+    drop(helpers);
+    group.await_value(first, "SELECT count(*) FROM t", 3);
+    group.execute(1, "CHECKPOINT");
+    let shown = "SELECT string_agg(id::text, ' ' ORDER BY id) FROM t";
+    assert_eq!(text(shown), "0 1 2", "subtransactions need their session");
+    drop(stopped.remove(2));
+    group.await_value(first, "SELECT count(*) FROM t", 5);
+    drop(stopped);
+    for session in sessions {
+        session.join().expect("session").expect("committed");
+    }
+    assert_eq!(group.state(1).commits, 4);
+
+    let written = "SELECT string_agg(xmin::text, ' ' ORDER BY id) FROM t
+        WHERE id <> 3 AND pg_xact_commit_timestamp(xmin) IS NOT NULL";
+    let xids = text(written);
+    group.execute(1, "SELECT pg_switch_wal()");
+    let decoded =
+        "SELECT string_agg(xid::text, ' ') FROM pg_logical_slot_get_changes('s', NULL, NULL)
+        WHERE data ~ 'INSERT.*:[0124]$'";
+    assert_eq!(text(decoded), xids);
+    first.kill().unwrap_or_else(|e| panic!("{e}"));
+    group.start(1);
+    group.await_online(1);
+    assert_eq!(text(written), xids, "recovery has them from WAL");
+    assert_eq!(group.assert_identical(), 5);
+}
+
+#[test]
+fn commits_with_more_than_rows_wait_for_their_sessions() {
+    let tables = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE old (); CREATE SEQUENCE s";
+    let group = group_with("proxy-plain", options(3), tables);
+    let first = group.member(1).expect("member");
+    let mut listener = group.client(1);
+    listener.batch_execute("LISTEN news").expect("listen");
+    for more in [
+        "NOTIFY news",
+        "TRUNCATE old",
+        "ALTER SEQUENCE s RESTART 7",
+        "CREATE TEMP TABLE kept ()",
+        "LOCK TABLE old",
+    ] {
+        group.execute_caught_up(2, "DELETE FROM t");
+        group.wait_in_step(PATIENCE).expect("in step");
+        let helpers = hold_up(&group);
+        let sql = format!("BEGIN; INSERT INTO t VALUES (1); {more}; COMMIT");
+        let (stopped, session) = commit_and_stop(&group, &sql);
+        drop(helpers);
+        let busy = "SELECT apply_queue::int8 FROM pg_stat_get_replication_group()";
+        group.await_value(first, busy, 0);
+        let state = group.state(1);
+        assert_eq!(
+            state.last_committed_gid + 1,
+            state.last_ordered_gid,
+            "{more}"
+        );
+        drop(stopped);
+        session.join().expect("session").expect(more);
+    }
+    let mut notifications = listener.notifications();
+    let heard = notifications.timeout_iter(PATIENCE).next().expect("read");
+    assert_eq!(heard.expect("a notification").channel(), "news");
+    group.assert_identical();
+}
