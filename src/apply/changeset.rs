@@ -193,6 +193,10 @@ impl<'c> EntryApplier<'c> {
     ) -> Result<()> {
         self.insert(applier)?;
         self.update(applier)?;
+        if !entry.is_about_rows() && !matches!(entry, Entry::ReplOrigin(_)) {
+            applier.finish_run(&mut self.run)?;
+            applier.tables.sorted.insert()?;
+        }
         let (memory, relation) = (applier.memory, self.relation);
         match entry {
             Entry::Insert(..)
@@ -223,19 +227,14 @@ impl<'c> EntryApplier<'c> {
             }
             Entry::Truncate(relations) => {
                 let relations: Vec<u32> = relations.map(|oid| oid.0).collect();
-                applier.finish_run(&mut self.run)?;
                 set_relation(relations[0]);
                 applier.truncate(&relations)?;
                 set_relation(relation);
                 Ok(())
             }
-            Entry::Schema(step) => {
-                applier.finish_run(&mut self.run)?;
-                applier.schema_step(step)
-            }
+            Entry::Schema(step) => applier.schema_step(step),
             Entry::Notify { channel, payload } => notify::notify(channel, payload),
             Entry::Message { prefix, content } if prefix == INDEX_OIDS => {
-                applier.finish_run(&mut self.run)?;
                 // No index may be open that gets another OID.
                 applier.tables.replace_files()?;
                 beside_rows(memory, relation, || index_oids::adopt(content))?;
@@ -289,7 +288,8 @@ impl<'c> EntryApplier<'c> {
     pub fn finish(&mut self, applier: &mut Applier<'_>) -> Result<()> {
         self.insert(applier)?;
         self.update(applier)?;
-        applier.finish_run(&mut self.run)
+        applier.finish_run(&mut self.run)?;
+        applier.tables.sorted.insert()
     }
 }
 

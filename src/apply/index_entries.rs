@@ -2,6 +2,7 @@
 //! from the origin. They are computed here only if the changeset lacks them.
 
 use super::set_aside::{self, Failed};
+use super::sorted_entries::SortedEntries;
 use super::tables::{Computations, Index, Table};
 use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::Result;
@@ -10,11 +11,11 @@ use crate::pg::index::{Computed, Target, UniqueCheck};
 use crate::pg::relation;
 use crate::pg::tuple::check;
 
-/// Inserts index entries for the rows in the table's first slots. The heap has these rows already.
+/// Inserts index entries for the rows in the table's first slots, or adds them to `sorted`. The heap has these rows already.
 /// `said` has the computed entries of each row that came with it. `changed` marks the columns that
 /// an update changed; it is `None` for new rows.
 pub(super) fn insert_index_entries(
-    table: &mut Table,
+    (table, sorted): (&mut Table, &mut SortedEntries),
     said: &[Option<IndexEntries<'_>>],
     which: Indexes,
     changed: Option<&[bool]>,
@@ -35,10 +36,10 @@ pub(super) fn insert_index_entries(
             rows.map(|row| row.of(place)).collect::<Vec<_>>()
         });
         set_aside::watch(Failed::Entry(relation::oid(index.handle)), || {
-            insert(table, index, slots, computed.as_deref(), changed)
+            insert(table, index, sorted, slots, computed.as_deref(), changed)
         })?;
     }
-    Ok(())
+    sorted.insert_if_many()
 }
 
 impl Computations {
@@ -76,6 +77,7 @@ impl Computations {
 fn insert(
     table: &Table,
     index: &Index,
+    sorted: &mut SortedEntries,
     slots: &[Slot],
     computed: Option<&[Computed<'_>]>,
     changed: Option<&[bool]>,
@@ -98,8 +100,12 @@ fn insert(
         check,
         unchanged,
     };
-    if index.many && slots.len() > 1 && check != UniqueCheck::Later {
-        target.insert_into_btree(slots, computed)
+    if index.is_sorted {
+        sorted.add(target, slots, computed)
+    } else if index.many && slots.len() > 1 && check != UniqueCheck::Later {
+        let mut entries = Vec::new();
+        target.form_entries(slots, computed, &mut entries)?;
+        target.insert_formed(&entries)
     } else {
         target.insert(slots, computed)
     }

@@ -14,6 +14,7 @@ pub mod rows;
 mod schema;
 mod sequences;
 mod set_aside;
+mod sorted_entries;
 mod stream_needs;
 pub mod streaming;
 pub mod tables;

@@ -155,17 +155,18 @@ impl<'t> Applier<'t> {
             };
             let cid = transaction::command_id()?;
             self.written = true;
-            if n == 1 {
-                let tuple = heap::slot_tuple(table.slots[0])?;
+            let single = (n == 1)
+                .then(|| heap::slot_tuple(table.slots[0]))
+                .transpose()?;
+            if let Some(tuple) = single {
                 heap::insert(table.handle, tuple, cid)?;
                 heap::slot_store(table.slots[0], tuple)?;
-                insert_index_entries(table, &indexes, Indexes::All, None)?;
-                if has_triggers {
-                    self.fire(oid, When::After, Event::Insert(tuple))?;
-                }
             } else {
                 heap::insert_many(table.handle, &mut table.slots[..n], cid)?;
-                insert_index_entries(table, &indexes, Indexes::All, None)?;
+            }
+            insert_index_entries(self.tables.with_sorted(oid), &indexes, Indexes::All, None)?;
+            if let Some(tuple) = single.filter(|_| has_triggers) {
+                self.fire(oid, When::After, Event::Insert(tuple))?;
             }
             row_hashes::inserted(oid, n);
             for slot in &self.tables.get(oid)?.slots[..n] {

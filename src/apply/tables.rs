@@ -5,6 +5,7 @@
 //! error, or after a change of any relation's definition, all tables are closed. They are opened
 //! again as needed. No state is ever repaired.
 
+use super::sorted_entries::SortedEntries;
 use crate::capture::relation::takes_rows;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context, Slot, Snapshot, internal};
@@ -42,6 +43,8 @@ pub struct Index {
     pub summarizing: bool,
     /// Whether the index takes entries of many rows at a time.
     pub many: bool,
+    /// Whether its entries wait in [`SortedEntries`].
+    pub is_sorted: bool,
     /// For each column of the table, whether index entries depend on it.
     reads: Vec<bool>,
 }
@@ -123,6 +126,8 @@ struct Kept {
 /// All tables that a helper keeps open.
 pub struct Tables {
     open: BTreeMap<u32, Kept>,
+    /// Entries that their indexes still lack.
+    pub sorted: SortedEntries,
     /// Number of the current transaction.
     transaction: u64,
     /// Whether the current transaction has given relations new files.
@@ -146,6 +151,7 @@ impl Tables {
         relation::on_change(Some(changed))?;
         Ok(Tables {
             open: BTreeMap::new(),
+            sorted: SortedEntries::new()?,
             transaction: 0,
             new_files: false,
             changes_seen: CHANGES.get(),
@@ -216,6 +222,12 @@ impl Tables {
         Ok(&mut kept.table)
     }
 
+    /// A table that [`Tables::get`] has just returned, and the entries that wait.
+    pub fn with_sorted(&mut self, oid: u32) -> (&mut Table, &mut SortedEntries) {
+        let kept = self.open.get_mut(&oid).expect("an open table");
+        (&mut kept.table, &mut self.sorted)
+    }
+
     /// Like [`Tables::get`], but the table has at least `n` slots.
     pub fn get_with_slots(&mut self, oid: u32, n: usize) -> Result<&mut Table> {
         if self.get(oid)?.slots.len() < n
@@ -283,8 +295,9 @@ impl Tables {
         context.within(|| search.next(found))
     }
 
-    /// Releases all buffers. Must be called before the end of a transaction.
+    /// Completes the indexes, and releases all buffers. Must be called before the end of a transaction.
     pub fn rest(&mut self) -> Result<()> {
+        self.sorted.insert()?;
         let tables = self.open.values_mut().map(|kept| &mut kept.table);
         for table in tables.filter(|t| t.locked_in == self.transaction) {
             heap::slot_clear(table.slots[0])?;
@@ -308,6 +321,7 @@ impl Tables {
     /// Closes all tables, after an error or a change of a definition.
     pub fn forget(&mut self) -> Result<()> {
         self.changes_seen = CHANGES.get();
+        self.sorted.forget();
         let all = std::mem::take(&mut self.open).into_values();
         all.map(Kept::close).fold(Ok(()), Result::and)
     }
@@ -406,10 +420,13 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         }
         table.is_unique |= form.indisunique && form.indimmediate;
         let is_btree = relation::form(index).relam == sys::BTREE_AM_OID;
+        let checks = form.indisunique || form.indisexclusion;
+        let is_sorted = is_btree && !checks && index::has_prefixes(index)?;
         table.indexes.push(Index {
             handle: index,
             info,
             many: is_btree,
+            is_sorted,
             reads: reads(index, info, table.attrs.len())?,
             unique: form.indisunique,
             immediate: form.indimmediate,
@@ -417,6 +434,10 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             summarizing: info.is_summarizing(),
         });
         digests.push(digest);
+    }
+    let searched = table.finder.as_ref().map(|finder| finder.index);
+    for index in &mut table.indexes {
+        index.is_sorted &= Some(index.handle) != searched;
     }
     if let Some(shape) = Shape::of(definitions.iter().map(|d| &d.0)) {
         for (index, digest) in table.indexes.iter_mut().zip(digests) {

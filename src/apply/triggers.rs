@@ -91,6 +91,7 @@ impl Applier<'_> {
         let cause =
             changeset::current().ok_or_else(|| internal("triggers without a transaction"))?;
         let replay = u32::from(cause.origin.0) == control().member.load(Ordering::Relaxed);
+        self.tables.sorted.insert()?;
         self.show()?;
         for n in triggers.fired(event, when, replay) {
             let (trigger, name) = triggers.name(n);

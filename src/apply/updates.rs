@@ -208,6 +208,7 @@ impl Applier<'_> {
         self.written |= done > 0;
         // Insert the index entries before the snapshot shows the new rows, and so before anybody
         // looks for them.
+        let (table, sorted) = self.tables.with_sorted(oid);
         for which in [Indexes::All, Indexes::Summarizing] {
             let these = updated.indexes.iter().zip(new.iter().zip(indexes));
             let mut rows = Vec::new();
@@ -216,7 +217,7 @@ impl Applier<'_> {
                 rows.push(*indexes);
             }
             if !rows.is_empty() {
-                insert_index_entries(table, &rows, which, Some(changed))?;
+                insert_index_entries((table, sorted), &rows, which, Some(changed))?;
             }
             for slot in &table.slots[..rows.len()] {
                 heap::slot_clear(*slot)?;

@@ -106,13 +106,7 @@ impl<'a> Beside<'a> {
                     return Err(DecodeError::Length);
                 }
                 Entry::ReplOrigin(replorigin) => beside.replorigin = Some(replorigin),
-                Entry::Relation { .. }
-                | Entry::Insert(..)
-                | Entry::Batch(_)
-                | Entry::Update { .. }
-                | Entry::Delete(_)
-                | Entry::Leave(_) => {}
-                _ => beside.other = true,
+                entry => beside.other |= !entry.is_about_rows(),
             }
         }
         Ok(beside)
@@ -184,6 +178,15 @@ impl<'a> Changeset<'a> {
         };
         let all = 0..bytes.len();
         Ok(Opened::new(bytes, all))
+    }
+
+    /// Size of the entries when they are open.
+    #[must_use]
+    pub fn entries_bytes(&self) -> usize {
+        match self.entries {
+            Stored::Plain(entries) => entries.len(),
+            Stored::Blocks(_, bytes) => bytes,
+        }
     }
 
     /// Whether the entries are compressed.

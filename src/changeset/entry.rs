@@ -146,6 +146,22 @@ pub enum Entry<'a> {
     Fragments(FragmentList<'a>),
 }
 
+impl Entry<'_> {
+    /// Whether it changes rows, or names the relation of such changes.
+    #[must_use]
+    pub fn is_about_rows(&self) -> bool {
+        matches!(
+            self,
+            Entry::Relation { .. }
+                | Entry::Insert(..)
+                | Entry::Batch(_)
+                | Entry::Update { .. }
+                | Entry::Delete(_)
+                | Entry::Leave(_)
+        )
+    }
+}
+
 /// The replication origin of a transaction that another system committed first, as the publisher of
 /// a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -67,12 +67,22 @@ unsafe extern "C" {
         unchanged: bool,
         e: Edata,
     ) -> c_int;
-    fn pgr_shim_btree_insert(
+    fn pgr_shim_btree_has_prefix(index: Handle, out: *mut bool, e: Edata) -> c_int;
+    fn pgr_shim_btree_form(
         index: Handle,
-        heap: Handle,
         info: Info,
         slots: *const Slot,
         computed: *const PgrComputed,
+        rows: c_int,
+        entries: *mut SortEntry,
+        bytes: *mut usize,
+        n: *mut c_int,
+        e: Edata,
+    ) -> c_int;
+    fn pgr_shim_btree_insert(
+        index: Handle,
+        heap: Handle,
+        entries: *const SortEntry,
         n: c_int,
         check: sys::IndexUniqueCheck,
         unchanged: bool,
@@ -261,6 +271,23 @@ impl UniqueCheck {
     }
 }
 
+/// An entry of a B-tree that is formed and not inserted yet; `PgrSortEntry` of shim_index.h.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct SortEntry {
+    /// Usually ascends as the entries do in their index, if that [has prefixes](has_prefixes).
+    pub prefix: u64,
+    tuple: *mut c_void,
+}
+
+/// Whether the entries of an open B-tree can be sorted by their prefixes.
+pub fn has_prefixes(index: Handle) -> Result<bool> {
+    // SAFETY: an open index; writes to a live local.
+    guard::call(false, |out, e| unsafe {
+        pgr_shim_btree_has_prefix(index, out, e)
+    })
+}
+
 /// An open index, and how entries are inserted into it.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
@@ -301,25 +328,50 @@ impl Target {
         Ok(())
     }
 
-    /// Likewise for a B-tree, with many entries at a time. `check` must be `Now`, or `No` if no
-    /// other row can have these keys. Allocates in the current memory context.
-    pub fn insert_into_btree(
+    /// Appends the entries of these rows in a B-tree, and returns their size. They lie in the current memory context.
+    pub fn form_entries(
         &self,
         rows: &[Slot],
         computed: Option<&[Computed<'_>]>,
-    ) -> Result<()> {
+        entries: &mut Vec<SortEntry>,
+    ) -> Result<usize> {
         let computed = computed.map(|c| c.iter().map(Computed::raw).collect::<Vec<_>>());
         assert!(computed.as_ref().is_none_or(|c| c.len() == rows.len()));
+        entries.reserve(rows.len());
+        let mut bytes = 0;
         // SAFETY: an open index of the open table. The slots are alive, and each has its computed
-        // values.
-        guard::call0(|e| unsafe {
-            pgr_shim_btree_insert(
+        // values. There is room for an entry of each.
+        let formed = guard::call(0, |n, e| unsafe {
+            pgr_shim_btree_form(
                 self.index,
-                self.heap,
                 self.info,
                 rows.as_ptr(),
                 computed.as_ref().map_or(ptr::null(), Vec::as_ptr),
                 rows.len() as c_int,
+                entries.spare_capacity_mut().as_mut_ptr().cast(),
+                &raw mut bytes,
+                n,
+                e,
+            )
+        })?;
+        // SAFETY: the call has written so many.
+        unsafe { entries.set_len(entries.len() + formed as usize) };
+        Ok(bytes)
+    }
+
+    /// Inserts entries into a B-tree, neighbours together. Their memory must not have been reset since they were formed.
+    /// `check` must be `Now`, or `No` if no other row can have these keys. Allocates in the current memory context.
+    pub fn insert_formed(&self, entries: &[SortEntry]) -> Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        // SAFETY: an open index of the open table, and entries of it with their number.
+        guard::call0(|e| unsafe {
+            pgr_shim_btree_insert(
+                self.index,
+                self.heap,
+                entries.as_ptr(),
+                entries.len() as c_int,
                 self.check.raw(),
                 self.unchanged,
                 e,

@@ -112,36 +112,21 @@ is_below_high_key(Relation index, BTScanInsert key, Page page)
 
 /*
  * Finds the place of "key" among the items of a leaf.  *place is that of the
- * last key, which was lower, or InvalidOffsetNumber.  Returns false if the key
- * is equal to an item, lies in a posting list, or may belong to a later leaf.
+ * entry "before", or the first item if that is NULL.  Returns false if the key
+ * is not above that entry, is equal to an item, lies in a posting list, or may
+ * belong to a later leaf.
  */
 static bool
-find_place(Relation index, BTScanInsert key, Page page, OffsetNumber *place)
+find_place(Relation index, BTScanInsert key, Page page, IndexTuple before, OffsetNumber *place)
 {
-	OffsetNumber last = PageGetMaxOffsetNumber(page);
+	OffsetNumber low = *place;
 	bool		equal;
 
-	if (*place == InvalidOffsetNumber)
-	{
-		*place = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(BTPageGetOpaque(page)), &equal);
-		return !equal && (*place <= last || is_below_high_key(index, key, page));
-	}
-	if (!is_below_high_key(index, key, page))
+	*place = pgr_btree_lower_bound(index, key, page, low, &equal);
+	/* If an item lies between the two, it has shown their order. */
+	if (equal || (before != NULL && *place == low && !is_above(index, key, before)))
 		return false;
-
-	/*
-	 * Ascending keys usually all go between the same two items.  Or each goes
-	 * behind the old version of its row, which is next.
-	 */
-	for (int probe = 0; probe < 2 && *place <= last; probe++, (*place)++)
-	{
-		int32		order = _bt_compare(index, key, page, *place);
-
-		if (order <= 0)
-			return order < 0;
-	}
-	*place = pgr_btree_lower_bound(index, key, page, *place, &equal);
-	return !equal;
+	return *place <= PageGetMaxOffsetNumber(page) || is_below_high_key(index, key, page);
 }
 
 /*
@@ -149,8 +134,8 @@ find_place(Relation index, BTScanInsert key, Page page, OffsetNumber *place)
  * each entry.
  */
 static void
-add_to_leaf(Relation index, Buffer buf, IndexTuple *entries, const OffsetNumber *places, int n,
-			Size bytes)
+add_to_leaf(Relation index, Buffer buf, const PgrSortEntry *entries, const OffsetNumber *places,
+			int n, Size bytes)
 {
 	Page		page = BufferGetPage(buf);
 	bool		logged = RelationNeedsWAL(index);
@@ -160,11 +145,12 @@ add_to_leaf(Relation index, Buffer buf, IndexTuple *entries, const OffsetNumber 
 	START_CRIT_SECTION();
 	for (int i = 0; i < n; i++)
 	{
-		Size		size = MAXALIGN(IndexTupleSize(entries[i]));
+		IndexTuple	entry = entries[i].tuple;
+		Size		size = MAXALIGN(IndexTupleSize(entry));
 		/* the entries before it are on this leaf already */
 		OffsetNumber offset = places[i] + i;
 
-		if (PageAddItem(page, (Item) entries[i], size, offset, false, false) == InvalidOffsetNumber)
+		if (PageAddItem(page, (Item) entry, size, offset, false, false) == InvalidOffsetNumber)
 			elog(PANIC, "failed to add new item to block %u in index \"%s\"",
 				 BufferGetBlockNumber(buf), RelationGetRelationName(index));
 		MarkBufferDirty(buf);
@@ -176,7 +162,7 @@ add_to_leaf(Relation index, Buffer buf, IndexTuple *entries, const OffsetNumber 
 			XLogBeginInsert();
 			XLogRegisterData(&record, SizeOfBtreeInsert);
 			XLogRegisterBuffer(0, buf, REGBUF_STANDARD);
-			XLogRegisterBufData(0, entries[i], IndexTupleSize(entries[i]));
+			XLogRegisterBufData(0, entry, IndexTupleSize(entry));
 			PageSetLSN(page, XLogInsert(RM_BTREE_ID, XLOG_BTREE_INSERT_LEAF));
 		}
 	}
@@ -192,11 +178,11 @@ add_to_leaf(Relation index, Buffer buf, IndexTuple *entries, const OffsetNumber 
  * is full.  If "unique" is set, no entry may have the same key as another.
  */
 static int
-insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool unique,
+insert_run(Relation index, BTScanInsert key, const PgrSortEntry *entries, int n, bool unique,
 		   BlockNumber *full)
 {
 	OffsetNumber places[RUN_MAX];
-	OffsetNumber place = InvalidOffsetNumber;
+	OffsetNumber place;
 	Size		free;
 	Size		bytes = 0;
 	Buffer		buf;
@@ -204,7 +190,7 @@ insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool un
 	int			count;
 
 	*full = InvalidBlockNumber;
-	set_key(index, key, entries[0], !unique);
+	set_key(index, key, entries[0].tuple, !unique);
 	if (unique && key->anynullkeys)
 		return 0;
 	buf = pgr_btree_descend(index, key, BT_WRITE);
@@ -212,9 +198,10 @@ insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool un
 		return 0;
 	page = BufferGetPage(buf);
 	free = PageGetExactFreeSpace(page);
+	place = P_FIRSTDATAKEY(BTPageGetOpaque(page));
 	for (count = 0; count < n && count < RUN_MAX; count++)
 	{
-		Size		size = MAXALIGN(IndexTupleSize(entries[count]));
+		Size		size = MAXALIGN(IndexTupleSize(entries[count].tuple));
 
 		if (size > BTMaxItemSize || bytes + size + sizeof(ItemIdData) > free)
 		{
@@ -223,11 +210,11 @@ insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool un
 		}
 		if (count > 0)
 		{
-			set_key(index, key, entries[count], !unique);
-			if ((unique && key->anynullkeys) || !is_above(index, key, entries[count - 1]))
+			set_key(index, key, entries[count].tuple, !unique);
+			if (unique && key->anynullkeys)
 				break;
 		}
-		if (!find_place(index, key, page, &place))
+		if (!find_place(index, key, page, count > 0 ? entries[count - 1].tuple : NULL, &place))
 			break;
 		places[count] = place;
 		bytes += size + sizeof(ItemIdData);
@@ -242,36 +229,62 @@ insert_run(Relation index, BTScanInsert key, IndexTuple *entries, int n, bool un
 }
 
 /*
- * Inserts the entries of the rows in these slots.  "check" is UNIQUE_CHECK_YES
- * or UNIQUE_CHECK_NO.  For a unique index, the latter promises that no other
- * row can get the same key.  "computed" has an element for each row, or is
- * NULL.  Allocates in the current memory context.
+ * Forms the entries of the rows in these slots, in the current memory context,
+ * and returns their number.  "computed" has an element for each row, or is
+ * NULL.  Adds their size to *bytes.
  */
-static void
-btree_insert(Relation index, Relation heap, IndexInfo *info, TupleTableSlot **slots,
-			 const PgrComputed *computed, int rows, IndexUniqueCheck check, bool unchanged)
+static int
+btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots, const PgrComputed *computed,
+		   int rows, PgrSortEntry *entries, Size *bytes)
 {
-	IndexTuple *entries = palloc_array(IndexTuple, rows);
 	int			n = 0;
-	BTScanInsert key;
-	int			done = 0;
-	BlockNumber tried = InvalidBlockNumber;
-	int			since = 0;
 
 	for (int i = 0; i < rows; i++)
 	{
 		Datum		values[INDEX_MAX_KEYS];
 		bool		nulls[INDEX_MAX_KEYS];
+		IndexTuple	entry;
 
 		if (computed != NULL && !computed[i].has_entry)
 			continue;
 		pgr_form_entry(info, slots[i], computed ? &computed[i] : NULL, values, nulls);
-		entries[n] = index_form_tuple(RelationGetDescr(index), values, nulls);
-		entries[n++]->t_tid = slots[i]->tts_tid;
+		entry = index_form_tuple(RelationGetDescr(index), values, nulls);
+		entry->t_tid = slots[i]->tts_tid;
+		*bytes += IndexTupleSize(entry);
+		entries[n++].tuple = entry;
 	}
-	if (n == 0)
-		return;
-	key = _bt_mkscankey(index, entries[0]);
+	pgr_btree_prefix(index, entries, n);
+	return n;
+}
+
+int
+pgr_shim_btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots,
+					const PgrComputed *computed, int rows, PgrSortEntry *entries, Size *bytes,
+					int *n, ErrorData **edata)
+{
+	GUARD(*n = btree_form(index, info, slots, computed, rows, entries, bytes));
+}
+
+int
+pgr_shim_btree_has_prefix(Relation index, bool *out, ErrorData **edata)
+{
+	GUARD(*out = pgr_btree_has_prefix(index));
+}
+
+/*
+ * Inserts at least one entry.  "check" is UNIQUE_CHECK_YES or UNIQUE_CHECK_NO.
+ * For a unique index, the latter promises that no other row can get the same
+ * key.  Allocates in the current memory context.
+ */
+static void
+btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
+			 IndexUniqueCheck check, bool unchanged)
+{
+	BTScanInsert key = _bt_mkscankey(index, entries[0].tuple);
+	int			done = 0;
+	BlockNumber tried = InvalidBlockNumber;
+	int			since = 0;
+
 	while (done < n)
 	{
 		BlockNumber full = InvalidBlockNumber;
@@ -297,17 +310,16 @@ btree_insert(Relation index, Relation heap, IndexInfo *info, TupleTableSlot **sl
 			tried = full;
 			since = 0;
 		}
-		_bt_doinsert(index, entries[done], check, unchanged && !hopeless, heap);
+		_bt_doinsert(index, entries[done].tuple, check, unchanged && !hopeless, heap);
 		done++;
 	}
 }
 
 int
-pgr_shim_btree_insert(Relation index, Relation heap, IndexInfo *info, TupleTableSlot **slots,
-					  const PgrComputed *computed, int n, IndexUniqueCheck check, bool unchanged,
-					  ErrorData **edata)
+pgr_shim_btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
+					  IndexUniqueCheck check, bool unchanged, ErrorData **edata)
 {
-	GUARD(btree_insert(index, heap, info, slots, computed, n, check, unchanged));
+	GUARD(btree_insert(index, heap, entries, n, check, unchanged));
 }
 
 /* ---------------- searches ---------------- */

@@ -9,6 +9,7 @@
 #include "shim.h"
 
 #include "common/int.h"
+#include "port/pg_bswap.h"
 #include "storage/bufmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/uuid.h"
@@ -24,6 +25,27 @@ typedef enum Shortcut
 	SHORTCUT_UUID,
 	SHORTCUT_TEXT,
 } Shortcut;
+
+static inline Shortcut
+shortcut_of(Oid comparison)
+{
+	switch (comparison)
+	{
+		case F_BTINT4CMP:
+		case F_DATE_CMP:
+			return SHORTCUT_INT32;
+		case F_BTINT8CMP:
+		case F_TIMESTAMP_CMP:
+		case F_TIMESTAMPTZ_CMP:
+			return SHORTCUT_INT64;
+		case F_UUID_CMP:
+			return SHORTCUT_UUID;
+		case F_BTTEXTCMP:
+			return SHORTCUT_TEXT;
+		default:
+			return SHORTCUT_NONE;
+	}
+}
 
 static inline IndexTuple
 entry_at(Page page, OffsetNumber item)
@@ -114,21 +136,66 @@ pgr_btree_lower_bound(Relation index, BTScanInsert key, Page page, OffsetNumber 
 	ScanKey		first = &key->scankeys[0];
 	int			high = PageGetMaxOffsetNumber(page) + 1;
 
-	switch (first->sk_flags & (SK_ISNULL | SK_BT_DESC) ? InvalidOid : first->sk_func.fn_oid)
+	switch (first->sk_flags & (SK_ISNULL | SK_BT_DESC) ? SHORTCUT_NONE : shortcut_of(first->sk_func.fn_oid))
 	{
-		case F_BTINT4CMP:
-		case F_DATE_CMP:
+		case SHORTCUT_INT32:
 			return bisect(SHORTCUT_INT32, index, key, page, low, high, equal);
-		case F_BTINT8CMP:
-		case F_TIMESTAMP_CMP:
-		case F_TIMESTAMPTZ_CMP:
+		case SHORTCUT_INT64:
 			return bisect(SHORTCUT_INT64, index, key, page, low, high, equal);
-		case F_UUID_CMP:
+		case SHORTCUT_UUID:
 			return bisect(SHORTCUT_UUID, index, key, page, low, high, equal);
-		case F_BTTEXTCMP:
+		case SHORTCUT_TEXT:
 			return bisect_text(index, key, page, low, high, equal);
-		default:
-			return bisect(SHORTCUT_NONE, index, key, page, low, high, equal);
+		case SHORTCUT_NONE:
+			break;
+	}
+	return bisect(SHORTCUT_NONE, index, key, page, low, high, equal);
+}
+
+bool
+pgr_btree_has_prefix(Relation index)
+{
+	return shortcut_of(index_getprocid(index, 1, BTORDER_PROC)) != SHORTCUT_NONE;
+}
+
+static uint64
+prefix_of(Shortcut shortcut, Datum value)
+{
+	const char *bytes = DatumGetPointer(value);
+	uint64		prefix = 0;
+
+	switch (shortcut)
+	{
+		case SHORTCUT_INT32:
+			return (uint64) DatumGetInt32(value) - PG_INT64_MIN;
+		case SHORTCUT_INT64:
+			return (uint64) DatumGetInt64(value) - PG_INT64_MIN;
+		case SHORTCUT_UUID:
+			memcpy(&prefix, bytes, sizeof(prefix));
+			break;
+		case SHORTCUT_TEXT:
+			if (is_plain(bytes))
+				memcpy(&prefix, VARDATA_ANY(bytes), Min(VARSIZE_ANY_EXHDR(bytes), sizeof(prefix)));
+			break;
+		case SHORTCUT_NONE:
+			break;
+	}
+	return pg_ntoh64(prefix);
+}
+
+void
+pgr_btree_prefix(Relation index, PgrSortEntry *entries, int n)
+{
+	Shortcut	shortcut = shortcut_of(index_getprocid(index, 1, BTORDER_PROC));
+	uint64		inverted = index->rd_indoption[0] & INDOPTION_DESC ? PG_UINT64_MAX : 0;
+
+	for (int i = 0; i < n; i++)
+	{
+		bool		null;
+		Datum		value = index_getattr(entries[i].tuple, 1, RelationGetDescr(index), &null);
+
+		/* Nulls are neighbours, at whichever end they are. */
+		entries[i].prefix = null ? PG_UINT64_MAX : prefix_of(shortcut, value) ^ inverted;
 	}
 }
 

@@ -17,6 +17,13 @@ typedef struct PgrComputed
 	bool		has_entry;		/* the row meets the predicate */
 } PgrComputed;
 
+/* An entry that is formed and not inserted yet. */
+typedef struct PgrSortEntry
+{
+	uint64		prefix;			/* see pgr_btree_prefix() */
+	IndexTuple	tuple;
+} PgrSortEntry;
+
 /* Like FormIndexDatum(), but with the values of expressions given. */
 extern void pgr_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrComputed *computed,
 						   Datum *values, bool *nulls);
@@ -27,6 +34,15 @@ extern void pgr_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrCompu
  */
 extern OffsetNumber pgr_btree_lower_bound(Relation index, BTScanInsert key, Page page,
 										  OffsetNumber low, bool *equal);
+
+/* Does pgr_btree_prefix() know the first column of this B-tree? */
+extern bool pgr_btree_has_prefix(Relation index);
+
+/*
+ * Sets the prefixes of entries: numbers that usually ascend as the first
+ * column does in the index.  This is a guess, on which only speed depends.
+ */
+extern void pgr_btree_prefix(Relation index, PgrSortEntry *entries, int n);
 
 /*
  * Like _bt_search(), but it never moves right.  After a concurrent split, the

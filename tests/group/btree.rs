@@ -156,3 +156,33 @@ fn keys_of_each_type_find_their_place_while_pages_split_and_go() {
         assert_eq!(check_trees(server), 7);
     }
 }
+
+/// Entries wait to be sorted. Whatever else the transaction does must find them in their indexes.
+#[test]
+fn triggers_and_schema_changes_find_the_entries_of_rows_before_them() {
+    let tables = "CREATE EXTENSION amcheck;
+        CREATE TABLE t (id int4 PRIMARY KEY, a int4, b int4); CREATE INDEX ON t (a); CREATE INDEX goes ON t (b);
+        CREATE TABLE keyless (a int4, b int4); CREATE INDEX ON keyless (a); CREATE INDEX ON keyless (b);
+        CREATE TABLE fires (id int4 PRIMARY KEY); CREATE UNLOGGED TABLE found (n int8);
+        CREATE FUNCTION search() RETURNS trigger LANGUAGE plpgsql SET enable_seqscan = off AS
+            'BEGIN INSERT INTO public.found SELECT count(*) FROM public.t WHERE a = 7; RETURN NULL; END';
+        CREATE TRIGGER search AFTER INSERT ON fires FOR EACH ROW EXECUTE FUNCTION search();
+        ALTER TABLE fires ENABLE REPLICA TRIGGER search";
+    let group = group_with("btree-sorted", options(2), tables);
+    let rows = |from: i32| {
+        format!("INSERT INTO t SELECT i, i % 10, -i FROM generate_series({from}, {from} + 99) i")
+    };
+    for sql in [
+        format!("{}; INSERT INTO fires VALUES (1)", rows(1)),
+        format!("{}; DROP INDEX goes; {}", rows(101), rows(201)),
+        "INSERT INTO keyless SELECT i, -i FROM generate_series(1, 100) i;
+         UPDATE keyless SET b = 0 WHERE a < 50; DELETE FROM keyless WHERE a < 10"
+            .to_owned(),
+    ] {
+        group.execute(1, &sql);
+    }
+    group.assert_identical();
+    let second = group.member(2).expect("member");
+    group.await_value(second, "SELECT sum(n)::int8 FROM found", 10);
+    assert_eq!(check_trees(second), 5);
+}
