@@ -418,6 +418,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         } else {
             Duration::ZERO
         };
+        self.backend.expect(self.gcs.answers_missing());
         let waited = self.backend.wait(timeout, &mut self.completions);
         self.host.awake();
         if let Err(e) = waited {

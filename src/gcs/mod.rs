@@ -184,6 +184,8 @@ pub trait Gcs {
     fn read_barrier(&mut self, number: u64);
     /// The messages that are not delivered yet.
     fn backlog(&self) -> Backlog;
+    /// How many answers and ends of writes must still come before this member can commit an entry. Fewer change nothing.
+    fn answers_missing(&self) -> usize;
     /// Whether messages wait from now on, so that more of them share an entry of the log.
     fn hold(&mut self, holds: bool);
     /// Passes an input to the engine. [`Gcs::drain`] returns the effects.

@@ -320,6 +320,19 @@ fn an_eventfd_wakes_and_nothing_else_does() {
 }
 
 #[test]
+fn a_completion_is_not_kept_for_others_that_never_come() {
+    both(|backend| {
+        let event = nix::sys::eventfd::EventFd::from_value(1).unwrap();
+        let fd = Rc::new(event.into());
+        backend.submit(Token::Wake, Op::Readable { fd });
+        backend.expect(2);
+        let (mut completions, start) = (Vec::new(), Instant::now());
+        backend.wait(LONG, &mut completions).unwrap();
+        assert!(completions.len() == 1 && start.elapsed() < LONG);
+    });
+}
+
+#[test]
 fn more_operations_than_the_ring_has_entries() {
     both(|backend| {
         let event = nix::sys::eventfd::EventFd::new().unwrap();

@@ -30,6 +30,8 @@ const ENTRIES: u32 = 256;
 const NOBODY: u64 = u64::MAX;
 /// Lowest bit of the user data. It marks the completion of the linked sync.
 const SYNC: u64 = 1;
+/// Longest time for which a completion waits for the others that are expected.
+const GATHER_WAIT: Duration = Duration::from_micros(400);
 /// When the ring is dropped, the kernel gets this many periods of [`LAST_WAIT`] to complete all
 /// operations.
 const LAST_WAITS: u32 = 50;
@@ -79,6 +81,8 @@ pub struct Uring {
     slots: Vec<Option<Slot>>,
     free: Vec<usize>,
     done: Vec<Completion>,
+    /// See [`Backend::expect`].
+    expected: usize,
 }
 
 impl Uring {
@@ -92,6 +96,7 @@ impl Uring {
             slots: Vec::new(),
             free: Vec::new(),
             done: Vec::new(),
+            expected: 0,
         })
     }
 }
@@ -167,6 +172,10 @@ impl Backend for Uring {
         }
     }
 
+    fn expect(&mut self, completions: usize) {
+        self.expected = completions;
+    }
+
     fn wait(&mut self, timeout: Duration, out: &mut Vec<Completion>) -> io::Result<()> {
         self.reap();
         let timeout = if self.done.is_empty() {
@@ -175,11 +184,13 @@ impl Backend for Uring {
             Duration::ZERO
         };
         let time = Timespec::from(timeout);
-        match self
-            .ring
-            .submitter()
-            .submit_with_args(1, &SubmitArgs::new().timespec(&time))
-        {
+        let (mut wanted, mut args) = (1, SubmitArgs::new().timespec(&time));
+        let expected = std::mem::take(&mut self.expected);
+        // Before Linux 6.12, a wait for several completions has no shorter bound than the timeout.
+        if expected > 1 && timeout > GATHER_WAIT && self.ring.params().is_feature_min_timeout() {
+            (wanted, args) = (expected, args.min_wait_usec(GATHER_WAIT.as_micros() as u32));
+        }
+        match self.ring.submitter().submit_with_args(wanted, &args) {
             Ok(_) => {}
             Err(e) if transient(&e) => {}
             Err(e) => return Err(e),

@@ -12,7 +12,7 @@ use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
-use crate::gcs::{Backlog, Event, Gcs, Input, Output, Refused, View};
+use crate::gcs::{Backlog, Event, Gcs, Input, MemberInfo, Output, Refused, View};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
     CHANGESET_BYTES_MAX, ELECTION_TICKS, FRAME_PART_BYTES, HEARTBEAT_TICKS, LOG_RECORD_BYTES_MAX,
@@ -432,6 +432,19 @@ impl Gcs for Node {
             under_way: all.under_way,
             bytes: own.bytes + all.bytes,
         }
+    }
+
+    fn answers_missing(&self) -> usize {
+        let raft = &self.raft.raft;
+        let (log, next) = (&raft.raft_log, raft.raft_log.committed + 1);
+        // A committed entry is delivered as soon as this member's own write has ended.
+        if !self.is_leader() || log.last_index() < next || log.persisted < log.committed {
+            return 0;
+        }
+        let voters = self.view.members.iter().filter(|m| m.voter);
+        let has_it =
+            |m: &&MemberInfo| (raft.prs().get(m.id.0.into())).is_some_and(|p| p.matched >= next);
+        (voters.clone().count() / 2 + 1).saturating_sub(voters.filter(has_it).count())
     }
 
     fn hold(&mut self, holds: bool) {

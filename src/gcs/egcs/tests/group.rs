@@ -51,6 +51,23 @@ fn three_members_order_alike() {
 }
 
 #[test]
+fn a_leader_knows_how_many_answers_an_entry_lacks() {
+    let mut c = MemoryGroup::of(3, 3);
+    c.settle();
+    let leader = c.leader().unwrap();
+    let missing = |c: &MemoryGroup, id| c.servers[&id].node.as_ref().unwrap().answers_missing();
+    assert_eq!(missing(&c, leader), 0);
+    c.multicast(leader, payload(0)).unwrap();
+    while c.pass_one() {}
+    let all: Vec<usize> = c.up().into_iter().map(|id| missing(&c, id)).collect();
+    assert_eq!((missing(&c, leader), all.iter().sum()), (2, 2));
+    c.flush(leader);
+    assert_eq!(missing(&c, leader), 1);
+    c.settle();
+    assert_eq!(missing(&c, leader), 0);
+}
+
+#[test]
 fn messages_larger_than_a_frame_pass() {
     let mut c = MemoryGroup::of(4, 3);
     let large = Bytes::from(vec![7; 9 << 20]);
