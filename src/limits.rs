@@ -141,14 +141,15 @@ pub const HELPER_ATTEMPTS_MAX: u32 = 8;
 pub const PAUSE_DOUBLINGS: u32 = HELPER_ATTEMPTS_MAX - 2;
 
 /// Maximum number of changesets that a helper gets at once, if more wait than there are helpers.
-pub const HELPER_RUN_MAX: usize = 128;
+pub const HELPER_RUN_MAX: usize = 512;
 
 /// Maximum number of small changesets that a helper has while it is busy with the first of them.
 pub const HELPER_SMALL_MAX: usize = 12;
 const _: () = assert!(HELPER_SMALL_MAX <= HELPER_RUN_MAX);
 
-/// A helper gets no further changesets at once after this many bytes, as they were sent.
-pub const HELPER_RUN_BYTES: usize = 64 << 10;
+/// A helper gets no further changesets at once after this many bytes, as they were sent. The smallest pool has room
+/// for twice as many.
+pub const HELPER_RUN_BYTES: usize = 512 << 10;
 /// Maximum size of a checkpoint of the certification state. It may exceed that of a batch of
 /// messages.
 pub const CHECKPOINT_BYTES_MAX: usize = 512 << 20;

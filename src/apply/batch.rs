@@ -8,41 +8,34 @@
 
 use super::changeset::{self, EntryApplier};
 use super::helper::{self, Helper, cause};
-use super::mailbox::{Request, next};
+use super::mailbox::{self, Request};
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
 use crate::ids::Gid;
-use crate::imsg::message::ToHelper;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{elog, sys, transaction};
-use bytes::Bytes;
-use std::collections::VecDeque;
 
-/// Takes all changesets that are queued for this helper, beginning with `first`. Also returns the
-/// message of another kind that ended them, if there was one. Taking them at once frees shared
-/// memory, which a lower GID may need.
-pub(super) fn gather(first: Request) -> (VecDeque<Request>, Option<ToHelper<Bytes>>) {
-    let mut given = VecDeque::from([first]);
-    loop {
-        match next() {
-            Some(ToHelper::Apply(request)) => given.push_back(request),
-            other => return (given, other),
-        }
-    }
-}
+/// A batch takes no more changesets once their entries have so many bytes. They are all decompressed at once.
+const ENTRIES_BYTES_MAX: usize = 4 << 20;
 
 impl Helper {
-    /// Applies these changesets, as many of them together as possible.
-    pub(super) fn apply_given(&mut self, mut given: VecDeque<Request>) -> Result<()> {
-        while !given.is_empty() {
-            let (length, done) = match &together(&given)[..] {
-                run @ [_, _, ..] => (run.len(), self.apply_together(run)?),
-                _ => (1, false),
-            };
-            for request in given.drain(..length).filter(|_| !done) {
-                self.apply(request)?;
-            }
+    /// Applies this changeset, together with as many of the next ones as possible.
+    pub(super) fn apply_next(&mut self, first: Request) -> Result<()> {
+        if first.gid <= self.alone_until {
+            return self.apply(first);
+        }
+        let given = mailbox::consecutive(first);
+        let run = together(&given);
+        if run.len() < 2 {
+            mailbox::put_back(&given[1..]);
+            return self.apply(given[0].clone());
+        }
+        let (tried, rest) = given.split_at(run.len());
+        mailbox::put_back(rest);
+        if !self.apply_together(&run)? {
+            self.alone_until = tried[tried.len() - 1].gid;
+            mailbox::put_back(tried);
         }
         Ok(())
     }
@@ -102,22 +95,15 @@ impl Helper {
     }
 }
 
-/// The changesets at the front that can be applied together. They have consecutive GIDs, change
-/// only rows, and come from one replication origin or from none. A single changeset is not
-/// examined.
-fn together(given: &VecDeque<Request>) -> Vec<(&Request, Changeset<'_>)> {
-    let mut run: Vec<(&Request, Changeset)> = Vec::new();
+/// The changesets at the front that can be applied together. They change only rows, and come from
+/// one replication origin or from none. A single changeset is not examined.
+fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
     if given.len() == 1 {
-        return run;
+        return Vec::new();
     }
-    let mut replorigin = None;
+    let mut run = Vec::with_capacity(given.len());
+    let (mut replorigin, mut bytes) = (None, 0);
     for request in given {
-        if run
-            .last()
-            .is_some_and(|(last, _)| request.gid != last.gid.next())
-        {
-            break;
-        }
         let Ok(changeset) = Changeset::parse(&request.changeset) else {
             break;
         };
@@ -126,6 +112,10 @@ fn together(given: &VecDeque<Request>) -> Vec<(&Request, Changeset<'_>)> {
             break;
         }
         run.push((request, changeset));
+        bytes += changeset.entries_bytes();
+        if bytes >= ENTRIES_BYTES_MAX {
+            break;
+        }
     }
     run
 }

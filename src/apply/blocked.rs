@@ -1,6 +1,6 @@
 //! What a helper does while it waits for a lock.
 
-use super::{changeset, streaming};
+use super::{changeset, mailbox, streaming};
 use crate::ids::Gid;
 use crate::imsg::layout::role;
 use crate::imsg::{ProcSlot, SlotNo};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// How often the holders of the lock are examined, in milliseconds.
 const BLOCKERS_RECHECK_INTERVAL_MS: i32 = 100;
+/// After this wait, other helpers get the changesets that are behind. Most waits end much sooner.
+const HAND_ON_AFTER: Duration = Duration::from_millis(50);
 /// How long a transaction may take to abort after it was told to. After that its session is
 /// terminated. Such a session doesn't serve interrupts, because it is blocked writing to a client
 /// that doesn't read, or in the middle of a message.
@@ -107,7 +109,11 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
             victim::terminate(pid);
         }
     }
+    let is_long = known.iter().any(|b| now - b.since >= HAND_ON_AFTER);
     BLOCKERS.set(known);
+    if is_long && cause.gid != Gid::UNPLACED {
+        mailbox::hand_on(cause.gid)?;
+    }
     victim::look_again_in(BLOCKERS_RECHECK_INTERVAL_MS)
 }
 

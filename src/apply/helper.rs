@@ -1,7 +1,6 @@
 //! The process of a helper. It takes a changeset, applies it in a transaction, and commits at its
 //! turn.
 
-use super::batch::gather;
 use super::changeset::index_oids;
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
 use super::rows::Applier;
@@ -67,19 +66,14 @@ pub fn main(number: u32) -> Result<()> {
     let mut helper = Helper {
         tables: Tables::new()?,
         memory: Context::scratch(c"pgr helper")?,
+        alone_until: Gid::ZERO,
         doubted: None,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
-    // A message of another kind that `gather` took from the queue.
-    let mut instead = None;
     loop {
         guc::reload_if_asked()?;
-        match instead.take().or_else(next) {
-            Some(ToHelper::Apply(request)) => {
-                let (given, other) = gather(request);
-                instead = other;
-                helper.apply_given(given)?;
-            }
+        match next() {
+            Some(ToHelper::Apply(request)) => helper.apply_next(request)?,
             Some(ToHelper::StreamBegin { first, origin }) => helper.apply_stream(first, origin)?,
             // These belong to an attempt that was given up.
             Some(
@@ -104,6 +98,8 @@ pub fn main(number: u32) -> Result<()> {
 pub struct Helper {
     pub(super) tables: Tables,
     pub(super) memory: Context,
+    /// The last GID of a batch that has failed. Its changesets are applied one by one.
+    pub(super) alone_until: Gid,
     /// The GID at which an index has failed, and when it failed first.
     doubted: Option<(Gid, Instant)>,
 }

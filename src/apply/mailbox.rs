@@ -10,6 +10,7 @@ use crate::pg::{elog, latch, shmem, sys};
 use crate::process::channel::{self, control, slot};
 use bytes::Bytes;
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A changeset that is to be applied, in this process's memory.
@@ -18,32 +19,86 @@ pub(super) type Request = ApplyRequest<Bytes>;
 /// How often a helper looks whether the coordinator has taken its results.
 const ROOM_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Places that a message needs in the queue of results. The last one is kept for the end of this process.
+const ROOM_NEEDED: usize = 2;
+
 thread_local! {
-    /// What is left of the last run.
-    static RUN: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
+    /// Messages that were taken out of shared memory, in their order.
+    static INBOX: RefCell<VecDeque<ToHelper<Bytes>>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Takes the next message, and frees its shared memory. What was sent to an earlier process in this slot is skipped.
-pub(super) fn next() -> Option<ToHelper<Bytes>> {
-    loop {
-        if let Some(request) = RUN.with_borrow_mut(run::take) {
-            return Some(ToHelper::Apply(request));
-        }
-        match HelperWork::try_from(slot().requests_down.pop()?) {
-            Ok(HelperWork::Run(chain)) => RUN.set(accept(&chain).unwrap_or_default()),
-            Ok(HelperWork::One(message)) => {
-                if let Some(message) = message.place(accept) {
-                    return Some(message);
+/// Calls `f` with all messages that have come, and frees their shared memory, which a lower GID may need. What was sent to an
+/// earlier process in this slot is skipped.
+fn with_inbox<T>(f: impl FnOnce(&mut VecDeque<ToHelper<Bytes>>) -> T) -> T {
+    INBOX.with_borrow_mut(|inbox| {
+        while let Some(words) = slot().requests_down.pop() {
+            match HelperWork::try_from(words) {
+                Ok(HelperWork::Run(chain)) => {
+                    let mut run = accept(&chain).unwrap_or_default();
+                    inbox.extend(std::iter::from_fn(|| run::take(&mut run)).map(ToHelper::Apply));
                 }
+                Ok(HelperWork::One(message)) => inbox.extend(message.place(accept)),
+                Err(_) => {}
             }
-            Err(_) => {}
         }
-    }
+        f(inbox)
+    })
+}
+
+/// Takes the next message.
+pub(super) fn next() -> Option<ToHelper<Bytes>> {
+    with_inbox(VecDeque::pop_front)
 }
 
 /// Whether no message waits.
 pub(super) fn is_empty() -> bool {
-    RUN.with_borrow(Bytes::is_empty) && slot().requests_down.is_empty()
+    with_inbox(|inbox| inbox.is_empty())
+}
+
+/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs.
+pub(super) fn consecutive(first: Request) -> Vec<Request> {
+    with_inbox(|inbox| {
+        let mut requests = Vec::with_capacity(inbox.len() + 1);
+        let mut gid = first.gid.next();
+        requests.push(first);
+        while let Some(ToHelper::Apply(request)) =
+            inbox.pop_front_if(|next| matches!(next, ToHelper::Apply(r) if r.gid == gid))
+        {
+            requests.push(request);
+            gid = gid.next();
+        }
+        requests
+    })
+}
+
+/// Makes these changesets the next messages again.
+pub(super) fn put_back(requests: &[Request]) {
+    INBOX.with_borrow_mut(|inbox| {
+        for request in requests.iter().rev() {
+            inbox.push_front(ToHelper::Apply(request.clone()));
+        }
+    });
+}
+
+/// Tells the coordinator that `gid` is blocked, and leaves the changesets behind it to other helpers. This does not wait,
+/// because it runs within a wait for a lock. If the queue of results is full, the next call does it.
+pub(super) fn hand_on(gid: Gid) -> Result<()> {
+    if slot().replies_up.room() < ROOM_NEEDED {
+        wake::wake(control());
+        return Ok(());
+    }
+    let mut dropped = None;
+    with_inbox(|inbox| {
+        inbox.retain(|message| {
+            let ToHelper::Apply(request) = message else {
+                return true;
+            };
+            let (first, _) = dropped.unwrap_or((request.gid, request.gid));
+            dropped = Some((first, request.gid));
+            false
+        });
+    });
+    channel::reply(ToCoordinator::HelperBlocked { gid, dropped }).map_err(not_taken)
 }
 
 fn accept(chain: &Chain) -> Option<Bytes> {
@@ -66,9 +121,9 @@ pub(super) fn applied(gid: Gid) -> Result<()> {
     channel::report(ToCoordinator::Applied { gid }).map_err(not_taken)
 }
 
-/// A run can have more results than the queue has places. The last place is kept for the end of this process.
+/// A run can have more results than the queue has places.
 fn await_room() -> Result<()> {
-    while slot().replies_up.room() < 2 && channel::has_coordinator() {
+    while slot().replies_up.room() < ROOM_NEEDED && channel::has_coordinator() {
         wake::wake(control());
         let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
         latch::sleep_interruptible(Some(ROOM_RECHECK_INTERVAL), event)?;

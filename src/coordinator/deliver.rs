@@ -285,6 +285,7 @@ impl Coordinator {
             replay_for: ticket.filter(|_| !detached),
             attempts: 0,
             not_before: 0,
+            was_blocked: false,
         };
         self.dispatch.push(gid, work, delivery);
     }

@@ -14,6 +14,10 @@
 //! helper is free. It commits them together, and nobody needs to be woken. They could not commit
 //! earlier elsewhere. A helper has its changesets in GID order, so the lowest GID that is not committed
 //! is still with a worker, first in line with a helper, or in the queue, where helper 0 takes it.
+//!
+//! A helper that waits long for a lock hands on what it has behind, and gets no more until that changeset
+//! is done. Others apply those meanwhile. They enter the queue like the changeset of a worker that gives
+//! up, and each helper keeps its own in GID order. So this makes no circle of waits either.
 
 use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
@@ -48,12 +52,15 @@ pub struct Work {
     pub attempts: u32,
     /// Tick of the next attempt. A shortage of memory, locks or disk may be over by then.
     pub not_before: u64,
+    /// Whether a helper has waited long for a lock of it.
+    pub was_blocked: bool,
 }
 
 impl Work {
     /// Whether a helper may get this changeset together with others.
     fn is_one_of_many(&self) -> bool {
-        self.attempts == 0 && self.fragments.is_empty() && self.replay_for.is_none()
+        let is_plain = self.fragments.is_empty() && self.replay_for.is_none();
+        is_plain && self.attempts == 0 && !self.was_blocked
     }
 }
 
@@ -93,8 +100,21 @@ pub(super) enum Helper {
     /// Applies a transaction ahead of its changeset; see [`super::streaming`]. The value is the
     /// position of the first fragment.
     Streaming(u64),
-    /// Has these changesets, in the order in which they were assigned.
-    Busy(Vec<Gid>),
+    /// Has these changesets, at least one.
+    Busy(GidMap<Work>),
+}
+
+impl Helper {
+    fn given(&self) -> Option<&GidMap<Work>> {
+        match self {
+            Helper::Busy(given) => Some(given),
+            Helper::Absent | Helper::Free | Helper::Streaming(_) => None,
+        }
+    }
+
+    fn work(&self, gid: Gid) -> Option<&Work> {
+        self.given()?.get(gid)
+    }
 }
 
 /// What the coordinator must do after a commit.
@@ -104,13 +124,10 @@ pub struct Applied {
     pub replay_for: Option<(u32, u64)>,
 }
 
-const RUNNING: &str = "a busy helper's work is in `running`";
-
 /// The queue and the state of the helpers.
 #[derive(Debug)]
 pub struct Dispatch {
     queue: GidMap<Work>,
-    running: GidMap<Work>,
     pub(super) helpers: Vec<Helper>,
     pub(super) streamed: StreamedApplies,
     bytes: usize,
@@ -135,7 +152,6 @@ impl Dispatch {
         assert!(helpers as usize <= HELPERS_MAX);
         Dispatch {
             queue: GidMap::new(),
-            running: GidMap::new(),
             helpers: vec![Helper::Absent; helpers as usize + 1],
             streamed: StreamedApplies::default(),
             bytes: 0,
@@ -155,7 +171,8 @@ impl Dispatch {
 
     /// Number of changesets in the queue and in helpers.
     pub fn len(&self) -> usize {
-        self.queue.len() + self.running.len()
+        let given = self.helpers.iter().filter_map(Helper::given);
+        self.queue.len() + given.map(GidMap::len).sum::<usize>()
     }
 
     /// Bytes of the changesets that wait in memory.
@@ -186,7 +203,7 @@ impl Dispatch {
             self.bytes += bytes.len();
         }
         assert!(
-            self.running.get(gid).is_none(),
+            self.helpers.iter().all(|h| h.work(gid).is_none()),
             "GID {gid} dispatched twice"
         );
         self.queue.insert(gid, work);
@@ -208,18 +225,13 @@ impl Dispatch {
         }
     }
 
-    fn is_busy(&self, helper: u32, gid: Gid) -> bool {
-        matches!(&self.helpers[helper as usize], Helper::Busy(gids) if gids.contains(&gid))
-    }
-
     /// Handles a helper's request for fragment `nth` of its changeset. The helper's process may
     /// have ended since.
     pub fn fragment_wanted(&mut self, helper: u32, gid: Gid, nth: u32, out: &mut Vec<Effect>) {
-        if !self.is_busy(helper, gid) {
+        let Some(work) = self.helpers[helper as usize].work(gid) else {
             return;
-        }
-        let fragments = self.running.get(gid).map(|work| &work.fragments);
-        let Some(place) = fragments.and_then(|f| f.get(nth as usize)) else {
+        };
+        let Some(place) = work.fragments.get(nth as usize) else {
             panic!("helper {helper} wants fragment {nth} of GID {gid}, which has none");
         };
         self.reading_fragments.insert(place.seq, (helper, gid, nth));
@@ -234,7 +246,7 @@ impl Dispatch {
     /// changeset.
     pub fn fragment_read(&mut self, seq: u64, fragment: Bytes, out: &mut Vec<Effect>) {
         if let Some((helper, gid, nth)) = self.reading_fragments.remove(&seq)
-            && self.is_busy(helper, gid)
+            && self.helpers[helper as usize].work(gid).is_some()
         {
             let message = ToHelper::Fragment { gid, nth, fragment };
             out.push(Effect::ToHelper { helper, message });
@@ -253,15 +265,27 @@ impl Dispatch {
 
     /// Records that a helper has committed `gid`, and all lower GIDs that were assigned to it.
     pub fn applied(&mut self, helper: u32, gid: Gid) -> Vec<(Gid, Applied)> {
-        let done = self.take(helper, gid, |given| given <= gid);
-        done.into_iter().map(|gid| self.finished(gid)).collect()
+        self.change(helper, gid, |given| finished(given, gid))
+    }
+
+    /// Records that a helper waits long at `gid`. The changesets that it has dropped are queued again.
+    pub fn blocked(&mut self, helper: u32, gid: Gid, dropped: Option<(Gid, Gid)>) {
+        let behind: Vec<_> = self.change(helper, gid, |given| {
+            given.get_mut(gid).expect("just seen").was_blocked = true;
+            dropped.map_or(Vec::new(), |(first, last)| {
+                given.drain(first..=last).collect()
+            })
+        });
+        for (gid, work) in behind {
+            self.enqueue(gid, work);
+        }
     }
 
     /// Queues `gid` again after a helper failed to commit it. Returns the number of attempts as an
     /// error if another attempt is useless.
     pub fn failed(&mut self, helper: u32, gid: Gid, failure: Failure) -> Result<(), u32> {
-        self.take(helper, gid, |given| given == gid);
-        self.again(gid, failure)
+        let taken = self.change(helper, gid, |given| given.drain(gid..=gid).next());
+        self.again(gid, taken.expect("just seen").1, failure)
     }
 
     /// Handles the end of a helper process. Its work up to `last_committed` is done, and other
@@ -276,20 +300,17 @@ impl Dispatch {
         last_committed: Gid,
     ) -> Result<Vec<(Gid, Applied)>, (Gid, u32)> {
         match std::mem::replace(&mut self.helpers[helper as usize], Helper::Absent) {
-            Helper::Busy(gids) => {
-                let (done, left): (Vec<Gid>, Vec<Gid>) =
-                    gids.into_iter().partition(|gid| *gid <= last_committed);
-                let mut left = left.into_iter();
-                if let Some(gid) = left.next() {
-                    self.again(gid, Failure::Error)
+            Helper::Busy(mut given) => {
+                let done = finished(&mut given, last_committed);
+                if let Some((gid, work)) = given.pop_first() {
+                    self.again(gid, work, Failure::Error)
                         .map_err(|attempts| (gid, attempts))?;
                 }
-                for gid in left {
-                    let mut work = self.running.remove(gid).expect(RUNNING);
+                while let Some((gid, mut work)) = given.pop_first() {
                     work.attempts = work.attempts.max(1);
                     self.enqueue(gid, work);
                 }
-                Ok(done.into_iter().map(|gid| self.finished(gid)).collect())
+                Ok(done)
             }
             Helper::Streaming(first) => {
                 self.forget_stream(first);
@@ -299,29 +320,21 @@ impl Dispatch {
         }
     }
 
-    /// Takes `gid` away from the helper that has it, and all its other GIDs for which `is_meant` is
-    /// true.
-    fn take(&mut self, helper: u32, gid: Gid, is_meant: impl Fn(Gid) -> bool) -> Vec<Gid> {
+    /// Changes what a helper has, which has reported on `gid`. Without anything left, it is free.
+    fn change<T>(&mut self, helper: u32, gid: Gid, f: impl FnOnce(&mut GidMap<Work>) -> T) -> T {
         let slot = &mut self.helpers[helper as usize];
-        let gids = match slot {
-            Helper::Busy(gids) if gids.contains(&gid) => gids,
-            other => panic!("helper {helper} reports GID {gid}, but it is {other:?}"),
+        let given = match slot {
+            Helper::Busy(given) if given.get(gid).is_some() => given,
+            _ => panic!("helper {helper} reports GID {gid}, which it does not have"),
         };
-        let taken = gids.extract_if(.., |given| is_meant(*given)).collect();
-        if gids.is_empty() {
+        let result = f(given);
+        if given.is_empty() {
             *slot = Helper::Free;
         }
-        taken
+        result
     }
 
-    fn finished(&mut self, gid: Gid) -> (Gid, Applied) {
-        let work = self.running.remove(gid).expect(RUNNING);
-        let replay_for = work.replay_for;
-        (gid, Applied { replay_for })
-    }
-
-    fn again(&mut self, gid: Gid, failure: Failure) -> Result<(), u32> {
-        let mut work = self.running.remove(gid).expect(RUNNING);
+    fn again(&mut self, gid: Gid, mut work: Work, failure: Failure) -> Result<(), u32> {
         work.attempts += 1;
         let is_last = failure == Failure::Error && work.attempts >= HELPER_ATTEMPTS_MAX;
         if failure == Failure::Fatal || is_last {
@@ -395,11 +408,13 @@ impl Dispatch {
             changeset: changeset.clone(),
         });
         out.push(Effect::ToHelper { helper, message });
-        self.running.insert(gid, work);
         self.stream_taken(gid);
-        match &mut self.helpers[helper as usize] {
-            Helper::Busy(gids) => gids.push(gid),
-            other => *other = Helper::Busy(vec![gid]),
+        let slot = &mut self.helpers[helper as usize];
+        if slot.given().is_none() {
+            *slot = Helper::Busy(GidMap::new());
+        }
+        if let Helper::Busy(given) = slot {
+            given.insert(gid, work);
         }
     }
 
@@ -414,9 +429,9 @@ impl Dispatch {
         if !self.is_small(gid, work) {
             return None;
         }
-        let is_before =
-            |has: &Gid| *has < gid && self.is_small(*has, self.running.get(*has).expect(RUNNING));
-        let takes = |helper: &Helper| matches!(helper, Helper::Busy(gids) if gids.len() < self.small_max && gids.iter().all(is_before));
+        let is_before = |(has, work): (Gid, &Work)| has < gid && self.is_small(has, work);
+        let takes =
+            |given: &GidMap<Work>| given.len() < self.small_max && given.iter().all(is_before);
         let ordinary = 1..self.helpers.len();
         // The last busy one becomes free for a schema change that waits.
         let is_busy = |h: &usize| matches!(self.helpers[*h], Helper::Busy(_));
@@ -424,7 +439,7 @@ impl Dispatch {
         let spared = ordinary.clone().rev().find(is_busy).filter(|_| lacks);
         ordinary
             .filter(|h| Some(*h) != spared)
-            .find(|h| takes(&self.helpers[*h]))
+            .find(|h| self.helpers[*h].given().is_some_and(takes))
             .map(|h| h as u32)
     }
 
@@ -487,4 +502,10 @@ impl Dispatch {
             }
         }
     }
+}
+
+/// Removes the changesets up to `last`, which are committed.
+fn finished(given: &mut GidMap<Work>, last: Gid) -> Vec<(Gid, Applied)> {
+    let applied = |(gid, Work { replay_for, .. })| (gid, Applied { replay_for });
+    given.drain(Gid::ZERO..=last).map(applied).collect()
 }

@@ -234,6 +234,15 @@ pub enum Event {
         /// GID of the changeset.
         gid: Gid,
     },
+    /// A helper waits long for a lock, and has dropped the changesets that were behind.
+    HelperBlocked {
+        /// Number of the helper.
+        helper: u32,
+        /// GID of the changeset that it applies.
+        gid: Gid,
+        /// The first and the last GID that it has dropped, with all that it had between them.
+        dropped: Option<(Gid, Gid)>,
+    },
     /// A helper has failed to apply a changeset and has rolled it back.
     HelperFailed {
         /// Number of the helper.

@@ -2,11 +2,12 @@
 
 use crate::ids::Gid;
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 /// Room for so many values is kept after a backlog has gone.
 const CAPACITY_KEPT: usize = 1024;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct GidMap<T>(VecDeque<(Gid, T)>);
 
 impl<T> GidMap<T> {
@@ -52,8 +53,15 @@ impl<T> GidMap<T> {
         }
     }
 
-    pub fn remove(&mut self, gid: Gid) -> Option<T> {
-        Some(self.0.remove(self.search(gid).ok()?)?.1)
+    pub fn iter(&self) -> impl Iterator<Item = (Gid, &T)> {
+        self.0.iter().map(|(gid, value)| (*gid, value))
+    }
+
+    /// Removes the values of these GIDs.
+    pub fn drain(&mut self, gids: RangeInclusive<Gid>) -> impl Iterator<Item = (Gid, T)> {
+        let start = self.0.partition_point(|(gid, _)| gid < gids.start());
+        let end = self.0.partition_point(|(gid, _)| gid <= gids.end());
+        self.0.drain(start..end.max(start))
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Gid, &mut T)> {
@@ -85,7 +93,10 @@ mod tests {
             for (value, (step, gid)) in steps.into_iter().enumerate() {
                 match step {
                     0 => prop_assert_eq!(map.pop_first(), model.pop_first()),
-                    1 => prop_assert_eq!(map.remove(gid), model.remove(&gid)),
+                    1 => {
+                        let gids = gid..=Gid(gid.0 + value as u64 % 3);
+                        prop_assert!(map.drain(gids.clone()).eq(model.extract_if(gids, |_, _| true)));
+                    }
                     _ if model.contains_key(&gid) => prop_assert_eq!(map.get(gid), model.get(&gid)),
                     _ => {
                         map.insert(gid, value);

@@ -156,6 +156,7 @@ impl Coordinator {
                     replay_for: Some(ticket),
                     attempts: 0,
                     not_before: 0,
+                    was_blocked: false,
                 };
                 self.dispatch.replay(gid, work);
             }

@@ -237,6 +237,11 @@ impl Coordinator {
                 let applied = self.dispatch.applied(helper, gid);
                 self.all_applied(applied, out);
             }
+            Event::HelperBlocked {
+                helper,
+                gid,
+                dropped,
+            } => self.dispatch.blocked(helper, gid, dropped),
             Event::HelperFailed {
                 helper,
                 gid,

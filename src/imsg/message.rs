@@ -113,6 +113,13 @@ pub enum ToCoordinator {
         /// GID of the changeset.
         gid: Gid,
     },
+    /// A helper waits long for a lock, and has dropped the changesets that were behind.
+    HelperBlocked {
+        /// GID of the changeset that it applies.
+        gid: Gid,
+        /// The first and the last GID that it has dropped, with all that it had between them.
+        dropped: Option<(Gid, Gid)>,
+    },
     /// A helper has failed to apply a changeset and has rolled it back.
     HelperFailed {
         /// GID of the changeset.
@@ -414,6 +421,10 @@ impl From<ToCoordinator> for Words {
             ToCoordinator::AbandonGroup => words![22],
             ToCoordinator::RemoveMember { member } => words![21, member.0.into()],
             ToCoordinator::Diverged => words![23],
+            ToCoordinator::HelperBlocked { gid, dropped } => {
+                let (first, last) = dropped.unwrap_or_default();
+                words![24, gid.0, first.0, last.0]
+            }
         }
     }
 }
@@ -471,6 +482,10 @@ impl TryFrom<Words> for ToCoordinator {
             20 => Self::OrderBarrier { ticket: w[1] },
             22 => Self::AbandonGroup,
             23 => Self::Diverged,
+            24 => Self::HelperBlocked {
+                gid: Gid(w[1]),
+                dropped: (w[2] != 0).then_some((Gid(w[2]), Gid(w[3]))),
+            },
             21 => Self::RemoveMember {
                 member: MemberId(w[1] as u16),
             },
@@ -676,6 +691,11 @@ mod tests {
             ToCoordinator::HelperFailed {
                 gid,
                 sqlstate: u32::MAX,
+            },
+            ToCoordinator::HelperBlocked { gid, dropped: None },
+            ToCoordinator::HelperBlocked {
+                gid: Gid(1),
+                dropped: Some((Gid(2), gid)),
             },
             ToCoordinator::HelperGone,
             ToCoordinator::StartGroup,

@@ -240,6 +240,15 @@ impl PgHost {
                     out.push_back(Event::HelperApplied { helper, gid });
                 }
             }
+            ToCoordinator::HelperBlocked { gid, dropped } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::HelperBlocked {
+                        helper,
+                        gid,
+                        dropped,
+                    });
+                }
+            }
             ToCoordinator::HelperFailed { gid, sqlstate } => {
                 if let Some(helper) = self.helpers.number(from) {
                     let code = guard::unpack_sqlstate(sqlstate);

@@ -1,6 +1,7 @@
 //! Local transactions in the way of ordered ones, whatever they are at: they give way while their
 //! clients are silent, and are counted.
 
+use crate::processes::{Stopped, processes};
 use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
 use bytes::BytesMut;
 use postgres::error::SqlState;
@@ -477,4 +478,37 @@ fn maintenance_is_given_time() {
         client.batch_execute(command).expect("there is time enough");
     }
     group.assert_identical();
+}
+
+#[test]
+fn what_waits_behind_a_blocked_changeset_is_applied_meanwhile() {
+    let group = group("handed_on", 3, TABLES);
+    group.execute(1, "ALTER SYSTEM SET replication_max_apply_delay = -1");
+    group.execute(1, "SELECT pg_reload_conf()");
+    let mut gate = group.client(1);
+    gate.batch_execute("SELECT pg_advisory_lock(77)")
+        .expect("lock");
+    let mut client = group.client_with(1, "application_name", "maintenance");
+    let maintenance = std::thread::spawn(move || client.batch_execute("VACUUM FULL m"));
+    await_waiting(&group, "advisory", 1);
+    let first = group.member(1).expect("member");
+    let helpers = processes(first, "replication helper").into_iter();
+    let helpers: Vec<Stopped> = helpers.map(Stopped::new).collect();
+    // One helper gets both. The notification keeps them out of one transaction.
+    group.execute(2, "UPDATE m SET v = v + 1; NOTIFY apart");
+    group.execute(2, &update(1));
+    let queued = "SELECT apply_queue::int8 FROM pg_stat_get_replication_group()";
+    await_on_first(&group, queued, 2);
+    drop(helpers);
+    for event in ["relation", "ReplicationCommitTurn"] {
+        let waiting = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication helper' AND wait_event = '{event}'"
+        );
+        await_on_first(&group, &waiting, 1);
+    }
+    gate.batch_execute("SELECT pg_advisory_unlock(77)")
+        .expect("unlock");
+    maintenance.join().expect("session").expect("VACUUM");
+    group.assert_identical();
+    assert_eq!(group.state(1).helper_errors, 0);
 }

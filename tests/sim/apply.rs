@@ -187,7 +187,7 @@ impl Server {
                 Some(Owner::Session(slot)) => {
                     let slot = *slot;
                     self.make_way(ctx, slot, gid, true);
-                    return self.wake_helper(ctx, number, 2);
+                    return self.blocked(ctx, number, gid);
                 }
                 Some(Owner::Helper(other)) => {
                     let theirs = self.positions(*other);
@@ -198,7 +198,7 @@ impl Server {
             }
         }
         if ctx.scenario.unkeyed_locks && !self.takes_unkeyed(ctx, owner, gid, change) {
-            return self.wake_helper(ctx, number, 2);
+            return self.blocked(ctx, number, gid);
         }
         let earlier = self.running.as_ref().map(|r| &r.helpers[number as usize]);
         let earlier = earlier.map_or(Vec::new(), |helper| helper.done());
@@ -223,6 +223,24 @@ impl Server {
         let is_slow = !ctx.healed && ctx.scenario.slow_sites >> self.site & 1 > 0;
         let max = if is_slow { ctx.scenario.apply_max } else { 3 };
         self.wake_helper(ctx, number, max);
+    }
+
+    /// It waits for a lock. If that takes long, it hands on what it has behind, as far as that has come.
+    fn blocked(&mut self, ctx: &mut Context, number: u32, gid: Gid) {
+        let me = self.me();
+        self.wake_helper(ctx, number, 2);
+        let Some(running) = self.running.as_mut().filter(|_| ctx.rng.per_mille(300)) else {
+            return;
+        };
+        let helper = &mut running.helpers[number as usize];
+        let dropped = helper.drop_behind(ctx.rng.between(0, 8) as usize);
+        ctx.trace(|| format!("{me} helper {number} is blocked at GID {gid} and drops {dropped:?}"));
+        let event = Event::HelperBlocked {
+            helper: number,
+            gid,
+            dropped: dropped.filter(|_| ctx.scenario.plant != Plant::DroppedIsKept),
+        };
+        self.tell_coordinator(ctx, 1000 + number, event);
     }
 
     /// A lock that no key stands for, so that nobody waits before he meets the holder: then the one rule

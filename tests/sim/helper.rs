@@ -188,6 +188,15 @@ impl Helper {
         done
     }
 
+    /// Drops up to so many requests behind the transaction that is under way; the first and the last GID of them.
+    pub fn drop_behind(&mut self, most: usize) -> Option<(Gid, Gid)> {
+        let from = self.attempt.as_ref()?.length;
+        let until = self.requests.len().min(from + most);
+        let gids: Vec<Gid> = self.requests.drain(from..until).map(|r| r.gid).collect();
+        self.alone = self.alone.min(from);
+        Some((*gids.first()?, *gids.last()?))
+    }
+
     /// Its process ends, and another begins.
     pub fn end(&mut self) {
         *self = Helper::new(self.number);

@@ -223,6 +223,7 @@ fn plants_are_caught() {
     caught(Plant::PastGate, 100, &["has a gap"]);
     caught(Plant::NobodyGivesWay, 300, &["the group never"]);
     caught(Plant::GivenUpIsDone, 300, &["is not committed"]);
+    caught(Plant::DroppedIsKept, 300, &["the group never"]);
     caught(Plant::EarlyAnswer, 100, &["is lost"]);
     caught(
         Plant::WrongVerdict,

@@ -32,6 +32,8 @@ pub enum Plant {
     NobodyGivesWay,
     /// What could not be applied together is reported as applied.
     GivenUpIsDone,
+    /// A blocked helper drops what it has behind, and does not say so.
+    DroppedIsKept,
     /// A client is told that it has committed when its changeset was sent.
     EarlyAnswer,
     /// One member reads some of the delivered changesets differently.

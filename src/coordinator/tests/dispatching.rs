@@ -387,3 +387,31 @@ fn helper_0_still_takes_the_next_to_commit() {
     });
     assert_eq!(b.applies(), [(0, 1, 0)]);
 }
+
+#[test]
+fn what_waits_behind_a_blocked_changeset_goes_to_another_helper() {
+    let mut b = small(8);
+    for row in 100..104 {
+        b.deliver_other(0, row);
+    }
+    assert_eq!(b.applies(), [(1, 1, 0), (1, 2, 0), (1, 3, 0), (1, 4, 0)]);
+    let blocked = |first, last| Event::HelperBlocked {
+        helper: 1,
+        gid: Gid(1),
+        dropped: Some((Gid(first), Gid(last))),
+    };
+    // GID 4 was still on its way to the helper.
+    b.step(blocked(2, 3));
+    assert_eq!(b.applies(), [(2, 2, 0), (2, 3, 0)]);
+    b.deliver_other(0, 104);
+    assert_eq!(
+        b.applies(),
+        [(2, 5, 0)],
+        "nothing goes behind a blocked one"
+    );
+    b.step(blocked(4, 4));
+    assert!(b.applies().is_empty(), "helper 2 has a higher GID");
+    b.committed(1);
+    b.applied(1, 1);
+    assert_eq!(b.applies(), [(1, 4, 0)]);
+}
