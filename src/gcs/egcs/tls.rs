@@ -88,12 +88,6 @@ pub fn provider() -> Arc<CryptoProvider> {
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
             ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
-        // The first one is offered. P-384 would stop the coordinator for milliseconds.
-        kx_groups: vec![
-            ring::kx_group::X25519,
-            ring::kx_group::SECP256R1,
-            ring::kx_group::SECP384R1,
-        ],
         ..ring
     })
 }
@@ -168,7 +162,11 @@ impl Credentials {
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Credentials, Error> {
-        let provider = provider();
+        // If both ends know P-384, rustls takes it, which stops the coordinator for milliseconds.
+        let provider = Arc::new(CryptoProvider {
+            kx_groups: vec![ring::kx_group::X25519],
+            ..Arc::unwrap_or_clone(provider())
+        });
         let roots = Arc::new(roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
@@ -493,5 +491,13 @@ mod tests {
         *sealed.last_mut().unwrap() ^= 1;
         let refused = acceptor.open(&sealed, &mut BytesMut::new());
         assert_eq!(refused, Err(AuthError::Mac));
+    }
+
+    #[test]
+    fn keys_are_exchanged_by_x25519() {
+        let (mut dialer, mut acceptor) = pair(1, 1);
+        assert!(talk(&mut dialer, &mut acceptor).iter().all(Result::is_ok));
+        let group = acceptor.0.negotiated_key_exchange_group().unwrap();
+        assert_eq!(group.name(), rustls::NamedGroup::X25519);
     }
 }
