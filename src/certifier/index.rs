@@ -2,7 +2,7 @@
 //!
 //! It uses open addressing with linear probing over cells of 16 bytes. The home of a cell depends
 //! only on its hash. So all slots of a key are in one run of cells, and a key costs one cache miss.
-//! Only growing iterates over the table, so its order influences no verdict and no checkpoint.
+//! Only resizing iterates over the table, so its order influences no verdict and no checkpoint.
 
 use crate::changeset::LockMode;
 use crate::ids::Gid;
@@ -68,6 +68,8 @@ struct Cell {
 
 const EMPTY: Cell = Cell { hash: 0, word: 0 };
 const CELLS_MIN: usize = 1 << 10;
+/// The table shrinks if it has more than so many cells for each entry.
+const SPARSE_FROM: usize = 16;
 
 impl Cell {
     fn new(hash: u64, slot: Slot, gid: Gid) -> Self {
@@ -132,7 +134,7 @@ impl Index {
     pub(super) fn set(&mut self, hash: u64, slot: Slot, gid: Gid) -> bool {
         assert!(gid > Gid::ZERO && gid <= GID_MAX, "GID {gid} in the index");
         if (self.len + 1) * 8 > self.cells.len() * 5 {
-            self.grow();
+            self.resize(self.cells.len());
         }
         let at = self.find(hash, slot);
         let cell = Cell::new(hash, slot, gid);
@@ -146,6 +148,10 @@ impl Index {
         let at = self.find(hash, slot);
         if self.cells[at].word == Cell::new(hash, slot, gid).word {
             self.empty(at);
+        }
+        // After a burst of keys, the few that are left should fit the processor's caches again.
+        if self.len * SPARSE_FROM < self.cells.len() && self.cells.len() > CELLS_MIN {
+            self.resize(2 * self.len);
         }
     }
 
@@ -182,14 +188,14 @@ impl Index {
         self.len -= 1;
     }
 
-    fn grow(&mut self) {
-        let mut larger = Self::with_capacity(self.cells.len());
+    fn resize(&mut self, entries: usize) {
+        let mut new = Self::with_capacity(entries);
         for cell in self.cells.iter().filter(|c| c.word != 0) {
-            let at = larger.find(cell.hash, cell.slot());
-            larger.cells[at] = *cell;
+            let at = new.find(cell.hash, cell.slot());
+            new.cells[at] = *cell;
         }
-        larger.len = self.len;
-        *self = larger;
+        new.len = self.len;
+        *self = new;
     }
 
     /// The multiplication spreads hashes that differ only in their low bits.
@@ -267,6 +273,16 @@ mod tests {
             index.visit(hash, |s, gid| found.push((s, gid)));
             assert_eq!(found, [(slot, Gid(hash + 1))]);
         }
+    }
+
+    #[test]
+    fn the_table_shrinks_and_keeps_what_is_left() {
+        let mut index = Index::with_capacity(0);
+        let slot = Slot::new(LockMode::Update, false);
+        (0..10_000).for_each(|hash| assert!(index.set(hash, slot, Gid(1))));
+        (10..10_000).for_each(|hash| index.remove(hash, slot, Gid(1)));
+        assert_eq!((index.len, index.cells.len()), (10, CELLS_MIN));
+        (0..10).for_each(|hash| assert!(!index.set(hash, slot, Gid(1))));
     }
 
     #[test]
