@@ -23,7 +23,7 @@ test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
 history: pg-check pg-stock ## transactions on all members under faults, judged for isolation anomalies
 	scripts/history --long
 
-bench: pg pg-stock ## throughput and cost against stock PostgreSQL, in one run
+bench: pg pg-stock ## throughput and cost of 3 and 5 members against stock PostgreSQL, and Galera if installed
 	scripts/bench
 
 bench-galera: pg ## writes on all members against a MariaDB Galera cluster, with sysbench

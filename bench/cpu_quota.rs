@@ -29,7 +29,7 @@ impl CpuQuotas {
     ///
     /// # Errors
     /// There are no control groups for processors, or this account may not make any.
-    pub fn new(share: f64) -> io::Result<CpuQuotas> {
+    fn new(share: f64) -> io::Result<CpuQuotas> {
         let root = Path::new("/sys/fs/cgroup");
         let unified = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
         let (parent, version) = if unified.split_whitespace().any(|c| c == "cpu") {
@@ -46,11 +46,6 @@ impl CpuQuotas {
         };
         quotas.make("probe")?;
         Ok(quotas)
-    }
-
-    /// Of a processor, for each server.
-    pub fn share(&self) -> f64 {
-        self.share
     }
 
     fn make(&mut self, name: &str) -> io::Result<PathBuf> {
@@ -99,7 +94,7 @@ impl CpuQuotas {
     ///
     /// # Errors
     /// The kernel refuses.
-    pub fn limit(&mut self, server: &Server) -> io::Result<()> {
+    fn limit(&mut self, server: &Server) -> io::Result<()> {
         let processes = self.make(&server.port.to_string())?.join("cgroup.procs");
         let Some(postmaster) = server.pid() else {
             return Err(io::Error::other("the server is not running"));
@@ -110,6 +105,29 @@ impl CpuQuotas {
             let _ = fs::write(&processes, process.to_string());
         }
         Ok(())
+    }
+}
+
+/// Gives each of these servers `share` of a processor, or says why they have no limits.
+pub fn for_servers<'a>(
+    share: f64,
+    servers: impl Iterator<Item = &'a Server>,
+) -> Result<CpuQuotas, String> {
+    if share == 0.0 {
+        return Err("BENCH_CPU=0".to_owned());
+    }
+    let mut quotas = CpuQuotas::new(share).map_err(|e| format!("no CPU quotas: {e}"))?;
+    for server in servers {
+        (quotas.limit(server)).map_err(|e| format!("no CPU quota for a server: {e}"))?;
+    }
+    Ok(quotas)
+}
+
+/// What each server has of the machine.
+pub fn describe(quotas: &Result<CpuQuotas, String>) -> String {
+    match quotas {
+        Ok(quotas) => format!("equal machines: {:.2} processors a server", quotas.share),
+        Err(why) => format!("no equal machines, all servers share the processors: {why}"),
     }
 }
 

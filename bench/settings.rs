@@ -1,5 +1,7 @@
 //! Settings of a benchmark, from the environment.
 
+use std::path::PathBuf;
+
 /// A value, or its default.
 pub fn setting<T: std::str::FromStr>(name: &str, default: T) -> T {
     std::env::var(name).ok().map_or(default, |v| {
@@ -15,4 +17,13 @@ pub fn list<T: std::str::FromStr>(name: &str, default: &str) -> Vec<T> {
     text.split(',')
         .map(|v| v.trim().parse().unwrap_or_else(|_| panic!("{name}: {v}")))
         .collect()
+}
+
+/// Makes the folder for the results.
+#[allow(dead_code, reason = "some benchmarks only print")]
+pub fn results() -> PathBuf {
+    let usual = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/bench");
+    let folder = setting("BENCH_OUT", usual);
+    std::fs::create_dir_all(&folder).expect("folder for the results");
+    folder
 }

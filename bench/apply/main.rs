@@ -8,6 +8,9 @@
 //! `replication_compression`, which rounds take in turn).
 
 mod cases;
+#[path = "../comparison.rs"]
+#[allow(dead_code, reason = "these servers have the machine to themselves")]
+mod comparison;
 #[path = "../servers.rs"]
 mod servers;
 #[path = "../settings.rs"]
@@ -56,6 +59,7 @@ fn main() {
         "of WAL",
         "wire B/row"
     );
+    let mut ratios = vec![Vec::new(); CASES.len()];
     for (round, compression) in (1..=rounds).zip(compressions.iter().cycle()) {
         for (i, case) in CASES.iter().enumerate() {
             let of_table = |later: &Case| later.table == case.table && is_wanted(later);
@@ -65,7 +69,7 @@ fn main() {
             let run = |subject| run(subject, case, size, compression);
             let runs: Vec<Run> = subjects.all.iter().map(run).collect();
             if is_wanted(case) {
-                report(case, round, compression, &subjects.all, &runs);
+                ratios[i].push(report(case, round, compression, &subjects.all, &runs));
             }
         }
         // The next round inserts the same rows anew.
@@ -86,6 +90,14 @@ fn main() {
                 let _ = server.execute("app", "checkpoint", "CHECKPOINT");
             }
         }
+    }
+    println!("\nrows a processor second, group / logical: medians of the rounds");
+    for (case, ratios) in CASES.iter().zip(ratios).filter(|(_, r)| !r.is_empty()) {
+        println!(
+            "{:<14} {:>5.2}",
+            case.name,
+            comparison::median(ratios.into_iter())
+        );
     }
     subjects.check();
 }
@@ -142,12 +154,13 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
     }
 }
 
-fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs: &[Run]) {
+/// Prints a line for each subject. Returns the group's rows a processor second against those of logical replication.
+fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs: &[Run]) -> f64 {
     let per_cpu = |run: &Run| run.rows / run.cpu_seconds;
     let logical = subjects
         .iter()
         .position(|s| s.name == "logical")
-        .map(|i| per_cpu(&runs[i]));
+        .map_or(f64::NAN, |i| per_cpu(&runs[i]));
     for (subject, run) in subjects.iter().zip(runs) {
         let [changesets, wire] = [run.changeset_bytes, run.wire_bytes]
             .map(|bytes| bytes.map_or(String::new(), |b| format!("{:.0}", b / run.rows)));
@@ -164,7 +177,7 @@ fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs
             name,
             run.rows / run.seconds,
             per_cpu(run),
-            per_cpu(run) / logical.unwrap_or(f64::NAN),
+            per_cpu(run) / logical,
             run.origin_seconds * 1e6 / run.rows,
             run.wal_bytes / run.rows,
             changesets,
@@ -172,4 +185,5 @@ fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs
             wire
         );
     }
+    per_cpu(&runs[0]) / logical
 }

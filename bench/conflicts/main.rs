@@ -58,10 +58,7 @@ fn main() -> ExitCode {
     let seconds = setting("BENCH_STORM_SECONDS", 120);
     let wanted: Vec<String> = list("BENCH_STORMS", "");
     let rounds = setting("BENCH_VICTIM_ROUNDS", 300);
-    let out = setting(
-        "BENCH_OUT",
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("build/bench"),
-    );
+    let out = settings::results();
     let mut storms: Vec<Box<dyn Storm>> = vec![
         Box::new(ForeignKeys),
         Box::new(Unique),
@@ -100,7 +97,6 @@ struct Report {
 
 impl Report {
     fn new(out: PathBuf) -> Report {
-        std::fs::create_dir_all(&out).expect("folder for the results");
         Report {
             file: out.join("conflicts.txt"),
             text: String::new(),

@@ -10,11 +10,10 @@ mod nodes;
 mod settings;
 
 use comparison::{CONFIGURATION, median, share};
-use cpu_quota::CpuQuotas;
 use nodes::Cluster;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, UpOptions};
-use settings::setting;
+use settings::{list, setting};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -53,8 +52,38 @@ impl Target {
     }
 }
 
-/// Transactions a second of all servers together, each with its own clients.
-fn run(targets: &[Target], threads: u32, seconds: u32) -> f64 {
+/// What a run gave, over all servers.
+#[derive(Clone, Copy, Default)]
+struct Run {
+    tps: f64,
+    latency_ms: f64,
+    /// Attempts that failed, a transaction.
+    aborts: f64,
+}
+
+impl Run {
+    fn median(runs: &[Run]) -> Run {
+        let of = |value: fn(&Run) -> f64| median(runs.iter().map(value));
+        Run {
+            tps: of(|run| run.tps),
+            latency_ms: of(|run| run.latency_ms),
+            aborts: of(|run| run.aborts),
+        }
+    }
+
+    fn line(&self, name: &str) -> String {
+        let (tps, ms, aborts) = (self.tps, self.latency_ms, self.aborts);
+        format!("{name:<7} {tps:>8.0} tps {ms:>8.2} ms {aborts:>7.4} aborts/tx")
+    }
+
+    fn json(&self) -> String {
+        let (tps, ms, aborts) = (self.tps, self.latency_ms, self.aborts);
+        format!("{{\"tps\": {tps:.1}, \"latency_ms\": {ms:.3}, \"aborts_per_tx\": {aborts:.5}}}")
+    }
+}
+
+/// Runs sysbench on all servers at once, each with its own clients.
+fn run(targets: &[Target], threads: u32, seconds: u32) -> Run {
     let more = [format!("--threads={threads}"), format!("--time={seconds}")];
     let begin = |target: &Target| {
         let mut command = target.sysbench("run", &more);
@@ -64,14 +93,23 @@ fn run(targets: &[Target], threads: u32, seconds: u32) -> f64 {
             .spawn()
     };
     let running: Vec<_> = targets.iter().map(begin).collect();
-    let of_one = |child: std::io::Result<std::process::Child>| {
+    let (mut tps, mut errors) = (0.0, 0.0);
+    for child in running {
         let output = child.and_then(std::process::Child::wait_with_output);
         let text = String::from_utf8_lossy(&output.expect("sysbench").stdout).into_owned();
-        let line = text.lines().find(|l| l.contains("transactions:"));
-        let rate = line.and_then(|l| l.split_once('(')?.1.split(' ').next()?.parse::<f64>().ok());
-        rate.unwrap_or_else(|| panic!("sysbench says:\n{text}"))
-    };
-    running.into_iter().map(of_one).sum()
+        let rate = |what: &str| {
+            let line = text.lines().find(|l| l.contains(what));
+            line.and_then(|l| l.split_once('(')?.1.split(' ').next()?.parse::<f64>().ok())
+                .unwrap_or_else(|| panic!("sysbench says:\n{text}"))
+        };
+        tps += rate("transactions:");
+        errors += rate("ignored errors:");
+    }
+    Run {
+        tps,
+        latency_ms: 1000.0 * f64::from(threads) * targets.len() as f64 / tps,
+        aborts: errors / tps,
+    }
 }
 
 fn main() {
@@ -82,8 +120,8 @@ fn main() {
         return;
     }
     let (rounds, seconds) = (setting("BENCH_ROUNDS", 3), setting("BENCH_SECONDS", 10));
-    let clients: u32 = setting("BENCH_CLIENTS", 12);
-    let mut quotas = CpuQuotas::new(share(SERVERS)).expect("CPU quotas");
+    let clients = list::<u32>("BENCH_CLIENTS", "12").into_iter().max();
+    let threads = (clients.unwrap_or_default() / SERVERS as u32).max(1);
 
     let dir = std::env::temp_dir().join(format!("pgr-galera-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("folder of the benchmark");
@@ -132,29 +170,42 @@ fn main() {
             .status();
         assert!(filled.expect("sysbench").success(), "the tables are filled");
     }
-    for server in servers {
-        quotas.limit(server).expect("a CPU quota");
+    let mut quotas = cpu_quota::for_servers(setting("BENCH_CPU", share(SERVERS)), servers.iter());
+    if let Ok(quotas) = &mut quotas {
+        for (port, pid) in cluster.ports().zip(cluster.processes()) {
+            (quotas.limit_process(&port.to_string(), pid)).expect("a CPU quota");
+        }
     }
-    for (port, pid) in cluster.ports().zip(cluster.processes()) {
-        quotas
-            .limit_process(&port.to_string(), pid)
-            .expect("a CPU quota");
-    }
-    println!("equal machines: {:.2} processors a server", quotas.share());
 
-    let threads = clients / SERVERS as u32;
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 0..rounds {
-        ours.push(run(&members, threads, seconds));
-        theirs.push(run(&nodes, threads, seconds));
-        println!(
-            "round {round}: group {:.0}, Galera {:.0} transactions a second",
-            ours[round], theirs[round]
-        );
+        for (name, targets, runs) in [
+            ("group", &members, &mut ours),
+            ("Galera", &nodes, &mut theirs),
+        ] {
+            let run = run(targets, threads, seconds);
+            println!("round {round} {}", run.line(name));
+            runs.push(run);
+        }
     }
-    let (ours, theirs) = (median(ours.into_iter()), median(theirs.into_iter()));
-    println!(
-        "medians: group {ours:.0}, Galera {theirs:.0}; ratio {:.2}",
-        ours / theirs
+    report(&cpu_quota::describe(&quotas), &ours, &theirs);
+    // The control groups can be removed only when their processes are gone.
+    drop((cluster, group));
+}
+
+/// Writes galera.txt and galera.json, and prints the table.
+fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
+    let ratio = median(ours.iter().zip(theirs).map(|(a, b)| a.tps / b.tps));
+    let (ours, theirs) = (Run::median(ours), Run::median(theirs));
+    let text = format!(
+        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{}\n{}\ngroup / Galera: {ratio:.2}\n",
+        ours.line("group"),
+        theirs.line("Galera")
     );
+    let (ours, theirs) = (ours.json(), theirs.json());
+    let json = format!("{{\"group\": {ours}, \"galera\": {theirs}, \"ratio\": {ratio:.4}}}\n");
+    print!("\n{text}");
+    for (name, content) in [("galera.txt", text), ("galera.json", json)] {
+        std::fs::write(settings::results().join(name), content).expect(name);
+    }
 }

@@ -42,19 +42,26 @@ fn main() {
         rounds: setting("BENCH_ROUNDS", 3),
         clients: list("BENCH_CLIENTS", "1,12"),
         scripts: list("BENCH_SCRIPTS", "simple,reads,tpcb"),
-        out: setting(
-            "BENCH_OUT",
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/bench"),
-        ),
+        out: settings::results(),
     };
-    std::fs::create_dir_all(&settings.out).expect("folder for the results");
     let parts: Vec<String> = list("BENCH_PARTS", "throughput,migrations,instructions");
-    let measures = |part: &str| parts.iter().any(|p| p == part);
-    if measures("engines") {
+    if parts.iter().any(|part| part == "engines") {
         // Their daemons listen at all addresses.
         postgres_r::local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     }
-    let members = setting("BENCH_MEMBERS", 3);
+    let sizes: Vec<usize> = list("BENCH_MEMBERS", "3,5");
+    compare(&settings, sizes[0], &parts, "report");
+    if let Some(throughput) = parts.iter().find(|part| *part == "throughput") {
+        for members in &sizes[1..] {
+            let name = format!("report-{members}");
+            compare(&settings, *members, std::slice::from_ref(throughput), &name);
+        }
+    }
+}
+
+/// Measures these parts with so many servers in a set-up, and writes the report with this name.
+fn compare(settings: &Settings, members: usize, parts: &[String], name: &str) {
+    let measures = |part: &str| parts.iter().any(|p| p == part);
     let mut setups = Setups::make(&Size {
         scale: setting("BENCH_SCALE", 20),
         members,
@@ -98,7 +105,7 @@ fn main() {
             capture::measure(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/pgsql/bin"));
     }
     report::write(
-        &settings.out,
+        &settings.out.join(name),
         &setups,
         &results,
         (instructions.as_ref(), captured.as_ref()),

@@ -78,7 +78,7 @@ fn rows<'a>(setups: &'a Setups, runs: &[Run]) -> Vec<Row<'a>> {
     rows
 }
 
-/// Writes report.txt, report.json and report.svg, and prints the table.
+/// Writes `out` with the extensions txt, json and svg, and prints the table.
 pub fn write(
     out: &Path,
     setups: &Setups,
@@ -170,16 +170,17 @@ pub fn write(
         equal.as_ref().unwrap_or_else(|e| e)
     );
     println!("\n{text}");
-    let save = |name: &str, content: &str| {
-        std::fs::write(out.join(name), content).unwrap_or_else(|e| panic!("{name}: {e}"))
+    let save = |extension: &str, content: &str| {
+        let file = out.with_extension(extension);
+        std::fs::write(&file, content).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     };
-    save("report.txt", &text);
+    save("txt", &text);
     save(
-        "report.json",
+        "json",
         &json(&rows, (low, high), (instructions, captured), migrations),
     );
-    save("report.svg", &plot(&rows));
-    println!("results: {}", out.display());
+    save("svg", &plot(&rows));
+    println!("results: {}.{{txt,json,svg}}", out.display());
 }
 
 /// Processor time of all servers by kind of work.

@@ -1,7 +1,7 @@
 //! The servers that are compared.
 
 use crate::comparison::CONFIGURATION;
-use crate::cpu_quota::CpuQuotas;
+use crate::cpu_quota::{self, CpuQuotas};
 use crate::servers::{SLOW, plain, standby_of};
 use postgres_r::local_group::server::wait_for;
 use postgres_r::local_group::{Account, LocalGroup, Server, UpOptions, verify};
@@ -155,7 +155,7 @@ impl Setups {
         for server in plain.iter().chain(&group.servers) {
             prewarm(server);
         }
-        let quotas = quotas(cpu, plain.iter().chain(&group.servers));
+        let quotas = cpu_quota::for_servers(cpu, plain.iter().chain(&group.servers));
         Setups {
             all,
             group,
@@ -167,10 +167,8 @@ impl Setups {
 
     /// What each server has of the machine.
     pub fn machines(&self) -> String {
-        match &self.quotas {
-            Ok(quotas) => format!("equal machines: {:.2} processors a server", quotas.share()),
-            Err(why) => format!("no equal machines, all servers share the processors: {why}"),
-        }
+        let (servers, machines) = (self.group.servers.len(), cpu_quota::describe(&self.quotas));
+        format!("{servers} servers; {machines}")
     }
 
     /// Lets each server use the whole machine from now on.
@@ -234,17 +232,6 @@ impl Drop for Setups {
         let _ = self.group.stop_all(immediate);
         let _ = std::fs::remove_dir_all(&self.dir);
     }
-}
-
-fn quotas<'a>(cpu: f64, servers: impl Iterator<Item = &'a Server>) -> Result<CpuQuotas, String> {
-    if cpu == 0.0 {
-        return Err("BENCH_CPU=0".to_owned());
-    }
-    let mut quotas = CpuQuotas::new(cpu).map_err(|e| format!("no CPU quotas: {e}"))?;
-    for server in servers {
-        (quotas.limit(server)).map_err(|e| format!("no CPU quota for a server: {e}"))?;
-    }
-    Ok(quotas)
 }
 
 fn done(outcome: postgres_r::local_group::Result<()>) {
