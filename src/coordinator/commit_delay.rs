@@ -35,23 +35,27 @@ impl CommitDelay {
         self.peaks = [0, self.peaks[0]];
     }
 
-    /// How many more messages the next batch waits for, and for how long. `None` if it does not wait.
+    /// Notes that a commit has waited for `age` already, while the coordinator slept.
+    pub fn arrived(&mut self, age: Duration, now: Instant) {
+        (self.until).get_or_insert(now + self.longest.saturating_sub(age));
+    }
+
+    /// How many more messages the next batch waits for, and for how long. `None` if it does not wait. An empty batch waits
+    /// too, so that its first commit need not wake the coordinator.
     pub fn awaits(&mut self, backlog: Backlog, now: Instant) -> Option<(usize, Duration)> {
         self.peaks[0] = self.peaks[0].max(backlog.waiting + backlog.under_way);
         let peak = self.peaks[0].max(self.peaks[1]);
         if backlog.waiting == 0 {
             self.until = None;
-            return None;
         }
         if self.starved < STARVED_FROM || peak < SIBLINGS_MIN || backlog.bytes >= BYTES_MAX {
             return None;
         }
         // The other sessions keep the processors busy while the batch is ordered.
         let missing = (peak * 4 / 5).saturating_sub(backlog.waiting);
-        let left = self
-            .until
-            .get_or_insert(now + self.longest)
-            .saturating_duration_since(now);
+        let until = self.until.unwrap_or(now + self.longest);
+        self.until = (backlog.waiting > 0).then_some(until);
+        let left = until.saturating_duration_since(now);
         (missing > 0 && !left.is_zero()).then_some((missing, left))
     }
 }
@@ -73,7 +77,7 @@ mod tests {
     fn after_a_batch(messages: usize, longest: Duration, starved: f64) -> CommitDelay {
         let mut delay = CommitDelay::default();
         (0..10).for_each(|_| delay.tick(longest, starved));
-        assert_eq!(delay.awaits(backlog(0, messages), Instant::now()), None);
+        delay.awaits(backlog(0, messages), Instant::now());
         delay
     }
 
@@ -87,11 +91,22 @@ mod tests {
         );
         assert_eq!(delay.awaits(backlog(8, 0), now), None);
         assert_eq!(delay.awaits(backlog(7, 0), now + LONGEST), None);
-        assert_eq!(delay.awaits(backlog(0, 7), now + LONGEST), None);
+        assert_eq!(delay.awaits(backlog(0, 7), now), Some((8, LONGEST)));
         assert_eq!(
             delay.awaits(backlog(1, 7), now + LONGEST),
             Some((7, LONGEST))
         );
+    }
+
+    #[test]
+    fn the_time_counts_from_a_commit_that_came_during_a_sleep() {
+        let (mut delay, now) = (after_a_batch(10, LONGEST, 0.5), Instant::now());
+        delay.arrived(LONGEST / 5, now);
+        delay.arrived(Duration::ZERO, now);
+        assert_eq!(delay.awaits(backlog(2, 0), now), Some((6, LONGEST * 4 / 5)));
+        delay.awaits(backlog(0, 2), now);
+        delay.arrived(LONGEST * 2, now);
+        assert_eq!(delay.awaits(backlog(1, 0), now), None);
     }
 
     #[test]

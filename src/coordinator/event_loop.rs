@@ -49,8 +49,9 @@ pub trait Host {
     fn commit_delay(&self) -> Duration {
         Duration::ZERO
     }
-    /// Announces that the loop is awake, so senders need not wake it.
-    fn awake(&mut self);
+    /// Announces that the loop is awake, so senders need not wake it. If commits have come without waking it, returns the
+    /// age of the first.
+    fn awake(&mut self) -> Option<Duration>;
     /// Appends the events of workers, helpers and the server in their order. Where the core needs
     /// current positions, an [`Event::Progress`] goes before the event.
     fn collect(&mut self, out: &mut VecDeque<Event>);
@@ -420,7 +421,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         };
         self.backend.expect(self.gcs.answers_missing());
         let waited = self.backend.wait(timeout, &mut self.completions);
-        self.host.awake();
+        if let Some(age) = self.host.awake() {
+            self.delay.arrived(age, Instant::now());
+        }
         if let Err(e) = waited {
             let reason = format!("could not wait for input and output: {e}");
             return self.step(Event::Gcs(gcs::Event::Fatal(reason)));

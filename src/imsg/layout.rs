@@ -86,6 +86,9 @@ pub struct Control {
     pub in_flight: AtomicU32,
     /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See `wake.rs`.
     pub coordinator_sleeping: AtomicU32,
+    /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock; 0 if none did.
+    /// Written by that worker, and reset by the coordinator (relaxed).
+    pub unnoticed_since: AtomicU64,
     /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
     pub work_waits: AtomicU32,
     /// The eventfd that wakes the coordinator, all ones for none. Written by the postmaster, before
@@ -291,6 +294,7 @@ impl Control {
             apply_queue: AtomicU32::new(0),
             in_flight: AtomicU32::new(0),
             coordinator_sleeping: AtomicU32::new(0),
+            unnoticed_since: zero(),
             work_waits: AtomicU32::new(0),
             wake_fd: AtomicU32::new(u32::MAX),
             runs_subscriptions: AtomicU32::new(0),
@@ -624,6 +628,8 @@ pub(crate) mod tests {
             assert!(sleeps());
             last(shared, SlotNo(2));
             assert!(!sleeps());
+            let ages = [(); 2].map(|()| wake::end_sleep(shared.control()).is_some());
+            assert_eq!(ages, [true, false], "it learns once of the first commit");
             wake::take_dirty(shared, drop);
         }
     }

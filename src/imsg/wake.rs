@@ -2,7 +2,9 @@
 
 use super::layout::{Control, Shared, SlotNo};
 use super::sync::Ordering;
+use nix::time::ClockId;
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
 
 /// Tells the coordinator that `slot` has put a message into a queue. Critical sections may call
 /// this: it needs two atomics and at most one write to an eventfd.
@@ -26,13 +28,21 @@ pub fn note(shared: Shared, slot: SlotNo) {
 pub fn notify_commit(shared: Shared, slot: SlotNo) {
     mark(shared, slot);
     let one_less = |awaited| (awaited > 1).then(|| awaited - 1);
-    let sleeping = &shared.control().coordinator_sleeping;
+    let control = shared.control();
+    let sleeping = &control.coordinator_sleeping;
     if sleeping
         .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
         .is_err()
     {
-        wake(shared.control());
+        wake(control);
+    } else if control.unnoticed_since.load(Ordering::Relaxed) == 0 {
+        control.unnoticed_since.store(now_us(), Ordering::Relaxed);
     }
+}
+
+fn now_us() -> u64 {
+    let now = ClockId::CLOCK_MONOTONIC.now();
+    now.map_or(0, |now| Duration::from(now).as_micros() as u64)
 }
 
 fn mark(shared: Shared, slot: SlotNo) {
@@ -74,9 +84,11 @@ pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
     true
 }
 
-/// Called by the coordinator after every sleep.
-pub fn end_sleep(control: &Control) {
+/// Called by the coordinator after every sleep. If commits have come without waking it, returns the age of the first.
+pub fn end_sleep(control: &Control) -> Option<Duration> {
     control.coordinator_sleeping.store(0, Ordering::SeqCst);
+    let since = control.unnoticed_since.swap(0, Ordering::Relaxed);
+    (since != 0).then(|| Duration::from_micros(now_us().saturating_sub(since)))
 }
 
 /// Visits the slots that have sent something since the last call.

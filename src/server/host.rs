@@ -377,8 +377,8 @@ impl Host for PgHost {
         guc::commit_delay()
     }
 
-    fn awake(&mut self) {
-        wake::end_sleep(self.control());
+    fn awake(&mut self) -> Option<Duration> {
+        wake::end_sleep(self.control())
     }
 
     fn collect(&mut self, out: &mut VecDeque<Event>) {

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Helpers beside number 0.
 pub const HELPERS: u32 = 2;
@@ -237,8 +238,9 @@ impl Host for Shared {
         s.sleeping = true;
         s.events.is_empty() && (s.held || !s.ready.contains_key(&s.last_committed().next()))
     }
-    fn awake(&mut self) {
+    fn awake(&mut self) -> Option<Duration> {
         self.0.borrow_mut().sleeping = false;
+        None
     }
     fn collect(&mut self, out: &mut VecDeque<Event>) {
         let mut s = self.0.borrow_mut();
