@@ -18,6 +18,9 @@ use crate::pg::{elog, sys, transaction};
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all decompressed at once.
 const ENTRIES_BYTES_MAX: usize = 4 << 20;
+/// Likewise with so many that depend on others in it. Each may add a version of the same row, which all later ones must
+/// pass, because none is pruned before the commit.
+const DEPENDENT_MAX: usize = 32;
 
 impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
@@ -64,6 +67,8 @@ impl Helper {
         let first = run[0].0;
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
+        // A snapshot that is held during this wait would keep those before from pruning.
+        helper::wait_for(first.depends_on, || Ok(()))?;
         let mut shown = helper::shown();
         let mut applier = self.begin(first)?;
         transaction::xid()?;
@@ -102,7 +107,7 @@ fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
         return Vec::new();
     }
     let mut run = Vec::with_capacity(given.len());
-    let (mut replorigin, mut bytes) = (None, 0);
+    let (mut replorigin, mut bytes, mut dependent) = (None, 0, 0);
     for request in given {
         let Ok(changeset) = Changeset::parse(&request.changeset) else {
             break;
@@ -113,7 +118,8 @@ fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
         }
         run.push((request, changeset));
         bytes += changeset.entries_bytes();
-        if bytes >= ENTRIES_BYTES_MAX {
+        dependent += usize::from(request.depends_on >= given[0].gid);
+        if bytes >= ENTRIES_BYTES_MAX || dependent == DEPENDENT_MAX {
             break;
         }
     }
