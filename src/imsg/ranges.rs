@@ -11,6 +11,8 @@ const BUCKETS: usize = 64;
 /// Ranges in a bucket, over all its sequences. When it is full, the least recently used range is
 /// dropped.
 const CELLS: usize = 16;
+/// Sequences of a bucket for which the GID of their last setting is known.
+const RESETS: usize = 8;
 
 /// First ticket of waits for values. Transactions have lower numbers, other waits higher ones.
 const TICKETS: u64 = 1 << 62;
@@ -40,11 +42,20 @@ impl Cell {
     }
 }
 
+/// A sequence was set at this GID, so its ranges with a lower GID are no longer valid.
+#[repr(C)]
+#[derive(Debug)]
+struct Reset {
+    sequence: AtomicU32,
+    gid: AtomicU64,
+}
+
 #[repr(C)]
 #[derive(Debug)]
 struct Bucket {
-    /// Ranges with a lower GID are no longer valid, because a sequence of this bucket was set at
-    /// this GID.
+    /// The newest resets. They don't concern the other sequences, which would get gaps.
+    resets: [Reset; RESETS],
+    /// Highest GID of the other resets, which counts for all sequences of the bucket.
     floor: AtomicU64,
     cells: [Cell; CELLS],
 }
@@ -88,6 +99,10 @@ impl Ranges {
             tickets: AtomicU64::new(TICKETS),
             clock: AtomicU64::new(0),
             buckets: std::array::from_fn(|_| Bucket {
+                resets: std::array::from_fn(|_| Reset {
+                    sequence: AtomicU32::new(0),
+                    gid: AtomicU64::new(0),
+                }),
                 floor: AtomicU64::new(0),
                 cells: std::array::from_fn(cell),
             }),
@@ -98,6 +113,9 @@ impl Ranges {
     pub fn clear(&self) {
         for bucket in &self.buckets {
             store(&bucket.floor, 0);
+            for reset in &bucket.resets {
+                store(&reset.gid, 0);
+            }
             for cell in &bucket.cells {
                 cell.sequence.store(0, Ordering::Relaxed);
             }
@@ -128,7 +146,10 @@ impl Ranges {
     /// Stores a range that was given to this member at `gid`. The range is dropped if the sequence
     /// was set after that.
     pub fn keep(&self, sequence: u32, gid: Gid, range: Range) {
-        if gid.0 < load(&self.bucket(sequence).floor) {
+        let bucket = self.bucket(sequence);
+        let is_newer =
+            |r: &Reset| r.sequence.load(Ordering::Relaxed) == sequence && gid.0 < load(&r.gid);
+        if gid.0 < load(&bucket.floor) || bucket.resets.iter().any(is_newer) {
             return;
         }
         self.put(sequence, gid, range);
@@ -156,8 +177,15 @@ impl Ranges {
 
     /// Drops the ranges that are older than `gid`, at which the sequence was set.
     pub fn forget(&self, sequence: u32, gid: Gid) {
-        let floor = &self.bucket(sequence).floor;
-        store(floor, load(floor).max(gid.0));
+        let Bucket { resets, floor, .. } = self.bucket(sequence);
+        let is_other = |r: &Reset| r.sequence.load(Ordering::Relaxed) != sequence;
+        let own_or_oldest = resets.iter().min_by_key(|r| (is_other(r), load(&r.gid)));
+        let reset = own_or_oldest.expect("a bucket has resets");
+        if is_other(reset) {
+            floor.fetch_max(reset.gid.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+            reset.sequence.store(sequence, Ordering::Relaxed);
+        }
+        reset.gid.fetch_max(gid.0, Ordering::Relaxed);
         for cell in self.of(sequence) {
             if cell.sequence.load(Ordering::Relaxed) == sequence && load(&cell.gid) < gid.0 {
                 cell.sequence.store(0, Ordering::Relaxed);
@@ -391,5 +419,26 @@ mod tests {
         grant.wait(second);
         assert!(grant.give(second, Answer::Ended));
         assert_eq!(grant.end(), Some(Answer::Ended));
+    }
+
+    #[test]
+    fn a_range_on_its_way_is_dropped_for_its_own_reset_and_not_for_a_neighbour() {
+        let ranges = Ranges::new();
+        let is_neighbour = |other: &u32| std::ptr::eq(ranges.bucket(*other), ranges.bucket(1));
+        let neighbours: Vec<u32> = (2..).filter(is_neighbour).take(RESETS + 1).collect();
+        let is_kept = |sequence, gid| {
+            let (first, step, count) = (1, 1, 1);
+            ranges.keep(sequence, Gid(gid), Range { first, step, count });
+            ranges.next(sequence).is_some()
+        };
+        ranges.forget(neighbours[0], Gid(10));
+        assert!(is_kept(1, 9) && !is_kept(neighbours[0], 9));
+        for (gid, other) in (11..).zip(&neighbours[1..]) {
+            ranges.forget(*other, Gid(gid));
+        }
+        assert!(!is_kept(neighbours[0], 9), "its reset has been replaced");
+        assert!(is_kept(1, 10));
+        ranges.clear();
+        assert!(is_kept(neighbours[1], 1));
     }
 }
