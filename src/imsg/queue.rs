@@ -91,11 +91,6 @@ impl<const N: usize> Ring<N> {
         N.saturating_sub(tail.wrapping_sub(self.head.0.load(Ordering::Acquire)) as usize)
     }
 
-    /// Whether no message is there. Only the one receiver may call this.
-    pub fn is_empty(&self) -> bool {
-        self.head.0.load(Ordering::Relaxed) == self.tail.0.load(Ordering::Acquire)
-    }
-
     /// Drops all messages. Neither side may use the ring meanwhile.
     pub fn reset(&self) {
         self.head.0.store(0, Ordering::Release);

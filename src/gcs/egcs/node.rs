@@ -444,7 +444,7 @@ impl Gcs for Node {
         let voters = self.view.members.iter().filter(|m| m.voter);
         let has_it =
             |m: &&MemberInfo| (raft.prs().get(m.id.0.into())).is_some_and(|p| p.matched >= next);
-        (voters.clone().count() / 2 + 1).saturating_sub(voters.filter(has_it).count())
+        raft::majority(voters.clone().count()).saturating_sub(voters.filter(has_it).count())
     }
 
     fn hold(&mut self, holds: bool) {
