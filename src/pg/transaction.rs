@@ -177,6 +177,13 @@ pub fn has_one_snapshot() -> bool {
     u32::from(isolation()) >= sys::XACT_REPEATABLE_READ
 }
 
+/// Whether the transaction has taken its first snapshot.
+#[must_use]
+pub fn has_snapshot() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::FirstSnapshotSet }
+}
+
 /// Whether the transaction was declared READ ONLY.
 #[must_use]
 pub fn is_read_only() -> bool {

@@ -35,6 +35,15 @@ thread_local! {
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
+/// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they look up names. And a
+/// lock would be in the way of the very commits that the transaction is to see.
+pub fn before_statement_without_snapshot() -> Result<()> {
+    if transaction::has_snapshot() {
+        return Ok(());
+    }
+    before_snapshot()
+}
+
 /// Called before a transaction of the replicated database takes its first snapshot, or a statement
 /// locks tables.
 pub fn before_snapshot() -> Result<()> {

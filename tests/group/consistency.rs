@@ -54,6 +54,47 @@ fn await_waiting(group: &TestGroup, number: usize, event: &str) -> i32 {
 }
 
 #[test]
+fn statements_without_a_snapshot_wait_too() {
+    let group = group("before-lock", 3, TABLE);
+    // Member 2 is stopped at the first commit, so it has not begun with the second one.
+    let after = |second: &str, setting: &str, transaction: &str| {
+        let held = Held::on(&group, 2);
+        group.execute(1, "INSERT INTO t SELECT count(*), 0 FROM t");
+        let mut writer = client(&group, 1, "eventual");
+        writer.batch_execute(second).expect(second);
+        let row = writer.query_one("SHOW replication_last_gid", &[]);
+        let setting = setting.replace("{gid}", row.expect("the GID").get(0));
+        let mut session = client(&group, 2, "eventual");
+        session.batch_execute(&setting).expect("the setting");
+        std::thread::scope(|scope| {
+            let running = scope.spawn(|| session.batch_execute(transaction));
+            await_waiting(&group, 2, "ReplicationConsistency");
+            drop(held);
+            running.join().expect("the session").expect(transaction);
+        });
+    };
+    let before = "SET replication_consistency = before";
+    after(
+        "CREATE TABLE u (id int4 PRIMARY KEY)",
+        before,
+        "BEGIN; LOCK TABLE u; COMMIT",
+    );
+    after(
+        "ALTER TABLE u ADD CONSTRAINT parent FOREIGN KEY (id) REFERENCES u DEFERRABLE",
+        before,
+        "BEGIN; SET CONSTRAINTS parent DEFERRED; COMMIT",
+    );
+    for (id, setting) in [(1, before), (2, "SET replication_read_after = '{gid}'")] {
+        after(
+            &format!("INSERT INTO u VALUES ({id})"),
+            setting,
+            &format!("BEGIN; LOCK TABLE u IN SHARE MODE; INSERT INTO u VALUES (-{id}); COMMIT"),
+        );
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn a_reader_waits_for_what_was_acknowledged_before_it_began() {
     let group = group("before", 3, TABLE);
     let held = Held::on(&group, 2);

@@ -458,7 +458,6 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
             | sys::T_LoadStmt
             | sys::T_CheckPointStmt
             | sys::T_AlterSystemStmt
-            | sys::T_ConstraintsSetStmt
             // The effects of these statements on the session are checked at the end of the
             // transaction.
             | sys::T_VariableSetStmt
@@ -492,11 +491,19 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
             _ if object_type(statement) == Some(sys::OBJECT_DATABASE) => on_database(statement)?,
             sys::T_DiscardStmt => Local,
             sys::T_ExplainStmt => explained(node(statement), context)?,
+            sys::T_ConstraintsSetStmt => {
+                if !node::<sys::ConstraintsSetStmt>(statement).constraints.is_null() {
+                    consistency::before_statement_without_snapshot()?;
+                }
+                Allowed
+            }
             sys::T_LockStmt | sys::T_TruncateStmt => {
-                // The lock comes before the transaction's snapshot, and would block transactions
-                // that are ordered before the reservation. So the reservation comes first.
+                // The lock would block transactions that are ordered before the reservation. So the
+                // reservation comes first, even if the transaction has a snapshot.
                 if fairness::wants() {
                     consistency::before_snapshot()?;
+                } else {
+                    consistency::before_statement_without_snapshot()?;
                 }
                 Apart
             }
