@@ -76,6 +76,21 @@ impl History {
         self.hashes.range(..self.skipped(floor)).copied()
     }
 
+    /// Number of entries with GIDs up to `floor`, and of those above it.
+    pub(super) fn split_at(&self, floor: Gid) -> (usize, usize) {
+        let old = self.skipped(floor);
+        (old, self.hashes.len() - old)
+    }
+
+    /// Removes all GIDs up to `floor` with their entries.
+    pub(super) fn drop_up_to(&mut self, floor: Gid) {
+        let (old, end) = (self.skipped(floor), self.end_of(floor));
+        self.hashes.drain(..old);
+        self.slots.drain(..old);
+        self.commits.drain(..(floor.0 - self.base.0) as usize);
+        (self.base, self.base_end, self.taken) = (floor, end, end);
+    }
+
     /// Removes the oldest entry if its GID is not above `floor`.
     pub(super) fn take_oldest(&mut self, floor: Gid) -> Option<(u64, Slot, Gid)> {
         while self.base < floor {

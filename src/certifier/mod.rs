@@ -89,6 +89,8 @@ pub struct Certifier {
 const PURGE_FACTOR: usize = 2;
 /// Entries purged in addition at each call.
 const PURGE_BASE: usize = 32;
+/// If at least so many entries are to be purged, and few others remain, the index is built anew.
+const REBUILD_FROM: usize = 1 << 10;
 /// Keys or entries whose index cells are loaded into the cache together, ahead of their use.
 const AHEAD: usize = 16;
 /// Capacity of `pending` that is kept between changesets.
@@ -326,8 +328,13 @@ impl Certifier {
         }
     }
 
-    /// Removes at most `count` of the oldest entries at or below the floor.
+    /// Removes at most `count` of the oldest entries at or below the floor. If it takes much less time to
+    /// index the others again, it removes all of them.
     fn purge(&mut self, count: usize) {
+        let (old, retained) = self.history.split_at(self.floor);
+        if old >= REBUILD_FROM && old >= 2 * retained {
+            return self.rebuild();
+        }
         for nth in 0..count {
             if nth % AHEAD == 0 {
                 let next = self.history.oldest_hashes(self.floor).take(AHEAD);
@@ -337,6 +344,19 @@ impl Certifier {
                 return;
             };
             self.index.remove(hash, slot, gid);
+        }
+    }
+
+    fn rebuild(&mut self) {
+        self.history.drop_up_to(self.floor);
+        let mut entries =
+            (self.history.hashes_above(self.floor)).zip(self.history.slots_above(self.floor));
+        self.index = Index::with_capacity(entries.len());
+        for (gid, (_, count)) in (self.floor.next().0..).zip(self.history.commits_above(self.floor))
+        {
+            for (hash, slot) in entries.by_ref().take(count as usize) {
+                self.index.set(hash, slot, Gid(gid));
+            }
         }
     }
 

@@ -294,6 +294,35 @@ fn what_nobody_can_miss_any_more_is_forgotten() {
 }
 
 #[test]
+fn what_is_retained_is_lost_when_the_rest_goes_at_once() {
+    let mut c = Certifier::new(Config { keys_max: 10_000 });
+    c.member_added(MemberId(1), Gid::ZERO);
+    let write = |hash, seen| key(hash, Update, 0, seen);
+    for gid in 1..=50 {
+        let keys: Vec<Key> = (0..100).map(|n| write(gid * 100 + n, gid - 1)).collect();
+        passes(certify(&mut c, 1, gid - 1, &keys), gid, 0);
+    }
+    passes(certify(&mut c, 2, 50, &[]), 51, 0);
+    passes(
+        certify(&mut c, 3, 50, &[write(100, 50), write(5000, 50)]),
+        52,
+        50,
+    );
+    c.report_horizon(MemberId(1), Gid(1));
+    assert_eq!(c.history.split_at(c.floor), (100 - PURGE_BASE, 4902));
+    c.report_horizon(MemberId(1), Gid(48));
+    assert_eq!(c.history.split_at(c.floor), (0, 202));
+    assert_eq!(c.retained(), 4 + 202);
+    for (hash, gid, origin) in [(100, 52, 3), (4900, 49, 1), (5000, 52, 3), (5099, 50, 1)] {
+        let verdict = certify(&mut c, 2, 48, &[write(hash, 48)]);
+        loses(verdict, 100 + hash as u32, gid, origin);
+    }
+    passes(certify(&mut c, 2, 48, &[write(4899, 48)]), 53, 48);
+    c.report_horizon(MemberId(1), Gid(49));
+    assert_eq!(c.history.split_at(c.floor), (100 - PURGE_BASE, 103));
+}
+
+#[test]
 fn memory_is_bounded_and_late_windows_pay_for_it() {
     let mut c = Certifier::new(Config { keys_max: 10 });
     c.member_added(MemberId(1), Gid::ZERO);
