@@ -58,6 +58,8 @@ pub struct LogFiles {
     steps: VecDeque<Step>,
     /// Newest append in the current batch.
     covers: Option<u64>,
+    /// Size of the largest entry in the current batch.
+    entry_bytes: usize,
     /// Whether an operation of [`Token::Log`] is pending.
     writing: bool,
     /// Segments to remove, oldest first.
@@ -87,6 +89,7 @@ impl LogFiles {
             waiting: Vec::new(),
             steps: VecDeque::new(),
             covers: None,
+            entry_bytes: 0,
             writing: false,
             doomed: VecDeque::new(),
             sweeping: false,
@@ -182,6 +185,9 @@ impl LogFiles {
 
     /// Makes a batch of all waiting appends.
     fn plan(&mut self) {
+        let records = self.waiting.iter().flat_map(|(_, records)| records);
+        let entries = records.filter(|record| matches!(record, Record::Entry(_)));
+        self.entry_bytes = entries.map(Record::size_hint).max().unwrap_or(0);
         let mut steps = Vec::new();
         for (ticket, records) in self.waiting.drain(..) {
             assert!(
@@ -210,7 +216,10 @@ impl LogFiles {
                     _ => self.open_segment(segment, None)?,
                 };
                 let (offset, data, flush) = join(&mut self.steps, segment);
-                backend.submit(Token::Log, open.append(offset, data, flush));
+                backend.submit(
+                    Token::Log,
+                    open.append(offset, data, flush, self.entry_bytes),
+                );
                 self.open = Some(open);
                 self.writing = true;
             }
@@ -224,11 +233,12 @@ impl LogFiles {
         made: Option<Rc<File>>,
     ) -> Result<OpenSegment, LogFailure> {
         let path = self.dir.join(file_name(segment));
+        let is_new = made.is_some();
         made.map_or_else(
             || OpenOptions::new().write(true).open(&path).map(Rc::new),
             Ok,
         )
-        .and_then(|file| OpenSegment::new(segment, &path, file))
+        .and_then(|file| OpenSegment::new(segment, &path, file, is_new))
         .map_err(|e| failure(segment, "open", e))
     }
 

@@ -1,8 +1,8 @@
 //! The segment of the group log that is being written.
 //!
-//! A small append is one write with `O_DIRECT | O_DSYNC`, for which io_uring needs no worker thread. Large ones go through the
-//! page cache, because fragments are read again soon. Either way whole blocks are written once the last one is known. So what
-//! reaches the disk never depends on a cached page that a direct write has outdated.
+//! An append is one write with `O_DIRECT | O_DSYNC`, for which io_uring needs no worker thread, and the kernel no new pages. Large
+//! entries go through the page cache, because fragments are read again soon. Either way whole blocks are written once the last one
+//! is known. So what reaches the disk never depends on a cached page that a direct write has outdated.
 
 use super::backend::{Flush, Op};
 use super::direct::{self, BLOCK_BYTES};
@@ -12,7 +12,10 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-const DIRECT_BYTES_MAX: usize = 32 << 10;
+/// Largest entry that is written directly.
+const DIRECT_ENTRY_BYTES_MAX: usize = 32 << 10;
+/// Largest direct write. It needs an aligned copy.
+const DIRECT_BYTES_MAX: usize = 4 << 20;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 pub struct OpenSegment {
@@ -29,7 +32,13 @@ pub struct OpenSegment {
 }
 
 impl OpenSegment {
-    pub fn new(number: u64, path: &Path, buffered: Rc<File>) -> io::Result<OpenSegment> {
+    /// `is_new` says that the segment is durable, and has no appends yet.
+    pub fn new(
+        number: u64,
+        path: &Path,
+        buffered: Rc<File>,
+        is_new: bool,
+    ) -> io::Result<OpenSegment> {
         Ok(OpenSegment {
             number,
             size: buffered.metadata()?.len(),
@@ -37,12 +46,18 @@ impl OpenSegment {
             direct: direct::open(path).ok().map(Rc::new),
             end: 0,
             tail: Bytes::new(),
-            is_synced: false,
+            is_synced: is_new,
         })
     }
 
-    /// The operation for an append. The one before it must have succeeded.
-    pub fn append(&mut self, mut offset: u64, mut data: Vec<Bytes>, mut flush: Flush) -> Op {
+    /// The operation for an append, whose largest entry has `entry_bytes`. The one before it must have succeeded.
+    pub fn append(
+        &mut self,
+        mut offset: u64,
+        mut data: Vec<Bytes>,
+        mut flush: Flush,
+        entry_bytes: usize,
+    ) -> Op {
         let was_synced = std::mem::replace(&mut self.is_synced, flush != Flush::No);
         let mut file = self.buffered.clone();
         if !data.is_empty() {
@@ -59,6 +74,7 @@ impl OpenSegment {
             let bytes: usize = data.iter().map(Bytes::len).sum();
             if let Some(direct) = &self.direct
                 && was_synced
+                && entry_bytes <= DIRECT_ENTRY_BYTES_MAX
                 && bytes <= DIRECT_BYTES_MAX
                 && bytes.is_multiple_of(BLOCK_BYTES)
                 && offset.is_multiple_of(BLOCK_BYTES as u64)
@@ -110,14 +126,21 @@ mod tests {
     }
 
     #[test]
-    fn small_appends_are_direct_once_their_block_is_known() {
-        let (mut segment, mut end) = (segment(1 << 20), 100);
-        let are_direct = [100, 100, 4000, 100, 40_000, 100].map(|bytes| {
-            let op = segment.append(end, vec![vec![1; bytes].into()], Flush::Content);
-            end += bytes as u64;
+    fn small_entries_are_direct_once_their_block_is_known() {
+        let (mut segment, mut end) = (segment(16 << 20), 100);
+        let mut is_direct = |entry: usize, count: usize| {
+            let op = segment.append(
+                end,
+                vec![vec![1; entry * count].into()],
+                Flush::Content,
+                entry,
+            );
+            end += (entry * count) as u64;
             matches!(op, Op::Write { file, .. } if !Rc::ptr_eq(&file, &segment.buffered))
-        });
+        };
+        let are_direct = [100, 100, 4000, 100, 40_000, 100].map(|bytes| is_direct(bytes, 1));
         assert_eq!(are_direct, [false, false, false, true, false, true]);
+        assert!(is_direct(100, 10_000) && !is_direct(100, 50_000));
     }
 
     proptest! {
@@ -138,7 +161,7 @@ mod tests {
                 wanted[end..end + bytes].fill(value);
                 let pieces = wanted[end..end + bytes].chunks(1000).map(Bytes::copy_from_slice).collect();
                 let flush = if flushes { Flush::Content } else { Flush::No };
-                let Op::Write { file, offset, data, flush } = segment.append(end as u64, pieces, flush) else {
+                let Op::Write { file, offset, data, flush } = segment.append(end as u64, pieces, flush, bytes) else {
                     unreachable!()
                 };
                 end += bytes;

@@ -139,8 +139,9 @@ impl SegmentMaker {
                 let left = usize::try_from(made.bytes - at).unwrap_or(usize::MAX);
                 let data = vec![self.zeros.slice(..left.min(CHUNK_BYTES))];
                 let (file, flush) = match &made.direct {
-                    // The last write syncs the whole file, with its size.
                     Some(direct) if left > CHUNK_BYTES => (direct, Flush::No),
+                    // The last write syncs the whole file, with its size.
+                    Some(direct) if left == CHUNK_BYTES => (direct, Flush::Content),
                     _ => (&made.file, Flush::Content),
                 };
                 Op::Write {
