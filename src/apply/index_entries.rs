@@ -104,7 +104,7 @@ fn insert(
         sorted.add(target, slots, computed)
     } else if index.many && slots.len() > 1 && check != UniqueCheck::Later {
         let mut entries = Vec::new();
-        target.form_entries(slots, computed, &mut entries)?;
+        target.form_entries(slots, computed, false, &mut entries)?;
         target.insert_formed(&entries)
     } else {
         target.insert(slots, computed)

@@ -47,7 +47,7 @@ impl SortedEntries {
             self.lists.len() - 1
         });
         let list = &mut self.lists[at].1;
-        self.bytes += (self.memory).within(|| target.form_entries(rows, computed, list))?;
+        self.bytes += (self.memory).within(|| target.form_entries(rows, computed, true, list))?;
         Ok(())
     }
 

@@ -74,6 +74,7 @@ unsafe extern "C" {
         slots: *const Slot,
         computed: *const PgrComputed,
         rows: c_int,
+        sorts: bool,
         entries: *mut SortEntry,
         bytes: *mut usize,
         n: *mut c_int,
@@ -329,10 +330,12 @@ impl Target {
     }
 
     /// Appends the entries of these rows in a B-tree, and returns their size. They lie in the current memory context.
+    /// They have prefixes only if the caller `sorts` them.
     pub fn form_entries(
         &self,
         rows: &[Slot],
         computed: Option<&[Computed<'_>]>,
+        sorts: bool,
         entries: &mut Vec<SortEntry>,
     ) -> Result<usize> {
         let computed = computed.map(|c| c.iter().map(Computed::raw).collect::<Vec<_>>());
@@ -348,6 +351,7 @@ impl Target {
                 rows.as_ptr(),
                 computed.as_ref().map_or(ptr::null(), Vec::as_ptr),
                 rows.len() as c_int,
+                sorts,
                 entries.spare_capacity_mut().as_mut_ptr().cast(),
                 &raw mut bytes,
                 n,

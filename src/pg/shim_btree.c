@@ -44,6 +44,12 @@
  */
 #define FEW 16
 
+/* Most entries that nbtree gets without a look at their leaf. */
+#define UNTRIED_MAX 32
+
+/* After so many searches that each ended on another leaf, the last is not tried. */
+#define MISSES_MAX 2
+
 /* Approximate size of the WAL record of one entry, without the entry. */
 #define INSERT_RECORD 48
 
@@ -231,11 +237,12 @@ insert_run(Relation index, BTScanInsert key, const PgrSortEntry *entries, int n,
 /*
  * Forms the entries of the rows in these slots, in the current memory context,
  * and returns their number.  "computed" has an element for each row, or is
- * NULL.  Adds their size to *bytes.
+ * NULL.  Adds their size to *bytes.  Their prefixes are 0 unless the caller
+ * "sorts" them.
  */
 static int
 btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots, const PgrComputed *computed,
-		   int rows, PgrSortEntry *entries, Size *bytes)
+		   int rows, bool sorts, PgrSortEntry *entries, Size *bytes)
 {
 	int			n = 0;
 
@@ -251,18 +258,19 @@ btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots, const PgrCom
 		entry = index_form_tuple(RelationGetDescr(index), values, nulls);
 		entry->t_tid = slots[i]->tts_tid;
 		*bytes += IndexTupleSize(entry);
-		entries[n++].tuple = entry;
+		entries[n++] = (PgrSortEntry) {.tuple = entry};
 	}
-	pgr_btree_prefix(index, entries, n);
+	if (sorts)
+		pgr_btree_prefix(index, entries, n);
 	return n;
 }
 
 int
 pgr_shim_btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots,
-					const PgrComputed *computed, int rows, PgrSortEntry *entries, Size *bytes,
-					int *n, ErrorData **edata)
+					const PgrComputed *computed, int rows, bool sorts, PgrSortEntry *entries,
+					Size *bytes, int *n, ErrorData **edata)
 {
-	GUARD(*n = btree_form(index, info, slots, computed, rows, entries, bytes));
+	GUARD(*n = btree_form(index, info, slots, computed, rows, sorts, entries, bytes));
 }
 
 int
@@ -284,6 +292,7 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 	int			done = 0;
 	BlockNumber tried = InvalidBlockNumber;
 	int			since = 0;
+	int			untried = 0;
 
 	while (done < n)
 	{
@@ -298,6 +307,7 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 		{
 			done += run;
 			since += run;
+			untried = 0;
 			continue;
 		}
 		/*
@@ -312,6 +322,17 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 		}
 		_bt_doinsert(index, entries[done].tuple, check, unchanged && !hopeless, heap);
 		done++;
+
+		/*
+		 * If deleted rows had these keys, each entry meets an equal one, and
+		 * would need two descents.  So nbtree gets more and more of them.
+		 */
+		if (check != UNIQUE_CHECK_NO && full == InvalidBlockNumber)
+		{
+			for (int end = Min(n, done + untried); done < end; done++)
+				_bt_doinsert(index, entries[done].tuple, check, unchanged, heap);
+			untried = Min(2 * untried + 1, UNTRIED_MAX);
+		}
 	}
 }
 
@@ -336,6 +357,7 @@ typedef struct PgrFinger
 	BlockNumber leaf;			/* InvalidBlockNumber: from the root */
 	Buffer		buffer;			/* buffer that had the leaf */
 	OffsetNumber place;			/* behind the last entry found */
+	int			misses;			/* searches since two ended on one leaf */
 } PgrFinger;
 
 /* Returns NULL if this file can't search the index. */
@@ -390,7 +412,7 @@ find_leaf(PgrFinger *finger)
 	Relation	index = finger->index;
 	Buffer		buf;
 
-	if (finger->leaf != InvalidBlockNumber)
+	if (finger->leaf != InvalidBlockNumber && finger->misses < MISSES_MAX)
 	{
 		/*
 		 * The block may have any other use by now, but it still belongs to the
@@ -406,7 +428,10 @@ find_leaf(PgrFinger *finger)
 			buf = _bt_getbuf(index, finger->leaf, BT_READ);
 		finger->buffer = buf;
 		if (is_inside(finger, BufferGetPage(buf)))
+		{
+			finger->misses = 0;
 			return buf;
+		}
 		_bt_relbuf(index, buf);
 		finger->leaf = InvalidBlockNumber;
 	}
@@ -418,6 +443,7 @@ find_leaf(PgrFinger *finger)
 		_bt_relbuf(index, buf);
 		return InvalidBuffer;
 	}
+	finger->misses = BufferGetBlockNumber(buf) == finger->leaf ? 0 : Min(finger->misses + 1, MISSES_MAX);
 	finger->leaf = BufferGetBlockNumber(buf);
 	finger->buffer = buf;
 	finger->place = InvalidOffsetNumber;
@@ -500,7 +526,8 @@ finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values, TupleTabl
 		return -1;
 	pgstat_count_index_scan(finger->index);
 	pgstat_count_index_tuples(finger->index, count);
-	for (int i = 0; i < count; i++)
+	/* The newest version of a row mostly has the highest position. */
+	for (int i = count - 1; i >= 0; i--)
 	{
 		bool		again = false;
 

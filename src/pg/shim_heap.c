@@ -63,8 +63,10 @@ int
 pgr_shim_context_new(bool under_cache, const char *name, MemoryContext *out,
 					 ErrorData **edata)
 {
-	GUARD(*out = AllocSetContextCreateInternal(under_cache ? CacheMemoryContext : TopMemoryContext,
-											   name, ALLOCSET_SMALL_SIZES));
+	/* Working memory is reset often, and keeps only its first block. */
+	GUARD(*out = under_cache ?
+		  AllocSetContextCreateInternal(CacheMemoryContext, name, ALLOCSET_SMALL_SIZES) :
+		  AllocSetContextCreateInternal(TopMemoryContext, name, ALLOCSET_DEFAULT_SIZES));
 }
 
 /* ---------------- relations ---------------- */

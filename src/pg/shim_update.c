@@ -311,11 +311,14 @@ update_many(Updates *updates, TU_UpdateIndexes *indexes, TM_Result *result)
 	int			done = 0;
 	int			plain_until = 0;
 
-	if (RelationIsLogicallyLogged(rel) || IsCatalogRelation(rel))
+	if (updates->n == 1 || RelationIsLogicallyLogged(rel) || IsCatalogRelation(rel))
 		plain_until = updates->n;
-	set_columns(updates);
-	if (updates->key_intact)
-		MultiXactIdSetOldestMember();
+	else
+	{
+		set_columns(updates);
+		if (updates->key_intact)
+			MultiXactIdSetOldestMember();
+	}
 	*result = TM_Ok;
 	while (done < updates->n)
 	{

@@ -59,6 +59,12 @@ fn work(group: &TestGroup, member: usize) {
              UPDATE shapes SET a = 8 WHERE {own} AND id % 10 = 1;
              DELETE FROM shapes WHERE {own} AND id % 20 = 1"
         ),
+        // Long runs of keys come again, and new ones behind them.
+        format!(
+            "DELETE FROM shapes WHERE id BETWEEN {base} + 2500 AND {base} + 3000;
+             {}",
+            rows(2500, 3200, "i")
+        ),
         // Many equal keys.
         format!("UPDATE shapes SET a = 5 WHERE {own} AND id % 2 = 0"),
         format!("UPDATE shapes SET a = 5, b = 5 WHERE {own} AND id % 9 = 0"),
