@@ -86,6 +86,7 @@ impl Run {
             gid = gid.next();
         }
         if run.count > 0 {
+            latch::stop_point(c"replication-commit-proxy");
             proxy::publish(run.workers(), run.wal_end);
         }
         run

@@ -1,7 +1,8 @@
 //! The process that has the turn commits the transactions of the sessions behind it.
 
-use crate::processes::{Stopped, processes};
+use crate::processes::{Stopped, processes, signal};
 use crate::support::{PATIENCE, TestGroup, group_with, options};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use postgres::Error;
 use postgres::fallible_iterator::FallibleIterator;
@@ -118,4 +119,35 @@ fn commits_with_more_than_rows_wait_for_their_sessions() {
     let heard = notifications.timeout_iter(PATIENCE).next().expect("read");
     assert_eq!(heard.expect("a notification").channel(), "news");
     group.assert_identical();
+}
+
+#[test]
+fn a_session_does_not_roll_back_what_a_proxy_has_when_the_postmaster_dies() {
+    let tables = "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY)";
+    let group = group_with("proxy-orphan", options(3), tables);
+    let first = group.member(1).expect("member");
+    let attach = "SELECT injection_points_attach('replication-commit-proxy', 'wait')";
+    group.execute(1, attach);
+    let helpers = hold_up(&group);
+    let (stopped, session) = commit_and_stop(&group, "INSERT INTO t VALUES (1)");
+    drop(helpers);
+    let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'replication-commit-proxy'";
+    let proxy = wait_for(PATIENCE, || query_one(first, "postgres", waiting).ok());
+    let proxy = Pid::from_raw(proxy.expect("a helper has written the session's commit record"));
+
+    let (all, stopped_proxy) = (first.processes(), Stopped::new(proxy));
+    signal(&first.pid().expect("the postmaster"), Signal::SIGKILL);
+    drop(stopped);
+    let error = session.join().expect("session").expect_err("no answer");
+    assert!(error.as_db_error().is_none(), "{error:?}");
+    signal(&proxy, Signal::SIGKILL);
+    drop(stopped_proxy);
+    let are_gone = || all.iter().all(|pid| kill(*pid, None).is_err());
+    wait_for(PATIENCE, || are_gone().then_some(())).expect("all processes end");
+    let log = std::fs::read_to_string(&first.log).expect("its log");
+    assert!(!log.contains("cannot abort transaction"), "{log}");
+
+    group.start(1);
+    group.await_online(1);
+    assert_eq!(group.assert_identical(), 2);
 }
