@@ -10,7 +10,7 @@ use super::changeset::{self, EntryApplier};
 use super::helper::{self, Helper, cause};
 use super::mailbox::{self, Request};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::Changeset;
+use crate::changeset::decode::{Changeset, Contents};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
@@ -25,10 +25,15 @@ const DEPENDENT_MAX: usize = 32;
 impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
     pub(super) fn apply_next(&mut self, first: Request) -> Result<()> {
-        if first.gid <= self.alone_until {
+        let (gid, contents) = (first.gid, first.contents);
+        if gid <= self.alone_until || contents == Contents::Other {
             return self.apply(first);
         }
-        let given = mailbox::consecutive(first);
+        let mut dependent = 0;
+        let given = mailbox::consecutive(first, |next| {
+            dependent += usize::from(next.depends_on >= gid);
+            next.contents == contents && dependent <= DEPENDENT_MAX
+        });
         let run = together(&given);
         if run.len() < 2 {
             mailbox::put_back(&given[1..]);
@@ -100,26 +105,25 @@ impl Helper {
     }
 }
 
-/// The changesets at the front that can be applied together. They change only rows, and come from
-/// one replication origin or from none. A single changeset is not examined.
+/// The changesets at the front that can be applied together. All change only rows; these also come from
+/// the same replication origin, or from none. A single changeset is not examined.
 fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
     if given.len() == 1 {
         return Vec::new();
     }
     let mut run = Vec::with_capacity(given.len());
-    let (mut replorigin, mut bytes, mut dependent) = (None, 0, 0);
+    let (mut replorigin, mut bytes) = (None, 0);
     for request in given {
-        let Ok(changeset) = Changeset::parse(&request.changeset) else {
+        let Ok(changeset) = changeset::reopen(request) else {
             break;
         };
         let name = changeset.replorigin().map(|s| s.name);
-        if !changeset.has_only_rows() || *replorigin.get_or_insert(name) != name {
+        if *replorigin.get_or_insert(name) != name {
             break;
         }
         run.push((request, changeset));
         bytes += changeset.entries_bytes();
-        dependent += usize::from(request.depends_on >= given[0].gid);
-        if bytes >= ENTRIES_BYTES_MAX || dependent == DEPENDENT_MAX {
+        if bytes >= ENTRIES_BYTES_MAX {
             break;
         }
     }

@@ -4,6 +4,7 @@ pub(super) mod index_oids;
 
 use super::checks;
 use super::keyless::Run;
+use super::mailbox::Request;
 use super::rows::{Applier, Change, NewRow};
 use super::sequences;
 use super::tables::BATCH_ROWS;
@@ -79,6 +80,11 @@ pub fn apply(
         }
     }
     apply_entries(open(changeset)?.entries(), applier, position)
+}
+
+/// The changeset of a request.
+pub(super) fn reopen(request: &Request) -> Result<Changeset<'_>> {
+    Changeset::reopen(&request.changeset, request.contents).map_err(|e| damaged(&e))
 }
 
 /// The entries of a changeset, decompressed if necessary.

@@ -7,7 +7,6 @@ use super::rows::Applier;
 use super::set_aside::Failed;
 use super::tables::Tables;
 use super::{changeset, rebuild, set_aside};
-use crate::changeset::decode::Changeset;
 use crate::group_file;
 use crate::ids::Gid;
 use crate::imsg::message::{ToCoordinator, ToHelper};
@@ -256,7 +255,7 @@ impl Helper {
     }
 
     fn attempt(&mut self, request: &Request) -> Result<()> {
-        let changeset = Changeset::parse(&request.changeset).map_err(|e| changeset::damaged(&e))?;
+        let changeset = changeset::reopen(request)?;
         let mut applier = self.begin(request)?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         changeset::apply(&changeset, request.gid, &mut applier, |nth| {

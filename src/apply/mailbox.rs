@@ -55,14 +55,17 @@ pub(super) fn is_empty() -> bool {
     with_inbox(|inbox| inbox.is_empty())
 }
 
-/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs.
-pub(super) fn consecutive(first: Request) -> Vec<Request> {
+/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs that are `wanted`.
+pub(super) fn consecutive(
+    first: Request,
+    mut wanted: impl FnMut(&Request) -> bool,
+) -> Vec<Request> {
     with_inbox(|inbox| {
-        let mut requests = Vec::with_capacity(inbox.len() + 1);
+        let mut requests = Vec::new();
         let mut gid = first.gid.next();
         requests.push(first);
-        while let Some(ToHelper::Apply(request)) =
-            inbox.pop_front_if(|next| matches!(next, ToHelper::Apply(r) if r.gid == gid))
+        while let Some(ToHelper::Apply(request)) = inbox
+            .pop_front_if(|next| matches!(next, ToHelper::Apply(r) if r.gid == gid && wanted(r)))
         {
             requests.push(request);
             gid = gid.next();

@@ -23,7 +23,7 @@ use super::rows::Applier;
 use super::stream_needs::{Needs, StreamLock};
 use super::{rebuild, set_aside};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::{Changeset, DecodeError};
+use crate::changeset::decode::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::ids::{Gid, MemberId};
@@ -186,7 +186,7 @@ impl Helper {
             }
         };
         let request = &*turn.insert(request);
-        let changeset = Changeset::parse(&request.changeset).map_err(|e| damaged(&e))?;
+        let changeset = changeset::reopen(request)?;
         let list = changeset.fragments().filter(|list| {
             // Compare with the fragments that count. A rollback to a savepoint may have removed
             // some of those applied here, without notice to this helper.

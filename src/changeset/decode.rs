@@ -4,7 +4,7 @@
 use super::compress::{self, Opened, can_be_blocks};
 use super::entry::{Entries, Entry, ReplOrigin};
 use super::fragment::FragmentList;
-use super::header::{FLAG_SCHEMA, Header, MAGIC, VERSION};
+use super::header::{CHECKSUM, FLAG_SCHEMA, Header, MAGIC, VERSION};
 use crate::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX};
 use crate::writeset::key::Keys;
 use crate::writeset::varint;
@@ -75,6 +75,25 @@ pub struct Changeset<'a> {
     beside: Beside<'a>,
 }
 
+/// What [`Changeset::parse`] has found in a changeset. With it, another process need not check the same bytes again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum Contents {
+    /// Changes of rows of tables, and nothing else.
+    Rows,
+    /// Likewise, from a replication origin.
+    RowsOfReplOrigin,
+    /// Anything else, or unknown.
+    Other,
+}
+
+impl From<u8> for Contents {
+    fn from(byte: u8) -> Contents {
+        let mut known = [Contents::Rows, Contents::RowsOfReplOrigin].into_iter();
+        known.find(|c| *c as u8 == byte).unwrap_or(Contents::Other)
+    }
+}
+
 /// The entries in their encoded form.
 #[derive(Clone, Copy, Debug)]
 enum Stored<'a> {
@@ -133,21 +152,35 @@ impl<'a> Changeset<'a> {
         if crc32fast::hash(checked).to_le_bytes() != *crc {
             return Err(DecodeError::Checksum);
         }
-        let (header, are_blocks, keys_bytes, rest) =
-            Header::decode(checked).ok_or(DecodeError::Header)?;
-        if keys_bytes > rest.len() {
-            return Err(DecodeError::Length);
+        Self::split(checked, true)
+    }
+
+    /// Finds the parts of bytes that [`Changeset::parse`] has accepted with these `contents`.
+    pub fn reopen(bytes: &'a [u8], contents: Contents) -> Result<Self, DecodeError> {
+        match bytes.get(CHECKSUM.end..) {
+            Some(checked) if contents == Contents::Rows => Self::split(checked, false),
+            _ => Self::parse(bytes),
         }
-        let (keys, entries) = rest.split_at(keys_bytes);
-        if Keys::new(keys).check().ok_or(DecodeError::Key)? > CHANGESET_KEYS_MAX {
+    }
+
+    /// Reads what follows the checksum. Keys and entries are looked at only if it `checks`.
+    fn split(bytes: &'a [u8], checks: bool) -> Result<Self, DecodeError> {
+        let (header, are_blocks, keys_bytes, rest) =
+            Header::decode(bytes).ok_or(DecodeError::Header)?;
+        let (keys, entries) = rest
+            .split_at_checked(keys_bytes)
+            .ok_or(DecodeError::Length)?;
+        if checks && Keys::new(keys).check().ok_or(DecodeError::Key)? > CHANGESET_KEYS_MAX {
             return Err(DecodeError::TooBig);
         }
-        let (entries, beside) = if are_blocks {
-            let blocks = Stored::blocks(entries).ok_or(DecodeError::Block)?;
-            (blocks, Beside::default())
+        let mut beside = Beside::default();
+        let entries = if are_blocks {
+            Stored::blocks(entries).ok_or(DecodeError::Block)?
         } else {
-            let beside = Beside::look(Entries::new(entries))?;
-            (Stored::Plain(entries), beside)
+            if checks {
+                beside = Beside::look(Entries::new(entries))?;
+            }
+            Stored::Plain(entries)
         };
         Ok(Changeset {
             header,
@@ -201,11 +234,17 @@ impl<'a> Changeset<'a> {
         self.beside.fragments
     }
 
-    /// Whether the changeset has no fragments, and only entries about rows of tables.
+    /// What the changeset has. One with fragments or a schema change has more than rows.
     #[must_use]
-    pub fn has_only_rows(&self) -> bool {
+    pub fn contents(&self) -> Contents {
         let changes_schema = self.header.flags & FLAG_SCHEMA != 0;
-        !self.beside.other && self.beside.fragments.is_none() && !changes_schema
+        if self.beside.other || self.beside.fragments.is_some() || changes_schema {
+            Contents::Other
+        } else if self.beside.replorigin.is_some() {
+            Contents::RowsOfReplOrigin
+        } else {
+            Contents::Rows
+        }
     }
 
     /// The replication origin of the transaction, if it has one.

@@ -1,4 +1,4 @@
-use super::decode::{Changeset, DecodeError};
+use super::decode::{Changeset, Contents, DecodeError};
 use super::encode::Builder;
 use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange};
 use super::header::{CHECKSUM, FLAG_LOCAL_EFFECTS, Header};
@@ -102,6 +102,10 @@ fn refused_or_canonical(bytes: &[u8]) {
         && c.fragments().is_none()
     {
         assert_eq!(rebuilt(&c), bytes);
+        let again = Changeset::reopen(bytes, c.contents()).expect("accepted before");
+        assert_eq!(rebuilt(&again), bytes);
+        assert_eq!(again.replorigin(), c.replorigin());
+        assert_eq!(again.contents(), c.contents());
     }
 }
 
@@ -237,7 +241,6 @@ fn indexed() -> Vec<u8> {
 fn what_rows_have_in_indexes_is_said_with_them() {
     let bytes = indexed();
     let c = Changeset::parse(&bytes).expect("whole");
-    assert!(c.has_only_rows());
     let opened = c.open().expect("whole");
     let said = opened.entries().filter_map(|e| match e.expect("whole") {
         Entry::Insert(_, indexes) | Entry::Update { indexes, .. } => indexes,
@@ -249,6 +252,23 @@ fn what_rows_have_in_indexes_is_said_with_them() {
     // The number of values, after the relation and the digest, is set to 0.
     let error = broken(&bytes, 13 + 1 + 4, 0);
     assert_eq!(error, DecodeError::Entry(13), "no values");
+}
+
+#[test]
+fn contents_tell_rows_from_more() {
+    for (bytes, contents) in [
+        (indexed(), Contents::Rows),
+        (of_replorigin(), Contents::RowsOfReplOrigin),
+        (notifications(), Contents::Other),
+        (schema_changes(), Contents::Other),
+    ] {
+        assert_eq!(
+            Changeset::parse(&bytes).expect("whole").contents(),
+            contents
+        );
+        assert_eq!(Contents::from(contents as u8), contents);
+        refused_or_canonical(&bytes);
+    }
 }
 
 #[test]
@@ -436,7 +456,7 @@ fn schema_changes() -> Vec<u8> {
 fn steps_of_schema_changes_are_read_back() {
     let bytes = schema_changes();
     let c = Changeset::parse(&bytes).expect("whole");
-    assert!(!c.has_only_rows());
+    assert_eq!(c.contents(), Contents::Other);
     let opened = c.open().expect("whole");
     let seen: Vec<Entry<'_>> = opened.entries().map(|e| e.expect("whole")).collect();
     assert_eq!(seen, schema_steps().map(Entry::Schema));
@@ -890,6 +910,10 @@ proptest! {
     #[test]
     fn garbage_is_an_error(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(Changeset::parse(&bytes).is_err());
+        // Nobody reopens such bytes. It would be no panic either.
+        if let Ok(opened) = Changeset::reopen(&bytes, Contents::Rows).and_then(|c| c.open()) {
+            opened.entries().for_each(drop);
+        }
     }
 }
 

@@ -280,6 +280,7 @@ impl Coordinator {
         let work = Work {
             depends_on,
             origin,
+            contents: changeset.contents(),
             content: Content::Memory(bytes),
             fragments,
             replay_for: ticket.filter(|_| !detached),

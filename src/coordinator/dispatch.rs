@@ -23,6 +23,7 @@ use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
 use super::open_transactions::Place;
 use super::streaming::StreamedApplies;
+use crate::changeset::decode::Contents;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::imsg::message::{ApplyRequest, ToHelper};
@@ -41,6 +42,8 @@ pub struct Work {
     pub depends_on: Gid,
     /// Member on which the transaction ran.
     pub origin: MemberId,
+    /// What the changeset has.
+    pub contents: Contents,
     /// The changeset, or its place in the log.
     pub content: Content,
     /// Places of the fragments in the log. A fragment is read when the helper asks for it.
@@ -405,6 +408,7 @@ impl Dispatch {
             gid,
             depends_on: work.depends_on,
             origin: work.origin,
+            contents: work.contents,
             changeset: changeset.clone(),
         });
         out.push(Effect::ToHelper { helper, message });

@@ -2,6 +2,7 @@
 
 use super::pool::Chain;
 use super::queue::Words;
+use crate::changeset::decode::Contents;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 
@@ -225,6 +226,8 @@ pub struct ApplyRequest<Content = Chain> {
     pub depends_on: Gid,
     /// Member on which the transaction ran.
     pub origin: MemberId,
+    /// What the coordinator has found in it.
+    pub contents: Contents,
     /// Header, writeset and entries. The helper frees the chain.
     pub changeset: Content,
 }
@@ -314,6 +317,7 @@ impl<Content> ToHelper<Content> {
                 gid: request.gid,
                 depends_on: request.depends_on,
                 origin: request.origin,
+                contents: request.contents,
                 changeset: place(&request.changeset)?,
             }),
             &ToHelper::Fragment {
@@ -576,7 +580,7 @@ impl From<ToHelper> for Words {
                     1,
                     request.gid.0,
                     request.depends_on.0,
-                    request.origin.0.into(),
+                    u64::from(request.origin.0) | (request.contents as u64) << u16::BITS,
                     a,
                     b,
                     c
@@ -633,6 +637,7 @@ impl TryFrom<Words> for ToHelper {
                 gid: Gid(w[1]),
                 depends_on: Gid(w[2]),
                 origin: MemberId(w[3] as u16),
+                contents: Contents::from((w[3] >> u16::BITS) as u8),
                 changeset: chain_of([w[4], w[5], w[6]]),
             }),
             2 => Self::Fragment {
@@ -762,6 +767,7 @@ mod tests {
                 gid,
                 depends_on: Gid(1),
                 origin: MemberId(9),
+                contents: Contents::RowsOfReplOrigin,
                 changeset,
             }),
             ToHelper::StreamBegin {

@@ -84,6 +84,24 @@ fn what_waits_is_applied_together_and_ends_the_same() {
 }
 
 #[test]
+fn a_busy_row_gets_few_versions_in_one_transaction() {
+    let group = group("behind-busy", 3, TABLES);
+    let mut client = group.client(1);
+    behind(&group, || {
+        for i in 1000..1600 {
+            let sql = format!("UPDATE t SET n = n + 1 WHERE id = 1; INSERT INTO t VALUES ({i})");
+            client.batch_execute(&sql).expect("an update");
+        }
+    });
+    let sql =
+        "SELECT max(count) FROM (SELECT count(*) FROM t WHERE id >= 1000 GROUP BY xmin::text) s";
+    let most: i64 =
+        query_one(group.member(2).expect("member"), "app", sql).unwrap_or_else(|e| panic!("{e}"));
+    assert!((2..=33).contains(&most), "{most} were applied together");
+    group.assert_identical();
+}
+
+#[test]
 fn a_run_may_have_more_results_than_a_queue_has_places() {
     let group = group("behind-results", 3, TABLES);
     let mut client = group.client(1);

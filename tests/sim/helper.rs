@@ -3,6 +3,7 @@
 use crate::database::Owner;
 use crate::model::{self, Change};
 use bytes::Bytes;
+use postgres_r::changeset::decode::Contents;
 use postgres_r::changeset::fragment::{Counted, fragment_head};
 use postgres_r::ids::Gid;
 use postgres_r::imsg::message::{self, ToHelper};
@@ -79,6 +80,10 @@ impl Helper {
             self.number
         );
         let (_, fragments, rest) = model::decode(&message.changeset);
+        assert!(
+            message.contents == Contents::Other || fragments.is_empty(),
+            "GID {gid} has fragments, and its helper is told that it has only rows"
+        );
         let mut request = ApplyRequest {
             gid,
             depends_on: message.depends_on,
