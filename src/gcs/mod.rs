@@ -190,7 +190,7 @@ pub trait Gcs {
     fn hold(&mut self, holds: bool);
     /// Passes an input to the engine. [`Gcs::drain`] returns the effects.
     fn step(&mut self, input: Input);
-    /// Appends the outputs to `out`.
+    /// Appends outputs to `out`. Must be called again until there are none.
     fn drain(&mut self, out: &mut Vec<Output>);
     /// Stores the coordinator's state after exactly the deliveries up to `seq`. `gid` is the last
     /// GID of the state. A restart replays from a checkpoint, and a new member starts from one.

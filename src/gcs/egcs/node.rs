@@ -30,7 +30,7 @@ const APPEND_BYTES_MAX: u64 = FRAME_PART_BYTES as u64;
 /// Maximum number of Raft messages in flight to one member.
 const APPENDS_MAX: usize = 64;
 /// Maximum size of the entries that are delivered together.
-const DELIVER_BYTES_MAX: u64 = 4 << 20;
+const DELIVER_BYTES_MAX: u64 = 64 << 10;
 
 /// Reason why a member can't start.
 #[derive(Debug)]

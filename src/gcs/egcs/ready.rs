@@ -15,6 +15,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, Messa
 
 /// Length of the context of [`Node::ask_position`].
 const POSITION_CONTEXT_BYTES: usize = 14;
+/// With so many outputs, further ones wait until these are handled. So a backlog is worked off within the processor's cache.
+const OUTPUTS_MAX: usize = 256;
 
 impl Node {
     /// Lets Raft and the queues produce the outputs that follow from all inputs so far.
@@ -23,7 +25,7 @@ impl Node {
             let log = &mut self.raft.raft.raft_log;
             log.commit_to(log.last_index());
         }
-        while self.life == Life::Running {
+        while self.life == Life::Running && self.out.len() < OUTPUTS_MAX {
             self.send_own();
             self.propose();
             self.announce();

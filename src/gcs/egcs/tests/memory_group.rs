@@ -494,7 +494,10 @@ impl MemoryGroup {
         let mut out = Vec::new();
         let s = self.servers.get_mut(&id).unwrap();
         let Some(node) = s.node.as_mut() else { return };
-        node.drain(&mut out);
+        let mut before = None;
+        while before.replace(out.len()) != Some(out.len()) {
+            node.drain(&mut out);
+        }
         for output in out {
             match output {
                 Output::Send { to, bytes } => self.net.push_back((id, to, bytes)),
