@@ -10,7 +10,7 @@
  *
  * Everything that is not simple is left to nbtree: full leaves, equal keys,
  * posting lists, and index versions before 4.  So nothing here splits,
- * deletes, deduplicates or waits.
+ * deduplicates or waits.
  */
 #include "shim.h"
 
@@ -24,6 +24,7 @@
 #include "storage/bufmgr.h"
 #include "storage/predicate.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 
 #include "shim_index.h"
 
@@ -177,15 +178,80 @@ add_to_leaf(Relation index, Buffer buf, const PgrSortEntry *entries, const Offse
 	END_CRIT_SECTION();
 }
 
+/* Adds the rows of an item to those that may be removed. */
+static void
+add_candidates(TM_IndexDeleteOp *op, Page page, OffsetNumber item)
+{
+	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
+	ItemPointer tids = BTreeTupleGetHeapTID(entry);
+	int			rows = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
+
+	for (int i = 0; i < rows; i++, op->ndeltids++)
+	{
+		op->deltids[op->ndeltids] = (TM_IndexDelete) {.tid = tids[i], .id = op->ndeltids};
+		op->status[op->ndeltids] = (TM_IndexStatus) {.idxoffnum = item};
+	}
+}
+
+/*
+ * If the first of these entries have the keys of many items of a leaf, removes
+ * those of them whose rows are dead to everybody, as _bt_simpledel_pass() does.
+ * Otherwise each entry would need a uniqueness check by nbtree.  The index is
+ * unique, and "key" is that of the first entry.  Returns whether any is gone.
+ */
+static bool
+remove_dead(Relation index, Relation heap, BTScanInsert key, Buffer buf,
+			const PgrSortEntry *entries, int n)
+{
+	Page		page = BufferGetPage(buf);
+	OffsetNumber last = PageGetMaxOffsetNumber(page);
+	bool		equal;
+	OffsetNumber item = pgr_btree_lower_bound(index, key, page,
+											  P_FIRSTDATAKEY(BTPageGetOpaque(page)), &equal);
+	TM_IndexDeleteOp op = {.irel = index, .iblknum = BufferGetBlockNumber(buf)};
+	ItemPointerData first;
+	SnapshotData dirty;
+	bool		all_dead = false;
+	bool		are_many;
+
+	if (!equal)
+		return false;
+	/* The table's access method expects one that is known to be dead. */
+	first = *BTreeTupleGetHeapTID((IndexTuple) PageGetItem(page, PageGetItemId(page, item)));
+	InitDirtySnapshot(dirty);
+	if (table_index_fetch_tuple_check(heap, &first, &dirty, &all_dead) || !all_dead)
+		return false;
+
+	op.deltids = palloc_array(TM_IndexDelete, MaxTIDsPerBTreePage);
+	op.status = palloc_array(TM_IndexStatus, MaxTIDsPerBTreePage);
+	for (int i = 0; i < n && item <= last; i++)
+	{
+		set_key(index, key, entries[i].tuple, false);
+		if (_bt_compare(index, key, page, item) != 0)
+			break;
+		do
+			add_candidates(&op, page, item++);
+		while (item <= last && _bt_compare(index, key, page, item) == 0);
+	}
+	op.status[0].knowndeletable = true;
+	are_many = op.ndeltids >= FEW;
+	if (are_many)
+		_bt_delitems_delete_check(index, buf, heap, &op);
+	pfree(op.deltids);
+	pfree(op.status);
+	return are_many;
+}
+
 /*
  * Inserts the first of these entries, and the following ones as long as they
  * ascend and belong to the same leaf.  Returns how many were inserted.  0
  * means that nbtree must insert the first one; *full is then the leaf, if it
- * is full.  If "unique" is set, no entry may have the same key as another.
+ * is full.  -1 means that dead entries were removed, and another try may
+ * succeed.  If "unique" is set, no entry may have the same key as another.
  */
 static int
-insert_run(Relation index, BTScanInsert key, const PgrSortEntry *entries, int n, bool unique,
-		   BlockNumber *full)
+insert_run(Relation index, Relation heap, BTScanInsert key, const PgrSortEntry *entries, int n,
+		   bool unique, BlockNumber *full)
 {
 	OffsetNumber places[RUN_MAX];
 	OffsetNumber place;
@@ -230,6 +296,8 @@ insert_run(Relation index, BTScanInsert key, const PgrSortEntry *entries, int n,
 		CheckForSerializableConflictIn(index, NULL, BufferGetBlockNumber(buf));
 		add_to_leaf(index, buf, entries, places, count, bytes);
 	}
+	else if (unique && n >= FEW && remove_dead(index, heap, key, buf, entries, n))
+		count = -1;
 	_bt_relbuf(index, buf);
 	return count;
 }
@@ -301,8 +369,10 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 		bool		hopeless;
 
 		if (key->heapkeyspace)
-			run = insert_run(index, key, entries + done, n - done,
+			run = insert_run(index, heap, key, entries + done, n - done,
 							 check != UNIQUE_CHECK_NO, &full);
+		if (run < 0)
+			continue;
 		if (run > 0)
 		{
 			done += run;
@@ -324,8 +394,9 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 		done++;
 
 		/*
-		 * If deleted rows had these keys, each entry meets an equal one, and
-		 * would need two descents.  So nbtree gets more and more of them.
+		 * If rows that were just deleted had these keys, each entry meets an
+		 * equal one, and would need two descents.  So nbtree gets more and more
+		 * of them.
 		 */
 		if (check != UNIQUE_CHECK_NO && full == InvalidBlockNumber)
 		{

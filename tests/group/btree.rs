@@ -2,6 +2,7 @@
 //! would accept, and WAL makes the same of them again.
 
 use crate::support::{PATIENCE, TestGroup, check_trees, group_with, options};
+use postgres_r::local_group::group::query_one;
 
 const TABLES: &str = "
 CREATE EXTENSION amcheck;
@@ -191,4 +192,57 @@ fn triggers_and_schema_changes_find_the_entries_of_rows_before_them() {
     let second = group.member(2).expect("member");
     group.await_value(second, "SELECT sum(n)::int8 FROM found", 10);
     assert_eq!(check_trees(second), 5);
+}
+
+#[test]
+fn keys_of_deleted_rows_come_again() {
+    let tables = "CREATE EXTENSION amcheck; CREATE EXTENSION pg_walinspect;
+        CREATE TABLE t (id int4 PRIMARY KEY, n int4); CREATE INDEX ON t (n)";
+    let mut options = options(3);
+    (options.configuration)
+        .push_str("wal_consistency_checking = 'all'\nautovacuum = off\nwal_keep_size = 1GB\n");
+    let group = group_with("btree-again", options, tables);
+    let second = group.member(2).expect("member");
+    let write = |sql: &str| {
+        group.execute(1, sql);
+        group.wait_in_step(PATIENCE).expect("in step");
+    };
+    let refill = "INSERT INTO t SELECT i, 0 FROM generate_series(1, 3000) i ON CONFLICT DO NOTHING";
+    write(refill);
+    // Each key gets several entries, some of them in posting lists.
+    write("UPDATE t SET n = 1");
+    write("UPDATE t SET n = 2");
+    write("DELETE FROM t WHERE id % 500 <> 0");
+
+    let mut reader = group.client(2);
+    let row = reader.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]);
+    let from: String = row.expect("the position").get(0);
+    write(refill);
+    group.execute(2, "CHECKPOINT");
+    let sql = format!(
+        "SELECT count(*) FROM pg_get_wal_block_info('{from}', 'FFFFFFFF/FFFFFFFF', false)
+         WHERE record_type = 'INSERT_LEAF' AND relfilenode = pg_relation_filenode('t_pkey')"
+    );
+    let singly: i64 = query_one(second, "app", &sql).unwrap_or_else(|e| panic!("{e}"));
+    assert!(
+        singly < 1000,
+        "{singly} entries were inserted by themselves"
+    );
+
+    // Rows that a snapshot still shows keep their entries, also behind dead ones.
+    write("DELETE FROM t WHERE id % 100 = 1");
+    let begin = "SET enable_seqscan = off; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+    reader.batch_execute(begin).expect("a snapshot");
+    write("DELETE FROM t");
+    write(refill);
+    let row = reader.query_one("SELECT count(n) FROM t WHERE id > 0", &[]);
+    assert_eq!(row.expect("count").get::<_, i64>(0), 2970);
+    drop(reader);
+
+    assert_eq!(check_trees(second), 2);
+    second.kill().unwrap_or_else(|e| panic!("{e}"));
+    group.start(2);
+    group.await_online(2);
+    assert_eq!(group.assert_identical(), 3000);
+    assert_eq!(check_trees(second), 2);
 }
