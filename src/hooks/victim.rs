@@ -3,8 +3,9 @@
 use crate::apply::blocked;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::sys;
-use crate::worker::victim;
+use crate::worker::{preparing, victim};
 use std::ffi::{c_char, c_int};
+use std::slice;
 
 /// The current, failed transaction lost against one of another member.
 #[unsafe(no_mangle)]
@@ -32,6 +33,22 @@ pub static mut pgr_between_messages: bool = false;
 /// wait.
 #[unsafe(no_mangle)]
 pub static mut pgr_ending: bool = false;
+
+/// Since a Parse message with a name, the batch has only prepared statements.
+#[unsafe(no_mangle)]
+pub static mut pgr_preparing: bool = false;
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_before_message(kind: c_int, body: *const c_char, length: c_int) {
+    // SAFETY: the buffer of the message, which is never null and has so many bytes.
+    let body = unsafe { slice::from_raw_parts(body.cast(), length.cast_unsigned() as usize) };
+    boundary(|| preparing::before_message(kind, body));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_after_preparing() {
+    boundary(preparing::after_message);
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_tell_statement(ends: bool) {

@@ -7,6 +7,8 @@ use std::ffi::{CStr, c_char, c_int};
 unsafe extern "C" {
     fn pgr_shim_abort_block(failed_block: *mut bool, e: *mut *mut sys::ErrorData) -> c_int;
     fn pgr_shim_abort_all(e: *mut *mut sys::ErrorData) -> c_int;
+    fn pgr_shim_begin_stand_in(e: *mut *mut sys::ErrorData) -> c_int;
+    fn pgr_shim_changed_environment() -> bool;
     fn pgr_shim_lock_error_cleanup();
     fn pgr_shim_forget_cancel();
     fn pgr_shim_end_transaction_timeout();
@@ -111,6 +113,33 @@ pub fn abort_all() -> Result<()> {
     guard::call0(|e| unsafe { pgr_shim_abort_all(e) })
 }
 
+/// Replaces a failed transaction block by an empty one that is read-only.
+pub fn begin_stand_in() -> Result<()> {
+    // SAFETY: a message was read, and is not served yet.
+    guard::call0(|e| unsafe { pgr_shim_begin_stand_in(e) })
+}
+
+/// Whether the transaction has changed settings or catalogs, on which the meaning of a statement
+/// may depend.
+#[must_use]
+pub fn changed_environment() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe { pgr_shim_changed_environment() }
+}
+
+/// Whether the batch has only prepared statements since a Parse message with a name.
+#[must_use]
+pub fn is_preparing() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_preparing }
+}
+
+/// Sets what [`is_preparing`] returns.
+pub fn set_preparing(preparing: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_preparing = preparing };
+}
+
 /// Whether bytes from the client have arrived that were not read yet.
 #[must_use]
 pub fn has_unread() -> bool {
@@ -129,6 +158,13 @@ pub fn lock_error_cleanup() {
 pub fn set_victim(victim: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_victim = victim };
+}
+
+/// Returns what [`set_victim`] has noted, until the transaction block ends.
+#[must_use]
+pub fn is_victim() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_victim }
 }
 
 /// Notes that the transaction lost against one of another member, and that nothing of it is left.

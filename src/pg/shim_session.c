@@ -13,6 +13,7 @@
 #include "storage/lwlock.h"
 #include "storage/proc.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/resowner.h"
 #include "utils/timeout.h"
 
@@ -20,6 +21,8 @@ extern int	pgr_shim_emit_message(const char *prefix, const char *content, Size s
 								  ErrorData **edata);
 extern int	pgr_shim_keeps_session_state(bool *out, ErrorData **edata);
 extern int	pgr_shim_pass_xids(int count, ErrorData **edata);
+extern int	pgr_shim_begin_stand_in(ErrorData **edata);
+extern bool pgr_shim_changed_environment(void);
 extern bool pgr_shim_in_crash_recovery(void);
 extern void pgr_shim_forget_cancel(void);
 extern void pgr_shim_end_transaction_timeout(void);
@@ -141,4 +144,32 @@ pgr_shim_end_transaction_timeout(void)
 	if (get_timeout_active(TRANSACTION_TIMEOUT))
 		disable_timeout(TRANSACTION_TIMEOUT, false);
 	TransactionTimeoutPending = false;
+}
+
+static void
+begin_stand_in(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	/* A cancel must not find the session outside of a block. */
+	HOLD_INTERRUPTS();
+	AbortOutOfAnyTransaction();
+	StartTransactionCommand();
+	BeginTransactionBlock();
+	CommitTransactionCommand();
+	XactReadOnly = true;
+	RESUME_INTERRUPTS();
+	MemoryContextSwitchTo(context);
+}
+
+int
+pgr_shim_begin_stand_in(ErrorData **edata)
+{
+	PGR_GUARD(edata, begin_stand_in());
+}
+
+bool
+pgr_shim_changed_environment(void)
+{
+	return GUCIsChangedByXact() || XactHasInvalidations();
 }

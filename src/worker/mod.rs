@@ -20,6 +20,8 @@ pub mod large;
 #[cfg(feature = "server")]
 pub mod outcome;
 #[cfg(feature = "server")]
+pub mod preparing;
+#[cfg(feature = "server")]
 pub mod retry;
 #[cfg(feature = "server")]
 pub mod sequence;

@@ -5,8 +5,7 @@
 //! already multicast.
 
 use super::commit::serialization;
-use super::fairness;
-use super::retry;
+use super::{fairness, preparing, retry};
 use crate::capture::relation::described;
 use crate::ids::Gid;
 use crate::imsg::conflicts::Kind;
@@ -82,7 +81,7 @@ pub fn serve() -> Result<()> {
         return Ok(());
     }
     IDLE.set(for_log);
-    if !backend::is_idle() && !backend::can_abort() {
+    if !backend::is_idle() && (!backend::can_abort() || preparing::delays_abort()) {
         backend::want_interrupt();
         return Ok(());
     }
@@ -103,6 +102,7 @@ pub fn serve() -> Result<()> {
     }
     if backend::is_idle() {
         let detail = describe();
+        let prepares = preparing::before_abort(!for_log);
         let failed_block = if stalls {
             backend::abort_all()?;
             false
@@ -115,7 +115,7 @@ pub fn serve() -> Result<()> {
         backend::set_victim(failed_block);
         // The client's next message may depend on lost state, such as a portal or the implicit
         // transaction.
-        backend::set_untold(backend::is_in_batch() || !failed_block || for_log);
+        backend::set_untold((backend::is_in_batch() && !prepares) || !failed_block || for_log);
         return Ok(());
     }
     backend::lock_error_cleanup();

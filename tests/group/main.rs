@@ -37,6 +37,7 @@ mod network;
 mod notify;
 mod order;
 mod pipeline;
+mod preparing;
 mod processes;
 mod proxy;
 mod refused;

@@ -7,7 +7,7 @@ use crate::wire::{Answer, Session, complete, lost};
 use std::time::Duration;
 
 /// Three members with a table of ten rows.
-fn ten_rows(name: &str) -> TestGroup {
+pub fn ten_rows(name: &str) -> TestGroup {
     group(
         name,
         3,
@@ -17,7 +17,7 @@ fn ten_rows(name: &str) -> TestGroup {
 
 /// Changes a row on member 2 and waits until the others have it: a local transaction that held the
 /// row has given way.
-fn change_elsewhere(group: &TestGroup, id: i32) {
+pub fn change_elsewhere(group: &TestGroup, id: i32) {
     // What member 1 committed before must not be newer than this change's snapshot.
     group
         .wait_in_step(PATIENCE)
@@ -28,12 +28,12 @@ fn change_elsewhere(group: &TestGroup, id: i32) {
         .expect("the holder of the row gives way");
 }
 
-fn update(id: i32) -> String {
+pub fn update(id: i32) -> String {
     format!("UPDATE t SET v = v + 1 WHERE id = {id}")
 }
 
 /// Nothing of the session's transaction is left, and the session works.
-fn assert_usable(group: &TestGroup, session: &mut Session, id: i32) {
+pub fn assert_usable(group: &TestGroup, session: &mut Session, id: i32) {
     let seen: i64 = group
         .client(1)
         .query_one(
@@ -211,6 +211,28 @@ fn a_victim_between_batches_hears_of_it_in_the_next() {
         .query("ROLLBACK")
         .expect(&[complete("ROLLBACK"), Ready('I')]);
     assert_usable(&group, &mut session, 1);
+
+    // A driver fetches the next rows of a portal, which is gone.
+    session
+        .query(&format!("BEGIN; {}", update(5)))
+        .parse("", "SELECT id FROM t")
+        .bind_values("rows", "", &[])
+        .execute_portal("rows", 1)
+        .sync()
+        .expect(&[
+            complete("BEGIN"),
+            complete("UPDATE 1"),
+            Ready('T'),
+            Parsed,
+            Bound,
+            Answer::Suspended,
+            Ready('T'),
+        ]);
+    change_elsewhere(&group, 5);
+    session.execute_portal("rows", 1).sync();
+    session.describe(b'P', "rows").sync().query("ROLLBACK");
+    session.expect(&[lost(), Ready('E'), lost(), Ready('E')]);
+    session.expect(&[complete("ROLLBACK"), Ready('I')]);
 
     // A COMMIT must not look like one.
     begin(&mut session, 2);

@@ -162,7 +162,8 @@ impl Session {
         }
     }
 
-    fn answer(&mut self) -> Answer {
+    /// The next answer.
+    pub fn answer(&mut self) -> Answer {
         loop {
             let Some(message) = Message::parse(&mut self.unread).expect("a message") else {
                 let mut bytes = [0; 4096];

@@ -1,0 +1,80 @@
+//! Prepares statements in a transaction block that has lost against another member.
+//!
+//! A statement with a name belongs to the session, and outlives the transaction. pgbench prepares
+//! each at its first use, and never again, even if that fails. So the 40001 must answer the
+//! execution and not the Parse message.
+//!
+//! Parse analysis needs a transaction. An empty block stands in for the failed one while one
+//! message is served, and then fails too. A statement must mean the same there. So this is not done
+//! if the lost transaction had changed settings or catalogs.
+
+use crate::pg::backend;
+use crate::pg::guard::Result;
+use std::cell::Cell;
+use std::ffi::c_int;
+use std::time::{Duration, Instant};
+
+/// How long an abort waits for the end of a message that prepares. Parse analysis may wait for a
+/// lock, or run a user's function.
+const ABORT_DELAY_MAX: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// Whether an empty block can stand in for the one that lost last.
+    static REPLACEABLE: Cell<bool> = const { Cell::new(false) };
+    /// Whether the current block is such a one.
+    static STANDS_IN: Cell<bool> = const { Cell::new(false) };
+    /// Since when an abort waits for the end of the current message.
+    static DELAYED_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Called before a Parse message is served, and before those that follow while the batch prepares.
+pub fn before_message(kind: c_int, body: &[u8]) -> Result<()> {
+    let analyses = match (u8::try_from(kind), body) {
+        // Parse, or Describe of a statement, with a name.
+        (Ok(b'P'), [1..=u8::MAX, ..]) | (Ok(b'D'), [b'S', 1..=u8::MAX, ..]) => true,
+        // Sync or Flush.
+        (Ok(b'S' | b'H'), _) => return Ok(()),
+        _ => false,
+    };
+    backend::set_preparing(analyses);
+    if analyses && backend::is_victim() && REPLACEABLE.get() {
+        STANDS_IN.set(true);
+        backend::begin_stand_in()?;
+        backend::set_victim(true);
+        backend::set_untold(false);
+    }
+    Ok(())
+}
+
+/// Called after each message while the batch prepares, also after an error.
+pub fn after_message() -> Result<()> {
+    DELAYED_SINCE.set(None);
+    // The stand-in must be gone before any other message is read: it could commit.
+    if STANDS_IN.get() {
+        backend::abort_block()?;
+        backend::set_victim(true);
+        STANDS_IN.set(false);
+    }
+    if !backend::is_in_batch() {
+        backend::set_preparing(false);
+    }
+    Ok(())
+}
+
+/// Whether an abort must wait for the end of the current message.
+pub fn delays_abort() -> bool {
+    if !backend::is_preparing() {
+        return false;
+    }
+    let since = DELAYED_SINCE.get().unwrap_or_else(Instant::now);
+    DELAYED_SINCE.set(Some(since));
+    since.elapsed() < ABORT_DELAY_MAX
+}
+
+/// Called before the transaction of an idle session is aborted. `in_conflict` is false if it has
+/// not lost against another one. Returns whether the client waits only for a statement to be
+/// prepared, so that it need not be told yet.
+pub fn before_abort(in_conflict: bool) -> bool {
+    REPLACEABLE.set(in_conflict && !backend::changed_environment());
+    REPLACEABLE.get() && backend::is_preparing()
+}
