@@ -102,7 +102,9 @@ fn insert(
     };
     if index.is_sorted {
         sorted.add(target, slots, computed)
-    } else if index.many && slots.len() > 1 && check != UniqueCheck::Later {
+    } else if index.many
+        && (check == UniqueCheck::No || check == UniqueCheck::Now && slots.len() > 1)
+    {
         let mut entries = Vec::new();
         target.form_entries(slots, computed, false, &mut entries)?;
         target.insert_formed(&entries)

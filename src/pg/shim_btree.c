@@ -26,6 +26,7 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
+#include "shim_buffer.h"
 #include "shim_index.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
@@ -178,13 +179,22 @@ add_to_leaf(Relation index, Buffer buf, const PgrSortEntry *entries, const Offse
 	END_CRIT_SECTION();
 }
 
+/* Returns the rows of a leaf's item, which ascend, and their number. */
+static ItemPointer
+rows_of(Page page, OffsetNumber item, int *count)
+{
+	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
+
+	*count = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
+	return BTreeTupleGetHeapTID(entry);
+}
+
 /* Adds the rows of an item to those that may be removed. */
 static void
 add_candidates(TM_IndexDeleteOp *op, Page page, OffsetNumber item)
 {
-	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
-	ItemPointer tids = BTreeTupleGetHeapTID(entry);
-	int			rows = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
+	int			rows;
+	ItemPointer tids = rows_of(page, item, &rows);
 
 	for (int i = 0; i < rows; i++, op->ndeltids++)
 	{
@@ -426,7 +436,6 @@ typedef struct PgrFinger
 	BTScanInsert key;
 	IndexFetchTableData *rows;
 	BlockNumber leaf;			/* InvalidBlockNumber: from the root */
-	Buffer		buffer;			/* buffer that had the leaf */
 	OffsetNumber place;			/* behind the last entry found */
 	int			misses;			/* searches since two ended on one leaf */
 } PgrFinger;
@@ -489,15 +498,7 @@ find_leaf(PgrFinger *finger)
 		 * The block may have any other use by now, but it still belongs to the
 		 * index.
 		 */
-		if (ReadRecentBuffer(index->rd_locator, MAIN_FORKNUM, finger->leaf, finger->buffer))
-		{
-			buf = finger->buffer;
-			_bt_lockbuf(index, buf, BT_READ);
-			_bt_checkpage(index, buf);
-		}
-		else
-			buf = _bt_getbuf(index, finger->leaf, BT_READ);
-		finger->buffer = buf;
+		buf = pgr_btree_getbuf(index, finger->leaf, BT_READ);
 		if (is_inside(finger, BufferGetPage(buf)))
 		{
 			finger->misses = 0;
@@ -516,7 +517,6 @@ find_leaf(PgrFinger *finger)
 	}
 	finger->misses = BufferGetBlockNumber(buf) == finger->leaf ? 0 : Min(finger->misses + 1, MISSES_MAX);
 	finger->leaf = BufferGetBlockNumber(buf);
-	finger->buffer = buf;
 	finger->place = InvalidOffsetNumber;
 	return buf;
 }
@@ -557,19 +557,16 @@ find_tids(PgrFinger *finger, ItemPointerData *tids)
 		 _bt_compare(finger->index, finger->key, page, item) == 0;
 		 item++)
 	{
-		ItemId		id = PageGetItemId(page, item);
-		IndexTuple	entry = (IndexTuple) PageGetItem(page, id);
-		int			rows = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
+		int			rows;
+		ItemPointer found = rows_of(page, item, &rows);
 
-		if (ItemIdIsDead(id))
+		if (ItemIdIsDead(PageGetItemId(page, item)))
 			continue;
 		if (count + rows > FOUND_MAX)
 			count = -1;
-		else if (BTreeTupleIsPosting(entry))
-			for (int i = 0; i < rows; i++)
-				tids[count++] = *BTreeTupleGetPostingN(entry, i);
 		else
-			tids[count++] = entry->t_tid;
+			for (int i = 0; i < rows; i++)
+				tids[count++] = found[i];
 	}
 	finger->place = item;
 	_bt_relbuf(finger->index, buf);
@@ -601,9 +598,12 @@ finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values, TupleTabl
 	for (int i = count - 1; i >= 0; i--)
 	{
 		bool		again = false;
+		BlockNumber block = ItemPointerGetBlockNumber(&tids[i]);
 
+		pgr_prefetch_row(finger->heap, &tids[i]);
 		if (table_index_fetch_tuple(finger->rows, &tids[i], snapshot, slot, &again, NULL))
 		{
+			pgr_remember_buffer(finger->heap, block, ((BufferHeapTupleTableSlot *) slot)->buffer);
 			pgstat_count_heap_fetch(finger->index);
 			return 1;
 		}

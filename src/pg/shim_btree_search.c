@@ -14,6 +14,7 @@
 #include "utils/fmgroids.h"
 #include "utils/uuid.h"
 
+#include "shim_buffer.h"
 #include "shim_index.h"
 
 /* How the first column can be compared without the operator class. */
@@ -200,9 +201,38 @@ pgr_btree_prefix(Relation index, PgrSortEntry *entries, int n)
 }
 
 Buffer
+pgr_btree_getbuf(Relation index, BlockNumber block, int access)
+{
+	Buffer		buf = pgr_read_index_page(index, block);
+
+	_bt_lockbuf(index, buf, access);
+	_bt_checkpage(index, buf);
+	return buf;
+}
+
+/* Like _bt_getroot() for reading, with its checks of the cached root. */
+static Buffer
+get_root(Relation index)
+{
+	const BTMetaPageData *meta = index->rd_amcache;
+
+	if (meta != NULL)
+	{
+		uint32		level = meta->btm_fastlevel;
+		Buffer		buf = pgr_btree_getbuf(index, meta->btm_fastroot, BT_READ);
+		BTPageOpaque opaque = BTPageGetOpaque(BufferGetPage(buf));
+
+		if (!P_IGNORE(opaque) && opaque->btpo_level == level && P_LEFTMOST(opaque) && P_RIGHTMOST(opaque))
+			return buf;
+		_bt_relbuf(index, buf);
+	}
+	return _bt_getroot(index, NULL, BT_READ);
+}
+
+Buffer
 pgr_btree_descend(Relation index, BTScanInsert key, int access)
 {
-	Buffer		buf = _bt_getroot(index, NULL, BT_READ);
+	Buffer		buf = get_root(index);
 
 	Assert(key->heapkeyspace && !key->nextkey && !key->backward);
 	if (!BufferIsValid(buf))
@@ -217,6 +247,8 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 		Page		page = BufferGetPage(buf);
 		BTPageOpaque opaque = BTPageGetOpaque(page);
 		OffsetNumber next;
+		BlockNumber child;
+		int			child_access = opaque->btpo_level == 1 ? access : BT_READ;
 		bool		equal;
 
 		if (P_IGNORE(opaque) || P_INCOMPLETE_SPLIT(opaque))
@@ -228,7 +260,8 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 			return buf;
 		/* The first pivot has no columns, and is below all keys. */
 		next = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(opaque) + 1, &equal);
-		buf = _bt_relandgetbuf(index, buf, BTreeTupleGetDownLink(entry_at(page, next - 1)),
-							   opaque->btpo_level == 1 ? access : BT_READ);
+		child = BTreeTupleGetDownLink(entry_at(page, next - 1));
+		_bt_relbuf(index, buf);
+		buf = pgr_btree_getbuf(index, child, child_access);
 	}
 }

@@ -44,6 +44,9 @@ extern bool pgr_btree_has_prefix(Relation index);
  */
 extern void pgr_btree_prefix(Relation index, PgrSortEntry *entries, int n);
 
+/* Like _bt_getbuf(), but faster with cold caches. */
+extern Buffer pgr_btree_getbuf(Relation index, BlockNumber block, int access);
+
 /*
  * Like _bt_search(), but it never moves right.  After a concurrent split, the
  * key may belong to a later leaf, so the caller must check the high key.
