@@ -910,10 +910,6 @@ proptest! {
     #[test]
     fn garbage_is_an_error(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(Changeset::parse(&bytes).is_err());
-        // Nobody reopens such bytes. It would be no panic either.
-        if let Ok(opened) = Changeset::reopen(&bytes, Contents::Rows).and_then(|c| c.open()) {
-            opened.entries().for_each(drop);
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Handles the events of the total order: deliveries and their verdicts, views, checkpoints and
 //! recovery.
 
-use super::dispatch::{Content, Work};
+use super::dispatch::{Payload, Work};
 use super::event::{Cure, Effect, GcsCommand, GroupParameters, Outcome};
 use super::in_flight::{Ahead, Own, OwnWorker, Passed};
 use super::message::{self, Message, MessageError, feature};
@@ -281,7 +281,7 @@ impl Coordinator {
             depends_on,
             origin,
             contents: changeset.contents(),
-            content: Content::Memory(bytes),
+            payload: Payload::Memory(bytes),
             fragments,
             replay_for: ticket.filter(|_| !detached),
             attempts: 0,

@@ -45,7 +45,7 @@ pub struct Work {
     /// What the changeset has.
     pub contents: Contents,
     /// The changeset, or its place in the log.
-    pub content: Content,
+    pub payload: Payload,
     /// Places of the fragments in the log. A fragment is read when the helper asks for it.
     pub fragments: Vec<Place>,
     /// The worker that waits for the result: (process slot, ticket). The helper commits in its
@@ -81,7 +81,7 @@ const READ_AHEAD_MAX: usize = 32;
 
 /// Where the bytes of a changeset are.
 #[derive(Clone, Debug)]
-pub enum Content {
+pub enum Payload {
     /// The changeset is in memory.
     Memory(Bytes),
     /// The changeset is only in the group log. The fields name its delivery and its size, and
@@ -185,11 +185,11 @@ impl Dispatch {
 
     /// Queues a delivered changeset. If there is no room in memory, its bytes stay in the log.
     pub fn push(&mut self, gid: Gid, mut work: Work, delivery: &Delivery) {
-        if let Content::Memory(bytes) = &work.content
+        if let Payload::Memory(bytes) = &work.payload
             && self.bytes + bytes.len() > self.bytes_max
             && !self.queue.is_empty()
         {
-            work.content = Content::Log {
+            work.payload = Payload::Log {
                 bytes: bytes.len(),
                 seq: delivery.seq,
                 index: delivery.index,
@@ -202,7 +202,7 @@ impl Dispatch {
     }
 
     fn enqueue(&mut self, gid: Gid, work: Work) {
-        if let Content::Memory(bytes) = &work.content {
+        if let Payload::Memory(bytes) = &work.payload {
             self.bytes += bytes.len();
         }
         assert!(
@@ -224,7 +224,7 @@ impl Dispatch {
         };
         if let Some(work) = self.queue.get_mut(gid) {
             self.bytes += changeset.len();
-            work.content = Content::Memory(changeset);
+            work.payload = Payload::Memory(changeset);
         }
     }
 
@@ -370,14 +370,14 @@ impl Dispatch {
             let Some(helper) = streaming.or_else(free) else {
                 break;
             };
-            if let Content::Log { .. } = work.content {
+            if let Payload::Log { .. } = work.payload {
                 read_at_least = self.helpers.len();
                 break;
             }
             let mut room = self.room(helper);
             let mut given = 0;
             while let Some((gid, work)) = self.queue.first() {
-                let Content::Memory(changeset) = &work.content else {
+                let Payload::Memory(changeset) = &work.payload else {
                     break;
                 };
                 let alone = !work.is_one_of_many() || self.streamed.has(gid);
@@ -400,7 +400,7 @@ impl Dispatch {
     /// Sends the first changeset of the queue, whose bytes are in memory, to a helper.
     fn give(&mut self, helper: u32, out: &mut Vec<Effect>) {
         let (gid, work) = self.queue.pop_first().expect("a queued changeset");
-        let Content::Memory(changeset) = &work.content else {
+        let Payload::Memory(changeset) = &work.payload else {
             unreachable!("the caller has looked");
         };
         self.bytes -= changeset.len();
@@ -424,7 +424,7 @@ impl Dispatch {
 
     /// Whether a changeset is so small that a helper can have several at a time.
     fn is_small(&self, gid: Gid, work: &Work) -> bool {
-        let fits = matches!(&work.content, Content::Memory(c) if c.len() <= BEHIND_BYTES_MAX);
+        let fits = matches!(&work.payload, Payload::Memory(c) if c.len() <= BEHIND_BYTES_MAX);
         fits && work.is_one_of_many() && !self.streamed.has(gid)
     }
 
@@ -480,20 +480,20 @@ impl Dispatch {
         let head = self.queue.iter_mut().take(ordinary * READ_AHEAD_MAX);
         let mut bytes_so_far = 0;
         for (nth, (gid, work)) in head.enumerate() {
-            bytes_so_far += match &work.content {
-                Content::Memory(changeset) => changeset.len(),
-                Content::Log { bytes, .. } => *bytes,
+            bytes_so_far += match &work.payload {
+                Payload::Memory(changeset) => changeset.len(),
+                Payload::Log { bytes, .. } => *bytes,
             };
             if nth >= at_least && bytes_so_far > room {
                 break;
             }
-            if let Content::Log {
+            if let Payload::Log {
                 seq,
                 index,
                 id,
                 asked: asked @ false,
                 ..
-            } = &mut work.content
+            } = &mut work.payload
             {
                 *asked = true;
                 self.unread -= 1;

@@ -1,7 +1,7 @@
 //! Multicasts of this member: they are accepted from workers, offered to the engine, refused or
 //! abandoned.
 
-use super::dispatch::{Content, Work};
+use super::dispatch::{Payload, Work};
 use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::{Abandoned, Ahead, Asker, Passed, Ticket};
 use super::message::{self, ENVELOPE_BYTES};
@@ -148,12 +148,12 @@ impl Coordinator {
                     fragments,
                     ..
                 } = passed;
-                let content = Content::Memory(changeset);
+                let payload = Payload::Memory(changeset);
                 let work = Work {
                     depends_on,
                     origin,
                     contents: Contents::Other,
-                    content,
+                    payload,
                     fragments,
                     replay_for: Some(ticket),
                     attempts: 0,
