@@ -14,7 +14,7 @@ use super::backend::{Backend, Completion, Flush, Op, Outcome, Token};
 use super::gather::{Gather, PIECES_MAX};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
-use io_uring::{IoUring, Probe, opcode};
+use io_uring::{EnterFlags, IoUring, Probe, opcode};
 use nix::errno::Errno;
 use nix::sys::socket::{SockaddrLike, SockaddrStorage};
 use std::fs::File;
@@ -190,7 +190,18 @@ impl Backend for Uring {
         if expected > 1 && timeout > GATHER_WAIT && self.ring.params().is_feature_min_timeout() {
             (wanted, args) = (expected, args.min_wait_usec(GATHER_WAIT.as_micros() as u32));
         }
-        match self.ring.submitter().submit_with_args(wanted, &args) {
+        let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
+        // Receives are always pending, so the kernel would count all idle time as a wait for the disk.
+        flags.set(
+            EnterFlags::NO_IOWAIT,
+            self.ring.params().is_feature_no_iowait(),
+        );
+        let queued = self.ring.submission().len() as u32;
+        // SAFETY: `args` is the argument that EXT_ARG announces. For the entries, see `push`.
+        let entered = unsafe {
+            (self.ring.submitter()).enter(queued, wanted as u32, flags.bits(), Some(&args))
+        };
+        match entered {
             Ok(_) => {}
             Err(e) if transient(&e) => {}
             Err(e) => return Err(e),
@@ -514,4 +525,64 @@ fn transient(e: &io::Error) -> bool {
     [Errno::ETIME, Errno::EINTR, Errno::EBUSY, Errno::EAGAIN]
         .iter()
         .any(|n| e.raw_os_error() == Some(*n as i32))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+    use std::time::Instant;
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+    /// More than other programs have waiting for the disk all the time.
+    const RINGS: usize = 32;
+
+    /// Number of threads on this machine that wait for the disk.
+    fn blocked() -> usize {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap();
+        let count = stat
+            .lines()
+            .find_map(|line| line.strip_prefix("procs_blocked "));
+        count.unwrap().parse().unwrap()
+    }
+
+    fn sleeps(thread: &std::path::Path) -> bool {
+        let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
+        stat.rsplit_once(") ").unwrap().1.starts_with('S')
+    }
+
+    #[test]
+    fn an_idle_ring_does_not_wait_for_the_disk() {
+        if !Uring::new().is_ok_and(|uring| uring.ring.params().is_feature_no_iowait()) {
+            return eprintln!("this needs io_uring of Linux 6.15");
+        }
+        let (mut writer, reader) = UnixStream::pair().unwrap();
+        let (tell, threads) = std::sync::mpsc::channel();
+        let is_idle = std::thread::scope(|scope| {
+            for _ in 0..RINGS {
+                scope.spawn(|| {
+                    let (mut ring, mut done) = (Uring::new().unwrap(), Vec::new());
+                    let fd = Rc::new(reader.try_clone().unwrap().into());
+                    ring.submit(Token::Wake, Op::Readable { fd });
+                    tell.send(std::fs::canonicalize("/proc/thread-self").unwrap())
+                        .unwrap();
+                    while done.is_empty() {
+                        ring.wait(PATIENCE, &mut done).unwrap();
+                    }
+                });
+            }
+            let threads: Vec<_> = (0..RINGS)
+                .map_while(|_| threads.recv_timeout(PATIENCE).ok())
+                .collect();
+            let is_idle = || threads.iter().all(|thread| sleeps(thread)) && blocked() < RINGS / 2;
+            let deadline = Instant::now() + PATIENCE;
+            let mut looks =
+                std::iter::repeat_with(is_idle).take_while(|_| Instant::now() < deadline);
+            let is_idle = looks.any(|is_idle| is_idle);
+            writer.write_all(b"x").unwrap();
+            is_idle
+        });
+        assert!(is_idle, "{} threads wait for the disk", blocked());
+    }
 }
