@@ -157,7 +157,9 @@ begin_stand_in(void)
 	StartTransactionCommand();
 	BeginTransactionBlock();
 	CommitTransactionCommand();
+	/* So it asks for no reservation, and waits for no safe snapshot. */
 	XactReadOnly = true;
+	XactIsoLevel = XACT_READ_COMMITTED;
 	RESUME_INTERRUPTS();
 	MemoryContextSwitchTo(context);
 }
