@@ -149,19 +149,13 @@ pgr_shim_end_transaction_timeout(void)
 static void
 begin_stand_in(void)
 {
-	MemoryContext context = CurrentMemoryContext;
-
 	/* A cancel must not find the session outside of a block. */
 	HOLD_INTERRUPTS();
-	AbortOutOfAnyTransaction();
-	StartTransactionCommand();
-	BeginTransactionBlock();
-	CommitTransactionCommand();
+	RestartTransactionBlock();
 	/* So it asks for no reservation, and waits for no safe snapshot. */
 	XactReadOnly = true;
 	XactIsoLevel = XACT_READ_COMMITTED;
 	RESUME_INTERRUPTS();
-	MemoryContextSwitchTo(context);
 }
 
 int
