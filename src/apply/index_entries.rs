@@ -102,7 +102,7 @@ fn insert(
     };
     if index.is_sorted {
         sorted.add(target, slots, computed)
-    } else if index.many
+    } else if index.is_btree
         && (check == UniqueCheck::No || check == UniqueCheck::Now && slots.len() > 1)
     {
         let mut entries = Vec::new();

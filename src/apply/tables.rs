@@ -41,8 +41,8 @@ pub struct Index {
     pub computed: Option<Place>,
     /// Whether the index only summarizes blocks, as BRIN does.
     pub summarizing: bool,
-    /// Whether the index takes entries of many rows at a time.
-    pub many: bool,
+    /// Whether it is a B-tree. Helpers insert into those with their own code.
+    pub is_btree: bool,
     /// Whether its entries wait in [`SortedEntries`].
     pub is_sorted: bool,
     /// For each column of the table, whether index entries depend on it.
@@ -425,7 +425,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         table.indexes.push(Index {
             handle: index,
             info,
-            many: is_btree,
+            is_btree,
             is_sorted,
             reads: reads(index, info, table.attrs.len())?,
             unique: form.indisunique,
