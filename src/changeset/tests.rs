@@ -911,6 +911,21 @@ proptest! {
     fn garbage_is_an_error(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(Changeset::parse(&bytes).is_err());
     }
+
+    /// Helpers trust the coordinator's check. Damage after it may be missed, but is no panic.
+    #[test]
+    fn reopening_reads_no_more_than_there_is(
+        keys in prop::collection::vec(any::<u8>(), 0..40),
+        entries in prop::collection::vec(any::<u8>(), 0..40),
+        cut: prop::sample::Index,
+    ) {
+        let bytes = whole(Builder::new(keys, entries));
+        for bytes in [&bytes[..], &bytes[..cut.index(bytes.len())]] {
+            if let Ok(changeset) = Changeset::reopen(bytes, Contents::Rows) {
+                prop_assert!(changeset.keys().count() <= bytes.len());
+            }
+        }
+    }
 }
 
 #[test]
