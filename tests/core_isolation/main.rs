@@ -125,20 +125,19 @@ impl Suite {
         let text =
             std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         let head = Head::parse(&text);
-        let sql = |server: &mut Client, sql: &str| {
-            server
-                .batch_execute(sql)
-                .map_err(|e| format!("{sql}: {e:?}"))
-        };
-        sql(server, "CREATE DATABASE spec TEMPLATE template0")?;
+        // If the database can't be made or dropped, that is no listed difference, and all later
+        // specifications would fail for it.
+        (server.batch_execute("CREATE DATABASE spec TEMPLATE template0"))
+            .unwrap_or_else(|e| panic!("{name}: {e:?}"));
         let before = self.committed.get();
         let ended = self.try_run(name, &head, group);
         // Nothing while the database is not replicated.
         self.committed.set(commits(server).max(before));
         let through = self.committed.get() - before;
         // Refused where it is not replicated any more, for the specification failed.
-        let _ = server.batch_execute("ALTER DATABASE spec STOP REPLICATION");
-        sql(server, "DROP DATABASE spec WITH (FORCE)")?;
+        let stopped = server.batch_execute("ALTER DATABASE spec STOP REPLICATION");
+        (server.batch_execute("DROP DATABASE spec WITH (FORCE)"))
+            .unwrap_or_else(|e| panic!("{name}: {e:?}, after {stopped:?} and {ended:?}"));
         ended.map(|()| through)
     }
 
