@@ -1,5 +1,8 @@
 //! A group of servers for one test, removed when the test ends.
 
+#[path = "ports.rs"]
+mod ports;
+
 use bytes::Bytes;
 use postgres::error::SqlState;
 use postgres::{Client, Error};
@@ -10,10 +13,9 @@ use postgres_r::gcs::egcs::segment::{Header, Scan};
 use postgres_r::gcs::egcs::wire::decode_batch;
 use postgres_r::local_group::{LocalGroup, Server, UpOptions, status, verify};
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -26,26 +28,6 @@ pub const COMPARES_CHANGES: &str = "replication_check_interval = 24min\n";
 /// How many times longer than usual storms and faults go on (`PGR_TEST_SCALE`).
 pub fn scale() -> u32 {
     std::env::var("PGR_TEST_SCALE").map_or(1, |v| v.parse().expect("PGR_TEST_SCALE is a number"))
-}
-
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-
-/// Nine ports in a row for clients, and the nine 2000 above for group traffic, that nobody uses now. The
-/// tenth stays taken, so that no other process of tests finds them before they are in use.
-fn free_ports() -> u16 {
-    static KEPT: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
-    loop {
-        let step = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let base = 20_000 + ((std::process::id() as u16 % 60) * 16 + step) % 1000 * 10;
-        let take = |port: u16| TcpListener::bind(("127.0.0.1", port));
-        let Ok(kept) = take(base + 9) else { continue };
-        if (0..9).all(|i| take(base + i).is_ok() && take(base + 2000 + i).is_ok()) {
-            KEPT.lock()
-                .expect("nothing fails while it is locked")
-                .push(kept);
-            return base;
-        }
-    }
 }
 
 /// A folder for what initdb makes, shared by all groups that there are at a time.
@@ -154,7 +136,7 @@ pub fn bin_dir() -> PathBuf {
 pub fn options(members: usize) -> UpOptions {
     let mut options = UpOptions::new(bin_dir());
     options.members = members;
-    options.port = free_ports();
+    options.port = ports::take();
     options.configuration =
         "shared_buffers = 64MB\nmax_wal_size = 1GB\nmax_connections = 60\nfsync = on\nrecovery_init_sync_method = syncfs\nlog_line_prefix = '%m [%p] %q%a '\n".into();
     options
