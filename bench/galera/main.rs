@@ -8,6 +8,8 @@ mod cpu_quota;
 mod nodes;
 #[path = "../settings.rs"]
 mod settings;
+#[path = "../steal.rs"]
+mod steal;
 
 use comparison::{CONFIGURATION, median, share};
 use nodes::Cluster;
@@ -59,6 +61,8 @@ struct Run {
     latency_ms: f64,
     /// Attempts that failed, a transaction.
     aborts: f64,
+    /// Part of the machine's processor time that its host took away.
+    stolen: f64,
 }
 
 impl Run {
@@ -68,12 +72,16 @@ impl Run {
             tps: of(|run| run.tps),
             latency_ms: of(|run| run.latency_ms),
             aborts: of(|run| run.aborts),
+            stolen: of(|run| run.stolen),
         }
     }
 
     fn line(&self, name: &str) -> String {
         let (tps, ms, aborts) = (self.tps, self.latency_ms, self.aborts);
-        format!("{name:<7} {tps:>8.0} tps {ms:>8.2} ms {aborts:>7.4} aborts/tx")
+        let stolen = 100.0 * self.stolen;
+        format!(
+            "{name:<7} {tps:>8.0} tps {ms:>8.2} ms {aborts:>7.4} aborts/tx {stolen:>3.0} % stolen"
+        )
     }
 
     fn json(&self) -> String {
@@ -92,6 +100,7 @@ fn run(targets: &[Target], threads: u32, seconds: u32) -> Run {
             .stderr(Stdio::inherit())
             .spawn()
     };
+    let ticks = steal::Ticks::now();
     let running: Vec<_> = targets.iter().map(begin).collect();
     let (mut tps, mut errors) = (0.0, 0.0);
     for child in running {
@@ -109,6 +118,7 @@ fn run(targets: &[Target], threads: u32, seconds: u32) -> Run {
         tps,
         latency_ms: 1000.0 * f64::from(threads) * targets.len() as f64 / tps,
         aborts: errors / tps,
+        stolen: ticks.stolen_since(),
     }
 }
 
@@ -196,9 +206,10 @@ fn main() {
 /// Writes galera.txt and galera.json, and prints the table.
 fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
     let ratio = median(ours.iter().zip(theirs).map(|(a, b)| a.tps / b.tps));
+    let stolen = steal::describe(ours.iter().chain(theirs).map(|run| run.stolen));
     let (ours, theirs) = (Run::median(ours), Run::median(theirs));
     let text = format!(
-        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{}\n{}\ngroup / Galera: {ratio:.2}\n",
+        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {ratio:.2}\n",
         ours.line("group"),
         theirs.line("Galera")
     );

@@ -20,6 +20,8 @@ mod servers;
 #[path = "../settings.rs"]
 mod settings;
 mod setups;
+#[path = "../steal.rs"]
+mod steal;
 #[path = "../usage.rs"]
 mod usage;
 

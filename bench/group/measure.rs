@@ -1,6 +1,7 @@
 //! One run of pgbench and what it used.
 
 use crate::setups::Setup;
+use crate::steal::Ticks;
 use crate::usage::{WORK, changeset_bytes, cpu_by_work, wal_bytes, wire_bytes};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -111,13 +112,15 @@ pub struct Run {
     pub wal_bytes: f64,
     /// Bytes of changesets, a transaction; 0 without a group.
     pub changeset_bytes: f64,
+    /// Part of the machine's processor time that its host took away.
+    pub stolen: f64,
 }
 
 impl Run {
     /// One line, as the run ends.
     pub fn line(&self, round: u32) -> String {
         format!(
-            "round {round} {:<12} {:>2} clients {:<14} {:>8.0} tps {:>8.2} ms {:>7.4} aborts/tx {:>7.0} µs CPU/tx {:>7.0} B wire {:>7.0} B WAL {:>5.0} B changesets",
+            "round {round} {:<12} {:>2} clients {:<14} {:>8.0} tps {:>8.2} ms {:>7.4} aborts/tx {:>7.0} µs CPU/tx {:>7.0} B wire {:>7.0} B WAL {:>5.0} B changesets {:>3.0} % stolen",
             self.script.name(),
             self.clients,
             self.setup,
@@ -127,18 +130,9 @@ impl Run {
             self.cpu_us.iter().sum::<f64>(),
             self.wire_bytes,
             self.wal_bytes,
-            self.changeset_bytes
+            self.changeset_bytes,
+            100.0 * self.stolen
         )
-    }
-}
-
-/// pgbench takes a statement that it could not prepare for prepared, so it can't be told of a
-/// serialization failure then; where such failures are frequent, it has to send text.
-fn protocol(setup: &Setup, script: Script) -> &'static str {
-    if setup.writers.len() > 1 && !matches!(script, Script::Simple | Script::Reads) {
-        "simple"
-    } else {
-        "prepared"
     }
 }
 
@@ -165,6 +159,7 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
     );
     // The other counters cost sessions.
     let cpu = cpu_by_work(&setup.servers);
+    let ticks = Ticks::now();
     let children: Vec<_> = setup
         .writers
         .iter()
@@ -177,7 +172,7 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
                     .args([
                         "-n",
                         "-M",
-                        protocol(setup, script),
+                        "prepared",
                         "--max-tries=0",
                         "-h",
                         "127.0.0.1",
@@ -208,6 +203,7 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
     let outputs: Vec<_> = children
         .map(|child| child.wait_with_output().expect("pgbench ends"))
         .collect();
+    let stolen = ticks.stolen_since();
     let cpu_after = cpu_by_work(&setup.servers);
     for output in outputs {
         let text = String::from_utf8_lossy(&output.stdout);
@@ -250,5 +246,6 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
         wire_bytes: per(wire_bytes(&setup.servers) - wire),
         wal_bytes: per(wal_bytes(&setup.servers) - wal),
         changeset_bytes: per(changesets() - changesets_before),
+        stolen,
     }
 }

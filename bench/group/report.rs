@@ -7,6 +7,7 @@ use crate::instructions::Instructions;
 use crate::measure::{Run, Script};
 use crate::pauses::{self, Pause};
 use crate::setups::Setups;
+use crate::steal;
 use crate::usage::WORK;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -93,6 +94,9 @@ pub fn write(
         let _ = writeln!(text, "{:<14} {}", setup.name, setup.title);
     }
     let _ = writeln!(text, "{}", setups.machines());
+    if !runs.is_empty() {
+        let _ = writeln!(text, "{}", steal::describe(runs.iter().map(|r| r.stolen)));
+    }
     let _ = writeln!(
         text,
         "\n{:<12} {:>7} {:<14} {:>8} {:>17} {:>9} {:>9} {:>11} {:>8} {:>8} {:>8} {:>8} {:>10}",
