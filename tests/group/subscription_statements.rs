@@ -247,6 +247,8 @@ fn a_table_catches_up_if_the_member_that_copied_it_is_lost_at_its_last_commit() 
     let other = fed.others(runner).next().expect("another");
     fed.create(other.number, "enabled = true");
     await_copy(&fed, server);
+    // Otherwise the apply worker may wait for a commit of another table, and never come to this one.
+    fed.group.await_value(server, UNREADY, 1);
     let state = |state: &str| {
         format!(
             "SELECT count(*) FROM pg_subscription_rel WHERE srrelid = 'keyed'::regclass AND srsubstate = '{state}'"
