@@ -53,7 +53,7 @@ impl UpOptions {
 }
 
 /// Difference between a member's port for clients and its port for group traffic.
-const GROUP_PORT_OFFSET: u16 = 2000;
+pub const GROUP_PORT_OFFSET: u16 = 2000;
 
 /// The servers of a group in one folder.
 #[derive(Clone, Debug)]

@@ -2,26 +2,29 @@
 //!
 //! A group keeps its ports even while it does not listen on them, as after STOP REPLICATION.
 
+use postgres_r::local_group::group::GROUP_PORT_OFFSET;
 use std::net::TcpListener;
 use std::sync::Mutex;
 
 /// Above the ports of `tests/released`. All are below those that Linux gives to clients.
 const FIRST: u16 = 20_000;
-/// Distance between a member's port for clients and its port for group traffic.
-const GROUP_OFFSET: u16 = 2000;
 /// Ports for clients of a group. The last one is the lock on all of them.
 const WIDTH: u16 = 10;
 const SLOTS: u16 = 600;
 
 /// The first port of a slot. Blocks of ports for clients alternate with blocks for group traffic.
-fn base(slot: u16) -> u16 {
+const fn base(slot: u16) -> u16 {
     let offset = slot * WIDTH;
-    FIRST + offset / GROUP_OFFSET * 2 * GROUP_OFFSET + offset % GROUP_OFFSET
+    FIRST + offset / GROUP_PORT_OFFSET * 2 * GROUP_PORT_OFFSET + offset % GROUP_PORT_OFFSET
 }
+
+// No slot reaches into a block for group traffic, or into the ports that Linux gives to clients.
+const _: () = assert!(GROUP_PORT_OFFSET.is_multiple_of(WIDTH));
+const _: () = assert!(base(SLOTS - 1) + WIDTH + GROUP_PORT_OFFSET <= 32_768);
 
 /// The ports on which members may listen.
 fn ports(base: u16) -> impl Iterator<Item = u16> {
-    (base..base + WIDTH - 1).flat_map(|port| [port, port + GROUP_OFFSET])
+    (base..base + WIDTH - 1).flat_map(|port| [port, port + GROUP_PORT_OFFSET])
 }
 
 /// Returns the port of member 1 for a new group. Its ports stay taken until this process ends.
@@ -38,15 +41,4 @@ pub fn take() -> u16 {
     let mut locks = LOCKS.lock().expect("nothing fails while it is locked");
     locks.push(lock);
     base
-}
-
-#[test]
-fn no_port_belongs_to_two_groups() {
-    let mut seen = std::collections::BTreeSet::new();
-    for base in (0..SLOTS).map(base) {
-        for port in ports(base).chain([base + WIDTH - 1]) {
-            assert!(seen.insert(port), "{port} is in two slots");
-            assert!(port < 32_768, "Linux may give {port} to a client");
-        }
-    }
 }
