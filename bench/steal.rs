@@ -30,12 +30,12 @@ impl Ticks {
     }
 }
 
-/// A line for a report, from the stolen part of each run.
-pub fn describe(stolen: impl Iterator<Item = f64>) -> String {
+/// A line for a report, from the stolen part of each of the `periods`.
+pub fn describe(stolen: impl Iterator<Item = f64>, periods: &str) -> String {
     let stolen: Vec<f64> = stolen.collect();
     let disturbed = stolen.iter().filter(|part| **part > DISTURBED).count();
     format!(
-        "the host took more than {:.0} % of the processors in {disturbed} of {} runs, at most {:.0} %",
+        "the host took more than {:.0} % of the processors in {disturbed} of {} {periods}, at most {:.0} %",
         100.0 * DISTURBED,
         stolen.len(),
         100.0 * stolen.iter().copied().fold(0.0, f64::max)

@@ -206,7 +206,7 @@ fn main() {
 /// Writes galera.txt and galera.json, and prints the table.
 fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
     let ratio = median(ours.iter().zip(theirs).map(|(a, b)| a.tps / b.tps));
-    let stolen = steal::describe(ours.iter().chain(theirs).map(|run| run.stolen));
+    let stolen = steal::describe(ours.iter().chain(theirs).map(|run| run.stolen), "runs");
     let (ours, theirs) = (Run::median(ours), Run::median(theirs));
     let text = format!(
         "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {ratio:.2}\n",

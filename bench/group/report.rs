@@ -95,7 +95,11 @@ pub fn write(
     }
     let _ = writeln!(text, "{}", setups.machines());
     if !runs.is_empty() {
-        let _ = writeln!(text, "{}", steal::describe(runs.iter().map(|r| r.stolen)));
+        let _ = writeln!(
+            text,
+            "{}",
+            steal::describe(runs.iter().map(|r| r.stolen), "runs")
+        );
     }
     let _ = writeln!(
         text,

@@ -1,5 +1,5 @@
 //! A group under pressure: many clients on all members, while one member is paused and resumed again and again. Prints the
-//! transactions of each second, what the members logged in slow ones, and the memory of the coordinators.
+//! transactions of each second, what the host took and the members logged in slow ones, and the memory of the coordinators.
 //!
 //! Adjustable: `BENCH_SECONDS` (600), `BENCH_CLIENTS` (200, on all members together), `BENCH_PAUSED` (the member, 3).
 
@@ -8,6 +8,8 @@
 mod comparison;
 #[path = "../settings.rs"]
 mod settings;
+#[path = "../steal.rs"]
+mod steal;
 
 use comparison::{median, sorted};
 use nix::sys::signal::Signal;
@@ -19,7 +21,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const CONFIGURATION: &str =
     "shared_buffers = 256MB\nmax_connections = 120\nmax_wal_size = 4GB\nlog_line_prefix = '%n '\n";
@@ -57,7 +59,8 @@ fn main() {
 
     let begun = Instant::now();
     let mut memory = Vec::new();
-    std::thread::scope(|scope| {
+    let stolen = std::thread::scope(|scope| {
+        let stolen = scope.spawn(|| stolen_by_second(seconds + WARM_UP));
         let each = clients.div_ceil(group.0.servers.len());
         for server in &group.0.servers {
             let mut load = load(&group.0, server, each, seconds + WARM_UP);
@@ -73,6 +76,7 @@ fn main() {
             std::thread::sleep(WORKS);
             memory.push(coordinators_kb(&group.0));
         }
+        stolen.join().expect("the stolen time")
     });
     let identical = verify::verify(&group.0, Duration::from_secs(120));
     let identical = identical.unwrap_or_else(|e| panic!("{e}"));
@@ -95,6 +99,7 @@ fn main() {
         .filter(is_low)
         .map(|(i, _)| i)
         .collect();
+    println!("{}", steal::describe(stolen.values().copied(), "seconds"));
     println!("transactions a second: median {median:.0}, lowest {lowest:.0}");
     println!(
         "seconds below half of the median: {} of {}: {low:?}",
@@ -104,8 +109,9 @@ fn main() {
     for second in &low {
         let second = first + (WARM_UP + second) as u64;
         println!(
-            "  {:.0} transactions in second {second}:",
-            counted[(second - first) as usize]
+            "  {:.0} transactions in second {second}, with {:.0} % stolen:",
+            counted[(second - first) as usize],
+            100.0 * stolen.get(&second).unwrap_or(&f64::NAN)
         );
         for server in &group.0.servers {
             for line in logged(server, second) {
@@ -151,6 +157,16 @@ fn load(group: &LocalGroup, server: &Server, clients: usize, seconds: usize) -> 
     ]);
     pgbench.stdout(Stdio::null()).stderr(Stdio::null());
     pgbench.spawn().expect("pgbench")
+}
+
+/// The part of the processors that the host takes in each of the next seconds, by Unix time.
+fn stolen_by_second(seconds: usize) -> BTreeMap<u64, f64> {
+    let measure = |_| {
+        let (ticks, now) = (steal::Ticks::now(), UNIX_EPOCH.elapsed().expect("a clock"));
+        std::thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
+        (now.as_secs(), ticks.stolen_since())
+    };
+    (0..seconds).map(measure).collect()
 }
 
 /// What a member logged in a second and in the one before it.
