@@ -51,12 +51,24 @@ impl CommitDelay {
         if self.starved < STARVED_FROM || peak < SIBLINGS_MIN || backlog.bytes >= BYTES_MAX {
             return None;
         }
-        // The other sessions keep the processors busy while the batch is ordered.
-        let missing = (peak * 4 / 5).saturating_sub(backlog.waiting);
+        let missing = batch_size(peak, backlog.is_forwarded).saturating_sub(backlog.waiting);
         let until = self.until.unwrap_or(now + self.longest);
         self.until = (backlog.waiting > 0).then_some(until);
         let left = until.saturating_duration_since(now);
         (missing > 0 && !left.is_zero()).then_some((missing, left))
+    }
+}
+
+/// Number of messages with which a batch goes, if `peak` of them have been on their way at a time.
+fn batch_size(peak: usize, is_forwarded: bool) -> usize {
+    // The other sessions keep the processors busy while the entry is ordered.
+    let entry = peak * 4 / 5;
+    // A message that a follower holds back keeps the leader's entry waiting, and so the sessions of all members. Holding
+    // it saves only one frame.
+    if is_forwarded {
+        entry.div_ceil(2)
+    } else {
+        entry
     }
 }
 
@@ -71,6 +83,7 @@ mod tests {
             waiting,
             under_way,
             bytes: 100,
+            is_forwarded: false,
         }
     }
 
@@ -96,6 +109,23 @@ mod tests {
             delay.awaits(backlog(1, 7), now + LONGEST),
             Some((7, LONGEST))
         );
+    }
+
+    #[test]
+    fn two_batches_of_a_follower_fill_an_entry_and_leave_sessions_at_work() {
+        for sessions in 3..300 {
+            let awaited = |is_forwarded| {
+                let empty = Backlog {
+                    is_forwarded,
+                    ..backlog(0, 0)
+                };
+                let mut delay = after_a_batch(sessions, LONGEST, 0.5);
+                delay.awaits(empty, Instant::now()).expect("a delay").0
+            };
+            let (forwarded, entry) = (awaited(true), awaited(false));
+            assert!((entry..=entry + 1).contains(&(2 * forwarded)), "{sessions}");
+            assert!(2 * forwarded < sessions || sessions == 4, "{sessions}");
+        }
     }
 
     #[test]

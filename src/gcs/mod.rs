@@ -171,6 +171,8 @@ pub struct Backlog {
     pub under_way: usize,
     /// At least the size of those that wait.
     pub bytes: usize,
+    /// Whether they go to the leader next, and not into the log.
+    pub is_forwarded: bool,
 }
 
 /// An engine for group communication.

@@ -429,8 +429,8 @@ impl Gcs for Node {
         let all = self.proposals.backlog();
         Backlog {
             waiting: own.waiting + all.waiting,
-            under_way: all.under_way,
             bytes: own.bytes + all.bytes,
+            ..all
         }
     }
 

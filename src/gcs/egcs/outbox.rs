@@ -68,6 +68,7 @@ impl Outbox {
             waiting: self.items.len() - under_way,
             under_way,
             bytes: self.bytes,
+            is_forwarded: true,
         }
     }
 
@@ -164,6 +165,7 @@ impl Proposals {
             waiting: self.queue.len(),
             under_way: self.under_way,
             bytes: self.bytes,
+            is_forwarded: false,
         }
     }
 
