@@ -10,7 +10,7 @@ use super::changeset::{self, EntryApplier};
 use super::helper::{self, Helper, cause};
 use super::mailbox::{self, Request};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::{Changeset, Contents};
+use crate::changeset::decode::Changeset;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
@@ -25,14 +25,14 @@ const DEPENDENT_MAX: usize = 32;
 impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
     pub(super) fn apply_next(&mut self, first: Request) -> Result<()> {
-        let (gid, contents) = (first.gid, first.contents);
-        if gid <= self.alone_until || contents == Contents::Other {
+        let gid = first.gid;
+        if gid <= self.alone_until || !first.outline.has_only_rows() {
             return self.apply(first);
         }
         let mut dependent = 0;
-        let given = mailbox::consecutive(first, |next| {
+        let given = mailbox::consecutive(first, |first, next| {
             dependent += usize::from(next.depends_on >= gid);
-            next.contents == contents && dependent <= DEPENDENT_MAX
+            dependent <= DEPENDENT_MAX && goes_with(first, next)
         });
         let run = together(&given);
         if run.len() < 2 {
@@ -105,22 +105,26 @@ impl Helper {
     }
 }
 
-/// The changesets at the front that can be applied together. All change only rows; these also come from
-/// the same replication origin, or from none. A single changeset is not examined.
+/// Whether the next changeset changes only rows, too, and has the same replication origin as the first, or none like it.
+fn goes_with(first: &Request, next: &Request) -> bool {
+    let names = [first, next].map(|request| {
+        let replorigin = request.outline.replorigin(&request.changeset);
+        replorigin.map(|found| found.map(|replorigin| replorigin.name))
+    });
+    next.outline.has_only_rows() && matches!(names, [Ok(first), Ok(next)] if first == next)
+}
+
+/// The changesets at the front that fit into a batch. A single changeset is not examined.
 fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
     if given.len() == 1 {
         return Vec::new();
     }
     let mut run = Vec::with_capacity(given.len());
-    let (mut replorigin, mut bytes) = (None, 0);
+    let mut bytes = 0;
     for request in given {
         let Ok(changeset) = changeset::reopen(request) else {
             break;
         };
-        let name = changeset.replorigin().map(|s| s.name);
-        if *replorigin.get_or_insert(name) != name {
-            break;
-        }
         run.push((request, changeset));
         bytes += changeset.entries_bytes();
         if bytes >= ENTRIES_BYTES_MAX {

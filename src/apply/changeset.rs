@@ -84,7 +84,7 @@ pub fn apply(
 
 /// The changeset of a request.
 pub(super) fn reopen(request: &Request) -> Result<Changeset<'_>> {
-    Changeset::reopen(&request.changeset, request.contents).map_err(|e| damaged(&e))
+    Changeset::reopen(&request.changeset, request.outline).map_err(|e| damaged(&e))
 }
 
 /// The entries of a changeset, decompressed if necessary.

@@ -1,7 +1,7 @@
 //! Compressed entries are read back unchanged, and damaged ones are errors.
 
 use super::compress::{BLOCK_BYTES, can_be_blocks, compress, decompress};
-use super::decode::{Changeset, Contents, DecodeError};
+use super::decode::{Changeset, DecodeError};
 use super::encode::Builder;
 use super::fragment::{
     Counted, FRAGMENT_HEADER_BYTES, FragmentHead, FragmentsOf, fragment_header, open,
@@ -99,8 +99,8 @@ proptest! {
         let [c, p] = [&bytes, &plain].map(|bytes| Changeset::parse(bytes).expect("whole"));
         prop_assert_eq!(c.header(), p.header());
         prop_assert_eq!(rebuilt(&c), &plain[..]);
-        prop_assert_eq!(c.contents(), Contents::Rows);
-        let again = Changeset::reopen(&bytes, Contents::Rows).expect("accepted before");
+        prop_assert!(c.outline().has_only_rows());
+        let again = Changeset::reopen(&bytes, c.outline()).expect("accepted before");
         prop_assert_eq!(rebuilt(&again), &plain[..]);
         let (opened, entries) = (c.open().expect("whole"), p.open().expect("whole"));
         prop_assert_eq!(opened.bytes(), entries.bytes());

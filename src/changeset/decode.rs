@@ -2,9 +2,10 @@
 //! copied, and no memory is allocated because of an unchecked length.
 
 use super::compress::{self, Opened, can_be_blocks};
-use super::entry::{Entries, Entry, ReplOrigin};
+use super::entry::ReplOrigin;
 use super::fragment::FragmentList;
 use super::header::{CHECKSUM, FLAG_SCHEMA, Header, MAGIC, VERSION};
+use super::outline::Outline;
 use crate::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX};
 use crate::writeset::key::Keys;
 use crate::writeset::varint;
@@ -72,26 +73,9 @@ pub struct Changeset<'a> {
     header: Header,
     keys: &'a [u8],
     entries: Stored<'a>,
-    beside: Beside<'a>,
-}
-
-/// What [`Changeset::parse`] has found in a changeset. With it, another process need not check the same bytes again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum Contents {
-    /// Changes of rows of tables, and nothing else.
-    Rows,
-    /// Likewise, from a replication origin.
-    RowsOfReplOrigin,
-    /// Anything else, or unknown.
-    Other,
-}
-
-impl From<u8> for Contents {
-    fn from(byte: u8) -> Contents {
-        let mut known = [Contents::Rows, Contents::RowsOfReplOrigin].into_iter();
-        known.find(|c| *c as u8 == byte).unwrap_or(Contents::Other)
-    }
+    outline: Outline,
+    fragments: Option<FragmentList<'a>>,
+    replorigin: Option<ReplOrigin<'a>>,
 }
 
 /// The entries in their encoded form.
@@ -100,40 +84,6 @@ enum Stored<'a> {
     Plain(&'a [u8]),
     /// Compressed blocks, and the size of the entries in them.
     Blocks(&'a [u8], usize),
-}
-
-/// Entries other than rows.
-#[derive(Clone, Copy, Debug, Default)]
-struct Beside<'a> {
-    fragments: Option<FragmentList<'a>>,
-    replorigin: Option<ReplOrigin<'a>>,
-    /// There are others, such as notifications.
-    other: bool,
-}
-
-impl<'a> Beside<'a> {
-    /// Checks all entries.
-    fn look(entries: Entries<'a>) -> Result<Beside<'a>, DecodeError> {
-        let mut beside = Beside::default();
-        for entry in entries {
-            if beside.fragments.is_some() {
-                return Err(DecodeError::Length);
-            }
-            match entry? {
-                Entry::Fragments(list) => beside.fragments = Some(list),
-                Entry::ReplOrigin(_) if beside.replorigin.is_some() => {
-                    return Err(DecodeError::Length);
-                }
-                Entry::ReplOrigin(replorigin) => beside.replorigin = Some(replorigin),
-                entry => beside.other |= !entry.is_about_rows(),
-            }
-        }
-        Ok(beside)
-    }
-
-    fn is_nothing(&self) -> bool {
-        self.fragments.is_none() && self.replorigin.is_none() && !self.other
-    }
 }
 
 impl<'a> Changeset<'a> {
@@ -152,41 +102,35 @@ impl<'a> Changeset<'a> {
         if crc32fast::hash(checked).to_le_bytes() != *crc {
             return Err(DecodeError::Checksum);
         }
-        Self::split(checked, true)
+        Self::split(checked, None)
     }
 
-    /// Finds the parts of bytes that [`Changeset::parse`] has accepted with these `contents`.
-    pub fn reopen(bytes: &'a [u8], contents: Contents) -> Result<Self, DecodeError> {
-        match bytes.get(CHECKSUM.end..) {
-            Some(checked) if contents == Contents::Rows => Self::split(checked, false),
-            _ => Self::parse(bytes),
-        }
+    /// Finds the parts of bytes that [`Changeset::parse`] has accepted with this `outline`.
+    pub fn reopen(bytes: &'a [u8], outline: Outline) -> Result<Self, DecodeError> {
+        let checked = bytes.get(CHECKSUM.end..).ok_or(DecodeError::Length)?;
+        Self::split(checked, Some(outline))
     }
 
-    /// Reads what follows the checksum. Keys and entries are looked at only if it `checks`.
-    fn split(bytes: &'a [u8], checks: bool) -> Result<Self, DecodeError> {
+    /// Reads what follows the checksum. Keys and entries are checked unless their outline is `known`.
+    fn split(bytes: &'a [u8], known: Option<Outline>) -> Result<Self, DecodeError> {
         let (header, are_blocks, keys_bytes, rest) =
             Header::decode(bytes).ok_or(DecodeError::Header)?;
         let (keys, entries) = rest
             .split_at_checked(keys_bytes)
             .ok_or(DecodeError::Length)?;
-        if checks && Keys::new(keys).check().ok_or(DecodeError::Key)? > CHANGESET_KEYS_MAX {
-            return Err(DecodeError::TooBig);
-        }
-        let mut beside = Beside::default();
-        let entries = if are_blocks {
+        let stored = if are_blocks {
             Stored::blocks(entries).ok_or(DecodeError::Block)?
         } else {
-            if checks {
-                beside = Beside::look(Entries::new(entries))?;
-            }
             Stored::Plain(entries)
         };
+        let outline = known.map_or_else(|| check(&header, keys, stored), Ok)?;
         Ok(Changeset {
             header,
             keys,
-            entries,
-            beside,
+            entries: stored,
+            outline,
+            fragments: outline.fragments(entries)?,
+            replorigin: outline.replorigin(entries)?,
         })
     }
 
@@ -231,26 +175,19 @@ impl<'a> Changeset<'a> {
     /// The fragments that precede the entries, if any.
     #[must_use]
     pub fn fragments(&self) -> Option<FragmentList<'a>> {
-        self.beside.fragments
+        self.fragments
     }
 
-    /// What the changeset has. One with fragments or a schema change has more than rows.
+    /// What [`Changeset::reopen`] needs.
     #[must_use]
-    pub fn contents(&self) -> Contents {
-        let changes_schema = self.header.flags & FLAG_SCHEMA != 0;
-        if self.beside.other || self.beside.fragments.is_some() || changes_schema {
-            Contents::Other
-        } else if self.beside.replorigin.is_some() {
-            Contents::RowsOfReplOrigin
-        } else {
-            Contents::Rows
-        }
+    pub fn outline(&self) -> Outline {
+        self.outline
     }
 
     /// The replication origin of the transaction, if it has one.
     #[must_use]
     pub fn replorigin(&self) -> Option<ReplOrigin<'a>> {
-        self.beside.replorigin
+        self.replorigin
     }
 }
 
@@ -263,10 +200,23 @@ impl<'a> Stored<'a> {
     }
 }
 
+/// Checks all keys, and the entries unless they are compressed.
+fn check(header: &Header, keys: &[u8], entries: Stored<'_>) -> Result<Outline, DecodeError> {
+    if Keys::new(keys).check().ok_or(DecodeError::Key)? > CHANGESET_KEYS_MAX {
+        return Err(DecodeError::TooBig);
+    }
+    let mut outline = match entries {
+        Stored::Plain(entries) => Outline::of(entries)?,
+        Stored::Blocks(..) => Outline::default(),
+    };
+    outline.has_more |= header.flags & FLAG_SCHEMA != 0;
+    Ok(outline)
+}
+
 /// Decompresses the blocks of a changeset, which must contain `bytes` bytes of entries about rows.
 pub(super) fn open_blocks(blocks: &[u8], bytes: usize) -> Result<Vec<u8>, DecodeError> {
     let entries = compress::decompress(blocks, bytes)?;
-    if Beside::look(Entries::new(&entries))?.is_nothing() {
+    if Outline::of(&entries)? == Outline::default() {
         Ok(entries)
     } else {
         Err(DecodeError::Block)

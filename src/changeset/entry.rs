@@ -463,6 +463,10 @@ impl<'a> Entries<'a> {
             failed: false,
         }
     }
+
+    pub(super) fn bytes_left(&self) -> usize {
+        self.cursor.bytes.len() - self.cursor.at
+    }
 }
 
 impl<'a> Iterator for Entries<'a> {

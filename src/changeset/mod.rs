@@ -13,6 +13,7 @@ pub mod fragment;
 #[cfg(test)]
 mod fragment_tests;
 pub mod header;
+pub mod outline;
 mod pen;
 pub mod schema;
 pub mod sink;

@@ -1,7 +1,8 @@
-use super::decode::{Changeset, Contents, DecodeError};
+use super::decode::{Changeset, DecodeError};
 use super::encode::Builder;
 use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange};
 use super::header::{CHECKSUM, FLAG_LOCAL_EFFECTS, Header};
+use super::outline::Outline;
 use super::schema::SchemaStep;
 use super::sink::{Full, Sink};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
@@ -98,15 +99,38 @@ pub(super) fn rebuilt(c: &Changeset<'_>) -> Vec<u8> {
 /// If the bytes are accepted, a builder writes the same. (Lists of fragments have only fields with
 /// a fixed size.)
 fn refused_or_canonical(bytes: &[u8]) {
-    if let Ok(c) = Changeset::parse(bytes)
-        && c.fragments().is_none()
-    {
+    let Ok(c) = Changeset::parse(bytes) else {
+        return;
+    };
+    let again = reopened(bytes, &c);
+    if c.fragments().is_none() {
         assert_eq!(rebuilt(&c), bytes);
-        let again = Changeset::reopen(bytes, c.contents()).expect("accepted before");
         assert_eq!(rebuilt(&again), bytes);
-        assert_eq!(again.replorigin(), c.replorigin());
-        assert_eq!(again.contents(), c.contents());
     }
+}
+
+/// The changeset as a helper gets it. It finds what the entries say.
+fn reopened<'a>(bytes: &'a [u8], parsed: &Changeset<'a>) -> Changeset<'a> {
+    let outline = Outline::from_bits(parsed.outline().to_bits());
+    assert_eq!(outline, parsed.outline());
+    let again = Changeset::reopen(bytes, outline).expect("accepted before");
+    let Ok(opened) = parsed.open() else {
+        return again;
+    };
+    let (mut replorigin, mut fragments) = (None, None);
+    for entry in opened.entries() {
+        match entry.expect("checked") {
+            Entry::ReplOrigin(found) => replorigin = Some(found),
+            Entry::Fragments(found) => fragments = Some(found),
+            _ => {}
+        }
+    }
+    assert_eq!(
+        (again.replorigin(), again.fragments()),
+        (replorigin, fragments)
+    );
+    assert_eq!(outline.replorigin(bytes), Ok(replorigin));
+    again
 }
 
 pub(super) fn row<'a>(natts: u16, bitmap: Option<&'a [u8]>, data: &'a [u8]) -> TupleBytes<'a> {
@@ -255,18 +279,15 @@ fn what_rows_have_in_indexes_is_said_with_them() {
 }
 
 #[test]
-fn contents_tell_rows_from_more() {
-    for (bytes, contents) in [
-        (indexed(), Contents::Rows),
-        (of_replorigin(), Contents::RowsOfReplOrigin),
-        (notifications(), Contents::Other),
-        (schema_changes(), Contents::Other),
+fn an_outline_tells_rows_from_more() {
+    for (bytes, has_only_rows) in [
+        (indexed(), true),
+        (of_replorigin(), true),
+        (notifications(), false),
+        (schema_changes(), false),
     ] {
-        assert_eq!(
-            Changeset::parse(&bytes).expect("whole").contents(),
-            contents
-        );
-        assert_eq!(Contents::from(contents as u8), contents);
+        let outline = Changeset::parse(&bytes).expect("whole").outline();
+        assert_eq!(outline.has_only_rows(), has_only_rows);
         refused_or_canonical(&bytes);
     }
 }
@@ -456,7 +477,7 @@ fn schema_changes() -> Vec<u8> {
 fn steps_of_schema_changes_are_read_back() {
     let bytes = schema_changes();
     let c = Changeset::parse(&bytes).expect("whole");
-    assert_eq!(c.contents(), Contents::Other);
+    assert!(!reopened(&bytes, &c).outline().has_only_rows());
     let opened = c.open().expect("whole");
     let seen: Vec<Entry<'_>> = opened.entries().map(|e| e.expect("whole")).collect();
     assert_eq!(seen, schema_steps().map(Entry::Schema));
@@ -918,10 +939,12 @@ proptest! {
         keys in prop::collection::vec(any::<u8>(), 0..40),
         entries in prop::collection::vec(any::<u8>(), 0..40),
         cut: prop::sample::Index,
+        places in [0..50u64, 0..50u64],
     ) {
         let bytes = whole(Builder::new(keys, entries));
+        let outlines = [0, places[0] << 1, places[1] << 32].map(Outline::from_bits);
         for bytes in [&bytes[..], &bytes[..cut.index(bytes.len())]] {
-            if let Ok(changeset) = Changeset::reopen(bytes, Contents::Rows) {
+            for changeset in outlines.iter().flat_map(|outline| Changeset::reopen(bytes, *outline)) {
                 prop_assert!(changeset.keys().count() <= bytes.len());
             }
         }

@@ -196,7 +196,7 @@ impl Coordinator {
                 }
             }
         };
-        let header = changeset.header();
+        let (header, outline) = (changeset.header(), changeset.outline());
         if header.isolation == ISOLATION_SERIALIZABLE {
             // Writers learn of the search even if this transaction now fails because of them. So a
             // retry can pass.
@@ -262,6 +262,7 @@ impl Coordinator {
             let passed = Passed {
                 ticket: worker,
                 changeset: bytes,
+                outline,
                 depends_on,
                 origin,
                 fragments,
@@ -280,7 +281,7 @@ impl Coordinator {
         let work = Work {
             depends_on,
             origin,
-            contents: changeset.contents(),
+            outline,
             payload: Payload::Memory(bytes),
             fragments,
             replay_for: ticket.filter(|_| !detached),

@@ -23,7 +23,7 @@ use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
 use super::open_transactions::Place;
 use super::streaming::StreamedApplies;
-use crate::changeset::decode::Contents;
+use crate::changeset::outline::Outline;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::imsg::message::{ApplyRequest, ToHelper};
@@ -43,7 +43,7 @@ pub struct Work {
     /// Member on which the transaction ran.
     pub origin: MemberId,
     /// What the changeset has.
-    pub contents: Contents,
+    pub outline: Outline,
     /// The changeset, or its place in the log.
     pub payload: Payload,
     /// Places of the fragments in the log. A fragment is read when the helper asks for it.
@@ -408,7 +408,7 @@ impl Dispatch {
             gid,
             depends_on: work.depends_on,
             origin: work.origin,
-            contents: work.contents,
+            outline: work.outline,
             changeset: changeset.clone(),
         });
         out.push(Effect::ToHelper { helper, message });

@@ -5,6 +5,7 @@
 //! same step. A sent message waits for its delivery, and a passed one for its turn to commit.
 
 use super::open_transactions::Place as Fragment;
+use crate::changeset::outline::Outline;
 use crate::ids::{Gid, MemberId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -93,6 +94,8 @@ pub struct Passed {
     pub ticket: Ticket,
     /// The changeset.
     pub changeset: Bytes,
+    /// What it has.
+    pub outline: Outline,
     /// Highest lower GID with a conflicting key.
     pub depends_on: Gid,
     /// This member.

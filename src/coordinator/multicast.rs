@@ -6,7 +6,6 @@ use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::{Abandoned, Ahead, Asker, Passed, Ticket};
 use super::message::{self, ENVELOPE_BYTES};
 use super::step::Coordinator;
-use crate::changeset::decode::Contents;
 use crate::changeset::fragment::{FragmentsOf, fragment_head};
 use crate::gcs::Refused;
 use crate::group_state::GroupState;
@@ -143,6 +142,7 @@ impl Coordinator {
             Abandoned::Passed(gid, passed) => {
                 let Passed {
                     changeset,
+                    outline,
                     depends_on,
                     origin,
                     fragments,
@@ -152,7 +152,7 @@ impl Coordinator {
                 let work = Work {
                     depends_on,
                     origin,
-                    contents: Contents::Other,
+                    outline,
                     payload,
                     fragments,
                     replay_for: Some(ticket),

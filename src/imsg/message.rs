@@ -2,7 +2,7 @@
 
 use super::pool::Chain;
 use super::queue::Words;
-use crate::changeset::decode::Contents;
+use crate::changeset::outline::Outline;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 
@@ -227,7 +227,7 @@ pub struct ApplyRequest<Content = Chain> {
     /// Member on which the transaction ran.
     pub origin: MemberId,
     /// What the coordinator has found in it.
-    pub contents: Contents,
+    pub outline: Outline,
     /// Header, writeset and entries. The helper frees the chain.
     pub changeset: Content,
 }
@@ -317,7 +317,7 @@ impl<Content> ToHelper<Content> {
                 gid: request.gid,
                 depends_on: request.depends_on,
                 origin: request.origin,
-                contents: request.contents,
+                outline: request.outline,
                 changeset: place(&request.changeset)?,
             }),
             &ToHelper::Fragment {
@@ -577,10 +577,10 @@ impl From<ToHelper> for Words {
             ToHelper::Apply(request) => {
                 let [a, b, c] = chain_words(request.changeset);
                 words![
-                    1,
+                    1 | u64::from(request.origin.0) << 32,
                     request.gid.0,
                     request.depends_on.0,
-                    u64::from(request.origin.0) | (request.contents as u64) << u16::BITS,
+                    request.outline.to_bits(),
                     a,
                     b,
                     c
@@ -632,12 +632,12 @@ impl TryFrom<Words> for HelperWork {
 impl TryFrom<Words> for ToHelper {
     type Error = BadMessage;
     fn try_from(w: Words) -> Result<Self, BadMessage> {
-        Ok(match w[0] {
+        Ok(match w[0] as u32 {
             1 => Self::Apply(ApplyRequest {
                 gid: Gid(w[1]),
                 depends_on: Gid(w[2]),
-                origin: MemberId(w[3] as u16),
-                contents: Contents::from((w[3] >> u16::BITS) as u8),
+                origin: MemberId((w[0] >> 32) as u16),
+                outline: Outline::from_bits(w[3]),
                 changeset: chain_of([w[4], w[5], w[6]]),
             }),
             2 => Self::Fragment {
@@ -767,7 +767,7 @@ mod tests {
                 gid,
                 depends_on: Gid(1),
                 origin: MemberId(9),
-                contents: Contents::RowsOfReplOrigin,
+                outline: Outline::from_bits(u64::MAX - 2),
                 changeset,
             }),
             ToHelper::StreamBegin {

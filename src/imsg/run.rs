@@ -1,13 +1,13 @@
 //! A run: several changesets for one helper, in one chain and one imessage. Most changesets have a small part of a block.
 
 use super::message::ApplyRequest;
-use crate::changeset::decode::Contents;
+use crate::changeset::outline::Outline;
 use crate::changeset::sink::{Full, Sink};
 use crate::ids::{Gid, MemberId};
 use bytes::{Buf, BufMut, Bytes};
 
-/// Bytes before each changeset: its GID, the GID that it depends on, its origin, its contents and its length.
-pub const HEADER_BYTES: usize = 8 + 8 + 2 + 1 + 4;
+/// Bytes before each changeset: its GID, the GID that it depends on, its origin, its outline and its length.
+pub const HEADER_BYTES: usize = 8 + 8 + 2 + 8 + 4;
 
 /// Appends a changeset to a run. After an error the run is of no use.
 pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), Full> {
@@ -16,7 +16,7 @@ pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), 
     rest.put_u64_ne(request.gid.0);
     rest.put_u64_ne(request.depends_on.0);
     rest.put_u16_ne(request.origin.0);
-    rest.put_u8(request.contents as u8);
+    rest.put_u64_ne(request.outline.to_bits());
     rest.put_u32_ne(request.changeset.len() as u32);
     run.append(&header)?;
     run.append(&request.changeset)
@@ -29,13 +29,14 @@ pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), 
 pub fn take(run: &mut Bytes) -> Option<ApplyRequest<Bytes>> {
     run.has_remaining().then(|| {
         let (gid, depends_on) = (Gid(run.get_u64_ne()), Gid(run.get_u64_ne()));
-        let (origin, contents) = (MemberId(run.get_u16_ne()), Contents::from(run.get_u8()));
+        let origin = MemberId(run.get_u16_ne());
+        let outline = Outline::from_bits(run.get_u64_ne());
         let length = run.get_u32_ne();
         ApplyRequest {
             gid,
             depends_on,
             origin,
-            contents,
+            outline,
             changeset: run.split_to(length as usize),
         }
     })
@@ -53,7 +54,7 @@ mod tests {
                 gid: Gid(gid),
                 depends_on: Gid(depends_on),
                 origin: MemberId(origin),
-                contents: Contents::from(gid as u8 % 3),
+                outline: Outline::from_bits(gid ^ depends_on),
                 changeset: Bytes::from(bytes),
             };
             let sent: Vec<_> = all.into_iter().map(request).collect();

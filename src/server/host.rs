@@ -19,7 +19,7 @@ use crate::gcs::egcs::tls::Trust;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
 use crate::imsg::members::{MemberRow, OpenRow};
-use crate::imsg::message::{ToCoordinator, ToHelper, ToWorker};
+use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorker};
 use crate::imsg::queue::Words;
 use crate::imsg::{Chain, Control, Shared, SlotNo, wake};
 use crate::pg::guard::{self, PgError, Result};
@@ -451,7 +451,7 @@ impl Host for PgHost {
         if let ToHelper::Apply(request) = &message
             && u32::from(request.origin.0) == self.control().member.load(Ordering::Relaxed)
         {
-            take_down(&request.changeset);
+            take_down(request);
         }
         if let Err(reason) = self.outbox.queue(helper, message) {
             self.broken = Some(reason);
@@ -663,8 +663,9 @@ pub(super) fn is_reloaded(seen: &mut u32) -> bool {
 
 /// Records that a helper commits a transaction of this server. PostgreSQL will show the
 /// transaction's own id as rolled back.
-fn take_down(changeset: &[u8]) {
-    let xid = Changeset::parse(changeset).map_or(0, |c| c.header().xid);
+fn take_down(request: &ApplyRequest<Bytes>) {
+    let changeset = Changeset::reopen(&request.changeset, request.outline);
+    let xid = changeset.map_or(0, |c| c.header().xid);
     if xid == 0 {
         return;
     }

@@ -84,6 +84,42 @@ fn what_waits_is_applied_together_and_ends_the_same() {
 }
 
 #[test]
+fn changesets_go_together_only_with_those_of_their_replication_origin() {
+    const TURNS: i64 = 60;
+    const EACH: i64 = 10;
+    let group = group("behind-origins", 3, TABLES);
+    let mut clients = [Some("a"), Some("b"), None].map(|replorigin| {
+        let mut client = group.client(1);
+        if let Some(name) = replorigin {
+            for function in ["create", "session_setup"] {
+                let sql = format!("SELECT pg_replication_origin_{function}('{name}')");
+                client.batch_execute(&sql).expect(function);
+            }
+        }
+        (client, replorigin.is_some())
+    });
+    let (transactions, local) = behind(&group, || {
+        for n in 0..TURNS * EACH {
+            let (client, has_replorigin) = &mut clients[(n / EACH % 3) as usize];
+            let mut sql = format!("INSERT INTO keyless VALUES ({n});");
+            if *has_replorigin {
+                sql += &format!("SELECT pg_replication_origin_xact_setup('1/{n}', now())");
+            }
+            client.batch_execute(&sql).expect("a row");
+        }
+    });
+    group.assert_identical();
+    assert!(
+        (TURNS..transactions / 2).contains(&local),
+        "{local} of {transactions}"
+    );
+    let sql = "SELECT string_agg(external_id || ' ' || remote_lsn, ', ' ORDER BY external_id) FROM pg_replication_origin_status";
+    let positions: String = query_one(group.member(2).expect("member"), &group.database, sql)
+        .unwrap_or_else(|e| panic!("{e}"));
+    assert_eq!(positions, "a 1/579, b 1/589");
+}
+
+#[test]
 fn a_busy_row_gets_few_versions_in_one_transaction() {
     let group = group("behind-busy", 3, TABLES);
     let mut client = group.client(1);

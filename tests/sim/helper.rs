@@ -3,7 +3,6 @@
 use crate::database::Owner;
 use crate::model::{self, Change};
 use bytes::Bytes;
-use postgres_r::changeset::decode::Contents;
 use postgres_r::changeset::fragment::{Counted, fragment_head};
 use postgres_r::ids::Gid;
 use postgres_r::imsg::message::{self, ToHelper};
@@ -81,7 +80,7 @@ impl Helper {
         );
         let (_, fragments, rest) = model::decode(&message.changeset);
         assert!(
-            message.contents == Contents::Other || fragments.is_empty(),
+            !message.outline.has_only_rows() || fragments.is_empty(),
             "GID {gid} has fragments, and its helper is told that it has only rows"
         );
         let mut request = ApplyRequest {
