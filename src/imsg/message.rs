@@ -632,8 +632,9 @@ impl TryFrom<Words> for HelperWork {
 impl TryFrom<Words> for ToHelper {
     type Error = BadMessage;
     fn try_from(w: Words) -> Result<Self, BadMessage> {
-        Ok(match w[0] as u32 {
-            1 => Self::Apply(ApplyRequest {
+        Ok(match w[0] {
+            // The first word also has the origin.
+            first if first & !(u64::from(u16::MAX) << 32) == 1 => Self::Apply(ApplyRequest {
                 gid: Gid(w[1]),
                 depends_on: Gid(w[2]),
                 origin: MemberId((w[0] >> 32) as u16),
@@ -676,6 +677,9 @@ mod tests {
         }
         assert!(M::try_from([99; 7]).is_err());
         assert!(M::try_from([0; 7]).is_err());
+        for first in [1 | 1 << 48, 2 | 1 << 32] {
+            assert!(M::try_from([first, 0, 0, 0, 0, 0, 0]).is_err());
+        }
     }
 
     #[test]
