@@ -13,14 +13,10 @@ const WIDTH: u16 = 10;
 const SLOTS: u16 = 600;
 
 /// The first port of a slot. Blocks of ports for clients alternate with blocks for group traffic.
-const fn base(slot: u16) -> u16 {
+fn base(slot: u16) -> u16 {
     let offset = slot * WIDTH;
     FIRST + offset / GROUP_PORT_OFFSET * 2 * GROUP_PORT_OFFSET + offset % GROUP_PORT_OFFSET
 }
-
-// No slot reaches into a block for group traffic, or into the ports that Linux gives to clients.
-const _: () = assert!(GROUP_PORT_OFFSET.is_multiple_of(WIDTH));
-const _: () = assert!(base(SLOTS - 1) + WIDTH + GROUP_PORT_OFFSET <= 32_768);
 
 /// The ports on which members may listen.
 fn ports(base: u16) -> impl Iterator<Item = u16> {
@@ -41,4 +37,15 @@ pub fn take() -> u16 {
     let mut locks = LOCKS.lock().expect("nothing fails while it is locked");
     locks.push(lock);
     base
+}
+
+#[test]
+fn no_port_belongs_to_two_groups() {
+    let mut seen = std::collections::BTreeSet::new();
+    for base in (0..SLOTS).map(base) {
+        for port in ports(base).chain([base + WIDTH - 1]) {
+            assert!(seen.insert(port), "{port} is in two slots");
+            assert!(port < 32_768, "Linux may give {port} to a client");
+        }
+    }
 }
