@@ -382,11 +382,7 @@ impl Host for PgHost {
     }
 
     fn collect(&mut self, out: &mut VecDeque<Event>) {
-        let mut spoke = Vec::new();
-        wake::take_dirty(self.shared, |slot| spoke.push(slot));
-        for slot in spoke {
-            self.drain(slot, out);
-        }
+        wake::take_dirty(self.shared, |slot| self.drain(slot, out));
         for helper in self.helpers.take_ended() {
             self.helper_gone(helper, out);
         }

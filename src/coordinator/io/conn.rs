@@ -6,12 +6,13 @@
 
 use super::backend::{Backend, ConnId, Op, Token};
 use super::gather::{Gather, PIECES_MAX};
-use super::net;
+use super::net::{self, NoWait};
 use crate::gcs::egcs::auth::{AuthError, FRAME_HEADER_BYTES, Handshake, Session};
 use crate::gcs::egcs::tls::{self, Channel, Credentials};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::{HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS};
 use bytes::{Buf, Bytes, BytesMut};
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
@@ -20,7 +21,7 @@ use std::rc::Rc;
 
 /// Maximum number of bytes that one operation receives.
 const RECV_BYTES: usize = 64 << 10;
-/// Payloads up to this size are copied. Otherwise a short one would keep a large buffer in memory.
+/// Received payloads up to this size are copied. Otherwise a short one would keep a large buffer in memory.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// Bytes after which no more is encrypted at once.
 const SEAL_BYTES: usize = 256 << 10;
@@ -222,7 +223,7 @@ impl Conn {
         buf: Vec<u8>,
         result: io::Result<usize>,
         known: &dyn Fn(MemberId) -> Incarnation,
-        out: &mut Vec<Arrived>,
+        out: &mut SmallVec<[Arrived; 4]>,
     ) -> Result<(), Closed> {
         let n = result.map_err(Closed::Io)?;
         if n == 0 {
@@ -294,8 +295,7 @@ impl Conn {
         let opened = channel.open(bytes, &mut self.inbox);
         if opened.is_err() {
             // The reason for the other end. If it can't be sent at once, it is lost.
-            let mut last = Gather::new(vec![channel.seal(&[]).into()]);
-            let _ = net::send_some(&self.socket, &mut last);
+            channel.seal_into(&[], &mut NoWait(&self.socket));
         } else if let Stage::Shaking(handshake) = &mut self.stage
             && let Some(binding) = channel.binding()
         {
@@ -309,17 +309,10 @@ impl Conn {
         let Stage::Up(session) = &mut self.stage else {
             unreachable!("frames are for authenticated peers")
         };
-        let copied = payload.len() <= COPY_BYTES_MAX;
-        let mut frame =
-            Vec::with_capacity(session.header_bytes() + if copied { payload.len() } else { 0 });
-        session.seal(&payload, &mut frame);
-        if copied {
-            frame.extend_from_slice(&payload);
-            self.push(frame.into());
-        } else {
-            self.push(frame.into());
-            self.push(payload);
-        }
+        let mut header = Vec::with_capacity(session.header_bytes());
+        session.seal(&payload, &mut header);
+        self.push(header.into());
+        self.push(payload);
         if self.out_bytes > self.out_bytes_max {
             return Err(Closed::Full);
         }
@@ -340,15 +333,11 @@ impl Conn {
             let socket = self.socket.clone();
             backend.submit(Token::Recv(self.id), Op::Recv { socket, buf });
         }
-        while self.sending == 0 {
-            let mut data = Gather::new(self.next_bytes());
-            if data.left() == 0 {
-                return;
-            }
+        while self.sending == 0 && self.has_output() {
             self.idle = 0;
             // The socket's buffer usually has room. Then there is no operation whose end wakes the
             // loop. After an error the operation fails, too, and reports it.
-            let _ = net::send_some(&self.socket, &mut data);
+            let data = self.send_at_once();
             if data.left() > 0 {
                 self.sending = data.left();
                 self.out_bytes += self.sending;
@@ -358,15 +347,23 @@ impl Conn {
         }
     }
 
-    /// Takes out what is to be sent next.
-    fn next_bytes(&mut self) -> Vec<Bytes> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        let can_send = match &self.link {
+    fn carries_content(&self) -> bool {
+        match &self.link {
             Link::Unknown { .. } => false,
             Link::Plain => true,
             Link::Encrypted(channel) => channel.is_up(),
-        };
-        while can_send && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
+        }
+    }
+
+    fn has_output(&self) -> bool {
+        !self.outbox.is_empty() && self.carries_content()
+            || matches!(&self.link, Link::Encrypted(channel) if channel.wants_write())
+    }
+
+    /// Sends the next bytes, and returns those of them that the socket does not take.
+    fn send_at_once(&mut self) -> Gather {
+        let (mut taken, mut bytes) = (SmallVec::<[Bytes; 4]>::new(), 0);
+        while self.carries_content() && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
             let Some(piece) = self.outbox.pop_front() else {
                 break;
             };
@@ -374,9 +371,16 @@ impl Conn {
             taken.push(piece);
         }
         self.out_bytes -= bytes;
-        match &mut self.link {
-            Link::Encrypted(channel) => vec![channel.seal(&taken).into()],
-            _ => taken,
+        let Link::Encrypted(channel) = &mut self.link else {
+            let mut data = Gather::new(taken.into_vec());
+            let _ = net::send_some(&self.socket, &mut data);
+            return data;
+        };
+        channel.seal_into(&taken, &mut NoWait(&self.socket));
+        if channel.wants_write() {
+            Gather::new(vec![channel.seal(&[]).into()])
+        } else {
+            Gather::default()
         }
     }
 

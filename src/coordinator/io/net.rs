@@ -1,11 +1,10 @@
 //! Creates sockets with the options that the backends need, and sends without waiting.
 
 use super::gather::Gather;
-use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockType, SockaddrStorage, bind, sendmsg, socket,
 };
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 
@@ -56,6 +55,24 @@ pub fn prepare(stream: &TcpStream, nonblocking: bool) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
+/// Writes to a socket without waiting, even if the socket blocks.
+pub struct NoWait<'a>(pub &'a TcpStream);
+
+impl Write for NoWait<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        let flags = MsgFlags::MSG_NOSIGNAL | MsgFlags::MSG_DONTWAIT;
+        Ok(sendmsg::<()>(self.0.as_raw_fd(), pieces, &[], flags, None)?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Sends until the socket's buffer has no more room.
 ///
 /// # Errors
@@ -63,12 +80,11 @@ pub fn prepare(stream: &TcpStream, nonblocking: bool) -> io::Result<()> {
 pub fn send_some(socket: &TcpStream, data: &mut Gather) -> io::Result<()> {
     while data.left() > 0 {
         let pieces: Vec<IoSlice> = data.pieces().map(IoSlice::new).collect();
-        let flags = MsgFlags::MSG_NOSIGNAL | MsgFlags::MSG_DONTWAIT;
-        match sendmsg::<()>(socket.as_raw_fd(), &pieces, &[], flags, None) {
+        match NoWait(socket).write_vectored(&pieces) {
             Ok(n) => data.advance(n),
-            Err(Errno::EINTR) => {}
-            Err(Errno::EAGAIN) => break,
-            Err(e) => return Err(e.into()),
+            Err(e) if e.kind() == ErrorKind::Interrupted => {}
+            Err(e) if e.kind() == ErrorKind::WouldBlock => break,
+            Err(e) => return Err(e),
         }
     }
     Ok(())

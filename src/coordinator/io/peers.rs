@@ -13,6 +13,7 @@ use crate::gcs::{Input, View};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::HALF_OPEN_MAX;
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -206,7 +207,7 @@ impl Peers {
                 (id, self.conns.get_mut(&id).map(|c| c.sent(result)))
             }
             (Token::Recv(id), Outcome::Received { buf, result }) => {
-                let mut arrived = Vec::new();
+                let mut arrived = SmallVec::new();
                 let lives = &self.lives;
                 let known = |m: MemberId| match m.0 {
                     0 => Incarnation(now()),

@@ -21,6 +21,7 @@ use rustls::{
     AlertDescription, CertificateError, ClientConnection, Connection, DigitallySignedStruct, Error,
     RootCertStore, ServerConnection, SignatureScheme,
 };
+use smallvec::SmallVec;
 use std::fmt;
 use std::io::{self, IoSlice, Read, Write};
 use std::path::{Path, PathBuf};
@@ -333,19 +334,29 @@ impl Channel {
         Ok(())
     }
 
+    /// Whether the channel itself has something to send.
+    #[must_use]
+    pub fn wants_write(&self) -> bool {
+        self.0.wants_write()
+    }
+
     /// Encrypts content. Returns all bytes that must be sent now.
     pub fn seal(&mut self, content: &[Bytes]) -> Vec<u8> {
+        let mut sealed = Vec::new();
+        self.seal_into(content, &mut sealed);
+        sealed
+    }
+
+    /// Encrypts content, and writes what must be sent now. What `out` does not take comes first in the next call.
+    pub fn seal_into(&mut self, content: &[Bytes], out: &mut dyn Write) {
         let bytes: usize = content.iter().map(Bytes::len).sum();
         if bytes > 0 {
-            let slices: Vec<IoSlice> = content.iter().map(|piece| IoSlice::new(piece)).collect();
+            let slices: SmallVec<[IoSlice; 4]> = content.iter().map(|p| IoSlice::new(p)).collect();
             // Without a limit, all of it is taken.
             let taken = self.0.writer().write_vectored(&slices);
             debug_assert!(matches!(taken, Ok(n) if n == bytes));
         }
-        // Writing into memory does not fail.
-        let mut sealed = Vec::with_capacity(bytes + bytes / 512 + 64);
-        while self.0.wants_write() && self.0.write_tls(&mut sealed).is_ok() {}
-        sealed
+        while self.0.wants_write() && matches!(self.0.write_tls(out), Ok(1..)) {}
     }
 }
 

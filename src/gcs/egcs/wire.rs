@@ -11,6 +11,7 @@ use crate::limits::{
 };
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfChangeType, Message, MessageType};
+use smallvec::{SmallVec, smallvec};
 
 /// Maximum size of the context of a heartbeat or a vote.
 const CONTEXT_BYTES_MAX: usize = 64;
@@ -62,6 +63,17 @@ pub enum Frame {
 }
 
 impl Frame {
+    /// Room that frames need as a rule, so that their messages are copied only once.
+    fn size_hint(&self) -> usize {
+        let with_fields = |bytes: &Bytes| bytes.len() + 32;
+        let content: usize = match self {
+            Self::Raft(m) => m.entries.iter().map(|e| with_fields(&e.data)).sum(),
+            Self::Forward { payloads, .. } => payloads.iter().map(with_fields).sum(),
+            _ => 0,
+        };
+        content + 2 * CONTEXT_BYTES_MAX
+    }
+
     /// Appends the encoded frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
@@ -388,11 +400,12 @@ const WHOLE: u8 = 0;
 const PART: u8 = 1;
 
 /// Splits a frame into pieces of at most [`FRAME_PART_BYTES`] and a small header.
-pub fn pieces(frame: &Frame, number: u32) -> Vec<Bytes> {
-    let mut out = vec![WHOLE];
+pub fn pieces(frame: &Frame, number: u32) -> SmallVec<[Bytes; 1]> {
+    let mut out = Vec::with_capacity(1 + frame.size_hint());
+    out.push(WHOLE);
     frame.encode(&mut out);
     if out.len() <= FRAME_PART_BYTES {
-        return vec![out.into()];
+        return smallvec![out.into()];
     }
     let parts = (out.len() - 1).div_ceil(FRAME_PART_BYTES);
     out[1..]
