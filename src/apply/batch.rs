@@ -10,11 +10,12 @@ use super::changeset::{self, EntryApplier};
 use super::helper::{self, Helper, cause};
 use super::mailbox::{self, Request};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::Changeset;
+use crate::changeset::decode::{Changeset, DecodeError};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{elog, sys, transaction};
+use std::ffi::CStr;
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all decompressed at once.
 const ENTRIES_BYTES_MAX: usize = 4 << 20;
@@ -29,15 +30,20 @@ impl Helper {
         if gid <= self.alone_until || !first.outline.has_only_rows() {
             return self.apply(first);
         }
+        let Ok(name) = replorigin_name(&first) else {
+            return self.apply(first);
+        };
         let mut dependent = 0;
-        let given = mailbox::consecutive(first, |first, next| {
+        let given = mailbox::consecutive(first.clone(), |next| {
             dependent += usize::from(next.depends_on >= gid);
-            dependent <= DEPENDENT_MAX && goes_with(first, next)
+            dependent <= DEPENDENT_MAX
+                && next.outline.has_only_rows()
+                && replorigin_name(next) == Ok(name)
         });
         let run = together(&given);
         if run.len() < 2 {
             mailbox::put_back(&given[1..]);
-            return self.apply(given[0].clone());
+            return self.apply(first);
         }
         let (tried, rest) = given.split_at(run.len());
         mailbox::put_back(rest);
@@ -105,13 +111,9 @@ impl Helper {
     }
 }
 
-/// Whether the next changeset changes only rows, too, and has the same replication origin as the first, or none like it.
-fn goes_with(first: &Request, next: &Request) -> bool {
-    let names = [first, next].map(|request| {
-        let replorigin = request.outline.replorigin(&request.changeset);
-        replorigin.map(|found| found.map(|replorigin| replorigin.name))
-    });
-    next.outline.has_only_rows() && matches!(names, [Ok(first), Ok(next)] if first == next)
+fn replorigin_name(request: &Request) -> std::result::Result<Option<&CStr>, DecodeError> {
+    let found = request.outline.replorigin(&request.changeset)?;
+    Ok(found.map(|replorigin| replorigin.name))
 }
 
 /// The changesets at the front that fit into a batch. A single changeset is not examined.

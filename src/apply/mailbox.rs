@@ -55,18 +55,18 @@ pub(super) fn is_empty() -> bool {
     with_inbox(|inbox| inbox.is_empty())
 }
 
-/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs that are `wanted` with it.
+/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs that are `wanted`.
 pub(super) fn consecutive(
     first: Request,
-    mut wanted: impl FnMut(&Request, &Request) -> bool,
+    mut wanted: impl FnMut(&Request) -> bool,
 ) -> Vec<Request> {
     with_inbox(|inbox| {
         let mut requests = Vec::new();
         let mut gid = first.gid.next();
         requests.push(first);
-        while let Some(ToHelper::Apply(request)) = inbox.pop_front_if(
-            |next| matches!(next, ToHelper::Apply(r) if r.gid == gid && wanted(&requests[0], r)),
-        ) {
+        while let Some(ToHelper::Apply(request)) = inbox
+            .pop_front_if(|next| matches!(next, ToHelper::Apply(r) if r.gid == gid && wanted(r)))
+        {
             requests.push(request);
             gid = gid.next();
         }
