@@ -17,7 +17,7 @@ use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::{FLAG_SCHEMA, Header};
 use crate::ids::{Gid, Oid};
 use crate::pg::guard::Result;
-use crate::pg::heap::{Context, internal};
+use crate::pg::heap::{Context, PerRow, internal};
 use crate::pg::victim::Cause;
 use crate::pg::{large_object, notify, transaction};
 use std::cell::Cell;
@@ -137,8 +137,8 @@ pub(super) struct EntryApplier<'c> {
     run: Run<'c>,
     /// Consecutive inserts, which go to the heap together; likewise `updates`. Only one of the two
     /// lists has rows at a time.
-    inserts: Vec<NewRow<'c>>,
-    updates: Vec<Update<'c>>,
+    inserts: PerRow<NewRow<'c>>,
+    updates: PerRow<Update<'c>>,
 }
 
 impl<'c> EntryApplier<'c> {

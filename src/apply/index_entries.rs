@@ -6,7 +6,7 @@ use super::sorted_entries::SortedEntries;
 use super::tables::{Computations, Index, Table};
 use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::Result;
-use crate::pg::heap::{Indexes, Slot};
+use crate::pg::heap::{Indexes, PerRow, Slot};
 use crate::pg::index::{Computed, Target, UniqueCheck};
 use crate::pg::relation;
 use crate::pg::tuple::check;
@@ -105,7 +105,7 @@ fn insert(
     } else if index.is_btree
         && (check == UniqueCheck::No || check == UniqueCheck::Now && slots.len() > 1)
     {
-        let mut entries = Vec::new();
+        let mut entries = PerRow::new();
         target.form_entries(slots, computed, false, &mut entries)?;
         target.insert_formed(&entries)
     } else {

@@ -10,7 +10,7 @@ use crate::capture::row_hashes;
 use crate::changeset::entry::{IndexEntries, SequenceChange};
 use crate::ids::Oid;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::{self, Context, Indexes, Outcome, Snapshot, internal};
+use crate::pg::heap::{self, Context, Indexes, Outcome, PerRow, Snapshot, internal};
 use crate::pg::relation::Tuple;
 use crate::pg::sys;
 use crate::pg::transaction;
@@ -18,6 +18,7 @@ use crate::pg::trigger::{self, Event, When};
 use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
 use crate::row::layout::Span;
 use crate::row::tuple::TupleBytes;
+use smallvec::SmallVec;
 use std::collections::HashSet;
 
 /// How often a row that has moved is looked up again. Each time, another transaction must have
@@ -58,8 +59,9 @@ pub struct Applier<'t> {
     /// OIDs of triggers that took too long. They are not fired again.
     pub(super) overdue: HashSet<u32>,
     pub(super) spans: Vec<Span>,
+    pub(super) columns: Columns,
     pub(super) buffers: Vec<TupleBuffer>,
-    values: Vec<Option<sys::Datum>>,
+    values: SmallVec<[Option<sys::Datum>; 4]>,
 }
 
 impl<'t> Applier<'t> {
@@ -81,8 +83,9 @@ impl<'t> Applier<'t> {
             failed: HashSet::new(),
             overdue: HashSet::new(),
             spans: Vec::new(),
+            columns: Columns::default(),
             buffers: Vec::new(),
-            values: Vec::new(),
+            values: SmallVec::new(),
         })
     }
 
@@ -125,7 +128,7 @@ impl<'t> Applier<'t> {
         let has_triggers = self.tables.get(oid)?.has_triggers;
         let together = if has_triggers { 1 } else { BATCH_ROWS };
         loop {
-            let (mut batch, mut indexes, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let (mut batch, mut indexes, mut bytes) = (PerRow::new(), PerRow::new(), 0);
             while batch.len() < together && bytes < BATCH_BYTES {
                 let Some((row, its)) = rows.next() else {
                     break;
@@ -242,7 +245,7 @@ impl<'t> Applier<'t> {
             Change::Delete { .. } => &[],
         };
         let was = hash(table, old, [identity.data, new])?;
-        let mut columns;
+        let mut columns = Columns::default();
         let (outcome, event) = match change {
             Change::Delete { leaves } => {
                 let (handle, event) = (table.handle, Event::Delete(before));
@@ -253,7 +256,7 @@ impl<'t> Applier<'t> {
                 (heap::delete(handle, tid, cid, *leaves)?, event)
             }
             Change::Update(update) => {
-                columns = Columns::of(&table.attrs, update.changed);
+                columns.begin(&table.attrs, update.changed);
                 let buffer = &mut self.buffers[0];
                 let tuple = columns.replace(table, old, update, &mut self.spans, buffer)?;
                 let event = Event::Update {

@@ -7,7 +7,7 @@
 
 use super::set_aside::{self, Failed};
 use crate::pg::guard::Result;
-use crate::pg::heap::{self, Context, Slot};
+use crate::pg::heap::{self, Context, PerRow, Slot};
 use crate::pg::index::{Computed, SortEntry, Target};
 use crate::pg::relation;
 
@@ -18,7 +18,7 @@ const LISTS_MAX: usize = 256;
 
 /// The waiting entries of one helper. Their indexes must stay open.
 pub struct SortedEntries {
-    lists: Vec<(Target, Vec<SortEntry>)>,
+    lists: Vec<(Target, PerRow<SortEntry>)>,
     memory: Context,
     bytes: usize,
 }
@@ -43,7 +43,7 @@ impl SortedEntries {
         let is_same = |t: &Target| (t.index, t.unchanged) == (target.index, target.unchanged);
         let at = self.lists.iter().rposition(|(t, _)| is_same(t));
         let at = at.unwrap_or_else(|| {
-            self.lists.push((target, Vec::new()));
+            self.lists.push((target, PerRow::new()));
             self.lists.len() - 1
         });
         let list = &mut self.lists[at].1;

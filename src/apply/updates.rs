@@ -9,7 +9,7 @@ use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
 use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::Result;
-use crate::pg::heap::{self, Indexes, Outcome};
+use crate::pg::heap::{self, Indexes, Outcome, PerRow};
 use crate::pg::relation::Tuple;
 use crate::pg::sys;
 use crate::pg::transaction;
@@ -31,6 +31,7 @@ pub struct Update<'c> {
 }
 
 /// The columns that a group of updates changes.
+#[derive(Default)]
 pub(super) struct Columns {
     pub changed: Vec<bool>,
     values: Vec<sys::Datum>,
@@ -42,16 +43,11 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// For a table with these attributes.
-    pub fn of(attrs: &[Attr], changed: Bitmap) -> Columns {
-        let changed: Vec<bool> = (0..attrs.len()).map(|i| changed.has(i)).collect();
-        Columns {
-            end: changed.iter().rposition(|c| *c).map_or(0, |last| last + 1),
-            changed,
-            values: vec![0; attrs.len()],
-            nulls: vec![false; attrs.len()],
-            old: Vec::new(),
-        }
+    /// Begins a group of updates in a table with these attributes.
+    pub fn begin(&mut self, attrs: &[Attr], changed: Bitmap) {
+        self.changed.clear();
+        (self.changed).extend((0..attrs.len()).map(|i| changed.has(i)));
+        self.end = (self.changed.iter().rposition(|c| *c)).map_or(0, |last| last + 1);
     }
 
     /// Forms the new version of a row. It lies in `buffer`, or in the current memory context.
@@ -77,6 +73,8 @@ impl Columns {
             }
             return Ok(tuple);
         }
+        self.values.resize(table.attrs.len(), 0);
+        self.nulls.resize(table.attrs.len(), false);
         for (i, attr) in table
             .attrs
             .iter()
@@ -123,30 +121,37 @@ impl Applier<'_> {
         }
         let (handle, memory) = (table.handle, self.memory);
         let (mut left, mut tries) = (updates, 0);
+        let mut columns = std::mem::take(&mut self.columns);
         while !left.is_empty() {
             memory.reset();
-            let done =
-                memory.within(|| heap::as_owner(handle, || self.update_together(oid, left)))?;
+            let update = || self.update_together(oid, left, &mut columns);
+            let done = memory.within(|| heap::as_owner(handle, update))?;
             left = &left[done..];
             tries = if done == 0 { tries + 1 } else { 0 };
             if tries == TRIES_MAX {
                 return Err(moved(oid));
             }
         }
+        self.columns = columns;
         Ok(())
     }
 
     /// Updates the first of these rows, and as many of the next ones as possible together with it.
     /// They must change the same columns. Returns how many rows were updated. If none was, the
     /// first one must be looked up again.
-    fn update_together(&mut self, oid: u32, updates: &[Update]) -> Result<usize> {
+    fn update_together(
+        &mut self,
+        oid: u32,
+        updates: &[Update],
+        columns: &mut Columns,
+    ) -> Result<usize> {
         if self.in_order {
             self.show()?;
         }
         let changed = updates[0].changed;
-        let mut columns = Columns::of(&self.tables.get(oid)?.attrs, changed);
-        let (mut old, mut new, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let (mut highest, mut again, mut hashes) = (0, false, Vec::new());
+        columns.begin(&self.tables.get(oid)?.attrs, changed);
+        let (mut old, mut new, mut bytes) = (PerRow::new(), PerRow::new(), 0);
+        let (mut highest, mut again, mut hashes) = (0, false, PerRow::new());
         self.need_buffers(updates.len());
         for update in updates {
             if update.changed != changed || bytes >= BATCH_BYTES {
@@ -177,7 +182,7 @@ impl Applier<'_> {
             new.push(tuple);
         }
         heap::slot_clear(self.tables.get(oid)?.found)?;
-        let indexes: Vec<_> = updates[..new.len()].iter().map(|u| u.indexes).collect();
+        let indexes: PerRow<_> = updates[..new.len()].iter().map(|u| u.indexes).collect();
         let (done, outcome) = self.replace(oid, &mut old, &new, &indexes, &columns.changed)?;
         for hash in &hashes[..done] {
             row_hashes::replaced(oid, *hash);
@@ -211,7 +216,7 @@ impl Applier<'_> {
         let (table, sorted) = self.tables.with_sorted(oid);
         for which in [Indexes::All, Indexes::Summarizing] {
             let these = updated.indexes.iter().zip(new.iter().zip(indexes));
-            let mut rows = Vec::new();
+            let mut rows = PerRow::new();
             for (_, (tuple, indexes)) in these.filter(|(w, _)| **w == which) {
                 heap::slot_store(table.slots[rows.len()], *tuple)?;
                 rows.push(*indexes);

@@ -3,6 +3,7 @@
 use super::guard::{self, PgError, Result};
 use super::relation::{Handle, HashProc, Tuple};
 use super::{sys, tuple};
+use smallvec::SmallVec;
 use std::ffi::{CStr, c_int};
 
 type Edata = *mut *mut sys::ErrorData;
@@ -319,10 +320,13 @@ fn needed(indexes: sys::TU_UpdateIndexes) -> Indexes {
     }
 }
 
+/// A value for each of the rows that are written together. Those of small transactions need no allocation.
+pub type PerRow<T> = SmallVec<[T; 4]>;
+
 /// Result of updating many rows.
 pub struct Updated {
     /// For each updated row, in order, the indexes that need a new entry.
-    pub indexes: Vec<Indexes>,
+    pub indexes: PerRow<Indexes>,
     /// `Done` if all rows were updated; otherwise the reason why the next one was not.
     pub outcome: Outcome,
 }
@@ -338,7 +342,7 @@ pub fn update_many(
     changed: &[bool],
 ) -> Result<Updated> {
     assert_eq!(old.len(), new.len());
-    let mut indexes = vec![sys::TU_None; new.len()];
+    let mut indexes = PerRow::from_elem(sys::TU_None, new.len());
     let (mut done, mut result) = (0, sys::TM_Ok);
     // SAFETY: tuples of this relation in writable memory, with as many positions and results, and a
     // flag for each column.

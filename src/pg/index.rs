@@ -1,7 +1,7 @@
 //! Indexes: their definitions, their entries, and values of their expressions and predicates.
 
 use super::guard::{self, Result};
-use super::heap::Slot;
+use super::heap::{PerRow, Slot};
 use super::relation::{self, Handle, PgrAttribute};
 use super::{sys, tuple};
 use crate::row::computed::{Place, Shape};
@@ -336,7 +336,7 @@ impl Target {
         rows: &[Slot],
         computed: Option<&[Computed<'_>]>,
         sorts: bool,
-        entries: &mut Vec<SortEntry>,
+        entries: &mut PerRow<SortEntry>,
     ) -> Result<usize> {
         let computed = computed.map(|c| c.iter().map(Computed::raw).collect::<Vec<_>>());
         assert!(computed.as_ref().is_none_or(|c| c.len() == rows.len()));
@@ -352,7 +352,7 @@ impl Target {
                 computed.as_ref().map_or(ptr::null(), Vec::as_ptr),
                 rows.len() as c_int,
                 sorts,
-                entries.spare_capacity_mut().as_mut_ptr().cast(),
+                entries.as_mut_ptr().add(entries.len()),
                 &raw mut bytes,
                 n,
                 e,
