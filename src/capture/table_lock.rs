@@ -10,6 +10,7 @@ use crate::pg::transaction::{in_vacuum, local_id};
 use crate::process::channel;
 use crate::writeset::hash::KeyHash;
 use crate::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
+use rapidhash::fast::SeedableState;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::mem::ManuallyDrop;
@@ -20,7 +21,7 @@ use std::mem::ManuallyDrop;
 struct Granted {
     /// Local id of that transaction. Locks of an earlier one are void.
     transaction: u32,
-    at: HashMap<(u32, i32), Gid>,
+    at: HashMap<(u32, i32), Gid, SeedableState<'static>>,
 }
 
 thread_local! {

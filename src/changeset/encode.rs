@@ -19,12 +19,16 @@ use crate::row::tuple::{Bitmap, TupleBytes, bitmap_bytes};
 use crate::writeset::key::{BEFORE_FIRST, KEY_BLIND, KEY_FLAGS, KEY_READ, KEY_RELATION, Key, Keys};
 use crate::writeset::table_mode::Coarse;
 use crate::writeset::varint::{self, VARINT_BYTES_MAX};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::ops::Range;
 
 /// OID, fingerprint of the row layout, and number of attributes of a relation.
 type Relation = (Oid, u64, u16);
+
+/// OIDs of relations.
+pub type Relations = SmallVec<[u32; 16]>;
 
 /// A state to which a builder can return: the start of a subtransaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -698,11 +702,11 @@ impl<S: Sink> Builder<S> {
 
     /// Relations with keys for changes or locks, in ascending order.
     #[must_use]
-    pub fn relations(&self) -> Vec<u32> {
-        let mut bytes = Vec::with_capacity(self.keys.len());
+    pub fn relations(&self) -> Relations {
+        let mut bytes = SmallVec::<[u8; 512]>::with_capacity(self.keys.len());
         self.keys.each(&mut |piece| bytes.extend_from_slice(piece));
         let keys = Keys::new(&bytes).filter(|key| key.flags & KEY_READ == 0);
-        let mut relations: Vec<u32> = keys.map(|key| key.relation).collect();
+        let mut relations: Relations = keys.map(|key| key.relation).collect();
         relations.sort_unstable();
         relations.dedup();
         relations

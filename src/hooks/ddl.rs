@@ -66,5 +66,5 @@ unsafe extern "C" fn pgr_do_refuse_foreign(rel: sys::Relation) {
 unsafe extern "C" fn pgr_do_refuse_catalog(rel: sys::Relation) {
     // SAFETY: PostgreSQL passes an open relation.
     let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| ddl::catalog(relation::oid(rel), &relation::name(rel)));
+    boundary(|| ddl::catalog(rel));
 }

@@ -9,6 +9,7 @@ use super::layout::{Shared, SlotNo};
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::changeset::sink::{Full, Sink};
 use crate::limits::POOL_BLOCK_BYTES;
+use smallvec::SmallVec;
 use std::marker::PhantomData;
 
 /// No block.
@@ -372,7 +373,7 @@ pub struct ChainWriter<'a> {
     class: Class,
     owner: SlotNo,
     /// All blocks but the last are full.
-    blocks: Vec<u32>,
+    blocks: SmallVec<[u32; 4]>,
     len: usize,
 }
 
@@ -384,7 +385,7 @@ impl<'a> ChainWriter<'a> {
             pool,
             class,
             owner,
-            blocks: Vec::new(),
+            blocks: SmallVec::new(),
             len: 0,
         }
     }
@@ -410,9 +411,10 @@ impl<'a> ChainWriter<'a> {
     }
 
     fn cut(&mut self, keep: usize) {
-        for block in self.blocks.split_off(keep) {
-            self.give_back(block);
+        for block in &self.blocks[keep..] {
+            self.give_back(*block);
         }
+        self.blocks.truncate(keep);
     }
 
     fn room(&self) -> usize {

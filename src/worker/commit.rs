@@ -5,6 +5,7 @@ use super::{consistency, fairness, fragments, large, outcome, retry, victim};
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
 use crate::capture::{prepare, read, row_hashes};
+use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
     FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED, FLAG_SCHEMA, Header,
@@ -167,7 +168,7 @@ struct Sent {
     ticket: u64,
     incarnation: u32,
     /// Relations of the changeset's keys. Certification orders changes in them.
-    relations: Vec<u32>,
+    relations: Relations,
     xid: u64,
     since: Instant,
     /// `None` if only this process can commit the transaction.

@@ -14,7 +14,8 @@ use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::starting::{self, Stage};
 use std::cell::{Cell, RefCell};
-use std::ffi::{CString, c_char};
+use std::ffi::c_char;
+use std::io::Write;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -29,8 +30,8 @@ thread_local! {
     static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
     /// GID of this session's commit that must become visible on all members.
     static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Text of `replication_last_gid`.
-    static LAST_GID: RefCell<CString> = RefCell::default();
+    /// Text of `replication_last_gid`, as a C string.
+    static LAST_GID: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Begin of the commit after which the session pauses.
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
@@ -110,14 +111,13 @@ fn read_after() -> Result<()> {
 
 /// `replication_last_gid` as PostgreSQL shows it. The pointer is valid until the next call.
 pub fn last_gid() -> *const c_char {
-    let shown = match last_committed() {
-        Gid::ZERO => CString::default(),
-        gid => CString::new(gid.to_string()).unwrap_or_default(),
-    };
-    LAST_GID.with(|text| {
-        let mut text = text.borrow_mut();
-        *text = shown;
-        text.as_ptr()
+    LAST_GID.with_borrow_mut(|text| {
+        text.clear();
+        if let Gid(gid @ 1..) = last_committed() {
+            write!(text, "{gid}").expect("a vector takes everything");
+        }
+        text.push(0);
+        text.as_ptr().cast()
     })
 }
 

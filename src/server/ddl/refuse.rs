@@ -16,6 +16,7 @@ use crate::capture::{schema, transaction, trigger};
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::Value;
 use crate::pg::guard::{self, PgError, Result, boundary};
+use crate::pg::relation::Handle;
 use crate::pg::{backend, query, relation, shmem, sys};
 use crate::process::channel::control;
 use crate::process::left;
@@ -823,7 +824,8 @@ fn all_objects_temporary(
 
 /// Refuses changes of rows that [`by_hand`] does not capture: those of large objects, and of tables
 /// that initdb made by SQL. Their rows have no identity.
-pub fn catalog(oid: u32, name: &str) -> Result<()> {
+pub fn catalog(rel: Handle) -> Result<()> {
+    let oid = relation::oid(rel);
     // The script of an extension may do so.
     if oid >= FIRST_NORMAL_OID
         || explain::is_explained_only()
@@ -832,6 +834,7 @@ pub fn catalog(oid: u32, name: &str) -> Result<()> {
     {
         return Ok(());
     }
+    let name = relation::name(rel);
     Err(PgError::new(
         "0A000",
         format!("cannot modify system catalog \"{name}\" in a replicated database"),
