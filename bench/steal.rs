@@ -2,7 +2,7 @@
 //! measures the host.
 
 /// Above this part of all processor time, a run counts as disturbed.
-const DISTURBED: f64 = 0.05;
+pub const DISTURBED: f64 = 0.05;
 
 /// Ticks of all processors since the machine started.
 #[derive(Clone, Copy)]

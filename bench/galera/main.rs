@@ -205,11 +205,21 @@ fn main() {
 
 /// Writes galera.txt and galera.json, and prints the table.
 fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
-    let ratio = median(ours.iter().zip(theirs).map(|(a, b)| a.tps / b.tps));
+    let rounds = || ours.iter().zip(theirs);
+    let ratio = median(rounds().map(|(a, b)| a.tps / b.tps));
+    let undisturbed = rounds().filter(|(a, b)| a.stolen.max(b.stolen) <= steal::DISTURBED);
+    let undisturbed: Vec<f64> = undisturbed.map(|(a, b)| a.tps / b.tps).collect();
+    let of_undisturbed = match undisturbed.len() {
+        0 => "all rounds were disturbed".to_owned(),
+        count => format!(
+            "{:.2} in the {count} undisturbed rounds",
+            median(undisturbed.into_iter())
+        ),
+    };
     let stolen = steal::describe(ours.iter().chain(theirs).map(|run| run.stolen), "runs");
     let (ours, theirs) = (Run::median(ours), Run::median(theirs));
     let text = format!(
-        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {ratio:.2}\n",
+        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {ratio:.2}; {of_undisturbed}\n",
         ours.line("group"),
         theirs.line("Galera")
     );
