@@ -1,6 +1,7 @@
 //! The coordinator's loop with everything real but PostgreSQL: members in one process, over real
 //! sockets and files, on both backends.
 
+mod allocations;
 mod memory_group;
 mod server;
 
@@ -66,6 +67,20 @@ fn three_members_commit_the_same_in_the_same_order() {
             });
         }
     });
+}
+
+#[test]
+fn a_turn_without_work_allocates_nothing() {
+    // The other backend makes a list of descriptors for each wait.
+    if let Err(e) = open(Choice::Uring) {
+        return eprintln!("io_uring can't be had here ({e}): nothing was tested");
+    }
+    let mut group = three(Choice::Uring);
+    // Some turns have a tick or a heartbeat.
+    let fewest = (0..200).map(|_| allocations::of(|| group.turn())).min();
+    assert_eq!(fewest, Some(0));
+    group.members[0].server.commit(100);
+    assert_ne!(allocations::of(|| group.agree(61)), 0, "they are counted");
 }
 
 #[test]

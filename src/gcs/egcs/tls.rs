@@ -432,6 +432,22 @@ mod tests {
     }
 
     #[test]
+    fn what_a_full_socket_has_not_taken_comes_first() {
+        let pieces = [Bytes::from(vec![7; 40_000]), Bytes::from_static(b"end")];
+        for room in [0, 1, 20_000] {
+            let (mut dialer, mut acceptor) = met();
+            let mut sent = vec![0; room];
+            dialer.seal_into(&pieces[..1], &mut &mut sent[..]);
+            assert!(dialer.wants_write());
+            sent.extend(dialer.seal(&pieces[1..]));
+            assert!(!dialer.wants_write());
+            let mut content = BytesMut::new();
+            acceptor.open(&sent, &mut content).unwrap();
+            assert_eq!(content[..], pieces.concat());
+        }
+    }
+
+    #[test]
     fn others_are_refused_and_learn_it() {
         let (mut dialer, mut acceptor) = pair(1, 2);
         let ends = talk(&mut dialer, &mut acceptor).map(Result::err);
