@@ -4,11 +4,14 @@
 //! for a processor anyway, it is quicker for all to let more sessions reach their COMMIT first. With processor time to spare, or
 //! with few sessions, a delay would only add latency, so there is none.
 
+use super::event::Contention;
 use crate::gcs::Backlog;
 use std::time::{Duration, Instant};
 
 /// The server is short of processor time if the coordinator waits for it for this part of the time.
 const STARVED_FROM: f64 = 0.1;
+/// If this part of all transactions meets others, commits wait half as long. The sessions that are missing may wait for their locks.
+const CONTENDED_FROM: f64 = 0.05;
 /// With fewer commits at a time, none is delayed.
 const SIBLINGS_MIN: usize = 3;
 /// From this size on, the cost of an entry is that of its bytes.
@@ -21,6 +24,10 @@ pub struct CommitDelay {
     longest: Duration,
     /// Moving average of the part of the time in which the coordinator waits for a processor.
     starved: f64,
+    /// Moving average of the part of all transactions that meets others.
+    contended: f64,
+    /// The counts at the last tick.
+    counted: Contention,
     /// Most messages that were on their way at a time, in this tick and in the one before.
     peaks: [usize; 2],
     /// Until when the next batch is collected.
@@ -29,9 +36,18 @@ pub struct CommitDelay {
 
 impl CommitDelay {
     /// Counts a tick, in which the coordinator has waited for a processor for this part of the time.
-    pub fn tick(&mut self, longest: Duration, starved: f64) {
-        self.longest = longest;
+    pub fn tick(&mut self, setting: Duration, starved: f64, counted: Contention) {
+        let before = std::mem::replace(&mut self.counted, counted);
+        let certified = (counted.certified - before.certified).max(1);
+        let contended = (counted.contended - before.contended) as f64 / certified as f64;
+        self.contended += (contended - self.contended) / 4.0;
         self.starved += (starved.min(1.0) - self.starved) / 4.0;
+        self.longest = setting
+            / if self.contended < CONTENDED_FROM {
+                1
+            } else {
+                2
+            };
         self.peaks = [0, self.peaks[0]];
     }
 
@@ -51,7 +67,7 @@ impl CommitDelay {
         if self.starved < STARVED_FROM || peak < SIBLINGS_MIN || backlog.bytes >= BYTES_MAX {
             return None;
         }
-        let missing = batch_size(peak, backlog.is_forwarded).saturating_sub(backlog.waiting);
+        let missing = batch_size(peak, backlog).saturating_sub(backlog.waiting);
         let until = self.until.unwrap_or(now + self.longest);
         self.until = (backlog.waiting > 0).then_some(until);
         let left = until.saturating_duration_since(now);
@@ -60,13 +76,13 @@ impl CommitDelay {
 }
 
 /// Number of messages with which a batch goes, if `peak` of them have been on their way at a time.
-fn batch_size(peak: usize, is_forwarded: bool) -> usize {
+fn batch_size(peak: usize, backlog: Backlog) -> usize {
     // The other sessions keep the processors busy while the entry is ordered.
     let entry = peak * 4 / 5;
     // A message that a follower holds back keeps the leader's entry waiting, and so the sessions of all members. Holding
-    // it saves only one frame.
-    if is_forwarded {
-        entry.div_ceil(2)
+    // it saves only one frame. Sessions whose messages are under way can't send more.
+    if backlog.is_forwarded {
+        entry.div_ceil(2).min(peak - backlog.under_way).max(1)
     } else {
         entry
     }
@@ -89,7 +105,7 @@ mod tests {
 
     fn after_a_batch(messages: usize, longest: Duration, starved: f64) -> CommitDelay {
         let mut delay = CommitDelay::default();
-        (0..10).for_each(|_| delay.tick(longest, starved));
+        (0..10).for_each(|_| delay.tick(longest, starved, Contention::default()));
         delay.awaits(backlog(0, messages), Instant::now());
         delay
     }
@@ -129,6 +145,38 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_does_not_wait_for_sessions_whose_commits_are_under_way() {
+        let awaited = |waiting, under_way| {
+            let backlog = Backlog {
+                is_forwarded: true,
+                ..backlog(waiting, under_way)
+            };
+            let awaited = after_a_batch(10, LONGEST, 0.5).awaits(backlog, Instant::now());
+            awaited.map(|(missing, _)| missing)
+        };
+        assert_eq!([awaited(1, 6), awaited(1, 8)], [Some(3), Some(1)]);
+        assert_eq!([awaited(2, 8), awaited(0, 10)], [None, Some(1)]);
+    }
+
+    #[test]
+    fn commits_wait_half_as_long_while_transactions_meet() {
+        let (mut delay, mut counted) = (CommitDelay::default(), Contention::default());
+        let mut longest_after = |contended_of_100| {
+            for _ in 0..10 {
+                counted.certified += 100;
+                counted.contended += contended_of_100;
+                delay.tick(LONGEST, 0.5, counted);
+            }
+            delay
+                .awaits(backlog(0, 10), Instant::now())
+                .expect("a delay")
+                .1
+        };
+        let longest = [1, 30, 1].map(&mut longest_after);
+        assert_eq!(longest, [LONGEST, LONGEST / 2, LONGEST]);
+    }
+
+    #[test]
     fn the_time_counts_from_a_commit_that_came_during_a_sleep() {
         let (mut delay, now) = (after_a_batch(10, LONGEST, 0.5), Instant::now());
         delay.arrived(LONGEST / 5, now);
@@ -159,7 +207,7 @@ mod tests {
             ),
             None
         );
-        (0..2).for_each(|_| delay.tick(LONGEST, 0.5));
+        (0..2).for_each(|_| delay.tick(LONGEST, 0.5, Contention::default()));
         assert_eq!(delay.awaits(one, now), None, "the others have gone");
     }
 }

@@ -209,6 +209,8 @@ impl Coordinator {
         let verdict =
             self.replicated
                 .certify(origin, header.snapshot_gid, changeset.keys(), digest_gids);
+        self.counts.contention.certified += 1;
+        self.counts.contention.contended += u64::from(is_contended(&changeset, verdict));
         if header.flags & FLAG_RESERVED != 0 {
             self.replicated.reservation_used(origin);
             self.reserving.used(ticket);
@@ -382,4 +384,12 @@ impl Coordinator {
         }
         self.availability.caught_up(ordered);
     }
+}
+
+/// Whether a transaction has met another one. As a rule, its first key is that of its first lock.
+fn is_contended(changeset: &Changeset, verdict: Verdict) -> bool {
+    let Verdict::Pass { depends_on, .. } = verdict else {
+        return true;
+    };
+    (changeset.keys().next()).is_some_and(|first| depends_on > first.lock_gid)
 }

@@ -453,6 +453,8 @@ pub struct Stats {
     pub passed: u64,
     /// Number of own changesets that failed certification.
     pub certification_failures: u64,
+    /// How often transactions of all members have met.
+    pub contention: Contention,
     /// Number of changesets of other members that helpers have committed.
     pub applied: u64,
     /// Number of own changesets that helpers have committed in place of their workers.
@@ -467,6 +469,15 @@ pub struct Stats {
     pub common: Capabilities,
     /// One row for each member, sorted by number.
     pub members: Vec<MemberStats>,
+}
+
+/// Counts of the changesets of all members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Contention {
+    /// Those that have got a verdict.
+    pub certified: u64,
+    /// Those that have failed, or depend on a transaction that was committed while theirs ran.
+    pub contended: u64,
 }
 
 /// Statistics for `pg_stat_replication_members`.

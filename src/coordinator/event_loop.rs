@@ -376,7 +376,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         // If this process was suspended, that time must not count as silence of the others.
         self.next_tick = (self.next_tick + tick()).max(now);
         let starved = self.run_queue.share(now).unwrap_or_default();
-        self.delay.tick(self.host.commit_delay(), starved);
+        let stats = self.core.stats();
+        (self.delay).tick(self.host.commit_delay(), starved, stats.contention);
         self.inputs.push(Input::Tick);
         self.events.push_back(Event::Tick);
         self.peers.tick(&mut *self.backend, &mut self.inputs);
@@ -384,7 +385,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.host.notice(&notice);
         }
         self.host.leads(self.gcs.leads());
-        let stats = self.core.stats();
         if stats.common.features >= feature::ENCRYPTION {
             (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);
         }

@@ -28,7 +28,8 @@ pub mod swap;
 mod waiting;
 
 pub use event::{
-    Config, Cure, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome, Stats,
+    Config, Contention, Cure, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats,
+    Outcome, Stats,
 };
 pub use in_flight::Ticket;
 pub use open_transactions::Bounds;

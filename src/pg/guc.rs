@@ -19,7 +19,7 @@ pub static mut pgr_takes_part: bool = false;
 pub static mut replication_helpers: c_int = 4;
 /// `replication_commit_delay`, in milliseconds.
 #[unsafe(no_mangle)]
-pub static mut replication_commit_delay: c_int = 5;
+pub static mut replication_commit_delay: c_int = 10;
 /// `replication_imessage_buffers`, in blocks.
 #[unsafe(no_mangle)]
 pub static mut replication_imessage_buffers: c_int = 8192;

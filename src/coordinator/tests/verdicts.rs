@@ -2,6 +2,8 @@
 
 use super::bench::*;
 use crate::changeset::header::FLAG_DETACHED;
+use crate::changeset::{Key, LockMode};
+use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::gcs::Refused;
 use crate::ids::{Gid, Incarnation};
@@ -68,6 +70,33 @@ fn the_second_writer_of_a_row_hears_who_was_first() {
     };
     assert_eq!(b.verdicts(), [(7, 1, conflict)]);
     assert_eq!(b.core.stats().certification_failures, 1);
+}
+
+#[test]
+fn transactions_that_fail_or_have_waited_for_a_row_count_as_contended() {
+    let mut b = Bench::online();
+    let mut contended_after = |began_at: u64, snapshot: u64| {
+        let key = |hash, lock_gid| Key {
+            hash,
+            lock_gid: Gid(lock_gid),
+            relation: 16384,
+            mode: LockMode::Update,
+            flags: 0,
+        };
+        // Each one writes a row of its own, and then the same row as all others.
+        let keys = [
+            key(b.core.stats().contention.certified, began_at),
+            key(100, snapshot),
+        ];
+        let bytes = changeset(GROUP, OTHER, Incarnation(1), Gid(snapshot), 0, &keys);
+        b.deliver_changeset(OTHER, Incarnation(1), bytes);
+        b.core.stats().contention.contended
+    };
+    assert_eq!(contended_after(0, 0), 0);
+    assert_eq!(contended_after(1, 1), 0, "it began after the first one");
+    assert_eq!(contended_after(1, 2), 1, "it has waited for the second one");
+    assert_eq!(contended_after(2, 2), 2, "it fails against the third one");
+    assert_eq!(b.core.stats().contention.certified, 4);
 }
 
 #[test]
