@@ -102,9 +102,7 @@ fn insert(
     };
     if index.is_sorted {
         sorted.add(target, slots, computed)
-    } else if index.is_btree
-        && (check == UniqueCheck::No || check == UniqueCheck::Now && slots.len() > 1)
-    {
+    } else if index.is_btree && check != UniqueCheck::Later {
         let mut entries = PerRow::new();
         target.form_entries(slots, computed, false, &mut entries)?;
         target.insert_formed(&entries)

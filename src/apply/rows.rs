@@ -245,7 +245,7 @@ impl<'t> Applier<'t> {
             Change::Delete { .. } => &[],
         };
         let was = hash(table, old, [identity.data, new])?;
-        let mut columns = Columns::default();
+        let mut columns = std::mem::take(&mut self.columns);
         let (outcome, event) = match change {
             Change::Delete { leaves } => {
                 let (handle, event) = (table.handle, Event::Delete(before));
@@ -285,6 +285,7 @@ impl<'t> Applier<'t> {
         if has_triggers && done {
             self.fire(oid, When::After, event)?;
         }
+        self.columns = columns;
         heap::slot_clear(found)?;
         Ok(outcome)
     }

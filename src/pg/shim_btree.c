@@ -8,9 +8,9 @@
  * record for each entry, and at most twice the bytes.  A search likewise
  * begins at the leaf where the last one ended.
  *
- * Everything that is not simple is left to nbtree: full leaves, equal keys,
- * posting lists, and index versions before 4.  So nothing here splits,
- * deduplicates or waits.
+ * Everything that is not simple is left to nbtree: full leaves, unique keys
+ * that another row may hold, posting lists, and index versions before 4.  So
+ * nothing here splits, deduplicates or waits.
  */
 #include "shim.h"
 
@@ -35,8 +35,8 @@
 #define RUN_MAX 256
 
 /*
- * Most rows with equal keys.  If there are more, an index scan finds them,
- * because it also marks dead entries.
+ * Most rows with equal keys.  If there are more, nbtree looks at them, because
+ * it also marks dead entries.
  */
 #define FOUND_MAX 4
 
@@ -46,8 +46,11 @@
  */
 #define FEW 16
 
-/* Most entries that nbtree gets without a look at their leaf. */
-#define UNTRIED_MAX 32
+/*
+ * Old versions are removed from a leaf if it has room for fewer entries than
+ * this.  Otherwise a session may be the one that finds it full.
+ */
+#define ROOM_MIN 4
 
 /* After so many searches that each ended on another leaf, the last is not tried. */
 #define MISSES_MAX 2
@@ -119,21 +122,57 @@ is_below_high_key(Relation index, BTScanInsert key, Page page)
 /* ---------------- entries ---------------- */
 
 /*
- * Finds the place of "key" among the items of a leaf.  *place is that of the
- * entry "before", or the first item if that is NULL.  Returns false if the key
- * is not above that entry, is equal to an item, lies in a posting list, or may
- * belong to a later leaf.
+ * Finds the place of a new entry among the items with its unique key, which
+ * begin at *place.  Returns false unless all their rows are deleted.  Nobody
+ * else can insert the key meanwhile, because its first leaf is locked.
  */
 static bool
-find_place(Relation index, BTScanInsert key, Page page, IndexTuple before, OffsetNumber *place)
+pass_deleted(Relation index, Relation heap, BTScanInsert key, Page page, IndexTuple entry,
+			 OffsetNumber *place)
+{
+	OffsetNumber last = PageGetMaxOffsetNumber(page);
+	OffsetNumber item = *place;
+	int			count = 0;
+
+	do
+	{
+		int			rows;
+		ItemPointer tids = pgr_btree_rows(page, item, &rows);
+
+		if (ItemPointerCompare(&entry->t_tid, &tids[rows - 1]) > 0)
+			*place = item + 1;
+		else if (ItemPointerCompare(&entry->t_tid, &tids[0]) >= 0)
+			return false;
+		if (ItemIdIsDead(PageGetItemId(page, item)))
+			continue;
+		for (int i = 0; i < rows; i++)
+			if (++count > FOUND_MAX || pgr_row_state(heap, &tids[i]) == PGR_ROW_HOLDS_KEY)
+				return false;
+	} while (++item <= last && _bt_compare(index, key, page, item) == 0);
+	return item <= last || is_below_high_key(index, key, page);
+}
+
+/*
+ * Finds the place of "entry", whose key is "key", among the items of a leaf.
+ * *place is that of the entry "before", or the first item if that is NULL.
+ * Returns false if the key is not above that entry, may be held by another
+ * row, lies in a posting list, or may belong to a later leaf.  Sets *is_version
+ * if the key was there before.
+ */
+static bool
+find_place(Relation index, Relation heap, BTScanInsert key, Page page, IndexTuple entry,
+		   IndexTuple before, OffsetNumber *place, bool *is_version)
 {
 	OffsetNumber low = *place;
 	bool		equal;
 
 	*place = pgr_btree_lower_bound(index, key, page, low, &equal);
 	/* If an item lies between the two, it has shown their order. */
-	if (equal || (before != NULL && *place == low && !is_above(index, key, before)))
+	if (before != NULL && *place == low && !is_above(index, key, before))
 		return false;
+	*is_version |= equal;
+	if (equal)
+		return key->scantid == NULL && pass_deleted(index, heap, key, page, entry, place);
 	return *place <= PageGetMaxOffsetNumber(page) || is_below_high_key(index, key, page);
 }
 
@@ -179,37 +218,12 @@ add_to_leaf(Relation index, Buffer buf, const PgrSortEntry *entries, const Offse
 	END_CRIT_SECTION();
 }
 
-/* Returns the rows of a leaf's item, which ascend, and their number. */
-static ItemPointer
-rows_of(Page page, OffsetNumber item, int *count)
-{
-	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
-
-	*count = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
-	return BTreeTupleGetHeapTID(entry);
-}
-
-/* Adds the rows of an item to those that may be removed. */
-static void
-add_candidates(TM_IndexDeleteOp *op, Page page, OffsetNumber item)
-{
-	int			rows;
-	ItemPointer tids = rows_of(page, item, &rows);
-
-	for (int i = 0; i < rows; i++, op->ndeltids++)
-	{
-		op->deltids[op->ndeltids] = (TM_IndexDelete) {.tid = tids[i], .id = op->ndeltids};
-		op->status[op->ndeltids] = (TM_IndexStatus) {.idxoffnum = item};
-	}
-}
-
 /*
  * If the first of these entries have the keys of many items of a leaf, removes
  * those of them whose rows are dead to everybody, as _bt_simpledel_pass() does.
- * Otherwise each entry would need a uniqueness check by nbtree.  The index is
- * unique, and "key" is that of the first entry.  Returns whether any is gone.
+ * The index is unique, and "key" is that of the first entry, before and after.
  */
-static bool
+static void
 remove_dead(Relation index, Relation heap, BTScanInsert key, Buffer buf,
 			const PgrSortEntry *entries, int n)
 {
@@ -218,50 +232,44 @@ remove_dead(Relation index, Relation heap, BTScanInsert key, Buffer buf,
 	bool		equal;
 	OffsetNumber item = pgr_btree_lower_bound(index, key, page,
 											  P_FIRSTDATAKEY(BTPageGetOpaque(page)), &equal);
-	TM_IndexDeleteOp op = {.irel = index, .iblknum = BufferGetBlockNumber(buf)};
-	ItemPointerData first;
-	SnapshotData dirty;
-	bool		all_dead = false;
-	bool		are_many;
+	TM_IndexDeleteOp op;
 
-	if (!equal)
-		return false;
 	/* The table's access method expects one that is known to be dead. */
-	first = *BTreeTupleGetHeapTID((IndexTuple) PageGetItem(page, PageGetItemId(page, item)));
-	InitDirtySnapshot(dirty);
-	if (table_index_fetch_tuple_check(heap, &first, &dirty, &all_dead) || !all_dead)
-		return false;
+	if (!equal || pgr_row_state(heap, BTreeTupleGetHeapTID(pgr_btree_entry(page, item))) != PGR_ROW_DEAD)
+		return;
 
-	op.deltids = palloc_array(TM_IndexDelete, MaxTIDsPerBTreePage);
-	op.status = palloc_array(TM_IndexStatus, MaxTIDsPerBTreePage);
+	op = pgr_btree_no_candidates(index, buf);
 	for (int i = 0; i < n && item <= last; i++)
 	{
 		set_key(index, key, entries[i].tuple, false);
 		if (_bt_compare(index, key, page, item) != 0)
 			break;
 		do
-			add_candidates(&op, page, item++);
-		while (item <= last && _bt_compare(index, key, page, item) == 0);
+		{
+			int			rows;
+			ItemPointer tids = pgr_btree_rows(page, item, &rows);
+
+			pgr_btree_add_candidates(&op, item, tids, rows);
+		} while (++item <= last && _bt_compare(index, key, page, item) == 0);
 	}
+	set_key(index, key, entries[0].tuple, false);
 	op.status[0].knowndeletable = true;
-	are_many = op.ndeltids >= FEW;
-	if (are_many)
+	if (op.ndeltids >= FEW)
 		_bt_delitems_delete_check(index, buf, heap, &op);
 	pfree(op.deltids);
 	pfree(op.status);
-	return are_many;
 }
 
 /*
  * Inserts the first of these entries, and the following ones as long as they
  * ascend and belong to the same leaf.  Returns how many were inserted.  0
  * means that nbtree must insert the first one; *full is then the leaf, if it
- * is full.  -1 means that dead entries were removed, and another try may
- * succeed.  If "unique" is set, no entry may have the same key as another.
+ * is full.  If "unique" is set, no entry may have the same key as another.
+ * *has_versions says whether any of the caller's keys was in the index before.
  */
 static int
 insert_run(Relation index, Relation heap, BTScanInsert key, const PgrSortEntry *entries, int n,
-		   bool unique, BlockNumber *full)
+		   bool unique, bool *has_versions, BlockNumber *full)
 {
 	OffsetNumber places[RUN_MAX];
 	OffsetNumber place;
@@ -278,12 +286,15 @@ insert_run(Relation index, Relation heap, BTScanInsert key, const PgrSortEntry *
 	buf = pgr_btree_descend(index, key, BT_WRITE);
 	if (!BufferIsValid(buf))
 		return 0;
+	if (unique && *has_versions && n >= FEW)
+		remove_dead(index, heap, key, buf, entries, n);
 	page = BufferGetPage(buf);
 	free = PageGetExactFreeSpace(page);
 	place = P_FIRSTDATAKEY(BTPageGetOpaque(page));
 	for (count = 0; count < n && count < RUN_MAX; count++)
 	{
-		Size		size = MAXALIGN(IndexTupleSize(entries[count].tuple));
+		IndexTuple	entry = entries[count].tuple;
+		Size		size = MAXALIGN(IndexTupleSize(entry));
 
 		if (size > BTMaxItemSize || bytes + size + sizeof(ItemIdData) > free)
 		{
@@ -292,11 +303,12 @@ insert_run(Relation index, Relation heap, BTScanInsert key, const PgrSortEntry *
 		}
 		if (count > 0)
 		{
-			set_key(index, key, entries[count].tuple, !unique);
+			set_key(index, key, entry, !unique);
 			if (unique && key->anynullkeys)
 				break;
 		}
-		if (!find_place(index, key, page, count > 0 ? entries[count - 1].tuple : NULL, &place))
+		if (!find_place(index, heap, key, page, entry, count > 0 ? entries[count - 1].tuple : NULL,
+						&place, has_versions))
 			break;
 		places[count] = place;
 		bytes += size + sizeof(ItemIdData);
@@ -305,9 +317,9 @@ insert_run(Relation index, Relation heap, BTScanInsert key, const PgrSortEntry *
 	{
 		CheckForSerializableConflictIn(index, NULL, BufferGetBlockNumber(buf));
 		add_to_leaf(index, buf, entries, places, count, bytes);
+		if (*has_versions && index->rd_index->indisunique && free - bytes < ROOM_MIN * (bytes / count))
+			pgr_btree_remove_old_versions(index, heap, buf);
 	}
-	else if (unique && n >= FEW && remove_dead(index, heap, key, buf, entries, n))
-		count = -1;
 	_bt_relbuf(index, buf);
 	return count;
 }
@@ -370,7 +382,7 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 	int			done = 0;
 	BlockNumber tried = InvalidBlockNumber;
 	int			since = 0;
-	int			untried = 0;
+	bool		has_versions = unchanged;
 
 	while (done < n)
 	{
@@ -380,14 +392,11 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 
 		if (key->heapkeyspace)
 			run = insert_run(index, heap, key, entries + done, n - done,
-							 check != UNIQUE_CHECK_NO, &full);
-		if (run < 0)
-			continue;
+							 check != UNIQUE_CHECK_NO, &has_versions, &full);
 		if (run > 0)
 		{
 			done += run;
 			since += run;
-			untried = 0;
 			continue;
 		}
 		/*
@@ -402,18 +411,6 @@ btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
 		}
 		_bt_doinsert(index, entries[done].tuple, check, unchanged && !hopeless, heap);
 		done++;
-
-		/*
-		 * If rows that were just deleted had these keys, each entry meets an
-		 * equal one, and would need two descents.  So nbtree gets more and more
-		 * of them.
-		 */
-		if (check != UNIQUE_CHECK_NO && full == InvalidBlockNumber)
-		{
-			for (int end = Min(n, done + untried); done < end; done++)
-				_bt_doinsert(index, entries[done].tuple, check, unchanged, heap);
-			untried = Min(2 * untried + 1, UNTRIED_MAX);
-		}
 	}
 }
 
@@ -558,7 +555,7 @@ find_tids(PgrFinger *finger, ItemPointerData *tids)
 		 item++)
 	{
 		int			rows;
-		ItemPointer found = rows_of(page, item, &rows);
+		ItemPointer found = pgr_btree_rows(page, item, &rows);
 
 		if (ItemIdIsDead(PageGetItemId(page, item)))
 			continue;

@@ -48,12 +48,6 @@ shortcut_of(Oid comparison)
 	}
 }
 
-static inline IndexTuple
-entry_at(Page page, OffsetNumber item)
-{
-	return (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
-}
-
 static inline bool
 is_plain(const char *value)
 {
@@ -103,9 +97,9 @@ bisect(Shortcut shortcut, Relation index, BTScanInsert key, Page page, int low, 
 		int			order;
 
 		/* One of these is next, and leaves are seldom in the processor's cache. */
-		__builtin_prefetch(entry_at(page, (low + item) / 2));
-		__builtin_prefetch(entry_at(page, Min((item + 1 + high) / 2, high - 1)));
-		order = compare_first(shortcut, value, entry_at(page, item));
+		__builtin_prefetch(pgr_btree_entry(page, (low + item) / 2));
+		__builtin_prefetch(pgr_btree_entry(page, Min((item + 1 + high) / 2, high - 1)));
+		order = compare_first(shortcut, value, pgr_btree_entry(page, item));
 		if (order == 0)
 			order = _bt_compare(index, key, page, item);
 		*equal |= order == 0;
@@ -260,7 +254,7 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 			return buf;
 		/* The first pivot has no columns, and is below all keys. */
 		next = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(opaque) + 1, &equal);
-		child = BTreeTupleGetDownLink(entry_at(page, next - 1));
+		child = BTreeTupleGetDownLink(pgr_btree_entry(page, next - 1));
 		_bt_relbuf(index, buf);
 		buf = pgr_btree_getbuf(index, child, child_access);
 	}

@@ -40,6 +40,36 @@ pgr_remember_buffer(Relation rel, BlockNumber block, Buffer buffer)
 	*guess_for(rel, block) = buffer;
 }
 
+/* Pins "buffer" if it has this block. */
+static bool
+pin(Relation rel, BlockNumber block, Buffer buffer)
+{
+	if (buffer == InvalidBuffer || !ReadRecentBuffer(rel->rd_locator, MAIN_FORKNUM, block, buffer))
+		return false;
+	pgstat_count_buffer_read(rel);
+	pgstat_count_buffer_hit(rel);
+	pgstat_count_io_op(IOOBJECT_RELATION, IOCONTEXT_NORMAL, IOOP_HIT, 1, 0);
+	return true;
+}
+
+Buffer
+pgr_pin_cached(Relation rel, BlockNumber block)
+{
+	Buffer	   *guess = guess_for(rel, block);
+	BufferTag	tag;
+	uint32		hash;
+
+	if (pin(rel, block, *guess))
+		return *guess;
+	InitBufferTag(&tag, &rel->rd_locator, MAIN_FORKNUM, block);
+	hash = BufTableHashCode(&tag);
+	LWLockAcquire(BufMappingPartitionLock(hash), LW_SHARED);
+	/* -1 becomes InvalidBuffer */
+	*guess = BufTableLookup(&tag, hash) + 1;
+	LWLockRelease(BufMappingPartitionLock(hash));
+	return pin(rel, block, *guess) ? *guess : InvalidBuffer;
+}
+
 Buffer
 pgr_read_index_page(Relation index, BlockNumber block)
 {
@@ -55,14 +85,8 @@ pgr_read_index_page(Relation index, BlockNumber block)
 			__builtin_prefetch(page + at);
 
 		/* ReadRecentBuffer() counts no usage, so the page must need none. */
-		if (BUF_STATE_GET_USAGECOUNT(state) == BM_MAX_USAGE_COUNT &&
-			ReadRecentBuffer(index->rd_locator, MAIN_FORKNUM, block, buffer))
-		{
-			pgstat_count_buffer_read(index);
-			pgstat_count_buffer_hit(index);
-			pgstat_count_io_op(IOOBJECT_RELATION, IOCONTEXT_NORMAL, IOOP_HIT, 1, 0);
+		if (BUF_STATE_GET_USAGECOUNT(state) == BM_MAX_USAGE_COUNT && pin(index, block, buffer))
 			return buffer;
-		}
 	}
 	buffer = ReadBuffer(index, block);
 	pgr_remember_buffer(index, block, buffer);

@@ -9,6 +9,12 @@
 /* Like ReadBuffer(), for a page of a B-tree that will be searched. */
 extern Buffer pgr_read_index_page(Relation index, BlockNumber block);
 
+/*
+ * Pins a page if it is in shared buffers.  Otherwise returns InvalidBuffer.
+ * This does not keep the page there for longer.
+ */
+extern Buffer pgr_pin_cached(Relation rel, BlockNumber block);
+
 /* Begins to load what is needed to find this row, if its buffer is known. */
 extern void pgr_prefetch_row(Relation heap, ItemPointer tid);
 

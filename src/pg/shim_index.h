@@ -6,6 +6,7 @@
 #define PGR_SHIM_INDEX_H
 
 #include "access/nbtree.h"
+#include "access/tableam.h"
 #include "executor/tuptable.h"
 #include "nodes/execnodes.h"
 
@@ -23,6 +24,30 @@ typedef struct PgrSortEntry
 	uint64		prefix;			/* see pgr_btree_prefix() */
 	IndexTuple	tuple;
 } PgrSortEntry;
+
+/* What the row of an index entry means for a unique key. */
+typedef enum PgrRowState
+{
+	PGR_ROW_HOLDS_KEY,			/* or may hold it, when a transaction ends */
+	PGR_ROW_DELETED,			/* but a snapshot may still show it */
+	PGR_ROW_DEAD,				/* to everybody */
+} PgrRowState;
+
+static inline IndexTuple
+pgr_btree_entry(Page page, OffsetNumber item)
+{
+	return (IndexTuple) PageGetItem(page, PageGetItemId(page, item));
+}
+
+/* Returns the rows of a leaf's item, which ascend, and their number. */
+static inline ItemPointer
+pgr_btree_rows(Page page, OffsetNumber item, int *count)
+{
+	IndexTuple	entry = pgr_btree_entry(page, item);
+
+	*count = BTreeTupleIsPosting(entry) ? BTreeTupleGetNPosting(entry) : 1;
+	return BTreeTupleGetHeapTID(entry);
+}
 
 /* Like FormIndexDatum(), but with the values of expressions given. */
 extern void pgr_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrComputed *computed,
@@ -54,5 +79,21 @@ extern Buffer pgr_btree_getbuf(Relation index, BlockNumber block, int access);
  * or half split.
  */
 extern Buffer pgr_btree_descend(Relation index, BTScanInsert key, int access);
+
+/* Looks at the row of an index entry, as _bt_check_unique() does. */
+extern PgrRowState pgr_row_state(Relation heap, ItemPointer tid);
+
+/* Begins a list of a leaf's entries that may be removed.  It has two palloc'd arrays. */
+extern TM_IndexDeleteOp pgr_btree_no_candidates(Relation index, Buffer buf);
+
+/* Adds rows of an item to such a list.  Items must ascend. */
+extern void pgr_btree_add_candidates(TM_IndexDeleteOp *op, OffsetNumber item, ItemPointer tids,
+									 int rows);
+
+/*
+ * Removes the entries of dead versions from a leaf of a unique index, which is
+ * locked for writing.  Reads nothing from disk.
+ */
+extern void pgr_btree_remove_old_versions(Relation index, Relation heap, Buffer buf);
 
 #endif

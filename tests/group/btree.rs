@@ -1,7 +1,9 @@
 //! What is applied puts entries into B-trees many at a time: the trees are those that PostgreSQL itself
 //! would accept, and WAL makes the same of them again.
 
-use crate::support::{PATIENCE, TestGroup, check_trees, group_with, options};
+use crate::support::{
+    PATIENCE, TestGroup, check_trees, group_with, is_serialization_failure, options,
+};
 use postgres_r::local_group::group::query_one;
 
 const TABLES: &str = "
@@ -245,4 +247,91 @@ fn keys_of_deleted_rows_come_again() {
     group.await_online(2);
     assert_eq!(group.assert_identical(), 3000);
     assert_eq!(check_trees(second), 2);
+}
+
+/// Keys of a leaf have their rows all over the table, so nbtree alone finds few dead entries.
+#[test]
+fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
+    let tables = "CREATE EXTENSION amcheck; CREATE TABLE t (id int4 PRIMARY KEY, n int4, pad char(500)); CREATE INDEX ON t (n)";
+    let mut options = options(2);
+    (options.configuration).push_str("wal_consistency_checking = 'btree'\nautovacuum = off\n");
+    let group = group_with("btree-versions", options, tables);
+    let second = group.member(2).expect("member");
+    let write = |sql: &str| {
+        group.execute(1, sql);
+        group.wait_in_step(PATIENCE).expect("in step");
+    };
+    write("INSERT INTO t SELECT i, 0, '' FROM generate_series(1, 2000) i ORDER BY md5(i::text)");
+    group.execute(2, "REINDEX INDEX t_pkey");
+    let pages = || -> i64 {
+        let sql = "SELECT pg_relation_size('t_pkey') / 8192";
+        query_one(second, "app", sql).unwrap_or_else(|e| panic!("{e}"))
+    };
+    let at_first = pages();
+    let change = |rounds: std::ops::Range<i32>| {
+        for round in rounds {
+            let some = format!("id % 80 = {round} % 80");
+            write(&match round % 2 {
+                0 => format!("UPDATE t SET n = n + 1 WHERE {some}"),
+                _ => format!(
+                    "WITH gone AS (DELETE FROM t WHERE {some} RETURNING *) INSERT INTO t SELECT id, n + 1, pad FROM gone"
+                ),
+            });
+            // A row counts as dead only when the commit that deleted it is on disk.
+            group.execute(2, "SELECT pg_logical_emit_message(false, '', '', true)");
+        }
+    };
+    change(0..40);
+    // New versions may now lie before the old ones.
+    group.execute(2, "VACUUM t");
+    change(40..120);
+    assert_eq!(pages(), at_first);
+
+    let mut reader = group.client(2);
+    let mut sum = |sql: &str| {
+        reader.batch_execute(sql).expect(sql);
+        let row = reader.query_one("SELECT count(*), sum(n) FROM t WHERE id > 0", &[]);
+        let row = row.expect("sum");
+        (row.get::<_, i64>(0), row.get::<_, i64>(1))
+    };
+    let begin = "SET enable_seqscan = off; BEGIN ISOLATION LEVEL REPEATABLE READ";
+    assert_eq!(sum(begin), (2000, 120 * 25));
+    change(120..160);
+    assert_eq!(sum(""), (2000, 120 * 25));
+    assert_eq!(sum("COMMIT"), (2000, 160 * 25));
+    // nbtree has made posting lists meanwhile.
+    change(160..200);
+
+    assert_eq!(check_trees(second), 2);
+    second.kill().unwrap_or_else(|e| panic!("{e}"));
+    group.start(2);
+    group.await_online(2);
+    assert_eq!(group.assert_identical(), 2000);
+    assert_eq!(check_trees(second), 2);
+}
+
+#[test]
+fn an_open_transaction_that_holds_a_deleted_key_gives_way() {
+    let tables = "CREATE EXTENSION amcheck; CREATE TABLE t (id int4 PRIMARY KEY, member int4)";
+    let group = group_with("btree-held", options(2), tables);
+    let second = group.member(2).expect("member");
+    // More old versions than a helper looks at, too.
+    for (id, versions) in [(1, 1), (2, 3), (3, 9)] {
+        let again = format!("INSERT INTO t VALUES ({id}, 0); DELETE FROM t WHERE id = {id};");
+        let mut reader = group.client(2);
+        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+        reader.batch_execute(begin).expect("a snapshot");
+        group.execute(1, &again.repeat(versions));
+        group.wait_in_step(PATIENCE).expect("in step");
+
+        let mut local = group.client(2);
+        let insert = format!("BEGIN; INSERT INTO t VALUES ({id}, 2)");
+        local.batch_execute(&insert).expect("the key is free");
+        group.execute(1, &format!("INSERT INTO t VALUES ({id}, 1)"));
+        group.wait_in_step(PATIENCE).expect("in step");
+        let error = local.batch_execute("SELECT 1").expect_err("it has lost");
+        assert!(is_serialization_failure(&error), "{error:?}");
+    }
+    assert_eq!(group.assert_identical(), 3);
+    assert_eq!(check_trees(second), 1);
 }
