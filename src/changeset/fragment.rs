@@ -131,13 +131,19 @@ pub fn fragment_header(head: FragmentHead, rest: &[u8]) -> [u8; FRAGMENT_HEADER_
 /// Decodes the header of a fragment. Returns `None` if it contradicts the fragment's length.
 #[must_use]
 pub fn fragment_head(fragment: &[u8]) -> Option<FragmentHead> {
-    let (header, rest) = fragment.split_first_chunk::<FRAGMENT_HEADER_BYTES>()?;
+    decode_header(fragment.first_chunk()?, fragment.len())
+}
+
+/// Like [`fragment_head`], for a fragment of `len` bytes that begins with `header`.
+#[must_use]
+pub fn decode_header(header: &[u8; FRAGMENT_HEADER_BYTES], len: usize) -> Option<FragmentHead> {
+    let rest = len.checked_sub(FRAGMENT_HEADER_BYTES)?;
     let of = FragmentsOf::decode(header.first_chunk()?);
     let numbers = &header[FRAGMENTS_OF_BYTES..];
     let after = Counted::decode(*numbers[4..].first_chunk()?);
     let bytes = u32::from_le_bytes(*numbers[4 + COUNTED_BYTES..].first_chunk()?);
     let entries = bytes as usize;
-    let whole = rest.len() == entries || can_be_blocks(rest.len(), entries);
+    let whole = rest == entries || can_be_blocks(rest, entries);
     whole.then_some(FragmentHead {
         of,
         number: u32::from_le_bytes(*numbers.first_chunk()?),

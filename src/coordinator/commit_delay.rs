@@ -42,12 +42,11 @@ impl CommitDelay {
         let contended = (counted.contended - before.contended) as f64 / certified as f64;
         self.contended += (contended - self.contended) / 4.0;
         self.starved += (starved.min(1.0) - self.starved) / 4.0;
-        self.longest = setting
-            / if self.contended < CONTENDED_FROM {
-                1
-            } else {
-                2
-            };
+        self.longest = if self.contended < CONTENDED_FROM {
+            setting
+        } else {
+            setting / 2
+        };
         self.peaks = [0, self.peaks[0]];
     }
 

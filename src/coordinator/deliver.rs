@@ -72,7 +72,7 @@ impl Coordinator {
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             own = self.in_flight.delivered(id.number);
             let wrong = match &own {
-                Some(own) if own.payload() == &delivery.payload => None,
+                Some(own) if own.payload().equals(&delivery.payload) => None,
                 Some(_) => Some("with other content: a copy of this server may be at work"),
                 None => Some("out of its turn"),
             };

@@ -2,7 +2,7 @@
 
 use super::message::{Capabilities, Relations};
 use super::open_transactions::{Bounds, OpenStats};
-use crate::gcs::{self, MemberInfo, Refused, View};
+use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use crate::imsg::message::ToHelper;
@@ -102,9 +102,8 @@ pub enum Event {
         worker: u32,
         /// Number of the multicast. A slot never uses a number twice.
         ticket: u64,
-        /// [`ENVELOPE_BYTES`](super::message::ENVELOPE_BYTES) bytes of any content, then the
-        /// complete changeset. The core writes the envelope.
-        message: Vec<u8>,
+        /// The complete changeset.
+        changeset: Chunks,
     },
     /// A worker sends a fragment ahead of its changeset. The answer is [`Outcome::Fragment`]. All
     /// fragments come before [`Event::Multicast`].
@@ -113,8 +112,8 @@ pub enum Event {
         worker: u32,
         /// Number of the multicast that follows.
         ticket: u64,
-        /// Room for the envelope, then the fragment.
-        message: Vec<u8>,
+        /// The fragment.
+        fragment: Chunks,
     },
     /// A worker has sent fragments, and no changeset follows.
     DropFragments {
@@ -338,7 +337,7 @@ pub enum GcsCommand {
         /// Number of the command. The answer repeats it.
         token: u64,
         /// The message.
-        payload: Bytes,
+        payload: Chunks,
     },
     /// Calls [`gcs::Gcs::read_barrier`].
     ReadBarrier(u64),

@@ -6,6 +6,7 @@
 
 use super::open_transactions::Place as Fragment;
 use crate::changeset::outline::Outline;
+use crate::gcs::Chunks;
 use crate::ids::{Gid, MemberId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,7 +22,7 @@ pub struct Own {
     /// Set for a message that goes ahead of a changeset.
     ahead: Option<Ahead>,
     /// The message with its envelope.
-    payload: Bytes,
+    payload: Chunks,
 }
 
 /// A message that waits in the queue of changesets, and goes ahead of later ones.
@@ -60,7 +61,7 @@ impl Own {
     }
 
     /// The message as it was sent.
-    pub fn payload(&self) -> &Bytes {
+    pub fn payload(&self) -> &Chunks {
         &self.payload
     }
 
@@ -183,7 +184,7 @@ impl InFlight {
     }
 
     /// Queues a worker's changeset for the engine.
-    pub fn hold(&mut self, ticket: Ticket, payload: Bytes) {
+    pub fn hold(&mut self, ticket: Ticket, payload: Chunks) {
         let old = self.places.insert(ticket, Place::Held);
         assert!(
             old.is_none(),
@@ -202,7 +203,7 @@ impl InFlight {
     }
 
     /// Queues a message that goes ahead of a changeset.
-    pub fn hold_ahead(&mut self, what: Ahead, payload: Bytes) {
+    pub fn hold_ahead(&mut self, what: Ahead, payload: Chunks) {
         self.held.push_back(Own {
             worker: None,
             ahead: Some(what),
@@ -218,7 +219,7 @@ impl InFlight {
 
     /// Returns the oldest held message to offer it to the engine. Returns `None` while the engine
     /// has not answered the last offer.
-    pub fn offer(&mut self) -> Option<(u64, Bytes)> {
+    pub fn offer(&mut self) -> Option<(u64, Chunks)> {
         if self.offered.values().any(Own::queues) {
             return None;
         }
@@ -227,16 +228,16 @@ impl InFlight {
     }
 
     /// Offers a status message at once. It may overtake others, because its loss does no harm.
-    pub fn offer_status(&mut self, payload: Bytes) -> (u64, Bytes) {
+    pub fn offer_status(&mut self, payload: Bytes) -> (u64, Chunks) {
         self.status_out = true;
         self.offer_own(Own {
             worker: None,
             ahead: None,
-            payload,
+            payload: payload.into(),
         })
     }
 
-    fn offer_own(&mut self, own: Own) -> (u64, Bytes) {
+    fn offer_own(&mut self, own: Own) -> (u64, Chunks) {
         self.last_token += 1;
         let payload = own.payload.clone();
         self.offered.insert(self.last_token, own);

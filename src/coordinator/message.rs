@@ -24,6 +24,7 @@
 
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
+use crate::gcs::Chunks;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use bytes::Bytes;
@@ -176,20 +177,22 @@ impl fmt::Display for MessageError {
 
 impl std::error::Error for MessageError {}
 
-/// Writes the envelope into the room in front of a changeset.
-///
-/// # Panics
-/// If the message is shorter than an envelope.
-pub fn seal_changeset(message: &mut [u8], sender: impl Into<Sender>) {
-    envelope(&mut message[..ENVELOPE_BYTES], KIND_CHANGESET, sender);
+/// Encodes [`Message::Changeset`].
+#[must_use]
+pub fn changeset(sender: impl Into<Sender>, changeset: Chunks) -> Chunks {
+    enveloped(KIND_CHANGESET, sender, changeset)
 }
 
-/// Writes the envelope into the room in front of a fragment.
-///
-/// # Panics
-/// If the message is shorter than an envelope.
-pub fn seal_fragment(message: &mut [u8], sender: impl Into<Sender>) {
-    envelope(&mut message[..ENVELOPE_BYTES], KIND_FRAGMENT, sender);
+/// Encodes [`Message::Fragment`].
+#[must_use]
+pub fn fragment(sender: impl Into<Sender>, fragment: Chunks) -> Chunks {
+    enveloped(KIND_FRAGMENT, sender, fragment)
+}
+
+fn enveloped(kind: u8, sender: impl Into<Sender>, content: Chunks) -> Chunks {
+    let mut out = [0; ENVELOPE_BYTES];
+    envelope(&mut out, kind, sender);
+    content.behind(Bytes::from_owner(out))
 }
 
 /// Encodes [`Message::Drop`].
@@ -437,10 +440,7 @@ mod tests {
 
     #[test]
     fn a_changeset_comes_back_as_a_slice() {
-        let mut message = vec![0xaa; ENVELOPE_BYTES];
-        message.extend_from_slice(b"rows");
-        seal_changeset(&mut message, REPORT);
-        let payload = Bytes::from(message);
+        let payload = changeset(REPORT, b"rows".to_vec().into()).joined();
         let Ok(Message::Changeset(report, bytes)) = parse(&payload) else {
             panic!("not a changeset")
         };

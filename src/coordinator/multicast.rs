@@ -4,23 +4,17 @@
 use super::dispatch::{Payload, Work};
 use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::{Abandoned, Ahead, Asker, Passed, Ticket};
-use super::message::{self, ENVELOPE_BYTES};
+use super::message;
 use super::step::Coordinator;
-use crate::changeset::fragment::{FragmentsOf, fragment_head};
-use crate::gcs::Refused;
+use crate::changeset::fragment::{FragmentsOf, decode_header};
+use crate::gcs::{Chunks, Refused};
 use crate::group_state::GroupState;
 use crate::ids::MessageId;
 use crate::limits::IN_FLIGHT_MAX;
-use bytes::Bytes;
 
 impl Coordinator {
     /// Accepts a changeset from a worker.
-    pub(super) fn multicast(
-        &mut self,
-        ticket: Ticket,
-        mut message: Vec<u8>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn multicast(&mut self, ticket: Ticket, changeset: Chunks, out: &mut Vec<Effect>) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(ticket), Outcome::NotPrimary, out);
         }
@@ -28,28 +22,27 @@ impl Coordinator {
             return self.verdict(Some(ticket), Outcome::Busy, out);
         }
         // The changeset is checked when it is delivered, here as on every member.
-        if message.len() < ENVELOPE_BYTES {
-            return self.verdict(Some(ticket), Outcome::Malformed, out);
-        }
-        message::seal_changeset(&mut message, self.sender());
+        let message = message::changeset(self.sender(), changeset);
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
-        self.in_flight.hold(ticket, Bytes::from(message));
+        self.in_flight.hold(ticket, message);
         self.offer_held(out);
     }
 
     /// Accepts a fragment from a worker whose transaction continues.
-    pub(super) fn fragment(&mut self, ticket: Ticket, mut message: Vec<u8>, out: &mut Vec<Effect>) {
-        let head = message.get(ENVELOPE_BYTES..).and_then(fragment_head);
+    pub(super) fn fragment(&mut self, ticket: Ticket, fragment: Chunks, out: &mut Vec<Effect>) {
+        let head = fragment
+            .first()
+            .and_then(|header| decode_header(&header, fragment.len()));
         let is_its = head.is_some_and(|h| (h.of.worker, h.of.ticket) == ticket);
         if self.state != GroupState::Online || self.stopping || !is_its {
             return self.verdict(Some(ticket), Outcome::Fragment { kept: false }, out);
         }
-        message::seal_fragment(&mut message, self.sender());
+        let message = message::fragment(self.sender(), fragment);
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
         let what = Ahead::Fragment(ticket);
-        self.in_flight.hold_ahead(what, Bytes::from(message));
+        self.in_flight.hold_ahead(what, message);
         self.offer_held(out);
     }
 
@@ -61,7 +54,7 @@ impl Coordinator {
         let of = FragmentsOf { worker, ticket };
         let payload = message::drop_fragments(self.sender(), of);
         self.in_flight
-            .hold_ahead(Ahead::Drop((worker, ticket)), payload);
+            .hold_ahead(Ahead::Drop((worker, ticket)), payload.into());
         if self.state == GroupState::Online {
             self.offer_held(out);
         }
@@ -71,7 +64,7 @@ impl Coordinator {
     pub(super) fn swap(&mut self, content: &[u8], out: &mut Vec<Effect>) {
         if self.state == GroupState::Online {
             let payload = message::swap(self.sender(), content);
-            self.in_flight.hold_ahead(Ahead::Swap, payload);
+            self.in_flight.hold_ahead(Ahead::Swap, payload.into());
             self.offer_held(out);
         }
     }

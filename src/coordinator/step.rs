@@ -181,13 +181,13 @@ impl Coordinator {
             Event::Multicast {
                 worker,
                 ticket,
-                message,
-            } => self.multicast((worker, ticket), message, out),
+                changeset,
+            } => self.multicast((worker, ticket), changeset, out),
             Event::Fragment {
                 worker,
                 ticket,
-                message,
-            } => self.fragment((worker, ticket), message, out),
+                fragment,
+            } => self.fragment((worker, ticket), fragment, out),
             Event::DropFragments { worker, ticket } => self.drop_fragments((worker, ticket), out),
             Event::FragmentWanted { helper, gid, nth } => {
                 self.dispatch.fragment_wanted(helper, gid, nth, out);

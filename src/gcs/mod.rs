@@ -11,9 +11,12 @@
 use crate::ids::{Gid, MemberId, MessageId};
 use bytes::Bytes;
 
+mod chunks;
 pub mod egcs;
 pub mod options;
 pub mod streams;
+
+pub use chunks::Chunks;
 
 /// A member of the group, as the group log describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,7 +79,7 @@ pub enum Output {
         /// The receiver.
         to: MemberId,
         /// The frame.
-        bytes: Bytes,
+        bytes: Chunks,
     },
     /// Write records to the group log, sync it, and report [`Input::Durable`]. Appends are written
     /// in the order of tickets. One sync may cover many of them.
@@ -180,7 +183,7 @@ pub trait Gcs {
     /// Queues a message for the total order, and returns its id with the next number of this
     /// incarnation. The engine sends an accepted message again until it is delivered, even if the
     /// leader or connections change.
-    fn multicast(&mut self, payload: Bytes) -> Result<MessageId, Refused>;
+    fn multicast(&mut self, payload: Chunks) -> Result<MessageId, Refused>;
     /// Asks for [`Event::ReadBarrier`] with this number. A later call replaces an earlier one. There is
     /// no answer while this member knows no leader.
     fn read_barrier(&mut self, number: u64);

@@ -8,6 +8,7 @@ pub mod firing;
 pub mod horizon;
 pub mod index_builds;
 pub mod layout;
+pub mod loan;
 pub mod members;
 pub mod message;
 pub mod offer;

@@ -325,6 +325,18 @@ impl<'a> Pool<'a> {
         }
     }
 
+    /// Takes a chain of the caller apart, into chains of one block.
+    pub fn split(&self, chain: Chain) -> impl Iterator<Item = Chain> + use<'a> {
+        let meta = self.meta;
+        self.blocks(chain).map(move |block| Chain {
+            head: block,
+            tail: block,
+            len: meta[block as usize].used.load(Ordering::Relaxed),
+            blocks: 1,
+            owner: chain.owner,
+        })
+    }
+
     /// The bytes of a chain that the caller owns, block by block.
     pub fn pieces(&self, chain: Chain) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let pool = *self;

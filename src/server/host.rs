@@ -11,13 +11,13 @@ use crate::changeset::decode::Changeset;
 use crate::coordinator::event_loop::Host;
 use crate::coordinator::io::listeners::Listeners;
 use crate::coordinator::io::peers::Notice;
-use crate::coordinator::message::ENVELOPE_BYTES;
 use crate::coordinator::{Event, Failure, Outcome, Stats};
 use crate::diverged;
-use crate::gcs::View;
 use crate::gcs::egcs::tls::Trust;
+use crate::gcs::{Chunks, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
+use crate::imsg::loan::Lender;
 use crate::imsg::members::{MemberRow, OpenRow};
 use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorker};
 use crate::imsg::queue::Words;
@@ -47,6 +47,7 @@ unsafe extern "C" {
 pub struct PgHost {
     shared: Shared,
     helpers: Helpers,
+    lender: Lender,
     outbox: Outbox,
     positions: Positions,
     members: Vec<MemberRow>,
@@ -78,6 +79,7 @@ impl PgHost {
         PgHost {
             shared,
             helpers,
+            lender: Lender::new(shared.pool()),
             outbox: Outbox::new(shared, shmem::my_slot()),
             positions: Positions::new(recovered),
             members: Vec::new(),
@@ -137,16 +139,16 @@ impl PgHost {
         };
         match message {
             ToCoordinator::Multicast { ticket, changeset } => {
-                if let Some(message) = self.take_message(changeset) {
+                if let Some(changeset) = self.accept(changeset) {
                     out.push_back(Event::Multicast {
                         worker: from.0,
                         ticket,
-                        message,
+                        changeset,
                     });
                 }
             }
             ToCoordinator::Fragment { ticket, fragment } => {
-                if let Some(message) = self.take_message(fragment) {
+                if let Some(fragment) = self.accept(fragment) {
                     // The rows of a fragment may depend on everything that is visible here. A
                     // member that streams it waits for that, so the core needs the current
                     // position.
@@ -154,7 +156,7 @@ impl PgHost {
                     out.push_back(Event::Fragment {
                         worker: from.0,
                         ticket,
-                        message,
+                        fragment,
                     });
                 }
             }
@@ -294,18 +296,10 @@ impl PgHost {
         }
     }
 
-    /// Copies the bytes of a worker's chain behind room for an envelope. Returns `None` if the
-    /// chain is no longer valid; then its worker doesn't wait any more.
-    fn take_message(&self, chain: Chain) -> Option<Vec<u8>> {
-        let pool = self.shared.pool();
-        let chain = pool.accept(chain, shmem::my_slot())?;
-        let mut message = Vec::with_capacity(ENVELOPE_BYTES + chain.len as usize);
-        message.resize(ENVELOPE_BYTES, 0);
-        for piece in pool.pieces(chain) {
-            message.extend_from_slice(piece);
-        }
-        pool.free(chain);
-        Some(message)
+    /// The bytes of a worker's chain. Returns `None` if the chain is no longer valid; then its worker doesn't wait any more.
+    fn accept(&self, chain: Chain) -> Option<Chunks> {
+        let chain = self.shared.pool().accept(chain, shmem::my_slot())?;
+        Some(self.lender.bytes(chain))
     }
 
     fn show_members(&mut self, rows: Vec<MemberRow>) {

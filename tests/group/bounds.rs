@@ -1,8 +1,10 @@
 //! Nothing grows without bound, and nobody takes everything: the group's log, memory for changesets, tables of helpers.
 
 use crate::support::{PATIENCE, TestGroup, group, group_with, options};
+use nix::sys::signal::Signal;
 use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::{StopMode, wait_for};
+use postgres_r::local_group::status::wait_pool_free;
 use std::path::PathBuf;
 
 const TABLES: &str = "CREATE TABLE t (id int4, v text); CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other VALUES (1, 'x');
@@ -152,6 +154,36 @@ fn a_large_transaction_gets_through_the_memory_that_others_have_left() {
     group.execute(1, &rows(100));
     drop(idle);
     assert_eq!(group.assert_identical(), 100 + 1);
+}
+
+#[test]
+fn changesets_that_waited_for_a_majority_give_their_memory_back() {
+    let mut options = options(2);
+    options.configuration += "replication_imessage_buffers = 16MB\nreplication_compression = off\n";
+    let group = group_with("memory-lent", options, TABLES);
+    // The coordinator borrows the memory of some, and copies the others.
+    let sessions = [1, 200, 200, 200, 900].map(|kilobytes| {
+        let mut client = group.client(1);
+        let sql = format!("BEGIN; {}", row(kilobytes));
+        client.batch_execute(&sql).expect("a row");
+        client
+    });
+    let [first, second] = [1, 2].map(|number| group.member(number).expect("member"));
+    second.signal_all(Signal::SIGSTOP).expect("pause");
+    let commits = sessions.map(|mut c| std::thread::spawn(move || c.batch_execute("COMMIT")));
+    let is_alone = || (group.state(1).state != "online").then_some(());
+    let was_alone = wait_for(PATIENCE, is_alone);
+    second.signal_all(Signal::SIGCONT).expect("go on");
+    was_alone.expect("the majority is gone");
+
+    // A COMMIT that came too late is refused.
+    let outcomes = commits.map(|commit| commit.join().expect("session"));
+    let committed = outcomes.iter().flatten().count() as u64;
+    assert!(committed > 0, "{outcomes:?}");
+    assert_eq!(group.assert_identical(), committed + 1);
+    for server in [first, second] {
+        wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    }
 }
 
 #[test]

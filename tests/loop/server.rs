@@ -10,7 +10,6 @@ use postgres_r::coordinator::event_loop::Host;
 use postgres_r::coordinator::io::listeners::Listeners;
 use postgres_r::coordinator::io::peers::Notice;
 use postgres_r::coordinator::io::places::Place;
-use postgres_r::coordinator::message::ENVELOPE_BYTES;
 use postgres_r::coordinator::{Event, Outcome, Stats};
 use postgres_r::gcs::View;
 use postgres_r::group_state::GroupState;
@@ -121,12 +120,11 @@ impl Shared {
         let mut s = self.0.borrow_mut();
         let ticket = s.next;
         s.next += 1;
-        let mut message = vec![0; ENVELOPE_BYTES];
-        message.extend_from_slice(&s.changeset(ticket, hash, payload));
+        let changeset = s.changeset(ticket, hash, payload).into();
         let event = Event::Multicast {
             worker: WORKER,
             ticket,
-            message,
+            changeset,
         };
         s.events.push_back(event);
         s.waiting.insert(ticket, ticket);

@@ -10,7 +10,7 @@ use crate::world::Context;
 use postgres_r::changeset::encode::{Builder, Mark};
 use postgres_r::changeset::fragment::FragmentsOf;
 use postgres_r::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED};
-use postgres_r::coordinator::message::{ENVELOPE_BYTES, Relations};
+use postgres_r::coordinator::message::Relations;
 use postgres_r::coordinator::{Event, Outcome};
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, Incarnation};
@@ -197,7 +197,7 @@ impl Server {
         let session = &mut running.sessions[slot as usize];
         let (worker, ticket) = (slot, session.ticket);
         let t = session.transaction.as_mut().expect("it runs");
-        let fragments = t.fragments(FragmentsOf { worker, ticket }, open, ENVELOPE_BYTES);
+        let fragments = t.fragments(FragmentsOf { worker, ticket }, open);
         ctx.trace(|| format!("session {slot} sends {} fragments ahead", fragments.len()));
         self.send_fragments(ctx, (worker, ticket), fragments);
     }
@@ -208,11 +208,11 @@ impl Server {
         (worker, ticket): (u32, u64),
         fragments: Vec<Vec<u8>>,
     ) {
-        for message in fragments {
+        for fragment in fragments {
             let event = Event::Fragment {
                 worker,
                 ticket,
-                message,
+                fragment: model::in_blocks(fragment),
             };
             self.tell_coordinator(ctx, worker, event);
         }
@@ -262,10 +262,9 @@ impl Server {
             worker: slot,
             ticket,
         };
-        let correction = t.correction(of, ENVELOPE_BYTES);
+        let correction = t.correction(of);
         let empty = Builder::new(Vec::new(), Vec::new());
-        let message = model::encode(
-            ENVELOPE_BYTES,
+        let changeset = model::encode(
             std::mem::replace(&mut t.builder, empty),
             &Outgoing {
                 origin: me,
@@ -293,7 +292,7 @@ impl Server {
             Event::Multicast {
                 worker: slot,
                 ticket,
-                message,
+                changeset: model::in_blocks(changeset),
             },
         );
     }

@@ -277,7 +277,7 @@ impl Server {
             return;
         };
         match output {
-            Output::Send { to, bytes } => ctx.sends.push((site, to, bytes)),
+            Output::Send { to, bytes } => ctx.sends.push((site, to, bytes.joined())),
             Output::Append { ticket, records } => {
                 let mut steps = Vec::new();
                 running.writer.append(ticket, &records, &mut steps);

@@ -14,6 +14,7 @@ use postgres_r::changeset::entry::{Entries, Entry};
 use postgres_r::changeset::fragment::{self, FragmentsOf};
 use postgres_r::changeset::header::Header;
 use postgres_r::changeset::{Key, LockMode};
+use postgres_r::gcs::Chunks;
 use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
 use postgres_r::row::tuple::TupleBytes;
 use postgres_r::writeset::hash::{KeyHash, What};
@@ -262,7 +263,7 @@ pub fn push(builder: &mut Builder<Vec<u8>>, changes: &[Change]) {
     }
 }
 
-/// What a transaction hands to its coordinator, behind `room` free bytes.
+/// What a transaction hands to its coordinator.
 pub struct Outgoing<'a> {
     pub origin: MemberId,
     pub incarnation: Incarnation,
@@ -277,7 +278,7 @@ pub struct Outgoing<'a> {
 }
 
 /// `builder` has all changes. Every other transaction compresses them.
-pub fn encode(room: usize, mut builder: Builder<Vec<u8>>, t: &Outgoing<'_>) -> Vec<u8> {
+pub fn encode(mut builder: Builder<Vec<u8>>, t: &Outgoing<'_>) -> Vec<u8> {
     if builder.has_fragments() {
         builder.fragments(t.of).expect("a Vec is never full");
     }
@@ -300,7 +301,13 @@ pub fn encode(room: usize, mut builder: Builder<Vec<u8>>, t: &Outgoing<'_>) -> V
     } else {
         builder.finish(header)
     };
-    [&vec![0xee; room][..], &header, &keys, &entries].concat()
+    [&header[..], &keys, &entries].concat()
+}
+
+/// These bytes as blocks of a pool have them. Blocks are so small that headers span several.
+pub fn in_blocks(bytes: Vec<u8>) -> Chunks {
+    let blocks = Chunks::from(bytes).parts(25);
+    blocks.into_iter().flatten().collect()
 }
 
 fn changes(entries: Entries<'_>) -> Vec<Change> {

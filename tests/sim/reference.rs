@@ -159,7 +159,7 @@ mod tests {
                 ticket: 0,
             },
         };
-        encode(0, Builder::new(Vec::new(), Vec::new()), &outgoing)
+        encode(Builder::new(Vec::new(), Vec::new()), &outgoing)
     }
 
     /// What is judged, in this order: the key of a changeset with snapshot GID and `lock_gid` 0, whether it

@@ -411,21 +411,21 @@ impl Transaction {
         (changes, keys, self.locks.len(), self.builder.mark())
     }
 
-    /// All changes so far as fragments, behind `room` free bytes; what may be rolled back to `open` stays if that
+    /// All changes so far as fragments; what may be rolled back to `open` stays if that
     /// is less than half.
-    pub fn fragments(&mut self, of: FragmentsOf, open: Option<Mark>, room: usize) -> Vec<Vec<u8>> {
+    pub fn fragments(&mut self, of: FragmentsOf, open: Option<Mark>) -> Vec<Vec<u8>> {
         self.push();
         let taken = self.builder.take_entries(Vec::new(), open);
         self.sent = taken.first as usize + taken.ends.len();
-        messages(&taken, of, room)
+        messages(&taken, of)
     }
 
     /// At its end: a word, if some that went ahead were taken back since the last.
-    pub fn correction(&mut self, of: FragmentsOf, room: usize) -> Vec<Vec<u8>> {
+    pub fn correction(&mut self, of: FragmentsOf) -> Vec<Vec<u8>> {
         let correction = self.builder.take_correction(Vec::new());
         correction.map_or(Vec::new(), |taken| {
             self.sent += 1;
-            messages(&taken, of, room)
+            messages(&taken, of)
         })
     }
 
@@ -441,11 +441,11 @@ impl Transaction {
     }
 }
 
-fn messages(taken: &Taken<Vec<u8>>, of: FragmentsOf, room: usize) -> Vec<Vec<u8>> {
+fn messages(taken: &Taken<Vec<u8>>, of: FragmentsOf) -> Vec<Vec<u8>> {
     let message = |nth| {
         let (head, range) = taken.fragment(nth, of);
         let part = taken.written(range, head.number % 2 == 0);
-        [&vec![0xee; room][..], &fragment_header(head, &part), &part].concat()
+        [&fragment_header(head, &part)[..], &part].concat()
     };
     (0..taken.ends.len()).map(message).collect()
 }

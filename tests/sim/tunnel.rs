@@ -43,7 +43,7 @@ impl Connection {
 
     fn send(&mut self, payload: &[u8], now: u64) {
         if let Some(session) = &mut self.session {
-            session.seal(payload, &mut self.unsent);
+            session.seal(&[payload], &mut self.unsent);
             self.unsent.extend_from_slice(payload);
             self.spoke_at = now;
         }
@@ -296,6 +296,6 @@ fn acknowledgement(frame: Bytes) -> Option<Bytes> {
         ..Message::default()
     };
     wire::pieces(&Frame::Raft(Box::new(answer)), 0)
-        .into_iter()
-        .next()
+        .first()
+        .map(|piece| piece.joined())
 }

@@ -7,6 +7,7 @@
 use super::backend::{Backend, ConnId, Op, Token};
 use super::gather::{Gather, PIECES_MAX};
 use super::net::{self, NoWait};
+use crate::gcs::Chunks;
 use crate::gcs::egcs::auth::{AuthError, FRAME_HEADER_BYTES, Handshake, Session};
 use crate::gcs::egcs::tls::{self, Channel, Credentials};
 use crate::ids::{Incarnation, MemberId};
@@ -305,14 +306,14 @@ impl Conn {
     }
 
     /// Queues a frame for an authenticated peer. [`Conn::drive`] sends it.
-    pub fn send(&mut self, payload: Bytes) -> Result<(), Closed> {
+    pub fn send(&mut self, payload: Chunks) -> Result<(), Closed> {
         let Stage::Up(session) = &mut self.stage else {
             unreachable!("frames are for authenticated peers")
         };
         let mut header = Vec::with_capacity(session.header_bytes());
-        session.seal(&payload, &mut header);
+        session.seal(payload.as_slice(), &mut header);
         self.push(header.into());
-        self.push(payload);
+        payload.into_iter().for_each(|chunk| self.push(chunk));
         if self.out_bytes > self.out_bytes_max {
             return Err(Closed::Full);
         }
@@ -362,7 +363,7 @@ impl Conn {
 
     /// Sends the next bytes, and returns those of them that the socket does not take.
     fn send_at_once(&mut self) -> Gather {
-        let (mut taken, mut bytes) = (SmallVec::<[Bytes; 4]>::new(), 0);
+        let (mut taken, mut bytes) = (SmallVec::<[Bytes; 16]>::new(), 0);
         while self.carries_content() && taken.len() < PIECES_MAX && bytes < SEAL_BYTES {
             let Some(piece) = self.outbox.pop_front() else {
                 break;
@@ -378,7 +379,10 @@ impl Conn {
         };
         channel.seal_into(&taken, &mut NoWait(&self.socket));
         if channel.wants_write() {
-            Gather::new(vec![channel.seal(&[]).into()])
+            // Records add about a thousandth to a large content.
+            let mut rest = Vec::with_capacity(bytes + bytes / 256);
+            channel.seal_into(&[], &mut rest);
+            Gather::new(vec![rest.into()])
         } else {
             Gather::default()
         }
@@ -410,7 +414,7 @@ impl Conn {
             return Err(Closed::Silence);
         }
         if up && self.idle >= KEEPALIVE_TICKS && self.flushed() {
-            self.send(Bytes::new())?;
+            self.send(Chunks::default())?;
         }
         Ok(())
     }

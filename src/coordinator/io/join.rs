@@ -432,7 +432,7 @@ impl Wire {
 
     fn send_frame(&mut self, session: &mut Session, payload: &[u8]) -> io::Result<()> {
         let mut frame = Vec::new();
-        session.seal(payload, &mut frame);
+        session.seal(&[payload], &mut frame);
         frame.extend_from_slice(payload);
         self.send(&frame)
     }

@@ -9,7 +9,7 @@ use super::net;
 use super::nonce::Nonces;
 use crate::gcs::egcs::auth::{Handshake, Local};
 use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
-use crate::gcs::{Input, View};
+use crate::gcs::{Chunks, Input, View};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::HALF_OPEN_MAX;
 use bytes::Bytes;
@@ -140,7 +140,7 @@ impl Peers {
     pub fn send(
         &mut self,
         to: MemberId,
-        bytes: Bytes,
+        bytes: Chunks,
         backend: &mut dyn Backend,
         inputs: &mut Vec<Input>,
     ) {
@@ -158,14 +158,14 @@ impl Peers {
         inputs: &mut Vec<Input>,
     ) {
         if self.joining.contains(&id) {
-            self.send_on(id, bytes, backend, inputs);
+            self.send_on(id, bytes.into(), backend, inputs);
         }
     }
 
     fn send_on(
         &mut self,
         id: ConnId,
-        bytes: Bytes,
+        bytes: Chunks,
         backend: &mut dyn Backend,
         inputs: &mut Vec<Input>,
     ) {

@@ -71,7 +71,7 @@ impl End {
     fn send(&mut self, to: u16, bytes: impl Into<Bytes>) {
         self.peers.send(
             MemberId(to),
-            bytes.into(),
+            bytes.into().into(),
             &mut *self.backend,
             &mut self.inputs,
         );
@@ -174,7 +174,7 @@ impl Stranger {
 
     fn frame(&mut self, payload: &[u8]) -> Vec<u8> {
         let mut frame = Vec::new();
-        self.session.seal(payload, &mut frame);
+        self.session.seal(&[payload], &mut frame);
         frame.extend_from_slice(payload);
         frame
     }

@@ -1,6 +1,7 @@
 //! Messages are read again while the log grows.
 
 use super::*;
+use crate::gcs::Chunks;
 use crate::gcs::egcs::log::{Checkpoint, Entry};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::wire::encode_batch;
@@ -25,7 +26,7 @@ fn entry(index: u64, term: u64, number: u64) -> Record {
         index,
         term,
         kind: EntryKind::Batch,
-        data: encode_batch(&[(message(number), payload)]).into(),
+        data: encode_batch(&[(message(number), Chunks::from(payload))]).into(),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::changeset::decode::Changeset;
 use crate::changeset::encode::{Builder, Taken};
 use crate::changeset::fragment::{FragmentsOf, fragment_header};
 use crate::changeset::header::Header;
-use crate::coordinator::message::{self, ENVELOPE_BYTES, Report};
+use crate::coordinator::message::{self, Report};
 use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs::Refused;
 use crate::group_state::GroupState;
@@ -27,10 +27,10 @@ pub const OF: FragmentsOf = FragmentsOf {
 pub fn message_of(taken: &Taken<Vec<u8>>, of: FragmentsOf) -> Vec<u8> {
     let (head, _) = taken.fragment(0, of);
     let header = fragment_header(head, &taken.entries);
-    [&[0; ENVELOPE_BYTES][..], &header, &taken.entries].concat()
+    [&header[..], &taken.entries].concat()
 }
 
-/// Returns the messages of `n` fragments, and that of the changeset which they belong to.
+/// Returns `n` fragments, and the changeset which they belong to.
 pub fn large(
     member: MemberId,
     life: Incarnation,
@@ -71,36 +71,41 @@ pub fn large(
         commit_ts: 0,
         database: Oid(5),
     });
-    let changeset = [&[0; ENVELOPE_BYTES][..], &header, &keys, &entries].concat();
-    assert!(Changeset::parse(&changeset[ENVELOPE_BYTES..]).is_ok());
+    let changeset = [&header[..], &keys, &entries].concat();
+    assert!(Changeset::parse(&changeset).is_ok());
     (fragments, changeset)
 }
 
-fn send(b: &mut Bench, message: Vec<u8>) {
+fn send(b: &mut Bench, fragment: Vec<u8>) {
     b.step(Event::Fragment {
         worker: OF.worker,
         ticket: OF.ticket,
-        message,
+        fragment: fragment.into(),
     });
 }
 
-fn commit(b: &mut Bench, message: Vec<u8>) {
+fn commit(b: &mut Bench, changeset: Vec<u8>) {
     b.step(Event::Multicast {
         worker: OF.worker,
         ticket: OF.ticket,
-        message,
+        changeset: changeset.into(),
     });
 }
 
+/// The message with this fragment.
+pub fn enveloped(fragment: &[u8]) -> Bytes {
+    message::fragment(Report::default(), fragment.to_vec().into()).joined()
+}
+
 /// Delivers a fragment of the other member.
-pub fn deliver_fragment(b: &mut Bench, number: u64, mut message: Vec<u8>) {
-    message::seal_fragment(&mut message, Report::default());
+pub fn deliver_fragment(b: &mut Bench, number: u64, fragment: Vec<u8>) {
+    let message = enveloped(&fragment);
     let id = MessageId {
         member: OTHER,
         incarnation: Incarnation(1),
         number,
     };
-    b.deliver(id, Bytes::from(message));
+    b.deliver(id, message);
 }
 
 /// Takes out the log positions that the core asked to read.
@@ -123,7 +128,7 @@ const NOT_KEPT: Outcome = Outcome::Fragment { kept: false };
 fn a_worker_hears_of_each_fragment_and_commits_with_all() {
     let mut b = Bench::online();
     let (fragments, changeset) = large(ME, LIFE, OF, 3);
-    let bytes: usize = fragments.iter().map(Vec::len).sum();
+    let bytes: usize = fragments.iter().map(|f| enveloped(f).len()).sum();
     for fragment in fragments {
         send(&mut b, fragment);
     }
@@ -169,7 +174,6 @@ fn a_helper_is_given_the_fragments_that_it_asks_for() {
         deliver_fragment(&mut b, number, fragment.clone());
     }
     let first = b.seq - 1;
-    let changeset = changeset[ENVELOPE_BYTES..].to_vec();
     b.deliver_changeset(OTHER, Incarnation(1), changeset);
     assert_eq!(b.applies(), [(2, 1, 0)]);
     for nth in 0..2 {
@@ -181,9 +185,7 @@ fn a_helper_is_given_the_fragments_that_it_asks_for() {
         });
         let seq = first + u64::from(nth);
         assert_eq!(reads(&mut b), [seq]);
-        let mut payload = fragments[nth as usize].clone();
-        message::seal_fragment(&mut payload, Report::default());
-        let payload = Ok(Bytes::from(payload));
+        let payload = Ok(enveloped(&fragments[nth as usize]));
         b.step(Event::LogRead { seq, payload });
         let given = b.effects.pop();
         let Some(Effect::ToHelper {
@@ -193,7 +195,7 @@ fn a_helper_is_given_the_fragments_that_it_asks_for() {
         else {
             panic!("{given:?}")
         };
-        assert_eq!(fragment, fragments[nth as usize][ENVELOPE_BYTES..]);
+        assert_eq!(fragment, fragments[nth as usize]);
     }
 }
 
@@ -203,15 +205,12 @@ fn what_a_helper_wanted_that_is_gone_goes_to_nobody() {
     let (fragments, changeset) = large(OTHER, Incarnation(1), OF, 1);
     deliver_fragment(&mut b, 100, fragments[0].clone());
     let seq = b.seq;
-    let changeset = changeset[ENVELOPE_BYTES..].to_vec();
     b.deliver_changeset(OTHER, Incarnation(1), changeset);
     let (helper, gid, nth) = (2, Gid(1), 0);
     b.step(Event::FragmentWanted { helper, gid, nth });
     b.step(Event::HelperGone { helper });
     b.step(Event::FragmentWanted { helper, gid, nth });
-    let mut payload = fragments[0].clone();
-    message::seal_fragment(&mut payload, Report::default());
-    let payload = Ok(Bytes::from(payload));
+    let payload = Ok(enveloped(&fragments[0]));
     b.step(Event::LogRead { seq, payload });
     assert!(!b.effects.iter().any(|e| matches!(
         e,

@@ -1,7 +1,7 @@
 //! A test bench for the core. Its engine numbers the messages, and delivers them when a test says
 //! so. Its workers and helpers do what a test tells them.
 
-use crate::coordinator::message::{self, DigestPoint, ENVELOPE_BYTES, Report};
+use crate::coordinator::message::{self, DigestPoint, Report};
 use crate::coordinator::{
     Bounds, Config, Coordinator, Effect, Event, GcsCommand, GroupParameters, Outcome,
 };
@@ -144,7 +144,7 @@ impl Bench {
                             incarnation: LIFE,
                             number: self.number,
                         };
-                        self.sent.push_back((id, payload));
+                        self.sent.push_back((id, payload.joined()));
                         Ok(id)
                     }
                 };
@@ -171,12 +171,11 @@ impl Bench {
     }
 
     pub fn write_flagged(&mut self, worker: u32, ticket: u64, row: u64, flags: u16) {
-        let mut message = vec![0; ENVELOPE_BYTES];
-        message.extend(writes(ME, LIFE, self.position, row, flags));
+        let changeset = writes(ME, LIFE, self.position, row, flags).into();
         self.step(Event::Multicast {
             worker,
             ticket,
-            message,
+            changeset,
         });
     }
 
@@ -198,9 +197,7 @@ impl Bench {
         incarnation: Incarnation,
         changeset: Vec<u8>,
     ) {
-        let mut message = vec![0; ENVELOPE_BYTES];
-        message.extend(changeset);
-        message::seal_changeset(&mut message, Report::default());
+        let message = message::changeset(Report::default(), changeset.into());
         self.foreign += 1;
         self.deliver(
             MessageId {
@@ -208,7 +205,7 @@ impl Bench {
                 incarnation,
                 number: self.foreign,
             },
-            Bytes::from(message),
+            message.joined(),
         );
     }
 

@@ -243,12 +243,11 @@ fn small_changesets_of_the_log_are_read_while_helpers_are_busy() {
 
 /// Answers a read of the log at this position, where GID `seq` writes the row.
 fn read(b: &mut Bench, seq: u64, row: u64) {
-    let mut message = vec![0; 32];
-    message.extend(writes(OTHER, Incarnation(1), 0, row, 0));
-    crate::coordinator::message::seal_changeset(&mut message, Report::default());
+    let changeset = writes(OTHER, Incarnation(1), 0, row, 0);
+    let message = crate::coordinator::message::changeset(Report::default(), changeset.into());
     b.step(Event::LogRead {
         seq,
-        payload: Ok(message.into()),
+        payload: Ok(message.joined()),
     });
 }
 

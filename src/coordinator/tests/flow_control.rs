@@ -17,11 +17,11 @@ fn applied(b: &mut Bench, number: u64, first: u64, fragments: u32) {
     b.deliver(id, message::applied(Report::default(), first, fragments));
 }
 
-fn send(b: &mut Bench, message: Vec<u8>) {
+fn send(b: &mut Bench, fragment: Vec<u8>) {
     b.step(Event::Fragment {
         worker: OF.worker,
         ticket: OF.ticket,
-        message,
+        fragment: fragment.into(),
     });
     b.deliver_own();
 }
@@ -94,7 +94,7 @@ fn a_transaction_that_is_over_waits_for_nobody() {
     b.step(Event::Multicast {
         worker: OF.worker,
         ticket: OF.ticket,
-        message: changeset,
+        changeset: changeset.into(),
     });
     b.deliver_own();
     let verdicts = b.verdicts();

@@ -1,11 +1,11 @@
 //! Transactions that helpers begin before the changesets come.
 
-use super::ahead::{OF, deliver_fragment, large, message_of, reads};
+use super::ahead::{OF, deliver_fragment, enveloped, large, message_of, reads};
 use super::bench::*;
 use crate::changeset::encode::Builder;
 use crate::changeset::fragment::{FragmentsOf, fragment_head};
 use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::{self, ENVELOPE_BYTES, Report};
+use crate::coordinator::message::{self, Report};
 use crate::coordinator::{Effect, Event};
 use crate::gcs;
 use crate::group_state::GroupState;
@@ -13,7 +13,6 @@ use crate::ids::{Gid, Incarnation, MemberId, MessageId, Oid};
 use crate::imsg::message::ToHelper;
 use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
 use crate::row::tuple::TupleBytes;
-use bytes::Bytes;
 
 const LIFE_OF_OTHER: Incarnation = Incarnation(1);
 
@@ -45,9 +44,7 @@ fn wants(b: &mut Bench, helper: u32, first: u64, nth: u32) {
 
 /// Answers a read of the log with a fragment.
 fn read(b: &mut Bench, seq: u64, fragment: &[u8]) {
-    let mut payload = fragment.to_vec();
-    message::seal_fragment(&mut payload, Report::default());
-    let payload = Ok(Bytes::from(payload));
+    let payload = Ok(enveloped(fragment));
     b.step(Event::LogRead { seq, payload });
 }
 
@@ -56,7 +53,7 @@ fn read(b: &mut Bench, seq: u64, fragment: &[u8]) {
 fn begun(b: &mut Bench, n: u32) -> (Vec<Vec<u8>>, Vec<u8>) {
     let (mut fragments, changeset) = large(OTHER, LIFE_OF_OTHER, OF, n);
     deliver_fragment(b, 100, fragments.remove(0));
-    (fragments, changeset[ENVELOPE_BYTES..].to_vec())
+    (fragments, changeset)
 }
 
 #[test]
@@ -107,18 +104,17 @@ fn a_helper_is_given_what_comes_while_the_member_is_without_a_majority() {
 fn a_fragment_says_what_its_origin_showed() {
     let mut b = Bench::online();
     let (fragments, _) = large(OTHER, LIFE_OF_OTHER, OF, 1);
-    let mut message = fragments[0].clone();
     let report = Report {
         committed: Gid(7),
         ..Report::default()
     };
-    message::seal_fragment(&mut message, report);
+    let message = message::fragment(report, fragments[0].clone().into()).joined();
     let id = MessageId {
         member: OTHER,
         incarnation: LIFE_OF_OTHER,
         number: 100,
     };
-    b.deliver(id, Bytes::from(message));
+    b.deliver(id, message);
     let first = b.seq;
     wants(&mut b, 2, first, 0);
     let given = b.effects.pop();
@@ -139,7 +135,7 @@ fn a_fragment_says_what_its_origin_showed() {
     assert_eq!(base, Gid(7));
     let head = fragment_head(&fragment).expect("a fragment");
     assert_eq!((head.number, head.bytes), (0, bytes));
-    assert_eq!(fragment, fragments[0][ENVELOPE_BYTES..]);
+    assert_eq!(fragment, fragments[0]);
 }
 
 #[test]
@@ -269,7 +265,6 @@ fn what_does_not_commit_is_stopped() {
         |b| {
             b.deliver_other(0, 50);
             let (_, changeset) = large(OTHER, LIFE_OF_OTHER, OF, 1);
-            let changeset = changeset[ENVELOPE_BYTES..].to_vec();
             b.deliver_changeset(MemberId(2), LIFE_OF_OTHER, changeset);
         },
     ];

@@ -102,27 +102,16 @@ fn transactions_that_fail_or_have_waited_for_a_row_count_as_contended() {
 #[test]
 fn what_is_not_a_changeset_of_this_member_takes_no_gid() {
     let mut b = Bench::online();
-    b.step(Event::Multicast {
-        worker: 7,
-        ticket: 1,
-        message: vec![0; 5],
-    });
-    let mut foreign = vec![0; 32];
-    foreign.extend(writes(OTHER, LIFE, 0, 100, 0));
-    b.step(Event::Multicast {
-        worker: 7,
-        ticket: 2,
-        message: foreign,
-    });
-    let mut earlier_life = vec![0; 32];
-    earlier_life.extend(writes(ME, Incarnation(2), 0, 100, 0));
-    b.step(Event::Multicast {
-        worker: 7,
-        ticket: 3,
-        message: earlier_life,
-    });
-    b.deliver_own();
-    b.deliver_own();
+    let foreign = writes(OTHER, LIFE, 0, 100, 0);
+    let earlier_life = writes(ME, Incarnation(2), 0, 100, 0);
+    for (ticket, changeset) in (1..).zip([Vec::new(), foreign, earlier_life]) {
+        b.step(Event::Multicast {
+            worker: 7,
+            ticket,
+            changeset: changeset.into(),
+        });
+        b.deliver_own();
+    }
     b.write(7, 4, 100);
     b.deliver_own();
     let mut verdicts: Vec<_> = (1..=3).map(|t| (7, t, Outcome::Malformed)).collect();

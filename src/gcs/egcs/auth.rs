@@ -131,12 +131,13 @@ impl Session {
         }
     }
 
-    /// Appends the header of the next frame. The payload follows it unchanged.
-    pub fn seal(&mut self, payload: &[u8], out: &mut Vec<u8>) {
-        assert!(payload.len() <= FRAME_BYTES_MAX, "frames are bounded");
+    /// Appends the header of the next frame. The chunks of the payload follow it unchanged.
+    pub fn seal(&mut self, payload: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
+        let len: usize = payload.iter().map(|chunk| chunk.as_ref().len()).sum();
+        assert!(len <= FRAME_BYTES_MAX, "frames are bounded");
         match &mut self.signed {
-            Some((sealer, _)) => out.extend_from_slice(&sealer.seal(payload)),
-            None => out.extend_from_slice(&(payload.len() as u32).to_le_bytes()),
+            Some((sealer, _)) => out.extend_from_slice(&sealer.seal(len as u32, payload)),
+            None => out.extend_from_slice(&(len as u32).to_le_bytes()),
         }
     }
 
@@ -464,9 +465,9 @@ struct Sealer {
 
 impl Sealer {
     /// The header of the next frame. The payload follows it unchanged.
-    fn seal(&mut self, payload: &[u8]) -> FrameHeader {
+    fn seal(&mut self, len: u32, payload: &[impl AsRef<[u8]>]) -> FrameHeader {
         let mut header = [0; FRAME_HEADER_BYTES];
-        header[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+        header[..4].copy_from_slice(&len.to_le_bytes());
         header[4..12].copy_from_slice(&self.counter.to_le_bytes());
         let mac = frame_mac(&self.key, &header, payload);
         header[12..].copy_from_slice(mac.as_bytes());
@@ -502,7 +503,7 @@ impl Opener {
         }
         let mut mac = [0; MAC_BYTES];
         mac.copy_from_slice(&header[12..]);
-        if frame_mac(&self.key, header, payload) != blake3::Hash::from_bytes(mac) {
+        if frame_mac(&self.key, header, &[payload]) != blake3::Hash::from_bytes(mac) {
             return Err(AuthError::Mac);
         }
         self.counter += 1;
@@ -516,10 +517,12 @@ fn frame_fields(header: &FrameHeader) -> (usize, u64) {
     (len as usize, counter)
 }
 
-fn frame_mac(key: &[u8; 32], header: &FrameHeader, payload: &[u8]) -> blake3::Hash {
+fn frame_mac(key: &[u8; 32], header: &FrameHeader, payload: &[impl AsRef<[u8]>]) -> blake3::Hash {
     let mut h = blake3::Hasher::new_keyed(key);
     h.update(&header[..12]);
-    h.update(payload);
+    for chunk in payload {
+        h.update(chunk.as_ref());
+    }
     h.finalize()
 }
 
@@ -555,7 +558,8 @@ mod tests {
 
     fn seal(session: &mut Session, payload: &[u8]) -> Vec<u8> {
         let mut header = Vec::new();
-        session.seal(payload, &mut header);
+        let (first, second) = payload.split_at(payload.len() / 2);
+        session.seal(&[first, second], &mut header);
         assert_eq!(header.len(), session.header_bytes());
         header
     }

@@ -1,6 +1,8 @@
 //! Encodes and decodes little-endian fields. Every length is checked before its use.
 
+use crate::gcs::Chunks;
 use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
 use std::fmt;
 
 /// A byte string does not have the expected content.
@@ -142,4 +144,43 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub fn put_count(out: &mut Vec<u8>, n: usize) {
     let n = u32::try_from(n).expect("callers bound what they encode");
     out.extend_from_slice(&n.to_le_bytes());
+}
+
+/// Writes fields, and puts byte strings between them that are shared, not copied.
+pub struct Writer {
+    /// The fields so far.
+    pub fields: Vec<u8>,
+    /// Shared chunks, each with the number of bytes of `fields` before it.
+    shared: SmallVec<[(usize, Bytes); 8]>,
+}
+
+impl Writer {
+    /// Begins with room for so many bytes of fields.
+    pub fn with_capacity(bytes: usize) -> Self {
+        Self {
+            fields: Vec::with_capacity(bytes),
+            shared: SmallVec::new(),
+        }
+    }
+
+    /// Like [`put_bytes`], for the bytes of all these chunks.
+    pub fn share(&mut self, chunks: &[Bytes]) {
+        put_count(&mut self.fields, chunks.iter().map(Bytes::len).sum());
+        let at = self.fields.len();
+        let chunks = chunks.iter().filter(|chunk| !chunk.is_empty());
+        self.shared.extend(chunks.map(|chunk| (at, chunk.clone())));
+    }
+
+    /// Everything that was written.
+    pub fn finish(self) -> Chunks {
+        let (mut fields, mut done) = (Bytes::from(self.fields), 0);
+        let mut all = Chunks::with_capacity(2 * self.shared.len() + 1);
+        for (at, chunk) in self.shared {
+            all.push(fields.split_to(at - done));
+            all.push(chunk);
+            done = at;
+        }
+        all.push(fields);
+        all
+    }
 }

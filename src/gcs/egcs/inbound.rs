@@ -4,6 +4,7 @@ use super::node::{Node, Peer, Then, message_bytes_max};
 use super::order::Order;
 use super::outbox::Offered;
 use super::wire::Frame;
+use crate::gcs::Chunks;
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::MEMBERS_MAX;
 use bytes::Bytes;
@@ -146,7 +147,7 @@ impl Node {
         from: MemberId,
         incarnation: Incarnation,
         first: u64,
-        payloads: Vec<Bytes>,
+        payloads: Vec<Chunks>,
     ) {
         if !self.is_leader() || !self.order.members().contains_key(&from) {
             return;

@@ -166,13 +166,18 @@ impl Record {
 impl Entry {
     /// Appends index, term, kind and data.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_head(out);
+        put_bytes(out, &self.data);
+    }
+
+    /// Appends index, term and kind.
+    pub fn encode_head(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.index.to_le_bytes());
         out.extend_from_slice(&self.term.to_le_bytes());
         out.push(match self.kind {
             EntryKind::Batch => 0,
             EntryKind::Change => 1,
         });
-        put_bytes(out, &self.data);
     }
 
     /// Decodes what [`Entry::encode`] wrote.

@@ -12,7 +12,7 @@ use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
-use crate::gcs::{Backlog, Event, Gcs, Input, MemberInfo, Output, Refused, View};
+use crate::gcs::{Backlog, Chunks, Event, Gcs, Input, MemberInfo, Output, Refused, View};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
     CHANGESET_BYTES_MAX, ELECTION_TICKS, FRAME_PART_BYTES, HEARTBEAT_TICKS, LOG_RECORD_BYTES_MAX,
@@ -401,7 +401,7 @@ pub(super) fn message_bytes_max() -> usize {
 }
 
 impl Gcs for Node {
-    fn multicast(&mut self, payload: Bytes) -> Result<MessageId, Refused> {
+    fn multicast(&mut self, payload: Chunks) -> Result<MessageId, Refused> {
         if payload.len() > message_bytes_max() {
             return Err(Refused::TooBig);
         }

@@ -1,12 +1,11 @@
 //! Messages on their way into the total order. Each member keeps its own until they are delivered.
 //! The leader keeps those of all members until they are proposed.
 
-use crate::gcs::Backlog;
+use crate::gcs::{Backlog, Chunks};
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, IN_FLIGHT_MAX, OUTBOX_BYTES_MAX, PROPOSALS_BYTES_MAX,
 };
-use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// This member's messages that are not delivered yet, by number.
@@ -14,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Outbox {
     /// Number of the oldest message.
     first: u64,
-    items: VecDeque<Bytes>,
+    items: VecDeque<Chunks>,
     bytes: usize,
     /// Number of the next message to send. Earlier ones were sent to the current leader.
     next: u64,
@@ -40,7 +39,7 @@ impl Outbox {
     }
 
     /// Adds a message and returns its number.
-    pub fn push(&mut self, payload: Bytes) -> u64 {
+    pub fn push(&mut self, payload: Chunks) -> u64 {
         self.bytes += payload.len();
         self.items.push_back(payload);
         self.first + self.items.len() as u64 - 1
@@ -78,7 +77,7 @@ impl Outbox {
     }
 
     /// The next batch of messages to send, and the number of the first.
-    pub fn take(&mut self) -> Option<(u64, Vec<Bytes>)> {
+    pub fn take(&mut self) -> Option<(u64, Vec<Chunks>)> {
         let first = self.next;
         let skip = usize::try_from(first - self.first).expect("fits memory");
         let mut batch = Vec::new();
@@ -98,7 +97,7 @@ impl Outbox {
 /// Messages that a leader has to propose.
 #[derive(Debug, Default)]
 pub struct Proposals {
-    queue: VecDeque<(MessageId, Bytes)>,
+    queue: VecDeque<(MessageId, Chunks)>,
     bytes: usize,
     /// Messages of the last entry, less those that were delivered since.
     under_way: usize,
@@ -130,7 +129,7 @@ impl Proposals {
     }
 
     /// Offers a message for the order.
-    pub fn offer(&mut self, id: MessageId, payload: Bytes) -> Offered {
+    pub fn offer(&mut self, id: MessageId, payload: Chunks) -> Offered {
         let expected = match self.last.get(&id.member) {
             Some(&(life, number)) if life == id.incarnation => number + 1,
             Some(&(life, _)) if life > id.incarnation => return Offered::Known,
@@ -175,8 +174,8 @@ impl Proposals {
     }
 
     /// Takes the messages for the next log entry.
-    pub fn take(&mut self) -> Vec<(MessageId, Bytes)> {
-        let mut batch: Vec<(MessageId, Bytes)> = Vec::new();
+    pub fn take(&mut self) -> Vec<(MessageId, Chunks)> {
+        let mut batch: Vec<(MessageId, Chunks)> = Vec::new();
         let mut bytes = 0;
         while let Some((_, payload)) = self.queue.front() {
             bytes += payload.len();
@@ -214,7 +213,7 @@ mod tests {
                 incarnation: Incarnation(1),
                 number,
             };
-            assert_eq!(proposals.offer(id, Bytes::new()), Offered::Taken);
+            assert_eq!(proposals.offer(id, Chunks::default()), Offered::Taken);
         }
         let entry: Vec<_> = proposals
             .take()

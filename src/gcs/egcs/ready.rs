@@ -65,9 +65,8 @@ impl Node {
         if self.sent_to != to {
             self.sent_to = to;
             self.outbox.rewind(0);
-            if self.is_leader() {
-                self.proposals.begin(self.order.seen());
-            }
+            // A former leader lets go of what it has not proposed.
+            self.proposals.begin(self.order.seen());
         }
         if self.holds && !self.is_leader() {
             return;

@@ -1,9 +1,10 @@
 //! Encoding of frames between members, and of the data in log entries. Raft's messages are encoded
 //! and decoded field by field, so that no library parses bytes from another member.
 
-use super::codec::{CodecError, Fields, put_bytes, put_count};
+use super::codec::{CodecError, Fields, Writer, put_bytes, put_count};
 use super::log::{Checkpoint, Entry, Member};
 use super::store;
+use crate::gcs::Chunks;
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{
     ADDRESS_BYTES_MAX, BATCH_MESSAGES_MAX, CHECKPOINT_BYTES_MAX, FRAME_PART_BYTES,
@@ -12,9 +13,12 @@ use crate::limits::{
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfChangeType, Message, MessageType};
 use smallvec::{SmallVec, smallvec};
+use std::slice;
 
 /// Maximum size of the context of a heartbeat or a vote.
 const CONTEXT_BYTES_MAX: usize = 64;
+/// Room for the fields of most frames.
+const FIELDS_BYTES: usize = 128;
 const ENTRIES_MAX: usize = 1 << 20;
 /// Maximum size of a join request or its answer.
 const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -31,7 +35,7 @@ pub enum Frame {
         /// Number of the first message.
         first: u64,
         /// The messages, with consecutive numbers.
-        payloads: Vec<Bytes>,
+        payloads: Vec<Chunks>,
     },
     /// Sent by the leader to an origin: messages are missing.
     Gap {
@@ -63,23 +67,15 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Room that frames need as a rule, so that their messages are copied only once.
-    fn size_hint(&self) -> usize {
-        let with_fields = |bytes: &Bytes| bytes.len() + 32;
-        let content: usize = match self {
-            Self::Raft(m) => m.entries.iter().map(|e| with_fields(&e.data)).sum(),
-            Self::Forward { payloads, .. } => payloads.iter().map(with_fields).sum(),
-            _ => 0,
-        };
-        content + 2 * CONTEXT_BYTES_MAX
-    }
-
-    /// Appends the encoded frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    /// Encodes the frame behind a prefix. It shares the bytes of its messages and entries.
+    pub fn encode(&self, prefix: &[u8]) -> Chunks {
+        let mut writer = Writer::with_capacity(FIELDS_BYTES);
+        let out = &mut writer.fields;
+        out.extend_from_slice(prefix);
         match self {
             Self::Raft(m) => {
                 out.push(1);
-                encode_raft(m, out);
+                encode_raft(m, &mut writer);
             }
             Self::Forward {
                 incarnation,
@@ -91,7 +87,7 @@ impl Frame {
                 out.extend_from_slice(&first.to_le_bytes());
                 put_count(out, payloads.len());
                 for p in payloads {
-                    put_bytes(out, p);
+                    writer.share(p.as_slice());
                 }
             }
             Self::Gap { incarnation, next } => {
@@ -122,6 +118,7 @@ impl Frame {
                 put_bytes(out, address.as_bytes());
             }
         }
+        writer.finish()
     }
 
     /// Decodes a frame from another member.
@@ -135,7 +132,7 @@ impl Frame {
                 payloads: {
                     let n = f.count(BATCH_MESSAGES_MAX, 4)?;
                     (0..n)
-                        .map(|_| f.bytes(LOG_RECORD_BYTES_MAX))
+                        .map(|_| f.bytes(LOG_RECORD_BYTES_MAX).map(Chunks::from))
                         .collect::<Result<_, _>>()?
                 },
             },
@@ -183,7 +180,8 @@ pub fn is_sent(m: &Message) -> bool {
     TYPES.contains(&m.get_msg_type())
 }
 
-fn encode_raft(m: &Message, out: &mut Vec<u8>) {
+fn encode_raft(m: &Message, writer: &mut Writer) {
+    let out = &mut writer.fields;
     let ty = TYPES.iter().position(|t| *t == m.get_msg_type());
     out.push(ty.expect("only messages that are sent") as u8);
     out.push(u8::from(m.reject));
@@ -203,10 +201,11 @@ fn encode_raft(m: &Message, out: &mut Vec<u8>) {
         return;
     }
     put_count(out, m.entries.len());
-    for e in m.entries.iter() {
-        store::from_raft(e).encode(out);
+    for e in m.entries.iter().map(store::from_raft) {
+        e.encode_head(&mut writer.fields);
+        writer.share(slice::from_ref(&e.data));
     }
-    put_bytes(out, &m.get_snapshot().data);
+    writer.share(slice::from_ref(&m.get_snapshot().data));
 }
 
 fn is_read(ty: MessageType) -> bool {
@@ -288,8 +287,8 @@ fn decode_raft(f: &mut Fields) -> Result<Message, CodecError> {
     Ok(m)
 }
 
-/// Encodes messages as the data of an entry.
-pub fn encode_batch(messages: &[(MessageId, Bytes)]) -> Vec<u8> {
+/// Encodes messages as the data of an entry, which Raft needs in one piece.
+pub fn encode_batch(messages: &[(MessageId, Chunks)]) -> Vec<u8> {
     let bytes: usize = messages.iter().map(|(_, p)| p.len() + 18).sum();
     let mut out = Vec::with_capacity(4 + bytes);
     put_count(&mut out, messages.len());
@@ -297,7 +296,10 @@ pub fn encode_batch(messages: &[(MessageId, Bytes)]) -> Vec<u8> {
         out.extend_from_slice(&id.member.0.to_le_bytes());
         out.extend_from_slice(&id.incarnation.0.to_le_bytes());
         out.extend_from_slice(&id.number.to_le_bytes());
-        put_bytes(&mut out, payload);
+        put_count(&mut out, payload.len());
+        for chunk in payload.as_slice() {
+            out.extend_from_slice(chunk);
+        }
     }
     out
 }
@@ -400,27 +402,21 @@ const WHOLE: u8 = 0;
 const PART: u8 = 1;
 
 /// Splits a frame into pieces of at most [`FRAME_PART_BYTES`] and a small header.
-pub fn pieces(frame: &Frame, number: u32) -> SmallVec<[Bytes; 1]> {
-    let mut out = Vec::with_capacity(1 + frame.size_hint());
-    out.push(WHOLE);
-    frame.encode(&mut out);
-    if out.len() <= FRAME_PART_BYTES {
-        return smallvec![out.into()];
+pub fn pieces(frame: &Frame, number: u32) -> SmallVec<[Chunks; 1]> {
+    let whole = frame.encode(&[WHOLE]);
+    if whole.len() <= FRAME_PART_BYTES {
+        return smallvec![whole];
     }
-    let parts = (out.len() - 1).div_ceil(FRAME_PART_BYTES);
-    out[1..]
-        .chunks(FRAME_PART_BYTES)
-        .enumerate()
-        .map(|(i, chunk)| {
-            let mut piece = Vec::with_capacity(13 + chunk.len());
-            piece.push(PART);
-            for v in [number, i as u32, parts as u32] {
-                piece.extend_from_slice(&v.to_le_bytes());
-            }
-            piece.extend_from_slice(chunk);
-            piece.into()
-        })
-        .collect()
+    let parts = frame.encode(&[]).parts(FRAME_PART_BYTES);
+    let count = parts.len() as u32;
+    let with_header = |(i, part): (u32, Chunks)| {
+        let mut header = vec![PART];
+        for v in [number, i, count] {
+            header.extend_from_slice(&v.to_le_bytes());
+        }
+        part.behind(header)
+    };
+    (0..).zip(parts).map(with_header).collect()
 }
 
 /// Joins the pieces of one member's frames. If a piece is lost, the whole frame is lost.

@@ -256,6 +256,29 @@ fn member_cut_off_turns_not_primary_and_comes_back() {
     assert_eq!(c.history[1].0, lost, "what was taken is sent again");
 }
 
+/// The bytes may lie in memory that is only lent.
+#[test]
+fn a_former_leader_keeps_no_message_that_is_delivered() {
+    let mut c = MemoryGroup::of(13, 3);
+    let leader = c.leader().unwrap();
+    for o in c.up().into_iter().filter(|m| *m != leader) {
+        c.cut.extend([(leader, o), (o, leader)]);
+    }
+    // The first one is proposed, and the second one waits behind it.
+    let messages = [payload(1), payload(2)];
+    for message in &messages {
+        c.multicast(leader, message.clone()).unwrap();
+        c.run(1);
+    }
+    assert!(!messages.iter().any(Bytes::is_unique));
+    c.run_until("the others go on", |c| {
+        c.leader().is_some_and(|l| l != leader)
+    });
+    c.cut.clear();
+    c.run_until("both ordered", |c| c.level() && c.history.len() == 2);
+    assert!(messages.iter().all(Bytes::is_unique));
+}
+
 /// An answer about the commit index is only valid for the incarnation that asked.
 #[test]
 fn answers_that_were_meant_for_an_earlier_life_are_not_taken() {

@@ -81,12 +81,12 @@ fn what_is_too_large_or_out_of_primary_is_refused() {
     let mut c = MemoryGroup::of(5, 2);
     let node = c.servers.get_mut(&id(2)).unwrap().node.as_mut().unwrap();
     let huge = Bytes::from(vec![0; 66 << 20]);
-    assert_eq!(node.multicast(huge), Err(Refused::TooBig));
+    assert_eq!(node.multicast(huge.into()), Err(Refused::TooBig));
     c.crash(id(1));
     c.run(25);
     assert!(!c.servers[&id(2)].app.primary);
     let node = c.servers.get_mut(&id(2)).unwrap().node.as_mut().unwrap();
-    assert_eq!(node.multicast(payload(0)), Err(Refused::NotPrimary));
+    assert_eq!(node.multicast(payload(0).into()), Err(Refused::NotPrimary));
     c.start(id(1));
     c.run_until("primary again", |c| c.servers[&id(2)].app.primary);
 }
@@ -189,7 +189,7 @@ fn checkpoint_inside_an_entry_restarts_inside_it() {
     c.checkpoint_every = 1 << 40;
     let node = c.servers.get_mut(&id(1)).unwrap().node.as_mut().unwrap();
     for n in 0..100 {
-        node.multicast(payload(n)).unwrap();
+        node.multicast(payload(n).into()).unwrap();
     }
     c.drain(id(1));
     c.settle();

@@ -312,7 +312,7 @@ impl MemoryGroup {
 
     pub fn multicast(&mut self, id: MemberId, payload: Bytes) -> Option<MessageId> {
         let node = self.servers.get_mut(&id)?.node.as_mut()?;
-        let taken = node.multicast(payload).ok();
+        let taken = node.multicast(payload.into()).ok();
         self.taken += u64::from(taken.is_some());
         self.drain(id);
         taken
@@ -500,7 +500,7 @@ impl MemoryGroup {
         }
         for output in out {
             match output {
-                Output::Send { to, bytes } => self.net.push_back((id, to, bytes)),
+                Output::Send { to, bytes } => self.net.push_back((id, to, bytes.joined())),
                 Output::Append { ticket, records } => {
                     let s = self.servers.get_mut(&id).unwrap();
                     let mut steps = Vec::new();

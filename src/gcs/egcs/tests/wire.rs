@@ -1,5 +1,6 @@
 //! Codecs: written values are read back, and invalid bytes are refused without a panic.
 
+use crate::gcs::Chunks;
 use crate::gcs::egcs::codec::Fields;
 use crate::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Member, Record, Seen};
 use crate::gcs::egcs::mem_disk::MemDisk;
@@ -97,9 +98,7 @@ fn record() -> impl Strategy<Value = Record> {
 }
 
 fn round(frame: &Frame) -> Frame {
-    let mut out = Vec::new();
-    frame.encode(&mut out);
-    Frame::decode(out.into()).unwrap()
+    Frame::decode(frame.encode(&[]).joined()).unwrap()
 }
 
 proptest! {
@@ -140,20 +139,19 @@ proptest! {
         m.set_msg_type(MessageType::MsgSnapshot);
         m.term = c.term;
         m.set_snapshot(store::to_snapshot(&c));
-        let mut out = Vec::new();
-        Frame::Raft(Box::new(m)).encode(&mut out);
+        let mut out = Frame::Raft(Box::new(m)).encode(&[]).joined().to_vec();
         let at = at.index(out.len());
         out[at] = with;
         let _ = Frame::decode(out.into());
     }
 
     #[test]
-    fn appends_come_back(first in 1u64..1000, term in 1u64..9, payloads in prop::collection::vec(data(), 0..5)) {
+    fn appends_come_back(first in 1u64..1000, term in 1u64..9, contents in prop::collection::vec((any::<bool>(), data()), 0..5)) {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgAppend);
         (m.term, m.index, m.log_term, m.commit) = (term, first, term, first);
-        let entries: Vec<_> = (first + 1..).zip(payloads).map(|(index, data)| {
-            let kind = EntryKind::Batch;
+        let entries: Vec<_> = (first + 1..).zip(contents).map(|(index, (is_change, data))| {
+            let kind = if is_change { EntryKind::Change } else { EntryKind::Batch };
             store::to_raft(&Entry { index, term, kind, data })
         }).collect();
         m.set_entries(entries.into());
@@ -183,7 +181,8 @@ proptest! {
         let messages: Vec<_> = (1..).zip(payloads).map(|(number, p)| {
             (MessageId { member: MemberId(2), incarnation: Incarnation(3), number }, p)
         }).collect();
-        let bytes = wire::encode_batch(&messages);
+        let in_chunks = |(id, p): &(MessageId, Bytes)| (*id, Chunks::from(p.clone()).parts(7).into_iter().flatten().collect());
+        let bytes = wire::encode_batch(&messages.iter().map(in_chunks).collect::<Vec<_>>());
         prop_assert_eq!(wire::decode_batch(bytes.into()), Ok(messages));
     }
 }
@@ -201,9 +200,8 @@ fn entries_out_of_sequence_are_refused() {
             data: Bytes::new(),
         };
         m.set_entries(vec![store::to_raft(&e)].into());
-        let mut out = Vec::new();
-        Frame::Raft(Box::new(m)).encode(&mut out);
-        assert!(Frame::decode(out.into()).is_err(), "entry {index}, {term}");
+        let out = Frame::Raft(Box::new(m)).encode(&[]).joined();
+        assert!(Frame::decode(out).is_err(), "entry {index}, {term}");
     }
 }
 
@@ -218,14 +216,47 @@ fn large_frames_go_in_parts_and_lost_parts_cost_only_their_frame() {
     let (a, b) = (wire::pieces(&frame(1), 1), wire::pieces(&frame(2), 2));
     assert!(a.len() == 4 && a.iter().all(|p| p.len() <= FRAME_PART_BYTES + 13));
     for piece in &a[..2] {
-        assert_eq!(assembly.take(piece.clone()), Ok(None));
+        assert_eq!(assembly.take(piece.joined()), Ok(None));
     }
-    assert_eq!(assembly.take(a[3].clone()), Ok(None), "one is missing");
+    assert_eq!(assembly.take(a[3].joined()), Ok(None), "one is missing");
     for piece in &b[..3] {
-        assert_eq!(assembly.take(piece.clone()), Ok(None));
+        assert_eq!(assembly.take(piece.joined()), Ok(None));
     }
-    assert_eq!(assembly.take(b[3].clone()), Ok(Some(frame(2))));
-    assert_eq!(assembly.take(b[3].clone()), Ok(None), "doubled");
+    assert_eq!(assembly.take(b[3].joined()), Ok(Some(frame(2))));
+    assert_eq!(assembly.take(b[3].joined()), Ok(None), "doubled");
+}
+
+#[test]
+fn frames_share_the_bytes_of_messages_and_entries() {
+    for len in [100, 2 * FRAME_PART_BYTES] {
+        let content = Bytes::from(vec![7; len]);
+        let forward = Frame::Forward {
+            incarnation: Incarnation(1),
+            first: 1,
+            payloads: vec![Chunks::from(content.clone()).behind(vec![1])],
+        };
+        let mut append = Message::default();
+        append.set_msg_type(MessageType::MsgAppend);
+        append.term = 1;
+        let entry = Entry {
+            index: 1,
+            term: 1,
+            kind: EntryKind::Batch,
+            data: content.clone(),
+        };
+        append.set_entries(vec![store::to_raft(&entry)].into());
+        for frame in [forward, Frame::Raft(Box::new(append))] {
+            let pieces = wire::pieces(&frame, 1);
+            let chunks = pieces.iter().flat_map(Chunks::as_slice);
+            let shared = chunks.filter(|chunk| content.as_ptr_range().contains(&chunk.as_ptr()));
+            assert_eq!(shared.map(Bytes::len).sum::<usize>(), len);
+            let mut assembly = Assembly::default();
+            let taken = pieces
+                .iter()
+                .find_map(|p| assembly.take(p.joined()).unwrap());
+            assert_eq!(taken, Some(frame));
+        }
+    }
 }
 
 #[test]
