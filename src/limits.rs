@@ -76,6 +76,8 @@ pub const KEEPALIVE_TICKS: u32 = 10;
 /// A connection is closed after this many ticks without a message from the other side.
 pub const SILENCE_TICKS: u32 = 50;
 const _: () = assert!(KEEPALIVE_TICKS * 3 < SILENCE_TICKS);
+/// Smaller messages and entries are copied on their way to other members. A reference to them would take more time.
+pub const SHARED_FROM_BYTES: usize = 2 << 10;
 /// Size of a block of the imessage pool.
 pub const POOL_BLOCK_BYTES: usize = 8 << 10;
 /// Maximum number of keys that the certifier retains. Above it the oldest are dropped, and

@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 /// A byte string in chunks that it shares with others. Two are equal if their bytes are.
 #[derive(Clone, Debug, Default)]
 pub struct Chunks {
-    /// None is empty. A small changeset has an envelope, a header, keys and entries.
-    chunks: SmallVec<[Bytes; 4]>,
+    /// None is empty. A small message has an envelope and its content.
+    chunks: SmallVec<[Bytes; 2]>,
     len: usize,
 }
 
@@ -131,7 +131,7 @@ impl FromIterator<Bytes> for Chunks {
 
 impl IntoIterator for Chunks {
     type Item = Bytes;
-    type IntoIter = smallvec::IntoIter<[Bytes; 4]>;
+    type IntoIter = smallvec::IntoIter<[Bytes; 2]>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.chunks.into_iter()

@@ -1,10 +1,11 @@
 //! Lends blocks of the pool to the coordinator, so that changesets are sent from where workers have built them.
 //!
 //! A message is kept until the group has ordered it, which can take any time. So only a small part of the pool is lent.
-//! What is beyond that is copied, and its blocks are free at once.
+//! What is beyond that is copied, and its blocks are free at once. So are small changesets.
 
 use super::pool::{Chain, Class, Pool};
 use crate::gcs::Chunks;
+use crate::limits::SHARED_FROM_BYTES;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -60,9 +61,7 @@ impl Lender {
     #[must_use]
     pub fn bytes(&self, chain: Chain) -> Chunks {
         let pool = self.pool.0;
-        let lent = Arc::strong_count(&self.pool) - 1 + chain.blocks as usize;
-        let is_short = (pool.free_blocks(Class::Local) as usize) < self.all_blocks / 2;
-        if is_short || lent > self.all_blocks / LENT_MAX_ONE_IN {
+        if !self.lends(chain) {
             let copy = pool.copy(chain);
             pool.free(chain);
             return copy.into();
@@ -72,6 +71,13 @@ impl Lender {
             Bytes::from_owner(Loan { pool, block })
         };
         pool.split(chain).map(lend).collect()
+    }
+
+    fn lends(&self, chain: Chain) -> bool {
+        let lent = Arc::strong_count(&self.pool) - 1;
+        chain.len as usize >= SHARED_FROM_BYTES
+            && lent + chain.blocks as usize <= self.all_blocks / LENT_MAX_ONE_IN
+            && self.pool.0.free_blocks(Class::Local) as usize >= self.all_blocks / 2
     }
 }
 

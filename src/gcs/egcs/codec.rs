@@ -1,6 +1,7 @@
 //! Encodes and decodes little-endian fields. Every length is checked before its use.
 
 use crate::gcs::Chunks;
+use crate::limits::SHARED_FROM_BYTES;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::fmt;
@@ -146,12 +147,12 @@ pub fn put_count(out: &mut Vec<u8>, n: usize) {
     out.extend_from_slice(&n.to_le_bytes());
 }
 
-/// Writes fields, and puts byte strings between them that are shared, not copied.
+/// Writes fields, and puts long byte strings between them without a copy.
 pub struct Writer {
     /// The fields so far.
     pub fields: Vec<u8>,
     /// Shared chunks, each with the number of bytes of `fields` before it.
-    shared: SmallVec<[(usize, Bytes); 8]>,
+    shared: SmallVec<[(usize, Bytes); 1]>,
 }
 
 impl Writer {
@@ -165,10 +166,16 @@ impl Writer {
 
     /// Like [`put_bytes`], for the bytes of all these chunks.
     pub fn share(&mut self, chunks: &[Bytes]) {
-        put_count(&mut self.fields, chunks.iter().map(Bytes::len).sum());
-        let at = self.fields.len();
-        let chunks = chunks.iter().filter(|chunk| !chunk.is_empty());
-        self.shared.extend(chunks.map(|chunk| (at, chunk.clone())));
+        let len = chunks.iter().map(Bytes::len).sum();
+        put_count(&mut self.fields, len);
+        if len < SHARED_FROM_BYTES {
+            chunks
+                .iter()
+                .for_each(|chunk| self.fields.extend_from_slice(chunk));
+        } else {
+            let at = self.fields.len();
+            (self.shared).extend(chunks.iter().map(|chunk| (at, chunk.clone())));
+        }
     }
 
     /// Everything that was written.

@@ -8,7 +8,7 @@ use crate::gcs::Chunks;
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{
     ADDRESS_BYTES_MAX, BATCH_MESSAGES_MAX, CHECKPOINT_BYTES_MAX, FRAME_PART_BYTES,
-    FRAME_WHOLE_BYTES_MAX, LOG_RECORD_BYTES_MAX,
+    FRAME_WHOLE_BYTES_MAX, LOG_RECORD_BYTES_MAX, SHARED_FROM_BYTES,
 };
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfChangeType, Message, MessageType};
@@ -17,8 +17,6 @@ use std::slice;
 
 /// Maximum size of the context of a heartbeat or a vote.
 const CONTEXT_BYTES_MAX: usize = 64;
-/// Room for the fields of most frames.
-const FIELDS_BYTES: usize = 128;
 const ENTRIES_MAX: usize = 1 << 20;
 /// Maximum size of a join request or its answer.
 const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -67,9 +65,20 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Encodes the frame behind a prefix. It shares the bytes of its messages and entries.
+    /// Room for the fields of most frames, and for the contents that are too short to be shared.
+    fn size_hint(&self) -> usize {
+        let copied = |len: usize| if len < SHARED_FROM_BYTES { len } else { 0 };
+        let contents: usize = match self {
+            Self::Raft(m) => m.entries.iter().map(|e| copied(e.data.len())).sum(),
+            Self::Forward { payloads, .. } => payloads.iter().map(|p| copied(p.len())).sum(),
+            _ => 0,
+        };
+        contents + 2 * CONTEXT_BYTES_MAX
+    }
+
+    /// Encodes the frame behind a prefix. It shares the bytes of long messages and entries.
     pub fn encode(&self, prefix: &[u8]) -> Chunks {
-        let mut writer = Writer::with_capacity(FIELDS_BYTES);
+        let mut writer = Writer::with_capacity(self.size_hint());
         let out = &mut writer.fields;
         out.extend_from_slice(prefix);
         match self {

@@ -8,7 +8,7 @@ use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::store;
 use crate::gcs::egcs::wire::{self, Assembly, Change, Frame};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
-use crate::limits::FRAME_PART_BYTES;
+use crate::limits::{FRAME_PART_BYTES, SHARED_FROM_BYTES};
 use bytes::Bytes;
 use proptest::prelude::*;
 use raft::eraftpb::{Message, MessageType};
@@ -228,7 +228,7 @@ fn large_frames_go_in_parts_and_lost_parts_cost_only_their_frame() {
 
 #[test]
 fn frames_share_the_bytes_of_messages_and_entries() {
-    for len in [100, 2 * FRAME_PART_BYTES] {
+    for len in [SHARED_FROM_BYTES, 2 * FRAME_PART_BYTES] {
         let content = Bytes::from(vec![7; len]);
         let forward = Frame::Forward {
             incarnation: Incarnation(1),
