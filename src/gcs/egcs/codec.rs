@@ -169,9 +169,9 @@ impl Writer {
         let len = chunks.iter().map(Bytes::len).sum();
         put_count(&mut self.fields, len);
         if len < SHARED_FROM_BYTES {
-            chunks
-                .iter()
-                .for_each(|chunk| self.fields.extend_from_slice(chunk));
+            for chunk in chunks {
+                self.fields.extend_from_slice(chunk);
+            }
         } else {
             let at = self.fields.len();
             (self.shared).extend(chunks.iter().map(|chunk| (at, chunk.clone())));
