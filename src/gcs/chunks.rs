@@ -53,6 +53,16 @@ impl Chunks {
         std::iter::once(header.into()).chain(self).collect()
     }
 
+    /// The same bytes without the first `count`.
+    #[must_use]
+    pub fn skip(self, mut count: usize) -> Chunks {
+        let rest = |mut chunk: Bytes| {
+            count -= chunk.split_to(count.min(chunk.len())).len();
+            chunk
+        };
+        self.into_iter().map(rest).collect()
+    }
+
     /// A copy of the first bytes, if there are so many.
     #[must_use]
     pub fn first<const N: usize>(&self) -> Option<[u8; N]> {
@@ -163,6 +173,8 @@ mod tests {
             for other in others {
                 prop_assert!(!chunks.equals(&other) && chunks != other.into());
             }
+
+            prop_assert!(chunks.clone().skip(size).equals(&flat[size.min(flat.len())..]));
 
             let headed = chunks.behind(vec![1, 2]);
             let parts: Vec<Bytes> = headed.parts(size).iter().map(Chunks::joined).collect();

@@ -378,14 +378,8 @@ impl Conn {
             return data;
         };
         channel.seal_into(&taken, &mut NoWait(&self.socket));
-        if channel.wants_write() {
-            // Records add about a thousandth to a large content.
-            let mut rest = Vec::with_capacity(bytes + bytes / 256);
-            channel.seal_into(&[], &mut rest);
-            Gather::new(vec![rest.into()])
-        } else {
-            Gather::default()
-        }
+        (channel.unwritten(bytes))
+            .map_or_else(Gather::default, |rest| Gather::new(vec![rest.into()]))
     }
 
     /// Handles the result of sending.

@@ -24,7 +24,7 @@ pub const OF: FragmentsOf = FragmentsOf {
 };
 
 /// Returns the message with all entries of `taken` as one fragment.
-pub fn message_of(taken: &Taken<Vec<u8>>, of: FragmentsOf) -> Vec<u8> {
+pub fn encoded_fragment(taken: &Taken<Vec<u8>>, of: FragmentsOf) -> Vec<u8> {
     let (head, _) = taken.fragment(0, of);
     let header = fragment_header(head, &taken.entries);
     [&header[..], &taken.entries].concat()
@@ -49,7 +49,7 @@ pub fn large(
         builder.insert(&row).expect("room");
         let taken = builder.take_entries(Vec::new(), []);
         assert_eq!((taken.first, taken.ends.len()), (number, 1));
-        fragments.push(message_of(&taken, of));
+        fragments.push(encoded_fragment(&taken, of));
     }
     builder.fragments(of).expect("room");
     let key = Key {

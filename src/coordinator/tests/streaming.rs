@@ -1,6 +1,6 @@
 //! Transactions that helpers begin before the changesets come.
 
-use super::ahead::{OF, deliver_fragment, enveloped, large, message_of, reads};
+use super::ahead::{OF, deliver_fragment, encoded_fragment, enveloped, large, reads};
 use super::bench::*;
 use crate::changeset::encode::Builder;
 use crate::changeset::fragment::{FragmentsOf, fragment_head};
@@ -313,7 +313,7 @@ fn schema_change(of: FragmentsOf) -> Vec<u8> {
         mode: 5,
     };
     builder.schema(step).expect("room");
-    message_of(&builder.take_entries(Vec::new(), []), of)
+    encoded_fragment(&builder.take_entries(Vec::new(), []), of)
 }
 
 #[test]
@@ -441,7 +441,7 @@ impl Rows {
             let correction = self.builder.take_correction(Vec::new());
             correction.expect("something was taken back")
         };
-        let message = message_of(&taken, OF);
+        let message = encoded_fragment(&taken, OF);
         deliver_fragment(b, 100 + self.sent.len() as u64, message.clone());
         self.sent.push(message);
     }

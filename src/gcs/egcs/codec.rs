@@ -141,10 +141,22 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Like [`put_bytes`], for the bytes of all these chunks.
+pub fn put_chunks(out: &mut Vec<u8>, chunks: &[Bytes]) {
+    put_count(out, chunks.iter().map(Bytes::len).sum());
+    for chunk in chunks {
+        out.extend_from_slice(chunk);
+    }
+}
+
 /// Appends a count of four bytes.
 pub fn put_count(out: &mut Vec<u8>, n: usize) {
     let n = u32::try_from(n).expect("callers bound what they encode");
     out.extend_from_slice(&n.to_le_bytes());
+}
+
+fn is_shared(len: usize) -> bool {
+    len >= SHARED_FROM_BYTES
 }
 
 /// Writes fields, and puts long byte strings between them without a copy.
@@ -164,17 +176,20 @@ impl Writer {
         }
     }
 
-    /// Like [`put_bytes`], for the bytes of all these chunks.
+    /// Bytes that [`Writer::share`] adds to the fields for a string of this length.
+    pub fn copied(len: usize) -> usize {
+        size_of::<u32>() + if is_shared(len) { 0 } else { len }
+    }
+
+    /// Like [`put_chunks`].
     pub fn share(&mut self, chunks: &[Bytes]) {
         let len = chunks.iter().map(Bytes::len).sum();
-        put_count(&mut self.fields, len);
-        if len < SHARED_FROM_BYTES {
-            for chunk in chunks {
-                self.fields.extend_from_slice(chunk);
-            }
-        } else {
+        if is_shared(len) {
+            put_count(&mut self.fields, len);
             let at = self.fields.len();
             (self.shared).extend(chunks.iter().map(|chunk| (at, chunk.clone())));
+        } else {
+            put_chunks(&mut self.fields, chunks);
         }
     }
 

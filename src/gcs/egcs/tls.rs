@@ -347,6 +347,16 @@ impl Channel {
         sealed
     }
 
+    /// Returns what [`Channel::seal_into`] could not write of a content of this size.
+    pub fn unwritten(&mut self, content_bytes: usize) -> Option<Vec<u8>> {
+        self.wants_write().then(|| {
+            // Records add about a thousandth to a large content.
+            let mut rest = Vec::with_capacity(content_bytes + content_bytes / 256);
+            self.seal_into(&[], &mut rest);
+            rest
+        })
+    }
+
     /// Encrypts content, and writes what must be sent now. What `out` does not take comes first in the next call.
     pub fn seal_into(&mut self, content: &[Bytes], out: &mut dyn Write) {
         let bytes: usize = content.iter().map(Bytes::len).sum();

@@ -1,14 +1,14 @@
 //! Encoding of frames between members, and of the data in log entries. Raft's messages are encoded
 //! and decoded field by field, so that no library parses bytes from another member.
 
-use super::codec::{CodecError, Fields, Writer, put_bytes, put_count};
+use super::codec::{CodecError, Fields, Writer, put_bytes, put_chunks, put_count};
 use super::log::{Checkpoint, Entry, Member};
 use super::store;
 use crate::gcs::Chunks;
 use crate::ids::{Incarnation, MemberId, MessageId};
 use crate::limits::{
     ADDRESS_BYTES_MAX, BATCH_MESSAGES_MAX, CHECKPOINT_BYTES_MAX, FRAME_PART_BYTES,
-    FRAME_WHOLE_BYTES_MAX, LOG_RECORD_BYTES_MAX, SHARED_FROM_BYTES,
+    FRAME_WHOLE_BYTES_MAX, LOG_RECORD_BYTES_MAX,
 };
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfChangeType, Message, MessageType};
@@ -67,7 +67,7 @@ pub enum Frame {
 impl Frame {
     /// Room for the fields of most frames, and for the contents that are too short to be shared.
     fn size_hint(&self) -> usize {
-        let copied = |len: usize| if len < SHARED_FROM_BYTES { len } else { 0 };
+        let copied = Writer::copied;
         let contents: usize = match self {
             Self::Raft(m) => m.entries.iter().map(|e| copied(e.data.len())).sum(),
             Self::Forward { payloads, .. } => payloads.iter().map(|p| copied(p.len())).sum(),
@@ -76,11 +76,11 @@ impl Frame {
         contents + 2 * CONTEXT_BYTES_MAX
     }
 
-    /// Encodes the frame behind a prefix. It shares the bytes of long messages and entries.
-    pub fn encode(&self, prefix: &[u8]) -> Chunks {
+    /// Encodes the frame as one piece. It shares the bytes of long messages and entries.
+    pub fn encode(&self) -> Chunks {
         let mut writer = Writer::with_capacity(self.size_hint());
         let out = &mut writer.fields;
-        out.extend_from_slice(prefix);
+        out.push(WHOLE);
         match self {
             Self::Raft(m) => {
                 out.push(1);
@@ -305,10 +305,7 @@ pub fn encode_batch(messages: &[(MessageId, Chunks)]) -> Vec<u8> {
         out.extend_from_slice(&id.member.0.to_le_bytes());
         out.extend_from_slice(&id.incarnation.0.to_le_bytes());
         out.extend_from_slice(&id.number.to_le_bytes());
-        put_count(&mut out, payload.len());
-        for chunk in payload.as_slice() {
-            out.extend_from_slice(chunk);
-        }
+        put_chunks(&mut out, payload.as_slice());
     }
     out
 }
@@ -412,11 +409,11 @@ const PART: u8 = 1;
 
 /// Splits a frame into pieces of at most [`FRAME_PART_BYTES`] and a small header.
 pub fn pieces(frame: &Frame, number: u32) -> SmallVec<[Chunks; 1]> {
-    let whole = frame.encode(&[WHOLE]);
+    let whole = frame.encode();
     if whole.len() <= FRAME_PART_BYTES {
         return smallvec![whole];
     }
-    let parts = frame.encode(&[]).parts(FRAME_PART_BYTES);
+    let parts = whole.skip(size_of_val(&WHOLE)).parts(FRAME_PART_BYTES);
     let count = parts.len() as u32;
     let with_header = |(i, part): (u32, Chunks)| {
         let mut header = vec![PART];
