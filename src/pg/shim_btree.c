@@ -245,19 +245,12 @@ remove_dead(Relation index, Relation heap, BTScanInsert key, Buffer buf,
 		if (_bt_compare(index, key, page, item) != 0)
 			break;
 		do
-		{
-			int			rows;
-			ItemPointer tids = pgr_btree_rows(page, item, &rows);
-
-			pgr_btree_add_candidates(&op, item, tids, rows);
-		} while (++item <= last && _bt_compare(index, key, page, item) == 0);
+			pgr_btree_add_candidates(&op, page, item);
+		while (++item <= last && _bt_compare(index, key, page, item) == 0);
 	}
 	set_key(index, key, entries[0].tuple, false);
 	op.status[0].knowndeletable = true;
-	if (op.ndeltids >= FEW)
-		_bt_delitems_delete_check(index, buf, heap, &op);
-	pfree(op.deltids);
-	pfree(op.status);
+	pgr_btree_remove_candidates(&op, heap, buf, FEW);
 }
 
 /*

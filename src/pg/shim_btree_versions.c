@@ -67,13 +67,25 @@ pgr_btree_no_candidates(Relation index, Buffer buf)
 }
 
 void
-pgr_btree_add_candidates(TM_IndexDeleteOp *op, OffsetNumber item, ItemPointer tids, int rows)
+pgr_btree_add_candidates(TM_IndexDeleteOp *op, Page page, OffsetNumber item)
 {
+	int			rows;
+	ItemPointer tids = pgr_btree_rows(page, item, &rows);
+
 	for (int i = 0; i < rows; i++, op->ndeltids++)
 	{
 		op->deltids[op->ndeltids] = (TM_IndexDelete) {.tid = tids[i], .id = op->ndeltids};
 		op->status[op->ndeltids] = (TM_IndexStatus) {.idxoffnum = item};
 	}
+}
+
+void
+pgr_btree_remove_candidates(TM_IndexDeleteOp *op, Relation heap, Buffer buf, int least)
+{
+	if (op->ndeltids >= least)
+		_bt_delitems_delete_check(op->irel, buf, heap, op);
+	pfree(op->deltids);
+	pfree(op->status);
 }
 
 /*
@@ -89,16 +101,15 @@ add_versions(TM_IndexDeleteOp *op, Page page, bool *is_last)
 
 	for (OffsetNumber item = P_FIRSTDATAKEY(BTPageGetOpaque(page)); item <= last; item++)
 	{
-		int			rows;
-		ItemPointer tids = pgr_btree_rows(page, item, &rows);
 		bool		is_marked = ItemIdIsDead(PageGetItemId(page, item));
 		bool		like_next = item < last &&
 			_bt_keep_natts_fast(op->irel, pgr_btree_entry(page, item),
 								pgr_btree_entry(page, item + 1)) > keys;
 
-		if (like_previous || like_next || rows > 1 || is_marked)
+		if (like_previous || like_next || is_marked ||
+			BTreeTupleIsPosting(pgr_btree_entry(page, item)))
 		{
-			pgr_btree_add_candidates(op, item, tids, rows);
+			pgr_btree_add_candidates(op, page, item);
 			is_last[op->ndeltids - 1] = !like_next && !is_marked;
 		}
 		like_previous = like_next;
@@ -153,8 +164,5 @@ pgr_btree_remove_old_versions(Relation index, Relation heap, Buffer buf)
 	add_versions(&op, BufferGetPage(buf), is_last);
 	if (op.ndeltids >= DEAD_MIN)
 		keep_dead(&op, heap, is_last);
-	if (op.ndeltids >= DEAD_MIN)
-		_bt_delitems_delete_check(index, buf, heap, &op);
-	pfree(op.deltids);
-	pfree(op.status);
+	pgr_btree_remove_candidates(&op, heap, buf, DEAD_MIN);
 }

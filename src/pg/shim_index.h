@@ -83,12 +83,14 @@ extern Buffer pgr_btree_descend(Relation index, BTScanInsert key, int access);
 /* Looks at the row of an index entry, as _bt_check_unique() does. */
 extern PgrRowState pgr_row_state(Relation heap, ItemPointer tid);
 
-/* Begins a list of a leaf's entries that may be removed.  It has two palloc'd arrays. */
+/* Begins a list of a leaf's entries that may be removed. */
 extern TM_IndexDeleteOp pgr_btree_no_candidates(Relation index, Buffer buf);
 
-/* Adds rows of an item to such a list.  Items must ascend. */
-extern void pgr_btree_add_candidates(TM_IndexDeleteOp *op, OffsetNumber item, ItemPointer tids,
-									 int rows);
+/* Adds the rows of an item to such a list.  Items must ascend. */
+extern void pgr_btree_add_candidates(TM_IndexDeleteOp *op, Page page, OffsetNumber item);
+
+/* Removes the dead ones if the list has at least so many rows, and frees the list. */
+extern void pgr_btree_remove_candidates(TM_IndexDeleteOp *op, Relation heap, Buffer buf, int least);
 
 /*
  * Removes the entries of dead versions from a leaf of a unique index, which is

@@ -119,16 +119,22 @@ fn trees_are_sound_on_all_members_and_after_a_crash() {
         }
     });
     assert!(group.assert_identical() > 8_000);
-    for member in 1..=3 {
+    for member in [1, 3] {
         assert_eq!(check_trees(group.member(member).expect("member")), 14);
     }
-    let server = group.member(2).expect("member");
-    server.kill().unwrap_or_else(|e| panic!("{e}"));
+    check_around_a_crash(&group, 14);
+}
+
+/// Checks so many trees of member 2, before and after it is killed. Returns the number of rows.
+fn check_around_a_crash(group: &TestGroup, trees: i64) -> u64 {
+    let second = group.member(2).expect("member");
+    assert_eq!(check_trees(second), trees);
+    second.kill().unwrap_or_else(|e| panic!("{e}"));
     group.start(2);
     group.await_online(2);
-    group.wait_in_step(PATIENCE).expect("in step");
-    group.assert_identical();
-    assert_eq!(check_trees(server), 14);
+    let rows = group.assert_identical();
+    assert_eq!(check_trees(second), trees);
+    rows
 }
 
 /// First columns that are compared without their operator class. Bytes and the collation disagree about the names.
@@ -241,12 +247,7 @@ fn keys_of_deleted_rows_come_again() {
     assert_eq!(row.expect("count").get::<_, i64>(0), 2970);
     drop(reader);
 
-    assert_eq!(check_trees(second), 2);
-    second.kill().unwrap_or_else(|e| panic!("{e}"));
-    group.start(2);
-    group.await_online(2);
-    assert_eq!(group.assert_identical(), 3000);
-    assert_eq!(check_trees(second), 2);
+    assert_eq!(check_around_a_crash(&group, 2), 3000);
 }
 
 /// Keys of a leaf have their rows all over the table, so nbtree alone finds few dead entries.
@@ -302,12 +303,7 @@ fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
     // nbtree has made posting lists meanwhile.
     change(160..200);
 
-    assert_eq!(check_trees(second), 2);
-    second.kill().unwrap_or_else(|e| panic!("{e}"));
-    group.start(2);
-    group.await_online(2);
-    assert_eq!(group.assert_identical(), 2000);
-    assert_eq!(check_trees(second), 2);
+    assert_eq!(check_around_a_crash(&group, 2), 2000);
 }
 
 #[test]
