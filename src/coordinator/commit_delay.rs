@@ -8,8 +8,13 @@ use super::event::Contention;
 use crate::gcs::Backlog;
 use std::time::{Duration, Instant};
 
-/// The server is short of processor time if the coordinator waits for it for this part of the time.
+/// The server is short of processor time if the coordinator waits for it for this part of the time, or if this part of the
+/// periods of its CPU quota is throttled.
 const STARVED_FROM: f64 = 0.1;
+/// Committed sessions wait for each other from this part of throttled periods on. So they stop if that leaves the quota unused.
+const ADMISSION_THROTTLED_FROM: f64 = 0.2;
+/// They don't if this part of all transactions meets others. A session that waits for a lock keeps no processor busy.
+const ADMISSION_CONTENDED_MAX: f64 = 0.02;
 /// If this part of all transactions meets others, commits wait half as long. The sessions that are missing may wait for their locks.
 const CONTENDED_FROM: f64 = 0.05;
 /// With fewer commits at a time, none is delayed.
@@ -17,13 +22,24 @@ const SIBLINGS_MIN: usize = 3;
 /// From this size on, the cost of an entry is that of its bytes.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Decides whether messages wait for others.
+/// Signs that processor time was short in a tick, each from 0 to 1.
+#[derive(Clone, Copy, Debug)]
+pub struct Shortage {
+    /// Part of the time in which the coordinator waited for a processor.
+    pub run_queue: f64,
+    /// Part of the periods in which the server used up its CPU quota.
+    pub throttled: f64,
+}
+
+/// Decides whether messages wait for others, and whether sessions do after their commits.
 #[derive(Debug, Default)]
 pub struct CommitDelay {
     /// Longest time for which a message waits.
     longest: Duration,
-    /// Moving average of the part of the time in which the coordinator waits for a processor.
+    /// Moving average of the stronger sign of a [`Shortage`].
     starved: f64,
+    /// Moving average of [`Shortage::throttled`].
+    throttled: f64,
     /// Moving average of the part of all transactions that meets others.
     contended: f64,
     /// The counts at the last tick.
@@ -35,19 +51,43 @@ pub struct CommitDelay {
 }
 
 impl CommitDelay {
-    /// Counts a tick, in which the coordinator has waited for a processor for this part of the time.
-    pub fn tick(&mut self, setting: Duration, starved: f64, counted: Contention) {
+    /// Counts a tick.
+    pub fn tick(&mut self, setting: Duration, shortage: Shortage, counted: Contention) {
         let before = std::mem::replace(&mut self.counted, counted);
         let certified = (counted.certified - before.certified).max(1);
         let contended = (counted.contended - before.contended) as f64 / certified as f64;
         self.contended += (contended - self.contended) / 4.0;
-        self.starved += (starved.min(1.0) - self.starved) / 4.0;
+        let starved = shortage.run_queue.max(shortage.throttled).min(1.0);
+        self.starved += (starved - self.starved) / 4.0;
+        self.throttled += (shortage.throttled - self.throttled) / 4.0;
         self.longest = if self.contended < CONTENDED_FROM {
             setting
         } else {
             setting / 2
         };
         self.peaks = [0, self.peaks[0]];
+    }
+
+    /// Whether so many commits have been under way lately that they might wait for each other.
+    #[must_use]
+    pub fn has_siblings(&self) -> bool {
+        self.peak() >= SIBLINGS_MIN
+    }
+
+    /// Longest time for which a committed session waits for others to reach their next commit. `None` if none does.
+    #[must_use]
+    pub fn admission_delay(&self) -> Option<Duration> {
+        let pays =
+            self.throttled >= ADMISSION_THROTTLED_FROM && self.contended < ADMISSION_CONTENDED_MAX;
+        (pays && self.is_on()).then_some(self.longest)
+    }
+
+    fn is_on(&self) -> bool {
+        self.starved >= STARVED_FROM && self.has_siblings() && !self.longest.is_zero()
+    }
+
+    fn peak(&self) -> usize {
+        self.peaks[0].max(self.peaks[1])
     }
 
     /// Notes that a commit has waited for `age` already, while the coordinator slept.
@@ -59,14 +99,13 @@ impl CommitDelay {
     /// too, so that its first commit need not wake the coordinator.
     pub fn awaits(&mut self, backlog: Backlog, now: Instant) -> Option<(usize, Duration)> {
         self.peaks[0] = self.peaks[0].max(backlog.waiting + backlog.under_way);
-        let peak = self.peaks[0].max(self.peaks[1]);
         if backlog.waiting == 0 {
             self.until = None;
         }
-        if self.starved < STARVED_FROM || peak < SIBLINGS_MIN || backlog.bytes >= BYTES_MAX {
+        if !self.is_on() || backlog.bytes >= BYTES_MAX {
             return None;
         }
-        let missing = batch_size(peak, backlog).saturating_sub(backlog.waiting);
+        let missing = batch_size(self.peak(), backlog).saturating_sub(backlog.waiting);
         let until = self.until.unwrap_or(now + self.longest);
         self.until = (backlog.waiting > 0).then_some(until);
         let left = until.saturating_duration_since(now);
@@ -102,9 +141,16 @@ mod tests {
         }
     }
 
+    fn queued(run_queue: f64) -> Shortage {
+        Shortage {
+            run_queue,
+            throttled: 0.0,
+        }
+    }
+
     fn after_a_batch(messages: usize, longest: Duration, starved: f64) -> CommitDelay {
         let mut delay = CommitDelay::default();
-        (0..10).for_each(|_| delay.tick(longest, starved, Contention::default()));
+        (0..10).for_each(|_| delay.tick(longest, queued(starved), Contention::default()));
         delay.awaits(backlog(0, messages), Instant::now());
         delay
     }
@@ -164,7 +210,7 @@ mod tests {
             for _ in 0..10 {
                 counted.certified += 100;
                 counted.contended += contended_of_100;
-                delay.tick(LONGEST, 0.5, counted);
+                delay.tick(LONGEST, queued(0.5), counted);
             }
             delay
                 .awaits(backlog(0, 10), Instant::now())
@@ -173,6 +219,30 @@ mod tests {
         };
         let longest = [1, 30, 1].map(&mut longest_after);
         assert_eq!(longest, [LONGEST, LONGEST / 2, LONGEST]);
+    }
+
+    #[test]
+    fn sessions_wait_for_each_other_only_while_the_quota_is_used_up_and_few_transactions_meet() {
+        let waits = |messages, setting, throttled, contended_of_100| {
+            let (mut delay, mut counted) = (CommitDelay::default(), Contention::default());
+            let shortage = Shortage {
+                throttled,
+                ..queued(0.0)
+            };
+            for _ in 0..10 {
+                counted.certified += 100;
+                counted.contended += contended_of_100;
+                delay.tick(setting, shortage, counted);
+            }
+            let of_commits = delay.awaits(backlog(0, messages), Instant::now());
+            (of_commits.is_some(), delay.admission_delay())
+        };
+        assert_eq!(waits(10, LONGEST, 0.5, 1), (true, Some(LONGEST)));
+        assert_eq!(waits(10, LONGEST, 0.5, 3), (true, None));
+        assert_eq!(waits(10, LONGEST, 0.15, 0), (true, None));
+        assert_eq!(waits(2, LONGEST, 0.5, 0), (false, None));
+        assert_eq!(waits(10, Duration::ZERO, 0.5, 0), (false, None));
+        assert_eq!(after_a_batch(10, LONGEST, 0.9).admission_delay(), None);
     }
 
     #[test]
@@ -206,7 +276,7 @@ mod tests {
             ),
             None
         );
-        (0..2).for_each(|_| delay.tick(LONGEST, 0.5, Contention::default()));
+        (0..2).for_each(|_| delay.tick(LONGEST, queued(0.5), Contention::default()));
         assert_eq!(delay.awaits(one, now), None, "the others have gone");
     }
 }

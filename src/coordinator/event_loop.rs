@@ -4,8 +4,9 @@
 //! effects. Then it sleeps, which it does in one place only. PostgreSQL is behind the trait
 //! [`Host`].
 
-use super::commit_delay::CommitDelay;
+use super::commit_delay::{CommitDelay, Shortage};
 use super::io::backend::{Backend, Completion, Op, Outcome as Done, Token};
+use super::io::cpu_quota::CpuQuota;
 use super::io::listeners::Listeners;
 use super::io::log::{LogFailure, LogFiles};
 use super::io::peers::{Notice, Peers};
@@ -17,6 +18,7 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
+use crate::imsg::admission::Limit;
 use crate::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -48,6 +50,12 @@ pub trait Host {
     /// Longest time for which a commit waits for others ([`CommitDelay`]).
     fn commit_delay(&self) -> Duration {
         Duration::ZERO
+    }
+    /// Sets how many sessions go on at a time after their commits. Called at each tick, and when the loop ends.
+    fn limit_sessions(&mut self, _limit: Option<Limit>) {}
+    /// Wakes the sessions that have waited long enough under that limit. Returns the time within which it must be called again.
+    fn admit_sessions(&mut self) -> Option<Duration> {
+        None
     }
     /// Announces that the loop is awake, so senders need not wake it. If commits have come without waking it, returns the
     /// age of the first.
@@ -148,6 +156,7 @@ pub struct Loop<H, G> {
     next_tick: Instant,
     delay: CommitDelay,
     run_queue: RunQueue,
+    quota: CpuQuota,
     /// How many more messages the engine waits for, and for how long.
     awaited: Option<(usize, Duration)>,
     end: Option<End>,
@@ -190,6 +199,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             next_tick: Instant::now() + tick(),
             delay: CommitDelay::default(),
             run_queue: RunQueue::open(),
+            quota: CpuQuota::default(),
             awaited: None,
             end: None,
             completions: Vec::new(),
@@ -204,6 +214,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     pub fn run(&mut self) -> End {
         loop {
             if let Some(end) = self.turn(tick()) {
+                self.host.limit_sessions(None);
                 return end;
             }
         }
@@ -375,9 +386,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         // If this process was suspended, that time must not count as silence of the others.
         self.next_tick = (self.next_tick + tick()).max(now);
-        let starved = self.run_queue.share(now).unwrap_or_default();
         let stats = self.core.stats();
-        (self.delay).tick(self.host.commit_delay(), starved, stats.contention);
+        self.adapt_to_load(now, &stats);
         self.inputs.push(Input::Tick);
         self.events.push_back(Event::Tick);
         self.peers.tick(&mut *self.backend, &mut self.inputs);
@@ -402,6 +412,18 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.gcs.settle_at(&self.address);
     }
 
+    /// Decides whether commits and sessions wait for each other until the next tick.
+    fn adapt_to_load(&mut self, now: Instant, stats: &Stats) {
+        let throttled = self.delay.has_siblings().then(|| self.quota.throttled());
+        let shortage = Shortage {
+            run_queue: self.run_queue.share(now).unwrap_or_default(),
+            throttled: throttled.flatten().unwrap_or_default(),
+        };
+        (self.delay).tick(self.host.commit_delay(), shortage, stats.contention);
+        let limit = self.quota.share().zip(self.delay.admission_delay());
+        (self.host).limit_sessions(limit.map(|(capacity, longest)| Limit { capacity, longest }));
+    }
+
     fn sleep(&mut self, sleep_max: Duration) {
         if !self.wake_armed {
             self.wake_armed = true;
@@ -410,6 +432,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         let until_tick = self.next_tick.saturating_duration_since(Instant::now());
         let (commits, delay) = self.awaited.unwrap_or((1, Duration::MAX));
+        let delay = delay.min(self.host.admit_sessions().unwrap_or(Duration::MAX));
         let work_waits = self.core.work_waits();
         let idle = self.events.is_empty()
             && self.inputs.is_empty()

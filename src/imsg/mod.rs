@@ -1,6 +1,8 @@
 //! Messages between the processes of one server, in shared memory. See `README.md`.
 
+pub mod admission;
 pub mod checks;
+pub mod clock;
 pub mod conflicts;
 pub mod copying;
 pub mod dependents;

@@ -1,8 +1,8 @@
 //! Wakes the coordinator, which sleeps in its event loop and not on a latch.
 
+use super::clock::now_us;
 use super::layout::{Control, Shared, SlotNo};
 use super::sync::Ordering;
-use nix::time::ClockId;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
@@ -38,11 +38,6 @@ pub fn notify_commit(shared: Shared, slot: SlotNo) {
     } else if control.unnoticed_since.load(Ordering::Relaxed) == 0 {
         control.unnoticed_since.store(now_us(), Ordering::Relaxed);
     }
-}
-
-fn now_us() -> u64 {
-    let now = ClockId::CLOCK_MONOTONIC.now();
-    now.map_or(0, |now| Duration::from(now).as_micros() as u64)
 }
 
 fn mark(shared: Shared, slot: SlotNo) {

@@ -4,6 +4,7 @@
 //! record has nothing but the GID offers its transaction while it sleeps. It wakes up committed, and only has to release
 //! what it holds.
 
+use super::admission;
 use super::channel::{self, control, slot};
 use crate::ids::Gid;
 use crate::imsg::SlotNo;
@@ -30,7 +31,9 @@ pub fn sleep_offering(transaction: &Plain, timeout: Duration, wait_event: u32) -
     loop {
         match offer.withdraw() {
             Withdrawal::Withdrawn => return false,
-            Withdrawal::Taken => latch::sleep(None, sys::WAIT_EVENT_REPLICATION_COMMIT_TURN),
+            Withdrawal::Taken => {
+                latch::sleep(Some(timeout), sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
+            }
             Withdrawal::Committed(wal_end) => {
                 proxy::committed(wal_end);
                 return true;
@@ -101,8 +104,8 @@ impl Run {
     pub fn release(&self) {
         for worker in self.workers() {
             shmem::shared().slot(*worker).offer.committed(self.wal_end);
-            latch::wake(*worker);
         }
+        admission::release(self.workers());
     }
 }
 

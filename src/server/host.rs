@@ -17,6 +17,7 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{Chunks, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
+use crate::imsg::admission::Limit;
 use crate::imsg::loan::Lender;
 use crate::imsg::members::{MemberRow, OpenRow};
 use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorker};
@@ -25,6 +26,7 @@ use crate::imsg::{Chain, Control, Shared, SlotNo, wake};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, shmem, sys};
+use crate::process::admission;
 use crate::process::announce::announce;
 use crate::process::starting;
 use crate::replayed;
@@ -369,6 +371,14 @@ impl Host for PgHost {
 
     fn commit_delay(&self) -> Duration {
         guc::commit_delay()
+    }
+
+    fn limit_sessions(&mut self, limit: Option<Limit>) {
+        admission::set_limit(limit);
+    }
+
+    fn admit_sessions(&mut self) -> Option<Duration> {
+        admission::admit_overdue()
     }
 
     fn awake(&mut self) -> Option<Duration> {

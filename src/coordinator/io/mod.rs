@@ -2,6 +2,7 @@
 
 pub mod backend;
 mod conn;
+pub mod cpu_quota;
 mod dial;
 mod direct;
 mod gather;
