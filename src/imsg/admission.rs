@@ -5,11 +5,11 @@
 //! one that reaches its next commit lets the next one in.
 //!
 //! This concerns only speed: a session that wakes up for another reason goes on at once. Nobody who waits is forgotten.
-//! Whoever changes a seat or the limit calls [`Admission::admit`] afterwards, and both are sequentially consistent. For those
-//! who wait for a session that does not come back, the coordinator calls it in time.
+//! Whoever changes a seat or the limit calls [`Admission::admit`] afterwards. For those who wait for a session that does not
+//! come back, the coordinator calls it in time.
 
 use super::layout::SlotNo;
-use super::sync::{AtomicU64, Ordering};
+use super::sync::{AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 /// Processor time in a unit of time.
@@ -143,6 +143,8 @@ impl Admission<'_> {
     /// Calls `wake` for the sessions that may go on, the oldest first. Returns the time until that can change by itself; `None`
     /// without a limit.
     pub fn admit(self, now: u64, mut wake: impl FnMut(SlotNo)) -> Option<Duration> {
+        // Of two processes that have changed something at the same time, at least one sees both changes.
+        fence(Ordering::SeqCst);
         loop {
             let limit = self.limit();
             let census = self.census();

@@ -1,4 +1,5 @@
-//! The parts of sessions, proxies and the coordinator in admission control ([`crate::imsg::admission`]). Without a limit, each call costs one load.
+//! The parts of sessions, proxies and the coordinator in admission control ([`crate::imsg::admission`]).
+//! Without a limit, each call costs one load.
 
 use super::cpu_share::CpuShare;
 use crate::imsg::SlotNo;
