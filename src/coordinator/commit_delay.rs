@@ -6,13 +6,15 @@
 
 use super::event::Contention;
 use crate::gcs::Backlog;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The server is short of processor time if the coordinator waits for it for this part of the time, or if this part of the
 /// periods of its CPU quota is throttled.
 const STARVED_FROM: f64 = 0.1;
-/// Committed sessions wait for each other from this part of throttled periods on. So they stop if that leaves the quota unused.
-const ADMISSION_THROTTLED_FROM: f64 = 0.2;
+/// Committed sessions wait for each other while this part of the periods is throttled. Below it, they could leave the quota
+/// unused. Above it, no quota is left to gain, and entries would only become smaller.
+const ADMISSION_THROTTLED: Range<f64> = 0.2..0.9;
 /// They don't if this part of all transactions meets others. A session that waits for a lock keeps no processor busy.
 const ADMISSION_CONTENDED_MAX: f64 = 0.02;
 /// If this part of all transactions meets others, commits wait half as long. The sessions that are missing may wait for their locks.
@@ -77,8 +79,8 @@ impl CommitDelay {
     /// Longest time for which a committed session waits for others to reach their next commit. `None` if none does.
     #[must_use]
     pub fn admission_delay(&self) -> Option<Duration> {
-        let pays =
-            self.throttled >= ADMISSION_THROTTLED_FROM && self.contended < ADMISSION_CONTENDED_MAX;
+        let pays = ADMISSION_THROTTLED.contains(&self.throttled)
+            && self.contended < ADMISSION_CONTENDED_MAX;
         (pays && self.is_on()).then_some(self.longest)
     }
 
@@ -222,7 +224,8 @@ mod tests {
     }
 
     #[test]
-    fn sessions_wait_for_each_other_only_while_the_quota_is_used_up_and_few_transactions_meet() {
+    fn sessions_wait_for_each_other_only_while_some_periods_are_throttled_and_few_transactions_meet()
+     {
         let waits = |messages, setting, throttled, contended_of_100| {
             let (mut delay, mut counted) = (CommitDelay::default(), Contention::default());
             let shortage = Shortage {
@@ -240,6 +243,7 @@ mod tests {
         assert_eq!(waits(10, LONGEST, 0.5, 1), (true, Some(LONGEST)));
         assert_eq!(waits(10, LONGEST, 0.5, 3), (true, None));
         assert_eq!(waits(10, LONGEST, 0.15, 0), (true, None));
+        assert_eq!(waits(10, LONGEST, 1.0, 0), (true, None));
         assert_eq!(waits(2, LONGEST, 0.5, 0), (false, None));
         assert_eq!(waits(10, Duration::ZERO, 0.5, 0), (false, None));
         assert_eq!(after_a_batch(10, LONGEST, 0.9).admission_delay(), None);

@@ -1,4 +1,4 @@
-//! On a server that is short of processor time, committed sessions go on one after the other.
+//! Under a CPU quota, committed sessions go on one after the other.
 
 #[path = "../../bench/cpu_quota.rs"]
 #[expect(dead_code, reason = "the benchmarks use the rest")]
@@ -7,8 +7,11 @@ mod cpu_quota;
 use crate::support::{PATIENCE, Stop, group_with, options};
 use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
 
 const SESSIONS: i32 = 6;
+/// The load comes in waves, because a server that is throttled all the time holds nobody back.
+const WAVE_MS: u128 = 900;
 
 #[test]
 fn a_session_goes_on_when_another_commits_or_stays_away_for_too_long() {
@@ -30,11 +33,11 @@ fn a_session_goes_on_when_another_commits_or_stays_away_for_too_long() {
     let attach = "SELECT injection_points_attach('replication-admitted', 'notice')";
     group.execute(1, attach);
 
-    let (stop, pauses) = (AtomicBool::new(false), AtomicBool::new(false));
+    let (stop, began) = (AtomicBool::new(false), Instant::now());
     let work = |id: i32| {
         let (mut client, mut commits) = (group.client(1), 0);
         while !stop.load(Relaxed) {
-            if pauses.load(Relaxed) && commits % 50 == 0 {
+            if began.elapsed().as_millis() % WAVE_MS > WAVE_MS * 2 / 3 {
                 (client.batch_execute("SELECT pg_sleep(0.3)")).expect("a pause");
             }
             let update = format!("UPDATE t SET commits = commits + 1 WHERE id = {id}");
@@ -52,7 +55,6 @@ fn a_session_goes_on_when_another_commits_or_stays_away_for_too_long() {
         let stop = Stop(&stop);
         let sessions = Vec::from_iter((1..=SESSIONS).map(|id| scope.spawn(move || work(id))));
         await_admission_by("client backend");
-        pauses.store(true, Relaxed);
         await_admission_by("coordinator");
         drop(stop);
         (sessions.into_iter().map(|s| s.join().expect("a session"))).sum()
