@@ -296,7 +296,7 @@ impl Conn {
         let opened = channel.open(bytes, &mut self.inbox);
         if opened.is_err() {
             // The reason for the other end. If it can't be sent at once, it is lost.
-            channel.seal_into(&[], &mut NoWait(&self.socket));
+            channel.seal(&[], &mut NoWait(&self.socket));
         } else if let Stage::Shaking(handshake) = &mut self.stage
             && let Some(binding) = channel.binding()
         {
@@ -377,7 +377,7 @@ impl Conn {
             let _ = net::send_some(&self.socket, &mut data);
             return data;
         };
-        channel.seal_into(&taken, &mut NoWait(&self.socket));
+        channel.seal(&taken, &mut NoWait(&self.socket));
         (channel.unwritten(bytes))
             .map_or_else(Gather::default, |rest| Gather::new(vec![rest.into()]))
     }

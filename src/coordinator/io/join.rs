@@ -416,14 +416,15 @@ impl Wire {
         };
         let opened = channel.open(&buf[..n], &mut self.inbox);
         // An answer of the protocol, or the reason why this end refuses.
-        self.tcp.write_all(&channel.seal(&[]))?;
+        self.send(&[])?;
         opened.map_err(io::Error::other)
     }
 
     fn send(&mut self, content: &[u8]) -> io::Result<()> {
         match &mut self.channel {
             Some(channel) => {
-                let sealed = channel.seal(&[Bytes::copy_from_slice(content)]);
+                let mut sealed = Vec::new();
+                channel.seal(&[Bytes::copy_from_slice(content)], &mut sealed);
                 self.tcp.write_all(&sealed)
             }
             None => self.tcp.write_all(content),

@@ -340,25 +340,18 @@ impl Channel {
         self.0.wants_write()
     }
 
-    /// Encrypts content. Returns all bytes that must be sent now.
-    pub fn seal(&mut self, content: &[Bytes]) -> Vec<u8> {
-        let mut sealed = Vec::new();
-        self.seal_into(content, &mut sealed);
-        sealed
-    }
-
-    /// Returns what [`Channel::seal_into`] could not write of a content of this size.
+    /// Returns what [`Channel::seal`] could not write of a content of this size.
     pub fn unwritten(&mut self, content_bytes: usize) -> Option<Vec<u8>> {
         self.wants_write().then(|| {
             // Records add about a thousandth to a large content.
             let mut rest = Vec::with_capacity(content_bytes + content_bytes / 256);
-            self.seal_into(&[], &mut rest);
+            self.seal(&[], &mut rest);
             rest
         })
     }
 
     /// Encrypts content, and writes what must be sent now. What `out` does not take comes first in the next call.
-    pub fn seal_into(&mut self, content: &[Bytes], out: &mut dyn Write) {
+    pub fn seal(&mut self, content: &[Bytes], out: &mut dyn Write) {
         let bytes: usize = content.iter().map(Bytes::len).sum();
         if bytes > 0 {
             let slices: SmallVec<[IoSlice; 8]> = content.iter().map(|p| IoSlice::new(p)).collect();
@@ -404,11 +397,17 @@ mod tests {
         }
     }
 
+    fn sealed(end: &mut Channel, content: &[Bytes]) -> Vec<u8> {
+        let mut out = Vec::new();
+        end.seal(content, &mut out);
+        out
+    }
+
     /// Passes everything on until both are silent. Returns what each has received.
     fn talk(dialer: &mut Channel, acceptor: &mut Channel) -> [Result<BytesMut, AuthError>; 2] {
         let (mut first, mut second) = (Ok(BytesMut::new()), Ok(BytesMut::new()));
         loop {
-            let (there, back) = (dialer.seal(&[]), acceptor.seal(&[]));
+            let (there, back) = (sealed(dialer, &[]), sealed(acceptor, &[]));
             if there.is_empty() && back.is_empty() {
                 return [first, second];
             }
@@ -434,7 +433,7 @@ mod tests {
         for step in [1, 7, 5000, usize::MAX] {
             let (mut dialer, mut acceptor) = met();
             let mut content = BytesMut::new();
-            for part in dialer.seal(&pieces).chunks(step) {
+            for part in sealed(&mut dialer, &pieces).chunks(step) {
                 acceptor.open(part, &mut content).unwrap();
             }
             assert_eq!(content[..], pieces.concat());
@@ -447,9 +446,9 @@ mod tests {
         for room in [0, 1, 20_000] {
             let (mut dialer, mut acceptor) = met();
             let mut sent = vec![0; room];
-            dialer.seal_into(&pieces[..1], &mut &mut sent[..]);
+            dialer.seal(&pieces[..1], &mut &mut sent[..]);
             assert!(dialer.wants_write());
-            sent.extend(dialer.seal(&pieces[1..]));
+            sent.extend(sealed(&mut dialer, &pieces[1..]));
             assert!(!dialer.wants_write());
             let mut content = BytesMut::new();
             acceptor.open(&sent, &mut content).unwrap();
@@ -524,7 +523,7 @@ mod tests {
     #[test]
     fn changed_bytes_are_refused() {
         let (mut dialer, mut acceptor) = met();
-        let mut sealed = dialer.seal(&[Bytes::from_static(b"content")]);
+        let mut sealed = sealed(&mut dialer, &[Bytes::from_static(b"content")]);
         *sealed.last_mut().unwrap() ^= 1;
         let refused = acceptor.open(&sealed, &mut BytesMut::new());
         assert_eq!(refused, Err(AuthError::Mac));

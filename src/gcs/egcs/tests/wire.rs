@@ -97,8 +97,13 @@ fn record() -> impl Strategy<Value = Record> {
     ]
 }
 
+/// What a receiver decodes.
+fn encoded(frame: &Frame) -> Bytes {
+    frame.encode().skip(1).joined()
+}
+
 fn round(frame: &Frame) -> Frame {
-    Frame::decode(frame.encode().skip(1).joined()).unwrap()
+    Frame::decode(encoded(frame)).unwrap()
 }
 
 proptest! {
@@ -139,7 +144,7 @@ proptest! {
         m.set_msg_type(MessageType::MsgSnapshot);
         m.term = c.term;
         m.set_snapshot(store::to_snapshot(&c));
-        let mut out = Frame::Raft(Box::new(m)).encode().skip(1).joined().to_vec();
+        let mut out = encoded(&Frame::Raft(Box::new(m))).to_vec();
         let at = at.index(out.len());
         out[at] = with;
         let _ = Frame::decode(out.into());
@@ -200,7 +205,7 @@ fn entries_out_of_sequence_are_refused() {
             data: Bytes::new(),
         };
         m.set_entries(vec![store::to_raft(&e)].into());
-        let out = Frame::Raft(Box::new(m)).encode().skip(1).joined();
+        let out = encoded(&Frame::Raft(Box::new(m)));
         assert!(Frame::decode(out).is_err(), "entry {index}, {term}");
     }
 }
