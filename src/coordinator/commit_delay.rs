@@ -70,10 +70,10 @@ impl CommitDelay {
         self.peaks = [0, self.peaks[0]];
     }
 
-    /// Whether so many commits have been under way lately that they might wait for each other.
+    /// Whether a [`Shortage`] would matter: the setting allows a delay, and enough commits have been under way lately.
     #[must_use]
-    pub fn has_siblings(&self) -> bool {
-        self.peak() >= SIBLINGS_MIN
+    pub fn may_wait(&self) -> bool {
+        !self.longest.is_zero() && self.peak() >= SIBLINGS_MIN
     }
 
     /// Longest time for which a committed session waits for others to reach their next commit. `None` if none does.
@@ -81,11 +81,7 @@ impl CommitDelay {
     pub fn admission_delay(&self) -> Option<Duration> {
         let pays = ADMISSION_THROTTLED.contains(&self.throttled)
             && self.contended < ADMISSION_CONTENDED_MAX;
-        (pays && self.is_on()).then_some(self.longest)
-    }
-
-    fn is_on(&self) -> bool {
-        self.starved >= STARVED_FROM && self.has_siblings() && !self.longest.is_zero()
+        (pays && self.may_wait()).then_some(self.longest)
     }
 
     fn peak(&self) -> usize {
@@ -104,7 +100,7 @@ impl CommitDelay {
         if backlog.waiting == 0 {
             self.until = None;
         }
-        if !self.is_on() || backlog.bytes >= BYTES_MAX {
+        if self.starved < STARVED_FROM || !self.may_wait() || backlog.bytes >= BYTES_MAX {
             return None;
         }
         let missing = batch_size(self.peak(), backlog).saturating_sub(backlog.waiting);

@@ -414,7 +414,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
 
     /// Decides whether commits and sessions wait for each other until the next tick.
     fn adapt_to_load(&mut self, now: Instant, stats: &Stats) {
-        let throttled = self.delay.has_siblings().then(|| self.quota.throttled());
+        let throttled = self.delay.may_wait().then(|| self.quota.throttled());
         let shortage = Shortage {
             run_queue: self.run_queue.share(now).unwrap_or_default(),
             throttled: throttled.flatten().unwrap_or_default(),

@@ -13,7 +13,7 @@ use super::sync::{AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 /// Processor time in a unit of time.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Share(pub u32);
 
 impl Share {

@@ -2,7 +2,8 @@
 //! `admin-guide/cgroup-v2` and `scheduler/sched-bwc`.
 
 use crate::imsg::admission::Share;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -14,6 +15,8 @@ const SAMPLES_PER_SURVEY: u32 = 10;
 pub struct CpuQuota {
     /// The quota, and the folder of its control group.
     found: Option<(Share, PathBuf)>,
+    /// Its `cpu.stat`.
+    statistics: Option<File>,
     last: Option<Periods>,
     until_survey: u32,
 }
@@ -39,8 +42,10 @@ impl CpuQuota {
             self.survey();
         }
         self.until_survey -= 1;
-        let (_, dir) = self.found.as_ref()?;
-        let now = periods(&fs::read_to_string(dir.join("cpu.stat")).ok()?)?;
+        // The file has about ten short lines.
+        let mut text = [0; 1024];
+        let length = self.statistics.as_ref()?.read_at(&mut text, 0).ok()?;
+        let now = periods(str::from_utf8(&text[..length]).ok()?)?;
         let before = self.last.replace(now)?;
         let all = now.all.checked_sub(before.all).filter(|all| *all > 0)?;
         Some(now.throttled.saturating_sub(before.throttled) as f64 / all as f64)
@@ -49,6 +54,9 @@ impl CpuQuota {
     fn survey(&mut self) {
         let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let found = smallest_quota(Path::new(CGROUPS), &membership);
+        // A control group may have been made anew under the same name.
+        self.statistics =
+            (found.as_ref()).and_then(|(_, dir)| File::open(dir.join("cpu.stat")).ok());
         if found != self.found {
             (self.found, self.last) = (found, None);
         }
