@@ -118,10 +118,18 @@ pub fn write(
         "/ stock",
         "/ standby"
     );
+    // The other set-up may have been left out.
+    let ratio = |r: f64| {
+        if r.is_finite() {
+            format!("{r:.2}")
+        } else {
+            "–".to_owned()
+        }
+    };
     for r in &rows {
         let _ = writeln!(
             text,
-            "{:<12} {:>7} {:<14} {:>8.0} {:>17} {:>9.2} {:>9.4} {:>11.0} {:>8.0} {:>8.0} {:>8.0} {:>8.2} {:>10.2}",
+            "{:<12} {:>7} {:<14} {:>8.0} {:>17} {:>9.2} {:>9.4} {:>11.0} {:>8.0} {:>8.0} {:>8.0} {:>8} {:>10}",
             r.script.name(),
             r.clients,
             r.setup,
@@ -133,8 +141,8 @@ pub fn write(
             r.wire,
             r.wal,
             r.changesets,
-            r.against_stock,
-            r.against_standby
+            ratio(r.against_stock),
+            ratio(r.against_standby)
         );
     }
     text.push_str(&work_table(&rows));
