@@ -25,7 +25,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const CONFIGURATION: &str =
     "shared_buffers = 256MB\nmax_connections = 120\nmax_wal_size = 4GB\nlog_line_prefix = '%n '\n";
-/// The first seconds are not counted, and memory is measured at their end.
+/// The first seconds are not counted.
 const WARM_UP: usize = 20;
 /// How long a member works between two pauses, and how long it is paused.
 const WORKS: Duration = Duration::from_secs(7);
@@ -67,7 +67,6 @@ fn main() {
             scope.spawn(move || assert!(load.wait().expect("pgbench").success(), "pgbench"));
         }
         std::thread::sleep(Duration::from_secs(WARM_UP as u64));
-        memory.push(coordinators_kb(&group.0));
         let member = group.0.member(paused).unwrap_or_else(|e| panic!("{e}"));
         while begun.elapsed().as_secs() < (seconds + WARM_UP) as u64 - 5 {
             (member.signal_all(Signal::SIGSTOP)).unwrap_or_else(|e| panic!("{e}"));
@@ -119,15 +118,10 @@ fn main() {
             }
         }
     }
-    let at = |part: usize| memory[(memory.len() - 1) * part / 4] / 1024;
-    println!(
-        "memory of the coordinators, MB: {} at first, then {}, {}, {}, and {} at the end",
-        at(0),
-        at(1),
-        at(2),
-        at(3),
-        at(4)
-    );
+    // It rises and falls with each pause, so single samples could show a trend that is not there.
+    let quarters = memory.chunks(memory.len().div_ceil(4).max(1));
+    let most = Vec::from_iter(quarters.filter_map(|kb| Some(kb.iter().max()? / 1024)));
+    println!("memory of the coordinators, MB: the most in each quarter of the time {most:?}");
     println!(
         "identical afterwards: {} rows on {} members",
         identical.rows, identical.members
