@@ -231,10 +231,10 @@ impl<'c> EntryApplier<'c> {
                 let change = Change::Delete { leaves: true };
                 applier.change(relation, identity, change, &mut self.run)
             }
-            Entry::Truncate(relations) => {
+            Entry::Truncate(relations, options) => {
                 let relations: Vec<u32> = relations.map(|oid| oid.0).collect();
                 set_relation(relations[0]);
-                applier.truncate(&relations)?;
+                applier.truncate(&relations, options)?;
                 set_relation(relation);
                 Ok(())
             }

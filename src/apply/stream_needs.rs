@@ -46,7 +46,7 @@ impl Needs {
         let mut needs = Needs::default();
         for entry in entries {
             match entry.map_err(|e| damaged(&e))? {
-                Entry::Truncate(relations) => needs.truncated.extend(relations.map(|oid| oid.0)),
+                Entry::Truncate(relations, _) => needs.truncated.extend(relations.map(|oid| oid.0)),
                 Entry::Schema(step) => needs.add_step(step),
                 Entry::Relation { oid, .. } if is_catalog(oid.0) => {
                     needs.changes_schema = true;

@@ -2,6 +2,7 @@
 
 use super::rows::Applier;
 use crate::capture::relation::is_truncated;
+use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::relation::{self, Handle};
@@ -10,7 +11,7 @@ use crate::pg::trigger::{self, When};
 
 impl Applier<'_> {
     /// Truncates relations together.
-    pub fn truncate(&mut self, relations: &[u32]) -> Result<()> {
+    pub fn truncate(&mut self, relations: &[u32], options: TruncateOptions) -> Result<()> {
         // The changeset may have changed their rows in pg_class.
         self.show_written()?;
         self.tables.replace_files()?;
@@ -23,7 +24,7 @@ impl Applier<'_> {
             self.take_turn()?;
             self.fire_truncate(relations, When::Before)?;
         }
-        heap::truncate(relations)?;
+        heap::truncate(relations, options)?;
         self.catch_up()?;
         if has_triggers {
             self.fire_truncate(relations, When::After)?;

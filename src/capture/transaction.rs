@@ -268,11 +268,6 @@ pub fn entries(
     })
 }
 
-/// Appends one entry for relations that were truncated together.
-pub fn truncated(relations: &[u32]) -> Result<()> {
-    append(|builder| builder.truncate(relations))
-}
-
 /// Appends a notification.
 pub fn notification(channel: &CStr, payload: &CStr) -> Result<()> {
     with(|state| state.notifies = true);

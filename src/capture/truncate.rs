@@ -6,14 +6,18 @@ use super::relation::FIRST_NORMAL_OID;
 use super::transaction::{self, KeyUse};
 use super::{table_lock, trigger};
 use crate::changeset::LockMode;
+use crate::changeset::entry::TruncateOptions;
+use crate::coordinator::message::feature;
 use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
+use crate::process::channel::control;
 use crate::process::left;
 use crate::process::refused;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_RELATION;
 use crate::writeset::table_mode;
+use std::sync::atomic::Ordering;
 
 /// Called when a relation is locked and about to be truncated.
 pub fn begins(rel: Handle) -> Result<()> {
@@ -36,7 +40,10 @@ pub fn begins(rel: Handle) -> Result<()> {
 
 /// Called after TRUNCATE with all truncated relations, including partitioned tables and their
 /// partitions.
-pub fn truncated(relations: impl Iterator<Item = Handle>) -> Result<()> {
+pub fn truncated(
+    relations: impl Iterator<Item = Handle>,
+    mut options: TruncateOptions,
+) -> Result<()> {
     if backend::is_helper() {
         return Ok(());
     }
@@ -64,5 +71,8 @@ pub fn truncated(relations: impl Iterator<Item = Handle>) -> Result<()> {
         let hash = KeyHash::new(*oid, What::Relation).finish();
         transaction::key(*oid, hash, KeyUse { mode, flags })?;
     }
-    transaction::truncated(&oids)
+    if control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
+        options = TruncateOptions::default();
+    }
+    transaction::append(|builder| builder.truncate(&oids, options))
 }

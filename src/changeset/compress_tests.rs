@@ -3,6 +3,7 @@
 use super::compress::{BLOCK_BYTES, can_be_blocks, compress, decompress};
 use super::decode::{Changeset, DecodeError};
 use super::encode::Builder;
+use super::entry::TruncateOptions;
 use super::fragment::{
     Counted, FRAGMENT_HEADER_BYTES, FragmentHead, FragmentsOf, fragment_header, open,
 };
@@ -170,7 +171,10 @@ fn no_byte_leads_to_a_panic() {
 fn what_others_than_helpers_read_is_never_compressed() {
     type Add = fn(&mut Builder<Vec<u8>>);
     let adds: [Add; 4] = [
-        |b| b.truncate(&[1, 2]).expect("room"),
+        |b| {
+            b.truncate(&[1, 2], TruncateOptions::default())
+                .expect("room")
+        },
         |b| b.notify(c"news", c"").expect("room"),
         |b| b.large_object_gone(Oid(1)).expect("room"),
         |b| b.replorigin(super::tests::REPLORIGIN).expect("room"),
@@ -200,7 +204,9 @@ fn what_others_than_helpers_read_is_never_compressed() {
     };
     let mut ahead = rows(&data, 50);
     let mark = ahead.mark();
-    ahead.truncate(&[1]).expect("room");
+    ahead
+        .truncate(&[1], TruncateOptions::default())
+        .expect("room");
     ahead.rollback(mark);
     let _ = ahead.take_entries(Vec::new(), []);
     for _ in 0..100 {
@@ -216,7 +222,9 @@ fn what_others_than_helpers_read_is_never_compressed() {
     assert!(is_compressed(&compressed(back)));
     let mut beginning = Builder::new(Vec::new(), Vec::new());
     let mark = beginning.mark();
-    beginning.truncate(&[1]).expect("room");
+    beginning
+        .truncate(&[1], TruncateOptions::default())
+        .expect("room");
     beginning.rollback(mark);
     beginning.relation(Oid(1), 1, 1).expect("room");
     for _ in 0..100 {

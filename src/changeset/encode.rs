@@ -5,8 +5,9 @@ use super::decode::open_blocks;
 use super::entry::{
     ENTRY_BATCH, ENTRY_DELETE, ENTRY_FRAGMENTS, ENTRY_INDEXED_INSERT, ENTRY_INDEXED_UPDATE,
     ENTRY_INSERT, ENTRY_LARGE_OBJECT, ENTRY_LEAVE, ENTRY_MESSAGE, ENTRY_NOTIFY, ENTRY_RELATION,
-    ENTRY_REPLORIGIN, ENTRY_SCHEMA, ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_UPDATE, GONE,
-    IndexEntries, ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange, WITH_ACL, WITHOUT_ACL,
+    ENTRY_REPLORIGIN, ENTRY_SCHEMA, ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_TRUNCATE_WITH,
+    ENTRY_UPDATE, GONE, IndexEntries, ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange,
+    TruncateOptions, WITH_ACL, WITHOUT_ACL,
 };
 use super::fragment::{Counted, FragmentHead, FragmentsOf};
 use super::header::{CHECKSUM, HEADER_BYTES_MAX, Header, HeaderBytes};
@@ -352,9 +353,18 @@ impl<S: Sink> Builder<S> {
     }
 
     /// Adds relations that were truncated together. The current relation does not change.
-    pub fn truncate(&mut self, relations: &[u32]) -> Result<(), Full> {
+    pub fn truncate(&mut self, relations: &[u32], options: TruncateOptions) -> Result<(), Full> {
         assert!(!relations.is_empty(), "something was truncated");
-        self.entry(ENTRY_TRUNCATE, |pen| {
+        let bits = options.bits();
+        let kind = if bits == 0 {
+            ENTRY_TRUNCATE
+        } else {
+            ENTRY_TRUNCATE_WITH
+        };
+        self.entry(kind, |pen| {
+            if bits != 0 {
+                pen.put(&[bits])?;
+            }
             pen.varints([relations.len() as u64])?;
             relations
                 .iter()

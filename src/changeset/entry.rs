@@ -52,6 +52,30 @@ pub const ENTRY_INDEXED_INSERT: u8 = 14;
 pub const ENTRY_INDEXED_UPDATE: u8 = 15;
 /// Kind of an entry: a message for logical decoding.
 pub const ENTRY_MESSAGE: u8 = 16;
+/// Kind of an entry: truncated relations, with at least one of the [`TruncateOptions`].
+pub const ENTRY_TRUNCATE_WITH: u8 = 17;
+
+/// Options of a TRUNCATE, for logical decoding. Their effects are in the changeset anyway.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TruncateOptions {
+    /// CASCADE.
+    pub cascade: bool,
+    /// RESTART IDENTITY.
+    pub restart_identity: bool,
+}
+
+impl TruncateOptions {
+    pub(super) fn bits(self) -> u8 {
+        u8::from(self.cascade) | u8::from(self.restart_identity) << 1
+    }
+
+    fn from_bits(bits: u8) -> Option<Self> {
+        (1..=3).contains(&bits).then_some(Self {
+            cascade: bits & 1 != 0,
+            restart_identity: bits & 2 != 0,
+        })
+    }
+}
 
 /// Values of a new tuple for those indexes of its table that have expressions or a predicate. They
 /// were computed on the origin, and no member computes them again.
@@ -105,7 +129,7 @@ pub enum Entry<'a> {
     /// row must not take it for deleted.
     Leave(TupleBytes<'a>),
     /// Relations that were truncated by one statement.
-    Truncate(Oids<'a>),
+    Truncate(Oids<'a>, TruncateOptions),
     /// A notification (NOTIFY).
     Notify {
         /// Channel; not empty.
@@ -270,7 +294,11 @@ impl<'a> Cursor<'a> {
             ENTRY_NOTIFY => return self.notify(),
             ENTRY_MESSAGE => return self.message(),
             ENTRY_LARGE_OBJECT => return self.large_object(),
-            ENTRY_TRUNCATE => return self.truncate(),
+            ENTRY_TRUNCATE => return self.truncate(TruncateOptions::default()),
+            ENTRY_TRUNCATE_WITH => {
+                let options = TruncateOptions::from_bits(self.take(1)?[0])?;
+                return self.truncate(options);
+            }
             ENTRY_SEQUENCE => return self.sequence(),
             ENTRY_SCHEMA => return self.schema(),
             ENTRY_FRAGMENTS => return self.fragments(),
@@ -330,7 +358,7 @@ impl<'a> Cursor<'a> {
         (natts > 0 && values.natts == natts).then_some(IndexEntries { digest, values })
     }
 
-    fn truncate(&mut self) -> Option<Entry<'a>> {
+    fn truncate(&mut self, options: TruncateOptions) -> Option<Entry<'a>> {
         let count = self.varint()?;
         let start = self.at;
         for _ in 0..count {
@@ -340,7 +368,7 @@ impl<'a> Cursor<'a> {
             bytes: &self.bytes[start..self.at],
             at: 0,
         };
-        (count > 0).then_some(Entry::Truncate(Oids(cursor)))
+        (count > 0).then_some(Entry::Truncate(Oids(cursor), options))
     }
 
     fn notify(&mut self) -> Option<Entry<'a>> {

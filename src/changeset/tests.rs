@@ -1,5 +1,6 @@
 use super::decode::{Changeset, DecodeError};
 use super::encode::Builder;
+use super::entry::TruncateOptions;
 use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange};
 use super::header::{CHECKSUM, FLAG_LOCAL_EFFECTS, Header};
 use super::outline::Outline;
@@ -80,7 +81,9 @@ pub(super) fn rebuilt(c: &Changeset<'_>) -> Vec<u8> {
             Entry::Delete(identity) => b.delete(&identity),
             Entry::Batch(rows) => b.batch(rows),
             Entry::Leave(identity) => b.leave(&identity),
-            Entry::Truncate(oids) => b.truncate(&oids.map(|oid| oid.0).collect::<Vec<_>>()),
+            Entry::Truncate(oids, options) => {
+                b.truncate(&oids.map(|oid| oid.0).collect::<Vec<_>>(), options)
+            }
             Entry::Notify { channel, payload } => b.notify(channel, payload),
             Entry::Message { prefix, content } => b.message(prefix, content),
             Entry::LargeObject { oid, owner, acl } => b.large_object(oid, owner, acl),
@@ -713,7 +716,7 @@ fn half_an_entry_stays_when_memory_ends() {
             let update = b.update(&rows()[1], Bitmap(&[3, 0]), &rows()[0]);
             entries += u32::from(update.is_ok());
             entries += u32::from(b.batch(rows().into_iter()).is_ok());
-            entries += u32::from(b.truncate(&[5, 6, 7]).is_ok());
+            entries += u32::from(b.truncate(&[5, 6, 7], TruncateOptions::default()).is_ok());
             entries += u32::from(b.delete(&row(1, None, b"x")).is_ok());
         }
         for hash in 0..9 {
@@ -814,7 +817,8 @@ proptest! {
                     rows.extend(all.into_iter().map(|d| (relation, d)));
                 }
                 Step::Truncate(oids) => {
-                    b.truncate(&oids).unwrap();
+                    let options = TruncateOptions { cascade: oids[0] & 1 != 0, restart_identity: oids[0] & 2 != 0 };
+                    b.truncate(&oids, options).unwrap();
                     rows.push((relation, oids.into_iter().flat_map(u32::to_le_bytes).collect()));
                 }
                 Step::Notify(n) => {
@@ -854,7 +858,8 @@ proptest! {
                     prop_assert_eq!(new.natts, natts(current));
                     seen.push((current, [new.data, new.bitmap.unwrap_or(&[]), changed.0].concat()));
                 }
-                Entry::Truncate(oids) => {
+                Entry::Truncate(oids, options) => {
+                    prop_assert_eq!(Some(options.bits()), { oids }.next().map(|first| first.0 as u8 & 3));
                     seen.push((current, oids.flat_map(|o| o.0.to_le_bytes()).collect()));
                 }
                 Entry::Fragments(_) => unreachable!("none was sent"),

@@ -96,8 +96,10 @@ pub mod feature {
     pub const MOVES: u8 = 8;
     /// A group that changes its engine by one statement.
     pub const HOT_SWAP: u8 = 9;
+    /// Schema changes and comparisons that respect what each member has for itself.
+    pub const OWN_STATE: u8 = 10;
     /// Newest feature of this release.
-    pub const ALL: u8 = HOT_SWAP;
+    pub const ALL: u8 = OWN_STATE;
 }
 
 /// The sender's part of the envelope.

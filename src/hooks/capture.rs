@@ -2,6 +2,7 @@
 
 use crate::capture::{change, large_object, message, table_lock, truncate};
 use crate::changeset::LockMode;
+use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -117,11 +118,19 @@ unsafe extern "C" fn pgr_do_truncates(rel: sys::Relation) {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_do_capture_truncate(rels: *const sys::List) {
+unsafe extern "C" fn pgr_do_capture_truncate(
+    rels: *const sys::List,
+    cascade: bool,
+    restart_identity: bool,
+) {
+    let options = TruncateOptions {
+        cascade,
+        restart_identity,
+    };
     capture(|| {
         // SAFETY: a list of relations that are open during this call.
         let rels = unsafe { relation::list(rels) };
-        truncate::truncated(rels.into_iter())
+        truncate::truncated(rels.into_iter(), options)
     });
 }
 

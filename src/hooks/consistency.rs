@@ -19,6 +19,15 @@ extern "C" fn pgr_do_before_snapshot() {
     boundary(consistency::before_snapshot);
 }
 
+/// The client's current statement has waited for the group already.
+#[unsafe(no_mangle)]
+pub static mut pgr_statement_waited: bool = false;
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_before_later_snapshot() {
+    boundary(consistency::before_later_snapshot);
+}
+
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_committed() {
     boundary_nofail(consistency::after_commit);

@@ -3,6 +3,7 @@
 use super::guard::{self, PgError, Result};
 use super::relation::{Handle, HashProc, Tuple};
 use super::{sys, tuple};
+use crate::changeset::entry::TruncateOptions;
 use smallvec::SmallVec;
 use std::ffi::{CStr, c_int};
 
@@ -64,7 +65,13 @@ unsafe extern "C" {
         result: *mut sys::TM_Result,
         e: Edata,
     ) -> c_int;
-    fn pgr_shim_truncate(relations: *const u32, n: c_int, e: Edata) -> c_int;
+    fn pgr_shim_truncate(
+        relations: *const u32,
+        n: c_int,
+        cascade: bool,
+        restart_identity: bool,
+        e: Edata,
+    ) -> c_int;
     fn pgr_shim_fetch(
         rel: Handle,
         tid: *mut sys::ItemPointerData,
@@ -409,9 +416,12 @@ pub fn modify(
 }
 
 /// Truncates relations together, under ACCESS EXCLUSIVE locks. This process may not have them open.
-pub fn truncate(relations: &[u32]) -> Result<()> {
+pub fn truncate(relations: &[u32], options: TruncateOptions) -> Result<()> {
+    let (first, n) = (relations.as_ptr(), relations.len() as c_int);
     // SAFETY: the slice has this many OIDs.
-    guard::call0(|e| unsafe { pgr_shim_truncate(relations.as_ptr(), relations.len() as c_int, e) })
+    guard::call0(|e| unsafe {
+        pgr_shim_truncate(first, n, options.cascade, options.restart_identity, e)
+    })
 }
 
 /// Fetches the row at `tid` into a buffered slot, whether it is committed or not. Returns false if

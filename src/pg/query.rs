@@ -129,3 +129,16 @@ pub fn set_repeats(repeats: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_repeats = repeats };
 }
+
+/// Whether the client's current statement has waited for the group already.
+#[must_use]
+pub fn has_waited() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_statement_waited }
+}
+
+/// Records that it has. The main loop resets this for the next statement.
+pub fn set_waited(waited: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_statement_waited = waited };
+}

@@ -9,11 +9,13 @@
 #include "access/detoast.h"
 #include "access/genam.h"
 #include "access/heapam.h"
+#include "access/heapam_xlog.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/tableam.h"
 #include "access/twophase.h"
 #include "access/xact.h"
+#include "access/xloginsert.h"
 #include "catalog/catalog.h"
 #include "catalog/index.h"
 #include "catalog/pg_index.h"
@@ -429,17 +431,34 @@ pgr_shim_modify_tuple(HeapTuple tuple, Relation rel, Datum *values, bool *nulls,
 	GUARD(*out = heap_modify_tuple(tuple, RelationGetDescr(rel), values, nulls, replace));
 }
 
+/* Writes the record for logical decoding, as ExecuteTruncateGuts() does. */
+static void
+log_truncate(Oid *relids, int n, bool cascade, bool restart_seqs)
+{
+	xl_heap_truncate record = {0};
+
+	record.dbId = MyDatabaseId;
+	record.nrelids = n;
+	record.flags = (cascade ? XLH_TRUNCATE_CASCADE : 0) |
+		(restart_seqs ? XLH_TRUNCATE_RESTART_SEQS : 0);
+	XLogBeginInsert();
+	XLogRegisterData(&record, SizeOfHeapTruncate);
+	XLogRegisterData(relids, n * sizeof(Oid));
+	XLogSetRecordFlags(XLOG_INCLUDE_ORIGIN);
+	(void) XLogInsert(RM_HEAP_ID, XLOG_HEAP_TRUNCATE);
+}
+
 /*
- * Truncates as a subscription does, and so writes WAL for logical decoding.  A
- * foreign key from a table outside the list would be an error here, but the
- * origin has checked that there is none.
+ * Truncates as a subscription does.  The options are only logged: the origin has
+ * listed all tables that CASCADE reached, and sends restarted sequences apart.
  */
 static void
-truncate_relations(const Oid *relids, int n)
+truncate_relations(const Oid *relids, int n, bool cascade, bool restart_seqs)
 {
 	List	   *rels = NIL;
 	List	   *oids = NIL;
-	List	   *logged = NIL;
+	Oid		   *logged = palloc(n * sizeof(Oid));
+	int			nlogged = 0;
 	ListCell   *cell;
 
 	for (int i = 0; i < n; i++)
@@ -449,17 +468,20 @@ truncate_relations(const Oid *relids, int n)
 		rels = lappend(rels, rel);
 		oids = lappend_oid(oids, relids[i]);
 		if (RelationIsLogicallyLogged(rel))
-			logged = lappend_oid(logged, relids[i]);
+			logged[nlogged++] = relids[i];
 	}
-	ExecuteTruncateGuts(rels, oids, logged, DROP_RESTRICT, false, true);
+	ExecuteTruncateGuts(rels, oids, NIL, DROP_RESTRICT, false, true);
+	if (nlogged > 0)
+		log_truncate(logged, nlogged, cascade, restart_seqs);
 	foreach(cell, rels)
 		table_close((Relation) lfirst(cell), NoLock);
 }
 
 int
-pgr_shim_truncate(const Oid *relids, int n, ErrorData **edata)
+pgr_shim_truncate(const Oid *relids, int n, bool cascade, bool restart_seqs,
+				  ErrorData **edata)
 {
-	GUARD(truncate_relations(relids, n));
+	GUARD(truncate_relations(relids, n, cascade, restart_seqs));
 }
 
 int
@@ -612,6 +634,12 @@ int
 pgr_shim_next_command(ErrorData **edata)
 {
 	GUARD(next_command());
+}
+
+int
+pgr_shim_accept_invalidations(ErrorData **edata)
+{
+	GUARD(AcceptInvalidationMessages());
 }
 
 static bool

@@ -15,6 +15,7 @@ unsafe extern "C" {
     fn pgr_shim_abort(e: Edata) -> c_int;
     fn pgr_shim_command_id(out: *mut u32, e: Edata) -> c_int;
     fn pgr_shim_next_command(e: Edata) -> c_int;
+    fn pgr_shim_accept_invalidations(e: Edata) -> c_int;
     fn pgr_shim_is_awaited(out: *mut bool, e: Edata) -> c_int;
     fn pgr_shim_xid(out: *mut u64, e: Edata) -> c_int;
     fn pgr_shim_on_xact(xact: sys::XactCallback, subxact: sys::SubXactCallback, e: Edata) -> c_int;
@@ -72,6 +73,12 @@ pub fn command_id() -> Result<u32> {
 pub fn next_command() -> Result<()> {
     // SAFETY: no arguments.
     guard::call0(|e| unsafe { pgr_shim_next_command(e) })
+}
+
+/// Makes the caches of this process forget what other transactions have changed in catalogs.
+pub fn accept_invalidations() -> Result<()> {
+    // SAFETY: no arguments.
+    guard::call0(|e| unsafe { pgr_shim_accept_invalidations(e) })
 }
 
 /// The full 64-bit XID of the transaction. Assigns one if there is none.

@@ -2,14 +2,13 @@
 //! acknowledged before. A commit can wait until all members show it.
 
 use super::commit::{closed, has_left_group, last_gid as last_committed, serialization, state};
-use super::fairness;
-use super::retry;
+use super::{fairness, retry, victim};
 use crate::capture::change;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::imsg::message::{ToCoordinator, ToWorker};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, elog, guc, latch, replorigin, sys, transaction};
+use crate::pg::{backend, elog, guc, latch, query, replorigin, sys, transaction};
 use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::starting::{self, Stage};
@@ -39,10 +38,13 @@ thread_local! {
 /// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they look up names. And a
 /// lock would be in the way of the very commits that the transaction is to see.
 pub fn before_statement_without_snapshot() -> Result<()> {
-    if transaction::has_snapshot() {
-        return Ok(());
+    if !transaction::has_snapshot() {
+        before_snapshot()
+    } else if transaction::is_read_committed() {
+        before_later_snapshot()
+    } else {
+        Ok(())
     }
-    before_snapshot()
 }
 
 /// Called before a transaction of the replicated database takes its first snapshot, or a statement
@@ -54,14 +56,7 @@ pub fn before_snapshot() -> Result<()> {
     let reserves = fairness::wants();
     let reads_after = backend::reads_after();
     if !(guc::consistent_before() || reserves || retry::is_another() || reads_after)
-        || !backend::is_client()
-    {
-        return Ok(());
-    }
-    // Until START has ended, no group has acknowledged anything. The stage must be read before the
-    // database, because START publishes the database before it ends the stage.
-    if starting::stage() != Stage::None
-        || control().database.load(Ordering::SeqCst) != backend::database()
+        || !is_client_of_group()
     {
         return Ok(());
     }
@@ -74,13 +69,57 @@ pub fn before_snapshot() -> Result<()> {
         read_after()?;
     }
     let reserved = if reserves { fairness::ask()? } else { None };
-    let gid = match reserved {
-        Some(gid) => gid,
-        None if !guc::consistent_before() => return Ok(()),
-        None => ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(unordered)?,
-    };
-    if await_visible(gid)? {
-        Ok(())
+    if let Some(gid) = reserved {
+        query::set_waited(await_for_statement(gid)?);
+    } else if guc::consistent_before() {
+        query::set_waited(await_for_statement(last_acknowledged()?)?);
+    }
+    // The transaction has read invalidations before the wait, and reads more only with a new lock.
+    transaction::accept_invalidations()
+}
+
+/// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits once, because its
+/// functions and foreign keys may take a snapshot for each row.
+pub fn before_later_snapshot() -> Result<()> {
+    let before = guc::consistent_before() && !query::has_waited();
+    let reads_after = backend::reads_after();
+    if !(before || reads_after) || !is_client_of_group() || defers_abort() {
+        return Ok(());
+    }
+    channel::attach(false);
+    if reads_after {
+        read_after()?;
+    }
+    if before {
+        query::set_waited(await_for_statement(last_acknowledged()?)?);
+    }
+    transaction::accept_invalidations()
+}
+
+fn is_client_of_group() -> bool {
+    // Until START has ended, no group has acknowledged anything. The stage must be read before the
+    // database, because START publishes the database before it ends the stage.
+    backend::is_client()
+        && starting::stage() == Stage::None
+        && control().database.load(Ordering::SeqCst) == backend::database()
+}
+
+/// The highest GID that any member can have acknowledged by now.
+fn last_acknowledged() -> Result<Gid> {
+    ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(unordered)
+}
+
+/// Whether a helper waits for this transaction, which aborts only later: after the deferred triggers of its COMMIT, or
+/// after the statement is prepared. To wait for that helper would be a deadlock.
+pub fn defers_abort() -> bool {
+    (backend::is_ending() || backend::is_preparing()) && victim::abort_requested()
+}
+
+/// Waits until a GID is visible here. Returns false if the transaction is about to abort instead.
+fn await_for_statement(gid: Gid) -> Result<bool> {
+    let is_visible = await_visible_unless(gid, defers_abort)?;
+    if is_visible || defers_abort() {
+        Ok(is_visible)
     } else {
         Err(unordered())
     }
@@ -91,7 +130,7 @@ fn read_after() -> Result<()> {
     if let Some(wanted) = guc::read_after()
         && control().visible.passed() < wanted
     {
-        let last = ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(unordered)?;
+        let last = last_acknowledged()?;
         if wanted > last {
             return Err(PgError::new(
                 "22023",
@@ -100,8 +139,8 @@ fn read_after() -> Result<()> {
             .detail(format!("Its last one is {last}."))
             .hint("Set \"replication_read_after\" to the \"replication_last_gid\" of a session of this group."));
         }
-        if !await_visible(wanted)? {
-            return Err(unordered());
+        if !await_for_statement(wanted)? {
+            return Ok(());
         }
     }
     // The GIDs that a member shows only grow.
@@ -167,10 +206,17 @@ pub fn catch_up() -> Result<()> {
 /// Waits until a GID is visible here. Returns false if this member leaves the group first. If the
 /// transaction blocks others, an interrupt can abort it meanwhile.
 pub fn await_visible(gid: Gid) -> Result<bool> {
+    await_visible_unless(gid, || false)
+}
+
+fn await_visible_unless(gid: Gid, gives_up: fn() -> bool) -> Result<bool> {
     let (readers, wants) = (&control().readers, &slot().wants_gid);
     let mut there = readers.wait(wants, gid, &control().visible);
     let _wait = Waiting;
     while !there {
+        if gives_up() {
+            return Ok(false);
+        }
         latch::sleep_interruptible(
             Some(GROUP_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
