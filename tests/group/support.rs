@@ -53,7 +53,7 @@ fn template() -> Arc<Template> {
 /// A running group in a folder of its own.
 pub struct TestGroup {
     group: Option<LocalGroup>,
-    _template: Arc<Template>,
+    template: Arc<Template>,
 }
 
 /// The changesets in the group log of a member that runs, those of each member in its order.
@@ -183,8 +183,14 @@ impl TestGroup {
     pub fn of(group: Option<LocalGroup>) -> TestGroup {
         TestGroup {
             group,
-            _template: template(),
+            template: template(),
         }
+    }
+
+    /// The folder for [`Server::initdb_once`].
+    #[allow(dead_code)] // Only other suites use it.
+    pub fn initdb_template(&self) -> &std::path::Path {
+        &self.template.0
     }
 
     /// A connection to the replicated database of member `number`.

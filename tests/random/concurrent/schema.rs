@@ -1,7 +1,7 @@
 //! Random tables.
 
+use super::sequence::Sequence;
 use crate::rng::Rng;
-use crate::sequence::Sequence;
 use std::fmt::Write as _;
 
 /// What a column can hold, and expressions for it; few values, so that keys meet.

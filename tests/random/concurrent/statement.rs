@@ -1,7 +1,7 @@
 //! Random transactions.
 
+use super::schema::{Schema, Table};
 use crate::rng::Rng;
-use crate::schema::{Schema, Table};
 
 /// Ids are below.
 const IDS: u64 = 30;

@@ -1,0 +1,41 @@
+//! All ways in which a member may answer a statement otherwise than one server does.
+
+use crate::members::session::{Outcome, SqlError};
+
+/// Errors that only a member may raise: the SQLSTATE or its beginning, and a part of the message or the detail.
+const REFUSALS: &[(&str, &str)] = &[
+    // docs/refused.md
+    ("0A000", "cannot PREPARE a transaction that has"),
+    ("0A000", "cannot change foreign table"),
+    ("0A000", "depend on a temporary object"),
+    // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
+    ("0A000", "unlogged"),
+    // What START REPLICATION refuses.
+    ("0A000", "access method"),
+    ("0A000", "transition table"),
+    // Tablespaces belong to each server.
+    ("42704", "tablespace \"warm\" does not exist"),
+    // The member's own past is in the way, as it would be on one server.
+    ("2BP01", "past_"),
+    ("0A000", "past_"),
+    ("0A000", "of other sessions"),
+    ("23", "_ccnew"),
+    ("23", "_ccold"),
+];
+
+/// Whether the error is one of those. The reference then does not run the statement.
+pub fn is_refusal(error: &SqlError) -> bool {
+    (REFUSALS.iter()).any(|(code, text)| error.code.starts_with(code) && error.text.contains(text))
+}
+
+/// Whether a member and the reference gave the same answer.
+pub fn agree(statement: &str, member: &Outcome, reference: &Outcome) -> bool {
+    // Which of several bad rows a statement meets first depends on their physical order.
+    let is_bad_row = |e: &SqlError| ["22", "23"].contains(&&e.code[..2]);
+    match (member, reference) {
+        // Plans depend on statistics, which each member has for itself.
+        (Ok(a), Ok(b)) => a == b || statement.starts_with("EXPLAIN"),
+        (Err(a), Err(b)) => !a.is_fatal && (a.code == b.code || is_bad_row(a) && is_bad_row(b)),
+        _ => false,
+    }
+}

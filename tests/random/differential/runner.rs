@@ -1,0 +1,277 @@
+//! Runs a script on the group and on the reference, statement by statement, and compares them.
+
+use super::generator::CLEAN_UP;
+use super::script::{Script, Step};
+use super::servers::{DATABASE, MEMBERS, Servers};
+use super::{differences, unlogged, watchdog};
+use crate::members::past::Past;
+use crate::members::session::{Outcome, Session};
+use crate::members::template::SEPARATOR;
+use crate::members::{Checked, Fault, checks};
+use std::sync::mpsc::{self, Sender};
+use std::time::Duration;
+
+/// Rows are compared after this many steps, before a DROP removes the evidence.
+const ROUND: usize = 20;
+/// The phase of a run before its final checks.
+const STEPS: &str = "steps";
+/// The final check of the schema against that of the reference.
+const REFERENCE_DUMP: &str = "dump of the reference";
+
+/// A fault, and where the run met it.
+pub struct Failure {
+    pub fault: Fault,
+    /// How many steps had begun.
+    pub steps: usize,
+    /// [`STEPS`], or the name of a final check.
+    pub phase: &'static str,
+}
+
+impl Failure {
+    /// What failures of one kind have in common: the first line, without numbers and generated names.
+    pub fn kind(&self) -> String {
+        let words = self.fault.lines().next().unwrap_or_default().split(' ');
+        let words: Vec<&str> = words.filter(|w| !w.contains(char::is_numeric)).collect();
+        words.join(" ")
+    }
+}
+
+/// Statements by how they ended.
+#[derive(Default)]
+pub struct Counts {
+    pub succeeded: usize,
+    pub failed: usize,
+    pub refused: usize,
+}
+
+/// Runs a script from the first state of the servers. With `only`, the final checks of other phases are left out.
+pub fn run(
+    group: &Servers,
+    reference: &Servers,
+    script: &Script,
+    only: Option<&str>,
+) -> Result<Counts, Failure> {
+    group.reset();
+    reference.reset();
+    (1..=MEMBERS).for_each(|member| group.0.await_online(member));
+    let (progress, watched) = mpsc::channel();
+    let mut run = Run::new(group, reference);
+    let result = std::thread::scope(|scope| {
+        let watchdog = scope.spawn(move || watchdog::watch(group, &watched));
+        let result = run.all(script, only, &progress);
+        if result.is_err() {
+            // A client sees a crash before the postmaster logs it. The postmaster reaps children before it accepts connections.
+            group
+                .0
+                .servers
+                .iter()
+                .for_each(|s| drop(s.connect("postgres")));
+        }
+        drop(progress);
+        watchdog.join().expect("the watchdog").map_or(result, Err)
+    });
+    group.stop();
+    let (steps, phase) = (run.steps, run.phase);
+    result.map(|()| run.counts).map_err(|fault| Failure {
+        fault,
+        steps,
+        phase,
+    })
+}
+
+/// The sessions on one server.
+struct Side {
+    /// Runs the script's transactions.
+    client: Session,
+    /// Runs the test's own queries.
+    observer: Session,
+    /// As of the end of the last step.
+    unlogged: unlogged::Tables,
+}
+
+struct Run<'a> {
+    group: &'a Servers,
+    members: Vec<Side>,
+    pasts: Vec<Past>,
+    reference: Side,
+    counts: Counts,
+    steps: usize,
+    phase: &'static str,
+    shows: bool,
+}
+
+impl<'a> Run<'a> {
+    fn new(group: &'a Servers, reference: &Servers) -> Run<'a> {
+        let side = |server| Side {
+            client: Session::new(server, DATABASE),
+            observer: Session::unobserved(server, DATABASE),
+            unlogged: unlogged::Tables::new(),
+        };
+        Run {
+            group,
+            members: group.0.servers.iter().map(side).collect(),
+            pasts: group
+                .0
+                .servers
+                .iter()
+                .map(|s| Past::new(s, DATABASE))
+                .collect(),
+            reference: side(reference.first()),
+            counts: Counts::default(),
+            steps: 0,
+            phase: STEPS,
+            shows: std::env::var_os("SHOW").is_some(),
+        }
+    }
+
+    fn all(&mut self, script: &Script, only: Option<&str>, progress: &Sender<()>) -> Checked {
+        self.read_unlogged()?;
+        for step in &script.0 {
+            self.steps += 1;
+            if step.is_past {
+                self.past(step)?;
+            } else {
+                self.transaction(step)?;
+            }
+            if self.steps.is_multiple_of(ROUND) || self.steps == script.0.len() {
+                self.compare_rows()?;
+            }
+            // The watchdog is gone only if it has found a fault, which then counts.
+            let _ = progress.send(());
+        }
+        let is_wanted = |phase| only.is_none_or(|only| only == phase);
+        if is_wanted(REFERENCE_DUMP) {
+            self.phase = REFERENCE_DUMP;
+            let expected = checks::dump(&self.reference.client.server, DATABASE)?;
+            let own = checks::dump(self.group.first(), DATABASE)?;
+            checks::same("schema", ("the reference", &expected), (1, &own))?;
+        }
+        for (phase, check) in checks::ALL
+            .into_iter()
+            .filter(|(phase, _)| is_wanted(phase))
+        {
+            self.phase = phase;
+            check(&self.group.0)?;
+            let _ = progress.send(());
+        }
+        Ok(())
+    }
+
+    fn past(&mut self, step: &Step) -> Checked {
+        for line in &step.lines {
+            if self.shows {
+                crate::comment(&format!("past {}: {line}", step.member));
+            }
+            self.pasts[step.member - 1].run(line)?;
+        }
+        if step.mentions(&["\\crash", "\\restart"]) {
+            let side = &mut self.members[step.member - 1];
+            side.client.close();
+            side.observer.close();
+            (1..=MEMBERS).for_each(|member| self.group.0.await_online(member));
+            // A crash empties unlogged tables.
+            self.read_unlogged()?;
+        }
+        Ok(())
+    }
+
+    fn transaction(&mut self, step: &Step) -> Checked {
+        let origin = step.member - 1;
+        let side = &mut self.members[origin];
+        if unlogged::digests(&side.unlogged) != unlogged::digests(&self.reference.unlogged) {
+            unlogged::copy(&mut side.observer, &mut self.reference.observer)?;
+        }
+        for statement in step.lines.iter().flat_map(|line| line.split(SEPARATOR)) {
+            self.statement(step.member, statement)?;
+        }
+        self.members[origin].client.rows(CLEAN_UP)?;
+        self.reference.client.rows(CLEAN_UP)?;
+
+        let before = self.read_unlogged()?;
+        let after = std::mem::take(&mut self.members[origin].unlogged);
+        let expected = unlogged::digests(&self.reference.unlogged);
+        checks::same(
+            "unlogged rows",
+            ("the reference", &expected),
+            (step.member, &unlogged::digests(&after)),
+        )?;
+        for (n, side) in self
+            .members
+            .iter_mut()
+            .enumerate()
+            .filter(|(n, _)| *n != origin)
+        {
+            let (own, origin) = ([&before[n], &side.unlogged], [&before[origin], &after]);
+            unlogged::check_kept(step, own, origin, &mut side.observer)?;
+        }
+        self.members[origin].unlogged = after;
+        Ok(())
+    }
+
+    fn statement(&mut self, member: usize, statement: &str) -> Checked {
+        let own = self.members[member - 1].client.run(statement);
+        if self.shows {
+            crate::comment(&format!("on {member}: {statement}\n    {}", describe(&own)));
+        }
+        if own.as_ref().is_err_and(differences::is_refusal) {
+            self.counts.refused += 1;
+            // The reference's transaction must end up in the same state.
+            let ends = statement == "COMMIT" || statement.starts_with("PREPARE TRANSACTION");
+            let _ = self
+                .reference
+                .client
+                .run(if ends { "ROLLBACK" } else { "SELECT 1 / 0" });
+            return Ok(());
+        }
+        let expected = self.reference.client.run(statement);
+        if !differences::agree(statement, &own, &expected) {
+            let [own, expected] = [&own, &expected].map(describe);
+            let [a, b] = [&own, &expected].map(|text| text.lines().next().unwrap_or_default());
+            return Err(format!(
+                "{a} instead of {b}\n{statement}\nmember {member}: {own}\nthe reference: {expected}"
+            ));
+        }
+        self.counts.succeeded += usize::from(own.is_ok());
+        self.counts.failed += usize::from(own.is_err());
+        Ok(())
+    }
+
+    /// Waits until all members have applied everything, and reads their unlogged tables. Returns what they had before.
+    fn read_unlogged(&mut self) -> Checked<Vec<unlogged::Tables>> {
+        self.reference.unlogged = unlogged::read(&mut self.reference.observer)?;
+        let read = |side: &mut Side| {
+            // A snapshot waits for the group. A helper also holds its locks for a moment after its commit.
+            let busy = "SELECT FROM pg_stat_get_replication_group() WHERE apply_queue > 0";
+            while !side.observer.rows(busy)?.is_empty() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            Ok(std::mem::replace(
+                &mut side.unlogged,
+                unlogged::read(&mut side.observer)?,
+            ))
+        };
+        self.members.iter_mut().map(read).collect()
+    }
+
+    fn compare_rows(&mut self) -> Checked {
+        let sql = "SELECT harness.replicated()";
+        let expected = self.reference.observer.rows(sql)?;
+        for (n, side) in self.members.iter_mut().enumerate() {
+            checks::same(
+                "rows",
+                ("the reference", &expected),
+                (n + 1, &side.observer.rows(sql)?),
+            )?;
+        }
+        self.pasts.iter_mut().try_for_each(Past::read_temporary)
+    }
+}
+
+fn describe(outcome: &Outcome) -> String {
+    match outcome {
+        Ok(output) => format!("{} rows\n{:.300}", output.count, output.rows.join(" "))
+            .trim_end()
+            .to_owned(),
+        Err(error) => error.to_string(),
+    }
+}

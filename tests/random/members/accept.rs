@@ -1,0 +1,38 @@
+//! A member that comes by ACCEPT REPLICATION, so that its database and roles have other OIDs.
+
+use crate::support::{PATIENCE, TestGroup};
+use postgres_r::local_group::{Result, Server};
+
+/// Adds such a member, with these lines in its configuration.
+pub fn add_member(group: &mut TestGroup, configuration: &str) -> Result<()> {
+    let (provider, number) = (group.member(1)?.clone(), group.servers.len() + 1);
+    let server = Server {
+        number,
+        data: group.dir.join(format!("m{number}")),
+        log: group.dir.join(format!("m{number}.log")),
+        port: provider.port + number as u16 - 1,
+        ..provider.clone()
+    };
+    group.servers.push(server.clone());
+    server.initdb_once(group.initdb_template())?;
+    server.configure(&format!(
+        "port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''
+        replication_gcs = '{};seeds={}'
+        replication_provider = 'host=127.0.0.1 port={} user=postgres'\n{configuration}\n",
+        server.port,
+        group.tcp_gcs(&server),
+        group.group_address(&provider),
+        provider.port
+    ))?;
+    server.start(PATIENCE)?;
+    let (database, name) = (&group.database, &group.group);
+    // These roles take the OIDs that the other members have for the database and their first role.
+    let roles = "CREATE ROLE past_clerk; CREATE ROLE past_boss";
+    server.execute("postgres", "creating roles", roles)?;
+    let create = format!("CREATE DATABASE {database} TEMPLATE template0 STRATEGY file_copy");
+    server.execute("postgres", "creating the database", &create)?;
+    let accept = format!("ALTER DATABASE {database} ACCEPT REPLICATION FROM GROUP {name}");
+    server.execute(database, "accepting", &accept)?;
+    group.await_online(number);
+    Ok(())
+}
