@@ -5,7 +5,7 @@
 
 use super::blocked;
 use crate::changeset::entry::SequenceChange;
-use crate::changeset::header::Header;
+use crate::changeset::header::{FLAG_DETACHED, Header};
 use crate::ids::{Gid, Oid};
 use crate::imsg::SlotNo;
 use crate::imsg::ranges::Answer;
@@ -15,7 +15,7 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, latch, locks, shmem, sys, victim};
 use crate::process::channel::control;
-use crate::process::wait_rule;
+use crate::process::wait_rule::{self, Action};
 use crate::sequence::{State, advance};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub(super) fn change(
     change: SequenceChange,
     (header, gid): (&Header, Gid),
 ) -> Result<()> {
-    let Some(rel) = open(oid, gid)? else {
+    let is_own_request = header.flags & FLAG_DETACHED != 0 && is_ours(header);
+    let Some(rel) = open(oid, gid, is_own_request)? else {
         return Ok(());
     };
     let form = relation::form(rel);
@@ -46,7 +47,10 @@ pub(super) fn change(
 /// releases its lock. So the new storage is used here. A session that commits after `gid` keeps its
 /// lock, and is not in the way: its new storage doesn't count before our turn is over, and it no
 /// longer reads the old one.
-fn open(oid: Oid, gid: Gid) -> Result<Option<Handle>> {
+///
+/// A request of this member does not abort the holder of the lock. That is the session which waits for the
+/// answer, for example after ALTER SEQUENCE OWNER TO, unless it has given up and nobody needs the answer.
+fn open(oid: Oid, gid: Gid, is_own_request: bool) -> Result<Option<Handle>> {
     let mode = sys::RowExclusiveLock as i32;
     let tag = locks::relation_tag(backend::database(), oid.0);
     loop {
@@ -57,12 +61,12 @@ fn open(oid: Oid, gid: Gid) -> Result<Option<Handle>> {
         let is_later = |local: &victim::Local| {
             let slot = shmem::shared().slot(SlotNo(local.process.cast_unsigned()));
             wait_rule::is_later(slot, local.id, gid)
+                || is_own_request && wait_rule::action(slot, local.id, gid) == Action::Abort
         };
         if !blockers.prepared && blockers.running.iter().all(is_later) {
-            if !blockers.running.is_empty() {
-                return relation::open_unlocked(oid.0);
-            }
-            continue;
+            // Without a holder, the helper would queue behind a waiter. That one may wait for a session which
+            // needs this helper.
+            return relation::open_unlocked(oid.0);
         }
         blocked::look(&tag, mode)?;
         latch::sleep_interruptible(Some(AGAIN), sys::WAIT_EVENT_REPLICATION_DEPENDENCY)?;
