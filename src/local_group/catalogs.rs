@@ -52,6 +52,11 @@ temporary(oids) AS MATERIALIZED (SELECT coalesce(array_agg(oid), '{}') FROM (
     UNION ALL SELECT oid FROM pg_rewrite WHERE ev_class IN (TABLE relation)
     UNION ALL SELECT oid FROM pg_policy WHERE polrelid IN (TABLE relation)) o)";
 
+/// Who may use the database, and how. Its OID and its XID horizons belong to each server.
+const DATABASE: &str = "SELECT datdba::regrole, datconnlimit, datallowconn, datistemplate,
+    ARRAY(SELECT item::text COLLATE \"C\" FROM unnest(coalesce(datacl, acldefault('d', datdba))) item ORDER BY 1)
+    FROM pg_database WHERE datname = current_database()";
+
 /// A catalog, and a query of what all members have in common.
 pub(super) struct Catalog {
     pub name: String,
@@ -97,7 +102,12 @@ fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Catalog>, Err
         );
         Catalog { name, rows }
     };
-    Ok(snapshot.query(CATALOGS, &[])?.iter().map(catalog).collect())
+    let database = Catalog {
+        name: "pg_database".into(),
+        rows: DATABASE.into(),
+    };
+    let rows = snapshot.query(CATALOGS, &[])?;
+    Ok(rows.iter().map(catalog).chain([database]).collect())
 }
 
 /// Returns a digest of each catalog.

@@ -11,6 +11,7 @@ mod indexes;
 pub mod network;
 pub mod server;
 pub mod status;
+mod storage;
 pub mod verify;
 
 pub use account::Account;

@@ -1,9 +1,10 @@
 //! Compares all members: the schema; the rows of each table, whatever their physical order; the values
-//! of sequences; and what indexes find.
+//! of sequences; and what indexes find. Then checks the storage of each.
 
 use super::group::quote;
 use super::server::{Server, pause_briefly};
-use super::{LocalGroup, LocalGroupError, Result, catalogs, db_error, indexes};
+use super::{LocalGroup, LocalGroupError, Result, catalogs, db_error, indexes, storage};
+use crate::row::text;
 use postgres::{Client, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -11,6 +12,19 @@ use std::time::{Duration, Instant};
 
 /// Most differing rows that are reported for one table.
 const DIFFERENCES_SHOWN: usize = 10;
+
+/// Settings for long reads, whatever a member has configured. Functions of indexes may read the last ones.
+const SETTINGS: [(&str, &str); 9] = [
+    ("statement_timeout", "0"),
+    ("transaction_timeout", "0"),
+    ("idle_in_transaction_session_timeout", "0"),
+    ("idle_session_timeout", "0"),
+    ("work_mem", "64MB"),
+    ("default_text_search_config", "pg_catalog.english"),
+    ("lc_numeric", "C"),
+    ("lc_time", "C"),
+    ("xmlbinary", "base64"),
+];
 
 /// Result of a comparison.
 #[derive(Debug, Default)]
@@ -29,6 +43,8 @@ pub struct Report {
     pub indexes: usize,
     /// Members that were not compared, with the reason.
     pub unreached: Vec<String>,
+    /// Checks of storage that could not be made, with the reason.
+    pub unchecked: Vec<String>,
     /// Differences, one in each line. Empty if the members are equal.
     pub differences: Vec<String>,
 }
@@ -37,6 +53,8 @@ struct Table {
     name: String,
     /// Text after FROM in a query.
     source: String,
+    /// What is printed of a row of `source`, which is called `t`.
+    columns: String,
     key: Option<String>,
 }
 
@@ -102,6 +120,14 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
             format!("no member can be reached: {why}"),
         ));
     }
+    let settings = text::SETTINGS.iter().chain(&SETTINGS);
+    let settings: Vec<String> = settings
+        .map(|(name, value)| format!("SET {name} = '{value}'"))
+        .collect();
+    for (client, member) in clients.iter_mut().zip(&numbers) {
+        (client.batch_execute(&settings.join("; ")))
+            .map_err(|e| LocalGroupError::of(*member, "fixing settings", db_error(&e)))?;
+    }
     let deadline = Instant::now() + timeout;
     loop {
         let mut snapshots = Vec::new();
@@ -126,6 +152,9 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
                 report.indexes = indexes;
                 report.unreached = unreached;
                 report.differences.extend(differences);
+                for (client, member) in clients.iter_mut().zip(&numbers) {
+                    storage::check(*member, client, &mut report);
+                }
                 return Ok(report);
             }
         } else if late {
@@ -243,6 +272,7 @@ fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> 
         let table = Table {
             source: catalog.source(),
             name: catalog.name,
+            columns: "t.*".into(),
             key: None,
         };
         for (other, member) in others.iter_mut().zip(&members[1..]) {
@@ -281,7 +311,7 @@ fn tables(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Table>, pos
     let sql = "SELECT n.nspname, c.relname, \
                (SELECT array_agg(a.attname::text ORDER BY k.ord) \
                   FROM pg_index i, unnest(i.indkey::int2[]) WITH ORDINALITY k(attnum, ord), pg_attribute a \
-                 WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.attnum) \
+                 WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.attnum), c.oid \
                FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
                WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated \
                  AND n.nspname NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2";
@@ -289,23 +319,34 @@ fn tables(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Table>, pos
     let large_objects = LARGE_OBJECTS.map(|(name, source, key)| Table {
         name: name.into(),
         source: source.into(),
+        columns: "t.*".into(),
         key: Some(key.into()),
     });
-    let tables = rows.iter().map(|row| {
+    let mut query = |sql: &str| {
+        let rows = snapshot.query_typed(sql, &[])?;
+        Ok(rows
+            .first()
+            .and_then(|row| row.get::<_, Option<String>>(0))
+            .unwrap_or_default())
+    };
+    let mut tables = Vec::new();
+    for row in rows {
         let name = format!("{}.{}", quote(row.get(0)), quote(row.get(1)));
-        Table {
+        let columns = text::columns::<postgres::Error>(row.get(3), &mut query)?;
+        // The key only labels a row in the report. It must not bring names of objects back.
+        let key = row
+            .get::<_, Option<Vec<String>>>(2)
+            .filter(|_| !columns.has_oids);
+        let qualified = |column: &String| format!("t.{}", quote(column));
+        tables.push(Table {
             source: format!("ONLY {name}"),
             name,
-            key: row.get::<_, Option<Vec<String>>>(2).map(|columns| {
-                columns
-                    .iter()
-                    .map(|c| format!("t.{}", quote(c)))
-                    .collect::<Vec<_>>()
-                    .join(", ")
-            }),
-        }
-    });
-    Ok(tables.chain(large_objects).collect())
+            columns: columns.list,
+            key: key.map(|key| key.iter().map(qualified).collect::<Vec<_>>().join(", ")),
+        });
+    }
+    tables.extend(large_objects);
+    Ok(tables)
 }
 
 fn count(
@@ -331,16 +372,9 @@ fn compare_table(
         .as_ref()
         .map_or("''".to_owned(), |k| format!("ROW({k})::text"));
     let sql = format!(
-        "COPY (SELECT {key} COLLATE \"C\", t::text COLLATE \"C\" FROM {} t ORDER BY 1, 2) TO STDOUT",
-        table.source
+        "COPY (SELECT {key} COLLATE \"C\", ROW({})::text COLLATE \"C\" FROM {} t ORDER BY 1, 2) TO STDOUT",
+        table.columns, table.source
     );
-    let open = |snapshot: &mut Transaction<'_>| {
-        snapshot
-            .batch_execute("SET LOCAL work_mem = '64MB'")
-            .map_err(|e| db_error(&e))
-    };
-    open(first)?;
-    open(other)?;
     let left = BufReader::with_capacity(1 << 18, first.copy_out(&sql).map_err(|e| db_error(&e))?);
     let right = BufReader::with_capacity(1 << 18, other.copy_out(&sql).map_err(|e| db_error(&e))?);
     let (mut left, mut right) = (left.lines(), right.lines());

@@ -1,8 +1,9 @@
 //! The process that reads all rows of a table, to compare them with those of other members.
 
 use super::guard::{self, Result};
+use super::query::c_string;
 use super::sys;
-use std::ffi::c_int;
+use std::ffi::{c_char, c_int};
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 2;
@@ -11,7 +12,7 @@ type Edata = *mut *mut sys::ErrorData;
 
 unsafe extern "C" {
     fn pgr_shim_start_checker(number: u32, started: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_fix_text_settings(e: Edata) -> c_int;
+    fn pgr_shim_fix_setting(name: *const c_char, value: *const c_char, e: Edata) -> c_int;
 }
 
 /// Starts the process. Returns false if there is no room for a background worker.
@@ -22,9 +23,9 @@ pub fn start_process() -> Result<bool> {
     })
 }
 
-/// Sets what decides how values look as text, so that all members write a row alike. From now on, each transaction of
-/// this process has one snapshot.
-pub fn fix_text_settings() -> Result<()> {
-    // SAFETY: outside of a transaction, in a process that is connected to a database.
-    guard::call0(|e| unsafe { pgr_shim_fix_text_settings(e) })
+/// Overrides a setting for the rest of this process.
+pub fn fix_setting(name: &str, value: &str) -> Result<()> {
+    let (name, value) = (c_string(name)?, c_string(value)?);
+    // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
+    guard::call0(|e| unsafe { pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }

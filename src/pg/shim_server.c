@@ -198,38 +198,18 @@ pgr_shim_start_copier(uint32 number, bool *started, ErrorData **edata)
 	return start_other("replication copy", number, started, edata);
 }
 
-/*
- * What decides how values look as text, and what a process needs that reads a
- * whole table with one snapshot.
- */
-static const char *const text_settings[][2] = {
-	{"bytea_output", "hex"},
-	{"DateStyle", "ISO, YMD"},
-	{"extra_float_digits", "1"},
-	{"IntervalStyle", "postgres"},
-	{"lc_monetary", "C"},
-	{"quote_all_identifiers", "off"},
-	{"TimeZone", "UTC"},
-	{"default_transaction_isolation", "repeatable read"},
-	{"lock_timeout", "0"},
-	{"max_parallel_workers_per_gather", "0"},
-	{"statement_timeout", "0"},
-	{"transaction_timeout", "0"},
-};
-
 static void
-fix_text_settings(void)
+fix_setting(const char *name, const char *value)
 {
 	StartTransactionCommand();
-	for (int i = 0; i < lengthof(text_settings); i++)
-		SetConfigOption(text_settings[i][0], text_settings[i][1], PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption(name, value, PGC_SUSET, PGC_S_OVERRIDE);
 	CommitTransactionCommand();
 }
 
 int
-pgr_shim_fix_text_settings(ErrorData **edata)
+pgr_shim_fix_setting(const char *name, const char *value, ErrorData **edata)
 {
-	PGR_GUARD(edata, fix_text_settings());
+	PGR_GUARD(edata, fix_setting(name, value));
 }
 
 /* Has the helper ended, or will it never start? */

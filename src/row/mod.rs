@@ -5,4 +5,5 @@ pub mod hash;
 pub mod image;
 pub mod layout;
 pub mod packed;
+pub mod text;
 pub mod tuple;

@@ -25,6 +25,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{checker, elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::{self, control};
+use crate::row::text::{self, Columns};
 use crate::worker::commit;
 use crate::worker::detached::{self, Sent};
 use std::mem::ManuallyDrop;
@@ -45,6 +46,15 @@ const REST: u32 = 33;
 const CHANGES_PER_PASS: u32 = 1440;
 /// How long a member is waited for, beside ten times as long as this one needed.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What a process needs that reads a whole table with one snapshot.
+const SCAN_SETTINGS: [(&str, &str); 5] = [
+    ("default_transaction_isolation", "repeatable read"),
+    ("lock_timeout", "0"),
+    ("max_parallel_workers_per_gather", "0"),
+    ("statement_timeout", "0"),
+    ("transaction_timeout", "0"),
+];
 
 fn leads() -> bool {
     control().runs_subscriptions.load(Ordering::SeqCst) == 1
@@ -116,7 +126,9 @@ pub fn main() -> Result<()> {
         )?;
     }
     rebuild::connect(control().database.load(Ordering::SeqCst))?;
-    checker::fix_text_settings()?;
+    for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
+        checker::fix_setting(name, value)?;
+    }
     channel::attach(false);
     transaction::before_exit(ended)?;
     if !control().checks.enter(shmem::my_slot()) {
@@ -338,17 +350,15 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
          WHERE c.oid = {relation}"
     ))?
     .ok_or_else(unreadable)?;
-    // Virtual columns are left out, because users' functions compute them. So are names of roles, which a server may
-    // have for itself.
-    let columns = query::first(&format!(
-        "SELECT string_agg(format('t.%I', a.attname), ', ' ORDER BY a.attnum)
-         FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
-         WHERE a.attrelid = {relation} AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
-           AND NOT ARRAY[y.oid, y.typelem, y.typbasetype] && '{{regrole, aclitem}}'::regtype[]::oid[]"
-    ))?
-    .unwrap_or_default();
+    let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
+    let Columns { list, has_oids } = text::columns(relation.0, &mut query)?;
+    // Earlier releases print such values by name, so their digests would contradict this one.
+    if has_oids && control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
+        transaction::commit()?;
+        return Ok((name, UNKNOWN));
+    }
     let digest = query::first(&format!(
-        "SELECT hashtextextended(concat_ws(' ', count(*), sum(hashtextextended(ROW({columns})::text COLLATE \"C\", 0))) COLLATE \"C\", 0)
+        "SELECT hashtextextended(concat_ws(' ', count(*), sum(hashtextextended(ROW({list})::text COLLATE \"C\", 0))) COLLATE \"C\", 0)
          FROM ONLY {name} t"
     ))?;
     let digest: i64 = digest.and_then(|d| d.parse().ok()).ok_or_else(unreadable)?;

@@ -139,6 +139,9 @@ pub fn print_report(report: &verify::Report) -> ExitCode {
         "{} members, {} tables, {} rows, {} sequences, as of GID {}",
         report.members, report.tables, report.rows, report.sequences, report.gid
     );
+    for what in &report.unchecked {
+        println!("not checked: {what}");
+    }
     for member in &report.unreached {
         println!("not compared: {member}");
     }
