@@ -9,7 +9,7 @@ use super::rows::{Applier, Change, NewRow};
 use super::sequences;
 use super::tables::BATCH_ROWS;
 use super::updates::Update;
-use crate::capture::message::{CHECKS, INDEX_OIDS};
+use crate::capture::message::{CHECKS, INDEX_OIDS, ROLES};
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::{Changeset, DecodeError};
 use crate::changeset::entry::{Entries, Entry, SequenceChange};
@@ -20,6 +20,7 @@ use crate::pg::guard::Result;
 use crate::pg::heap::{Context, PerRow, internal};
 use crate::pg::victim::Cause;
 use crate::pg::{large_object, notify, transaction};
+use crate::worker::roles;
 use std::cell::Cell;
 
 thread_local! {
@@ -248,6 +249,9 @@ impl<'c> EntryApplier<'c> {
             }
             Entry::Message { prefix, content } if prefix == CHECKS => {
                 checks::handle(content, position)
+            }
+            Entry::Message { prefix, content } if prefix == ROLES => {
+                position.map_or(Ok(()), |(header, _)| roles::handle(content, header.origin))
             }
             Entry::Message { prefix, content } => transaction::emit_message(prefix, content),
             Entry::LargeObject { oid, owner, acl } => {

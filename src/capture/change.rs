@@ -4,6 +4,7 @@ use super::entries;
 use super::evaluate::{Evaluated, Evaluator};
 use super::read;
 use super::relation::{self, Aside, Kind, Relation, Source, Unique};
+use super::roles;
 use super::row_hashes;
 use super::schema;
 use super::subscription;
@@ -202,6 +203,7 @@ fn insert_row(
         return large_object(rel, tuple, row.data);
     }
     entries::come(relation, computed.as_ref(), (&s.new, row.data), None)?;
+    roles::note(relation, &s.new, row.data, |_| true)?;
     row_hashes::inserted(relation.oid, 1);
     let bytes = if row.external {
         s.changed.clear();
@@ -365,6 +367,7 @@ fn update_row(
     // index entries.
     let values = (&s.new[..], new_row.data);
     entries::come(relation, is.as_ref(), values, Some(&s.changed))?;
+    roles::note(relation, &s.new, new_row.data, |i| s.changed[i])?;
 
     if relation.oid == METADATA {
         return large_object(rel, new, new_row.data);

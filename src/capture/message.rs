@@ -14,11 +14,13 @@ use std::sync::atomic::Ordering;
 pub const INDEX_OIDS: &CStr = c"postgres_r index oids";
 /// Prefix of messages about the rows of a table (`server/checker.rs`). No session can send one.
 pub const CHECKS: &CStr = c"postgres_r checks";
+/// Prefix of messages about the OIDs of roles (`worker/roles.rs`). No session can send one.
+pub const ROLES: &CStr = c"postgres_r roles";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
 pub fn is_reserved(prefix: &CStr) -> bool {
-    prefix == INDEX_OIDS || prefix == CHECKS
+    prefix == INDEX_OIDS || prefix == CHECKS || prefix == ROLES
 }
 
 /// Sends the OIDs of indexes to the other members, at the commit of the current transaction.

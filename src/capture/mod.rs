@@ -1,6 +1,7 @@
 //! Records what a transaction does while it runs. See `README.md` in this folder.
 
 pub mod budget;
+pub mod oid_share;
 pub mod savepoints;
 
 #[cfg(feature = "server")]
@@ -21,6 +22,8 @@ pub mod prepare;
 pub mod read;
 #[cfg(feature = "server")]
 pub mod relation;
+#[cfg(feature = "server")]
+pub mod roles;
 #[cfg(feature = "server")]
 pub mod row_hashes;
 #[cfg(feature = "server")]

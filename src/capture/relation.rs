@@ -71,6 +71,8 @@ pub struct Relation {
     /// The identity columns with their hash functions. `None` if a type has no hash function; the
     /// relation is `exclusive` then.
     identity: Option<Columns>,
+    /// Number and type of the columns whose values may name roles.
+    pub role_columns: Vec<(usize, u32)>,
     /// Unique indexes other than `identity_index`.
     pub uniques: Vec<Unique>,
     /// Indexes that can be searched by leading columns or ranges.
@@ -372,6 +374,7 @@ fn build(rel: Handle) -> Result<Relation> {
         identity_index: 0,
         identity: None,
         identity_columns: Vec::new(),
+        role_columns: Vec::new(),
         uniques: Vec::new(),
         sorted: Vec::new(),
         definitions: None,
@@ -387,6 +390,7 @@ fn build(rel: Handle) -> Result<Relation> {
         _context: None,
     };
     if matches!(built.kind, Kind::Replicated | Kind::Catalog) {
+        built.role_columns = super::roles::columns(&built, &columns)?;
         let identity = relation::identity_index(rel)?;
         let mut definitions = Vec::new();
         let (mut known, mut aside) = (Vec::new(), Vec::new());

@@ -1,18 +1,24 @@
 //! Changes and locks of rows, as reported by heapam.c and others.
 
-use crate::capture::{change, large_object, message, table_lock, truncate};
+use crate::capture::{change, large_object, message, roles, table_lock, truncate};
 use crate::changeset::LockMode;
 use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
-use crate::worker::large;
+use crate::worker::{self, large};
 use std::ffi::{CStr, c_char, c_int};
 
 /// Makes room in the changeset, and then runs `body`, which captures something.
 pub(super) fn capture(body: impl FnOnce() -> Result<()>) {
-    boundary(|| large::make_room().and_then(|()| body()));
+    boundary(|| {
+        let captured = large::make_room().and_then(|()| body());
+        match roles::take() {
+            Some(roles) if captured.is_ok() => worker::roles::check(roles),
+            _ => captured,
+        }
+    });
 }
 
 #[unsafe(no_mangle)]

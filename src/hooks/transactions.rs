@@ -6,6 +6,7 @@ use crate::capture::{prepare, read, schema};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::{channel, membership, proxy};
+use crate::server::ddl::refuse::server_wide;
 use crate::worker::{self, consistency, fragments, victim};
 use std::ffi::{c_int, c_void};
 
@@ -21,6 +22,14 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
         && (membership::enabled() || extent() != Extent::Nothing)
     {
         boundary(prepare::check);
+    }
+    if !membership::enabled()
+        && matches!(
+            event,
+            sys::XACT_EVENT_PRE_COMMIT | sys::XACT_EVENT_PRE_PREPARE
+        )
+    {
+        boundary(server_wide::before_commit);
     }
     // The session has nothing more to do with a transaction that was prepared.
     let ends = [

@@ -15,6 +15,7 @@ use super::pool::{BlockMeta, FreeLists, Pool};
 use super::queue::Ring;
 use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
+use super::role_oids::RoleOids;
 use super::row_hashes::RowHashes;
 use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
@@ -129,6 +130,8 @@ pub struct Control {
     pub index_builds: IndexBuilds,
     /// Comparisons of rows with other members.
     pub checks: Checks,
+    /// Roles that other members have under the same OIDs. Written by workers and helpers.
+    pub role_oids: RoleOids,
     /// Hashes of changed rows, which members compare too.
     pub row_hashes: RowHashes,
     /// Asks the session that gives a copy of the database for its snapshot.
@@ -323,6 +326,7 @@ impl Control {
             rebuilding: AtomicU32::new(0),
             index_builds: IndexBuilds::new(),
             checks: Checks::new(),
+            role_oids: RoleOids::new(),
             row_hashes: RowHashes::new(),
             copy: Question::new(),
             copying: Copying::new(),

@@ -165,6 +165,12 @@ impl MemberTable {
         self.0.store(&words);
     }
 
+    /// A number that changes with the rows.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.0.sequence.load(Ordering::Acquire)
+    }
+
     /// The current rows.
     #[must_use]
     pub fn get(&self) -> Vec<MemberRow> {

@@ -19,6 +19,7 @@ pub mod pool;
 pub mod queue;
 pub mod ranges;
 pub mod readers;
+pub mod role_oids;
 pub mod row_hashes;
 pub mod run;
 pub mod search_hints;

@@ -22,6 +22,7 @@ pub mod query;
 pub mod rebuild;
 pub mod relation;
 pub mod replorigin;
+pub mod roles;
 pub mod scan;
 pub mod schema;
 pub mod search;

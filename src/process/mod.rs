@@ -26,3 +26,5 @@ pub mod proxy;
 pub mod refused;
 #[cfg(feature = "server")]
 pub mod starting;
+#[cfg(feature = "server")]
+pub mod view;

@@ -1,7 +1,8 @@
 //! `ALTER DATABASE d ACCEPT REPLICATION FROM GROUP g`: this server takes the database of a group. Its other databases
 //! stay as they are.
 //!
-//! The copy has the same schema, with the same OIDs, and the same rows. Databases and roles may have other OIDs here.
+//! The copy has the same schema, with the same OIDs, and the same rows. The database may have another OID here, and so may
+//! roles whose name or OID this server has already.
 //! While it is made, nobody can connect to the database. What belongs to the whole server, such as roles, is taken over
 //! by its name. Then the server joins the group as any other copy does.
 
@@ -23,6 +24,7 @@ use std::ffi::{CStr, CString};
 use std::time::Duration;
 
 mod catalogs;
+mod roles;
 mod tables;
 
 pub use tables::main as copier;
@@ -241,6 +243,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     check_alike(&remote, &name)?;
     let begun = begin(&remote, &group, database)?;
     let stream = Stream::open(&begun.snapshot)?;
+    roles::check(&stream.0)?;
     copy::close_database()?;
     catalogs::replace(&stream)?;
     fill_sequences(&begun)?;

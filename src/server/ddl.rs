@@ -26,7 +26,7 @@ use std::time::Duration;
 mod index_builds;
 mod libraries;
 mod maintenance;
-mod refuse;
+pub mod refuse;
 mod reindex;
 mod remove_member;
 mod set_gcs;

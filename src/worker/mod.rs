@@ -24,6 +24,8 @@ pub mod preparing;
 #[cfg(feature = "server")]
 pub mod retry;
 #[cfg(feature = "server")]
+pub mod roles;
+#[cfg(feature = "server")]
 pub mod sequence;
 #[cfg(feature = "server")]
 pub mod victim;

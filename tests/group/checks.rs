@@ -37,14 +37,6 @@ fn all_tables_are_compared_while_they_are_written() {
         2,
         "ALTER DATABASE app SET datestyle = 'German'; ALTER DATABASE app SET timezone = 'Asia/Tokyo'",
     );
-    // In a block, this reaches no other server. They show a number in place of the name.
-    let first = group.member(1).expect("member");
-    let role = "BEGIN; CREATE ROLE lonely; COMMIT";
-    first.execute("postgres", "a role", role).expect(role);
-    group.execute(
-        1,
-        "INSERT INTO \"Odd name\" (j, k) VALUES ('lonely', '{lonely=r/lonely}')",
-    );
     let mut round = 0;
     let compared = wait_for(PATIENCE, || {
         round += 1;

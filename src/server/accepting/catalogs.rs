@@ -267,6 +267,7 @@ impl Copy<'_> {
     fn shared(&mut self, oid: u32) -> Result<()> {
         let rows = self.rows(oid)?;
         let catalog = Catalog::open(oid)?;
+        let wanted: HashSet<u32> = rows.iter().map(|row| row.oid(0)).collect();
         for mut row in rows {
             if !self.concerns(oid, &row)
                 || oid == sys::SharedDependRelationId && self.is_temporary(&catalog, &row)?
@@ -274,7 +275,7 @@ impl Copy<'_> {
                 continue;
             }
             match oid {
-                sys::AuthIdRelationId => self.rename_role(&catalog, &mut row)?,
+                sys::AuthIdRelationId => self.rename_role(&catalog, &mut row, &wanted)?,
                 sys::AuthMemRelationId | sys::ParameterAclRelationId => {
                     let local = copy::new_oid(catalog.handle)?;
                     self.rename(oid, &mut row, local);
@@ -309,13 +310,26 @@ impl Copy<'_> {
         }
     }
 
-    /// A role that this server has keeps its OID.
-    fn rename_role(&mut self, catalog: &Catalog, row: &mut Row) -> Result<()> {
+    /// A role that this server has keeps its OID. A new one gets that of the provider if it is free, and otherwise
+    /// none that is `wanted` by another role.
+    fn rename_role(
+        &mut self,
+        catalog: &Catalog,
+        row: &mut Row,
+        wanted: &HashSet<u32>,
+    ) -> Result<()> {
         // The columns are `oid` and `rolname`.
         let name = row.data.get(4..);
         let name = name.and_then(|d| CStr::from_bytes_until_nul(d).ok());
+        let (class, oid) = (catalog.oid, row.oid(0));
         let local = match schema::server_object_oid(catalog.oid, name.unwrap_or_default())? {
-            0 => copy::new_oid(catalog.handle)?,
+            0 if schema::server_object_name(Object { class, oid })?.is_none() => oid,
+            0 => loop {
+                let free = copy::new_oid(catalog.handle)?;
+                if !wanted.contains(&free) {
+                    break free;
+                }
+            },
             known => known,
         };
         self.rename(catalog.oid, row, local);

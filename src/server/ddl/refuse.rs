@@ -6,7 +6,7 @@
 mod by_hand;
 mod explain;
 mod in_block;
-mod server_wide;
+pub mod server_wide;
 
 pub use explain::is_explained_only;
 
@@ -447,6 +447,10 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
     unsafe {
         Ok(match (*statement).type_ {
             sys::T_TransactionStmt => Allowed,
+            sys::T_VariableSetStmt if sets_role(node(statement)) => {
+                consistency::before_statement_without_snapshot()?;
+                Allowed
+            }
             sys::T_PlannedStmt
             | sys::T_ClosePortalStmt
             | sys::T_FetchStmt
@@ -619,6 +623,13 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
             _ => Schema,
         })
     }
+}
+
+/// SET ROLE or SET SESSION AUTHORIZATION, with a name.
+fn sets_role(set: &sys::VariableSetStmt) -> bool {
+    // SAFETY: a SET with a value names its setting.
+    set.kind == sys::VAR_SET_VALUE
+        && [c"role", c"session_authorization"].contains(&unsafe { CStr::from_ptr(set.name) })
 }
 
 /// Whether this is START or STOP REPLICATION.
