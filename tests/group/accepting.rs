@@ -30,7 +30,7 @@ const SCHEMA: &str = "
     SELECT lo_from_bytea(0, repeat('x', 10000)::bytea); REVOKE ALL ON FUNCTION pg_catalog.pg_sleep FROM PUBLIC;";
 
 /// A running server beside a group, with databases and roles whose OIDs the group uses for others.
-fn other_server(group: &TestGroup) -> Server {
+pub fn other_server(group: &TestGroup) -> Server {
     let like = group.member(1).expect("member");
     let server = Server {
         number: 3,

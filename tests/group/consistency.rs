@@ -84,6 +84,7 @@ fn statements_without_a_snapshot_wait_too() {
         before,
         "BEGIN; SET CONSTRAINTS parent DEFERRED; COMMIT",
     );
+    after("CREATE ROLE fresh", before, "SET ROLE fresh");
     for (id, setting) in [(1, before), (2, "SET replication_read_after = '{gid}'")] {
         after(
             &format!("INSERT INTO u VALUES ({id})"),
@@ -253,4 +254,93 @@ fn a_session_reads_what_another_one_has_written() {
     reader
         .batch_execute("ROLLBACK; TABLE t")
         .expect("any state");
+}
+
+#[test]
+fn every_statement_sees_acknowledged_rows_and_functions() {
+    let function = |n: i64| {
+        format!(
+            "CREATE OR REPLACE FUNCTION f() RETURNS int8 LANGUAGE plpgsql AS 'BEGIN RETURN {n}; END'"
+        )
+    };
+    let group = group("before-each", 2, &format!("{TABLE} {}", function(0)));
+    let (mut writer, mut version) = (group.client(1), 0);
+    // A table's lock would make the session read invalidations, unless its transaction has the lock already.
+    for (begin, query) in [
+        ("", "SELECT f()"),
+        ("BEGIN", "SELECT least(f(), count(*)) FROM t"),
+    ] {
+        for setting in [
+            "replication_consistency = before",
+            "replication_read_after = '{gid}'",
+        ] {
+            let mut reader = group.client(2);
+            reader
+                .batch_execute(&format!("{begin}; {query}"))
+                .expect(query);
+            let prepared = reader.prepare(query).expect(query);
+            for is_extended in [false, true] {
+                version += 1;
+                // The helper stops with its commit visible, and its invalidations not sent.
+                let point = "transaction-end-process-inval";
+                group.execute(
+                    2,
+                    &format!("SELECT injection_points_attach('{point}', 'wait')"),
+                );
+                let change = format!("INSERT INTO t VALUES ({version}); {}", function(version));
+                writer.batch_execute(&change).expect("a change");
+                await_waiting(&group, 2, point);
+                let gid = writer
+                    .query_one("SHOW replication_last_gid", &[])
+                    .expect("the GID");
+                let set = format!("SET {}", setting.replace("{gid}", gid.get(0)));
+                reader.batch_execute(&set).expect(setting);
+                let seen: i64 = std::thread::scope(|scope| {
+                    let reading = scope.spawn(|| {
+                        if is_extended {
+                            return reader.query_one(&prepared, &[]).expect(query).get(0);
+                        }
+                        match &reader.simple_query(query).expect(query)[1] {
+                            postgres::SimpleQueryMessage::Row(row) => {
+                                row.get(0).and_then(|v| v.parse().ok()).expect("a number")
+                            }
+                            other => panic!("{other:?}"),
+                        }
+                    });
+                    await_waiting(&group, 2, "ReplicationConsistency");
+                    group.execute(2, &format!("SELECT injection_points_detach('{point}'), injection_points_wakeup('{point}')"));
+                    reading.join().expect("the reader")
+                });
+                assert_eq!(seen, version, "{begin} {setting} {is_extended}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_later_statement_gives_way_to_what_it_waits_for() {
+    let init = format!(
+        "{TABLE} INSERT INTO t VALUES (1, 0); CREATE TABLE child (id int4 REFERENCES t INITIALLY DEFERRED)"
+    );
+    let group = group("before-blocks", 2, &init);
+    for (i, last) in ["SELECT", "COMMIT"].into_iter().enumerate() {
+        let mut session = client(&group, 2, "before");
+        session
+            .batch_execute("BEGIN; UPDATE t SET v = 1; INSERT INTO child VALUES (1)")
+            .expect("a locked row");
+        // Nothing is applied beside a schema change, so the conflict comes when the session waits already.
+        let held = Held::on(&group, 2);
+        group.execute(1, &format!("CREATE TABLE u{i} ()"));
+        group.execute(1, "UPDATE t SET v = v + 2");
+        let waiting = std::thread::spawn(move || session.batch_execute(last));
+        await_waiting(&group, 2, "ReplicationConsistency");
+        drop(held);
+        let error = waiting.join().expect("the session").expect_err(last);
+        assert_eq!(
+            error.code(),
+            Some(&SqlState::T_R_SERIALIZATION_FAILURE),
+            "{error:?}"
+        );
+    }
+    group.assert_identical();
 }

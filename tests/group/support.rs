@@ -314,6 +314,16 @@ impl Drop for Stop<'_> {
     }
 }
 
+/// Asserts that SQL is refused with 0A000 and a hint, and returns the error's detail.
+pub fn assert_refused(client: &mut Client, sql: &str) -> String {
+    let error = client.batch_execute(sql).expect_err(sql);
+    let refusal = error
+        .as_db_error()
+        .filter(|e| *e.code() == SqlState::FEATURE_NOT_SUPPORTED && e.hint().is_some());
+    let refusal = refusal.unwrap_or_else(|| panic!("{sql}: {error:?}"));
+    refusal.detail().unwrap_or_default().to_owned()
+}
+
 /// Whether an error is a serialization failure, which a client answers by trying again.
 pub fn is_serialization_failure(error: &Error) -> bool {
     error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE)
@@ -364,6 +374,27 @@ impl TestGroup {
         };
         let back = postgres_r::local_group::server::wait_for(PATIENCE, is_new);
         back.unwrap_or_else(|| panic!("no new copy:\n{}", server.log_tail(60)));
+    }
+
+    /// Does `work` while a member runs as an ordinary server. That ends with a crash, which the result of `work` outlives.
+    pub fn outside_of_group<T>(&self, number: usize, work: impl FnOnce() -> T) {
+        use postgres_r::local_group::server::StopMode;
+        let server = self.member(number).expect("member");
+        let (state, aside) = (server.data.join("pg_group.state"), self.dir.join("state"));
+        let configuration = server.data.join("postgresql.conf");
+        let configured = std::fs::read(&configuration).expect("read");
+        server.stop(StopMode::Fast).expect("stop");
+        std::fs::rename(&state, &aside).expect("rename");
+        server
+            .configure("replication_gcs = ''\n")
+            .expect("configure");
+        self.start_quietly(number);
+        let _result = work();
+        self.execute(number, "CHECKPOINT");
+        server.stop(StopMode::Immediate).expect("stop");
+        std::fs::rename(&aside, &state).expect("rename");
+        std::fs::write(&configuration, configured).expect("write");
+        self.start(number);
     }
 
     /// Starts a member and waits only until the server accepts connections.

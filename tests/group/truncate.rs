@@ -266,3 +266,24 @@ fn a_lock_may_be_long_before_the_change() {
     }
     assert_eq!(group.assert_identical(), 30);
 }
+
+#[test]
+fn every_member_decodes_the_options() {
+    let mut options = crate::support::options(2);
+    options.configuration.push_str("wal_level = logical\n");
+    let init = "CREATE TABLE a (id serial PRIMARY KEY); CREATE TABLE b (a int4 REFERENCES a);";
+    let group = crate::support::group_with("truncate-decoded", options, init);
+    for number in 1..=2 {
+        group.execute(
+            number,
+            "SELECT pg_create_logical_replication_slot('slot', 'test_decoding')",
+        );
+    }
+    group.execute(1, "TRUNCATE b; TRUNCATE a CASCADE; TRUNCATE a, b RESTART IDENTITY; TRUNCATE a RESTART IDENTITY CASCADE");
+    group.assert_identical();
+    let sql = "SELECT array_agg(data) FROM pg_logical_slot_get_changes('slot', NULL, NULL) WHERE data ~ 'TRUNCATE'";
+    let [origin, other]: [Vec<String>; 2] =
+        [1, 2].map(|number| group.client(number).query_one(sql, &[]).expect(sql).get(0));
+    assert!(origin[3].ends_with("restart_seqs cascade"), "{origin:?}");
+    assert_eq!(other, origin);
+}
