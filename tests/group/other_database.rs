@@ -51,7 +51,7 @@ fn changes_of_the_database_hold_on_all_members_or_are_refused() {
         "REASSIGN OWNED BY keeper TO guest",
         "DROP OWNED BY guest",
         "DROP OWNED BY tuner",
-        "DO $$ BEGIN ALTER DATABASE app SET work_mem = '5MB'; END $$",
+        "DO $$ BEGIN ALTER DATABASE app CONNECTION LIMIT 5; END $$",
         "UPDATE pg_database SET datconnlimit = 1",
     ] {
         assert_refused(&mut connect(2), sql);

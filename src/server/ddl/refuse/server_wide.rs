@@ -2,7 +2,7 @@
 //!
 //! They belong to the whole server, so every member must have them. A statement that is a transaction
 //! of its own takes part in the group, as if it ran in the replicated database. In a transaction with
-//! other changes, a role belongs to this server, and a change of the database is refused.
+//! other changes, roles and settings belong to this server, and any other change of the database is refused.
 
 use super::{Local, altered_database, node, nodes, on_database};
 use crate::group_state::GroupState;
@@ -22,8 +22,8 @@ thread_local! {
 /// What a statement changes outside of its own database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Subject {
-    Role,
-    /// Owner, privileges, limits, settings or labels of some database.
+    RoleOrSetting,
+    /// Owner, privileges, limits or labels of some database.
     Database,
     /// Name, tablespace or collation version of some database, which each server has for itself.
     LocalProperty,
@@ -48,7 +48,7 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
         return Ok(());
     };
     match subject {
-        Subject::Role | Subject::Database => {}
+        Subject::RoleOrSetting | Subject::Database => {}
         Subject::LocalProperty => {
             CHANGES_LOCAL_PROPERTY.set(transaction::local_id());
             return Ok(());
@@ -139,7 +139,7 @@ fn grants_on_others(statement: *mut sys::Node, group: u32) -> Result<bool> {
 
 fn subject(statement: *mut sys::Node) -> Option<Subject> {
     let of_kind = |kind| match kind {
-        sys::OBJECT_ROLE | sys::OBJECT_PARAMETER_ACL => Some(Subject::Role),
+        sys::OBJECT_ROLE | sys::OBJECT_PARAMETER_ACL => Some(Subject::RoleOrSetting),
         sys::OBJECT_DATABASE => Some(Subject::Database),
         _ => None,
     };
@@ -149,9 +149,9 @@ fn subject(statement: *mut sys::Node) -> Option<Subject> {
             sys::T_CreateRoleStmt
             | sys::T_AlterRoleStmt
             | sys::T_AlterRoleSetStmt
+            | sys::T_AlterDatabaseSetStmt
             | sys::T_DropRoleStmt
-            | sys::T_GrantRoleStmt => Some(Subject::Role),
-            sys::T_AlterDatabaseSetStmt => Some(Subject::Database),
+            | sys::T_GrantRoleStmt => Some(Subject::RoleOrSetting),
             sys::T_AlterDatabaseRefreshCollStmt => Some(Subject::LocalProperty),
             sys::T_AlterDatabaseStmt => {
                 let option = nodes(altered_database(statement)?.options).next()?;
