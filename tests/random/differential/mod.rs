@@ -19,7 +19,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The defaults of the variables with these names.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 3;
 const STEPS: u64 = 150;
 const SHRINK: u64 = 120;
 

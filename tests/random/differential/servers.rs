@@ -16,7 +16,7 @@ pub const MEMBERS: usize = 3;
 /// often have the same temporary schema.
 const CONFIGURATION: &str = "shared_buffers = 16MB\nmax_connections = 16\nfsync = off\nautovacuum = off
     max_prepared_transactions = 2\nallow_in_place_tablespaces = on\nmin_wal_size = 2MB\nmax_parallel_workers_per_gather = 0
-    replication_consistency = before\nreplication_helpers = 2\nlog_line_prefix = '%m [%p] <%i> '\n";
+    replication_consistency = before\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";
 
 fn options(members: usize) -> UpOptions {
     // All servers must run the same programs, even if a link to them moves meanwhile.

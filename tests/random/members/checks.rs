@@ -142,9 +142,15 @@ pub fn dump(server: &Server, database: &str) -> Checked<Vec<String>> {
 /// Compares what a member has with what is expected, as sets.
 pub fn same(what: &str, expected: (&str, &[String]), member: (usize, &[String])) -> Checked {
     let [left, right] = [expected.1, member.1].map(BTreeSet::from_iter);
-    if left == right {
+    let Some(first) = left.symmetric_difference(&right).next() else {
         return Ok(());
-    }
+    };
+    // Two words tell kinds of faults apart.
+    let words = first
+        .split([' ', '|'])
+        .take(2)
+        .collect::<Vec<_>>()
+        .join(" ");
     let only = |a: &BTreeSet<&String>, b| {
         let first = a.difference(b).take(3);
         first
@@ -153,7 +159,7 @@ pub fn same(what: &str, expected: (&str, &[String]), member: (usize, &[String]))
     };
     let (name, number) = (expected.0, member.0);
     Err(format!(
-        "difference in {what}\nonly on {name}:{}\nonly on member {number}:{}",
+        "difference in {what}: {words}\nonly on {name}:{}\nonly on member {number}:{}",
         only(&left, &right),
         only(&right, &left)
     ))

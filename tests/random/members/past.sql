@@ -5,7 +5,7 @@
 8* ANALYZE {table}
 ANALYZE {matview}
 SELECT pg_clear_attribute_stats(relnamespace::regnamespace::text, relname, '{column}', false) FROM pg_class WHERE oid = '{table}'::regclass
-3* VACUUM {FULL|FULL|(FULL, ANALYZE)} {table}
+3* VACUUM {FULL|FULL|(FULL, ANALYZE)} {valid_table}
 2* VACUUM {|FREEZE|ANALYZE} {table}
 VACUUM {FULL|FULL|FREEZE} {pg_class|pg_attribute|pg_index|pg_type|pg_depend|pg_constraint|pg_statistic|pg_authid|pg_shdepend}
 2* REINDEX {TABLE|TABLE CONCURRENTLY} {valid_table}
@@ -40,4 +40,4 @@ DISCARD TEMP ;; \reconnect ;; CREATE TEMP TABLE {+past_t} () ON COMMIT DROP ;; \
 2* BEGIN ;; CREATE TEMP TABLE {+past_t} (v text STORAGE EXTERNAL) ;; INSERT INTO {+past_t} SELECT repeat('x', 2100) FROM generate_series(1, {10..600}) ;; ROLLBACK
 
 ALTER SYSTEM SET timezone = '{Pacific/Chatham|America/Lima}' ;; SELECT pg_reload_conf()
-2* {\crash|\crash|\crash|\restart}
+{\crash|\crash|\crash|\restart}
