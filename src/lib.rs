@@ -12,6 +12,7 @@ pub mod capture;
 pub mod certifier;
 pub mod changeset;
 pub mod coordinator;
+pub mod crashes;
 pub mod diverged;
 pub mod gcs;
 pub mod group_file;

@@ -1,21 +1,46 @@
 //! A new copy of the data, and how it takes the place of the old data.
 //!
-//! The copy is made in `pg_group/copy` while the server runs. When it is complete, the folder becomes `pg_group/copied`,
-//! and the server restarts. Before it reads anything, it removes its old data, renames the folder to `pg_group/adopted`,
-//! and moves its content into place. Every step can be repeated, so a crash in between does no harm.
+//! The copy is a folder in `pg_group`, whose name tells how far it is:
+//!
+//! | name | meaning |
+//! |---|---|
+//! | `copy` | It is being made, while the server runs. |
+//! | `whole` | It is on disk. The next start looks once more whether anything would be lost. |
+//! | `copied` | The old data is being removed. |
+//! | `adopted` | The copy is being moved into place. |
+//!
+//! Every step can be repeated, so a crash in between does no harm.
 //!
 //! Invariant: there are always a `PG_VERSION` and a `global/pg_control`, without which the server does not start.
 
-use crate::group_file::DIR;
+pub mod archive;
+pub mod conninfo;
+mod files;
+
+use crate::group_file::{DIR, State, replace};
 use crate::ids::Oid;
+use files::{Step, empty, found, list, merge, name, remove, sync};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
 const COPY: &str = "copy";
+const WHOLE: &str = "whole";
 const COPIED: &str = "copied";
 const ADOPTED: &str = "adopted";
+/// A file in `pg_group` that says that the member has not been online with its new copy yet.
+const FRESH: &str = "fresh";
+/// Files in a copy that stand for its [`Terms`].
+const KEEPS_MEMBER: &str = "keeps_member";
+const KEEPS_COMMON_TABLES: &str = "keeps_common_tables";
 
+/// The folder with the links to tablespaces.
+pub const TABLESPACES: &str = "pg_tblspc";
+/// The part of a copy that lies in a tablespace's location.
+const STAGED: &str = "pg_group.copy";
+/// Has the locations of tablespaces that only the provider had.
+const SPARE_TABLESPACES: &str = "pg_group.tablespaces";
+const WAL: &str = "pg_wal";
 const VERSION: &str = "PG_VERSION";
 const GLOBAL: &str = "global";
 const CONTROL_FILE: &str = "pg_control";
@@ -40,14 +65,39 @@ const DATA: [&str; 22] = [
     "pg_stat",
     "pg_stat_tmp",
     "pg_subtrans",
-    "pg_tblspc",
+    TABLESPACES,
     "pg_twophase",
-    "pg_wal",
+    WAL,
     "pg_xact",
 ];
 
 /// `template1`, `template0` and `postgres`, which every server has.
 const COMMON_DATABASES: [Oid; 3] = [Oid(1), Oid(4), Oid(5)];
+/// Relations that initdb has made have files with lower numbers.
+const FIRST_NORMAL_FILE: u32 = 16384;
+
+/// What a copy must not replace.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// The member keeps its number, its votes and its log. Otherwise the server joins as a new one.
+    pub keeps_member: bool,
+    /// Tables in `postgres` and in the templates count like databases of this server's own.
+    pub keeps_common_tables: bool,
+}
+
+/// What a start has done.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Adoption {
+    /// There was no whole copy.
+    NoCopy,
+    /// The copy was removed, for this reason.
+    Refused(&'static str),
+    /// The copy has replaced the data.
+    Done {
+        /// Replication slots of the old data, if this start has removed them.
+        lost_slots: Vec<String>,
+    },
+}
 
 /// Folder in which the copy is made.
 #[must_use]
@@ -55,243 +105,201 @@ pub fn folder(data_dir: &Path) -> PathBuf {
     data_dir.join(DIR).join(COPY)
 }
 
-/// Returns the reason why the data must not be replaced, if there is one. `database` is the replicated database.
-pub fn obstacle(data_dir: &Path, database: Oid) -> io::Result<Option<&'static str>> {
-    for entry in fs::read_dir(data_dir.join("base"))? {
-        let name = entry?.file_name();
-        let oid = name.to_str().and_then(|name| name.parse().ok()).map(Oid);
-        if oid.is_some_and(|oid| oid != database && !COMMON_DATABASES.contains(&oid)) {
-            return Ok(Some("it has other databases, which would be lost"));
+/// OIDs of the tablespaces that have a location.
+pub fn tablespaces(data_dir: &Path) -> io::Result<Vec<u32>> {
+    let links = list(&data_dir.join(TABLESPACES))?;
+    Ok(links
+        .iter()
+        .filter_map(|link| name(link).parse().ok())
+        .collect())
+}
+
+/// This server's part of a tablespace's location, which servers of other major versions may share.
+fn version_folders(data_dir: &Path, location: &Path) -> io::Result<Vec<PathBuf>> {
+    let prefix = format!("PG_{}_", fs::read_to_string(data_dir.join(VERSION))?.trim());
+    let mut folders = list(location)?;
+    folders.retain(|folder| name(folder).starts_with(&prefix));
+    Ok(folders)
+}
+
+/// Returns the reason why the data must not be replaced, if there is one.
+pub fn obstacle(data_dir: &Path, terms: Terms) -> io::Result<Option<&'static str>> {
+    let Some(state) = read_state(data_dir)? else {
+        return Ok(Some("it has left its group"));
+    };
+    let mut databases = list(&data_dir.join("base"))?;
+    for link in list(&data_dir.join(TABLESPACES))? {
+        for version in version_folders(data_dir, &link)? {
+            databases.extend(list(&version)?);
         }
     }
-    if fs::read_dir(data_dir.join("pg_tblspc"))?.next().is_some() {
-        return Ok(Some("it has tablespaces"));
-    }
-    if fs::symlink_metadata(data_dir.join("pg_wal"))?.is_symlink() {
-        return Ok(Some("its pg_wal is a symbolic link"));
+    // The file of a dropped table stays until the next checkpoint, and is empty.
+    let has_rows = |file: &PathBuf| {
+        let is_new = name(file)
+            .parse()
+            .is_ok_and(|n: u32| n >= FIRST_NORMAL_FILE);
+        is_new && fs::metadata(file).is_ok_and(|file| file.len() > 0)
+    };
+    for folder in databases {
+        let Some(oid) = name(&folder)
+            .parse()
+            .ok()
+            .map(Oid)
+            .filter(|oid| *oid != state.database)
+        else {
+            continue;
+        };
+        if !COMMON_DATABASES.contains(&oid) {
+            return Ok(Some("it has other databases, which would be lost"));
+        }
+        if terms.keeps_common_tables && list(&folder)?.iter().any(has_rows) {
+            return Ok(Some(
+                "it has tables in \"postgres\" or a template, which would be lost",
+            ));
+        }
     }
     Ok(None)
 }
 
-/// Removes what an earlier attempt has left.
-pub fn discard(data_dir: &Path) -> io::Result<()> {
-    remove(&folder(data_dir))
+fn read_state(dir: &Path) -> io::Result<Option<State>> {
+    State::read(dir).map_err(|e| io::Error::other(e.to_string()))
 }
 
-/// Has the next start replace the data. The copy is complete and on disk.
-pub fn complete(data_dir: &Path) -> io::Result<()> {
+/// Takes the right to make or discard a copy, until the file is closed.
+pub fn lock(data_dir: &Path) -> io::Result<File> {
+    let file = File::create(data_dir.join(DIR).join("copy.lock"))?;
+    let busy = |e| io::Error::other(format!("an earlier attempt has not ended: {e}"));
+    file.try_lock().map_err(busy)?;
+    Ok(file)
+}
+
+/// Whether there is anything to [`discard`].
+#[must_use]
+pub fn has_remains(data_dir: &Path) -> bool {
+    [COPY, WHOLE]
+        .iter()
+        .any(|stage| data_dir.join(DIR).join(stage).exists())
+}
+
+/// Keeps the next start from using a whole copy.
+pub fn withdraw(data_dir: &Path) -> io::Result<()> {
     let own = data_dir.join(DIR);
-    fs::rename(own.join(COPY), own.join(COPIED))?;
+    found(fs::rename(own.join(WHOLE), own.join(COPY)))?.map_or(Ok(()), |()| sync(&own))
+}
+
+/// Removes a copy that has not begun to replace the data.
+pub fn discard(data_dir: &Path) -> io::Result<()> {
+    withdraw(data_dir)?;
+    let copy = folder(data_dir);
+    for link in list(&copy.join(TABLESPACES))? {
+        remove(&link.join(STAGED), &mut || Ok(()))?;
+    }
+    remove(&copy, &mut || Ok(()))
+}
+
+/// Has the next start replace the data. The copy is whole and on disk.
+pub fn complete(data_dir: &Path, terms: Terms) -> io::Result<()> {
+    let (_lock, own, copy) = (lock(data_dir)?, data_dir.join(DIR), folder(data_dir));
+    let group = |dir| read_state(dir).map(|state| state.map(|state| state.group));
+    if group(&copy)? != group(data_dir)? {
+        return Err(io::Error::other(
+            "the server that was copied belongs to another group",
+        ));
+    }
+    if terms.keeps_member {
+        replace(&copy, KEEPS_MEMBER, &[])?;
+    }
+    if terms.keeps_common_tables {
+        replace(&copy, KEEPS_COMMON_TABLES, &[])?;
+    }
+    fs::rename(&copy, own.join(WHOLE))?;
     sync(&own)
 }
 
-/// Replaces the data if there is a complete copy, and returns whether there was one. No other process of the server
-/// runs.
-pub fn adopt(data_dir: &Path) -> io::Result<bool> {
+fn terms_of(copy: &Path) -> io::Result<Terms> {
+    Ok(Terms {
+        keeps_member: copy.join(KEEPS_MEMBER).try_exists()?,
+        keeps_common_tables: copy.join(KEEPS_COMMON_TABLES).try_exists()?,
+    })
+}
+
+/// Whether this member has not been online since a copy has replaced its data.
+#[must_use]
+pub fn is_fresh(data_dir: &Path) -> bool {
+    data_dir.join(DIR).join(FRESH).exists()
+}
+
+/// Ends [`is_fresh`].
+pub fn settle(data_dir: &Path) -> io::Result<()> {
+    let own = data_dir.join(DIR);
+    found(fs::remove_file(own.join(FRESH)))?.map_or(Ok(()), |()| sync(&own))
+}
+
+/// Replaces the data if there is a whole copy. No other process of the server runs.
+pub fn adopt(data_dir: &Path) -> io::Result<Adoption> {
     adopt_by(data_dir, &mut || Ok(()))
 }
 
-/// `step` is called before each change.
-fn adopt_by(data_dir: &Path, step: &mut dyn FnMut() -> io::Result<()>) -> io::Result<bool> {
+fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
     let own = data_dir.join(DIR);
-    let (copied, adopted) = (own.join(COPIED), own.join(ADOPTED));
-    if copied.exists() {
-        // The server joins the group as a new member.
-        remove_but(&own, COPIED, step)?;
-        remove_but(&data_dir.join(GLOBAL), CONTROL_FILE, step)?;
-        for name in DATA.iter().filter(|name| ![VERSION, GLOBAL].contains(name)) {
-            step()?;
-            remove(&data_dir.join(name))?;
+    let [whole, copied, adopted] = [WHOLE, COPIED, ADOPTED].map(|stage| own.join(stage));
+    let mut lost_slots = Vec::new();
+    if whole.exists() {
+        // Only now can no session create a database any more.
+        if let Some(obstacle) = obstacle(data_dir, terms_of(&whole)?)? {
+            return discard(data_dir).map(|()| Adoption::Refused(obstacle));
         }
-        sync(data_dir)?;
+        step()?;
+        fs::rename(&whole, &copied)?;
+        sync(&own)?;
+    }
+    if copied.exists() {
+        let slots = list(&data_dir.join("pg_replslot"))?;
+        lost_slots.extend(slots.iter().map(|slot| name(slot).to_owned()));
+        if terms_of(&copied)?.keeps_member {
+            crate::crashes::forget(data_dir)?;
+            crate::diverged::remove(data_dir)?;
+            replace(&own, FRESH, &[])?;
+        } else {
+            empty(&own, &[COPIED], step)?;
+        }
+        remove_data(data_dir, step)?;
         step()?;
         fs::rename(&copied, &adopted)?;
         sync(&own)?;
     } else if !adopted.exists() {
-        return Ok(false);
+        return Ok(Adoption::NoCopy);
     }
-    let new_global = adopted.join(GLOBAL);
-    for entry in fs::read_dir(&new_global)? {
-        let name = entry?.file_name();
-        step()?;
-        fs::rename(new_global.join(&name), data_dir.join(GLOBAL).join(name))?;
+    for link in list(&adopted.join(TABLESPACES))? {
+        merge(&link.join(STAGED), &link, step)?;
+        remove(&link.join(STAGED), step)?;
     }
-    for name in DATA.iter().filter(|name| **name != GLOBAL) {
-        step()?;
-        match fs::rename(adopted.join(name), data_dir.join(name)) {
-            // It was moved before, or the copy has none.
-            Err(e) if e.kind() != ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+    for top in DATA {
+        merge(&adopted.join(top), &data_dir.join(top), step)?;
     }
-    sync(&data_dir.join(GLOBAL))?;
     sync(data_dir)?;
-    step()?;
-    remove(&adopted)?;
-    Ok(true)
+    remove(&adopted, step)?;
+    // Files that were copied to another device must not be copied again over newer data.
+    sync(&own)?;
+    Ok(Adoption::Done { lost_slots })
 }
 
-/// Removes everything in a folder but one entry.
-fn remove_but(
-    folder: &Path,
-    kept: &str,
-    step: &mut dyn FnMut() -> io::Result<()>,
-) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_name() != kept {
-            step()?;
-            remove(&entry.path())?;
+/// Folders stay, because they may be links or mount points.
+fn remove_data(data_dir: &Path, step: Step) -> io::Result<()> {
+    for link in list(&data_dir.join(TABLESPACES))? {
+        for version in version_folders(data_dir, &link)? {
+            remove(&version, step)?;
+            sync(&link)?;
         }
     }
-    Ok(())
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    let removed = match fs::symlink_metadata(path) {
-        Ok(file) if file.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(e) => Err(e),
-    };
-    match removed {
-        Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
+    for top in DATA.iter().filter(|top| **top != VERSION) {
+        match data_dir.join(top) {
+            folder if folder.is_dir() => empty(&folder, &[CONTROL_FILE], step)?,
+            file => remove(&file, step)?,
+        }
     }
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    sync(data_dir)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::BTreeMap;
-
-    /// Writes files, each with its text.
-    fn write(dir: &Path, files: &[(&str, &str)]) {
-        for (name, text) in files {
-            let path = dir.join(name);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-    }
-
-    fn read(dir: &Path, into: &mut BTreeMap<PathBuf, String>) {
-        for entry in fs::read_dir(dir).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                read(&path, into);
-            } else {
-                let text = fs::read_to_string(&path).unwrap();
-                into.insert(path, text);
-            }
-        }
-    }
-
-    fn files(dir: &Path) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::new();
-        read(dir, &mut found);
-        let name = |path: &Path| path.strip_prefix(dir).unwrap().display().to_string();
-        found
-            .into_iter()
-            .map(|(path, text)| (name(&path), text))
-            .collect()
-    }
-
-    const OLD: [(&str, &str); 12] = [
-        ("PG_VERSION", "18"),
-        ("global/pg_control", "old"),
-        ("global/1213", "old"),
-        ("global/1214", "old"),
-        ("base/5/1", "old"),
-        ("base/5/2", "old"),
-        ("pg_wal/1", "old"),
-        ("pg_group.state", "old"),
-        ("pg_group/identity", "old"),
-        ("pg_group/diverged", "old"),
-        ("pg_hba.conf", "mine"),
-        ("server.key", "mine"),
-    ];
-    const NEW: [(&str, &str); 8] = [
-        ("pg_group/copy/PG_VERSION", "18"),
-        ("pg_group/copy/global/pg_control", "new"),
-        ("pg_group/copy/global/1213", "new"),
-        ("pg_group/copy/base/5/1", "new"),
-        ("pg_group/copy/pg_wal/2", "new"),
-        ("pg_group/copy/pg_group.state", "new"),
-        ("pg_group/copy/backup_label", "new"),
-        ("pg_group/copy/pg_hba.conf", "theirs"),
-    ];
-
-    #[test]
-    fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
-        let dir = std::env::temp_dir().join(format!("pgr-copy-{}", std::process::id()));
-        let wanted = [
-            ("PG_VERSION", "18"),
-            ("backup_label", "new"),
-            ("base/5/1", "new"),
-            ("global/1213", "new"),
-            ("global/pg_control", "new"),
-            ("pg_group.state", "new"),
-            ("pg_hba.conf", "mine"),
-            ("pg_wal/2", "new"),
-            ("server.key", "mine"),
-        ];
-        let wanted = wanted.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        for crash in 0.. {
-            write(&dir, &OLD);
-            assert!(!adopt(&dir).unwrap(), "there is no complete copy");
-            write(&dir, &NEW);
-            complete(&dir).unwrap();
-            let mut steps = 0;
-            let done = adopt_by(&dir, &mut || {
-                steps += 1;
-                if steps > crash {
-                    Err(ErrorKind::Other.into())
-                } else {
-                    Ok(())
-                }
-            });
-            if done.is_err() {
-                let now = files(&dir);
-                assert!(now.contains_key("PG_VERSION") && now.contains_key("global/pg_control"));
-                assert!(adopt(&dir).unwrap());
-            }
-            assert_eq!(
-                files(&dir),
-                BTreeMap::from(wanted.clone()),
-                "after {crash} steps"
-            );
-            assert!(!adopt(&dir).unwrap());
-            fs::remove_dir_all(&dir).unwrap();
-            if done.is_ok() {
-                assert!(crash > OLD.len());
-                break;
-            }
-        }
-    }
-
-    #[test]
-    fn data_that_a_copy_would_lack_is_kept() {
-        let dir = std::env::temp_dir().join(format!("pgr-obstacle-{}", std::process::id()));
-        write(
-            &dir,
-            &[("base/1/1", ""), ("base/16384/1", ""), ("pg_wal/1", "")],
-        );
-        fs::create_dir(dir.join("pg_tblspc")).unwrap();
-        assert_eq!(obstacle(&dir, Oid(16384)).unwrap(), None);
-        assert!(
-            obstacle(&dir, Oid(16385))
-                .unwrap()
-                .is_some_and(|o| o.contains("databases"))
-        );
-        write(&dir, &[("pg_tblspc/17000", "")]);
-        assert!(
-            obstacle(&dir, Oid(16384))
-                .unwrap()
-                .is_some_and(|o| o.contains("tablespaces"))
-        );
-        fs::remove_dir_all(&dir).unwrap();
-    }
-}
+mod tests;

@@ -14,7 +14,7 @@ use crate::changeset::decode::{Changeset, DecodeError};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
-use crate::pg::{elog, sys, transaction};
+use crate::pg::{crash_mark, elog, sys, transaction};
 use std::ffi::CStr;
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all decompressed at once.
@@ -79,7 +79,8 @@ impl Helper {
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
         // A snapshot that is held during this wait would keep those before from pruning.
-        helper::wait_for(first.depends_on, || Ok(()))?;
+        helper::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
+        crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
         let mut shown = helper::shown();
         let mut applier = self.begin(first)?;
         transaction::xid()?;

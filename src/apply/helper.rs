@@ -7,6 +7,7 @@ use super::rows::Applier;
 use super::set_aside::Failed;
 use super::tables::Tables;
 use super::{changeset, rebuild, set_aside};
+use crate::crashes::{CRASHES_MAX, Crashes};
 use crate::group_file;
 use crate::ids::Gid;
 use crate::imsg::message::{ToCoordinator, ToHelper};
@@ -14,7 +15,7 @@ use crate::pg::guard::{self, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
-use crate::pg::{backend, elog, guc, latch, notify, shmem, sys, transaction};
+use crate::pg::{backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order;
 use crate::process::lost_xids;
@@ -62,18 +63,30 @@ pub fn main(number: u32) -> Result<()> {
         rebuild::go_on_after_start(is_copy)?;
         system_views::look()?;
     }
+    crash_mark::attach(number)?;
+    let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shown())
+        .map_err(|e| internal(format!("could not read the crashes of helpers: {e}")))?;
     let mut helper = Helper {
         tables: Tables::new()?,
         memory: Context::scratch(c"pgr helper")?,
-        alone_until: Gid::ZERO,
+        alone_until: crashes.last_suspect(),
         doubted: None,
+        crashes,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
     loop {
+        crash_mark::clear();
         guc::reload_if_asked()?;
         match next() {
             Some(ToHelper::Apply(request)) => helper.apply_next(request)?,
-            Some(ToHelper::StreamBegin { first, origin }) => helper.apply_stream(first, origin)?,
+            // The transaction is applied at its turn, where crashes count against its GID.
+            Some(ToHelper::StreamBegin { first, .. }) if helper.crashes.bar_stream(first) => {
+                send(ToCoordinator::StreamEnded { first })?;
+            }
+            Some(ToHelper::StreamBegin { first, origin }) => {
+                crash_mark::streams(first);
+                helper.apply_stream(first, origin)?;
+            }
             // These belong to an attempt that was given up.
             Some(
                 ToHelper::Fragment { .. }
@@ -97,10 +110,12 @@ pub fn main(number: u32) -> Result<()> {
 pub struct Helper {
     pub(super) tables: Tables,
     pub(super) memory: Context,
-    /// The last GID of a batch that has failed. Its changesets are applied one by one.
+    /// The last GID of a batch that has failed or crashed. Its changesets are applied one by one.
     pub(super) alone_until: Gid,
     /// The GID at which an index has failed, and when it failed first.
     doubted: Option<(Gid, Instant)>,
+    /// Crashes before this helper began.
+    pub(super) crashes: Crashes,
 }
 
 impl Helper {
@@ -109,7 +124,14 @@ impl Helper {
         if is_committed(&request) {
             return applied(request.gid);
         }
-        wait_for(request.depends_on, || Ok(()))?;
+        if self.crashes.bar(request.gid) {
+            let message = format!("helpers have crashed {CRASHES_MAX} times on it");
+            return failed(&request, "XX000", &message);
+        }
+        // After a crash the suspects go one by one, so that the next crash names its cause.
+        let before = Gid(request.gid.0 - 1).min(self.crashes.last_suspect());
+        wait_for(request.depends_on.max(before), || Ok(()))?;
+        crash_mark::applies(request.gid, request.gid);
         let cause = cause(&request);
         let done = loop {
             let kept = !self.tables.is_empty();
@@ -144,23 +166,7 @@ impl Helper {
                 }
                 self.committed(std::iter::once(&request))
             }
-            Err((sqlstate, message)) => {
-                control()
-                    .counters
-                    .helper_errors
-                    .fetch_add(1, Ordering::Relaxed);
-                elog::log(
-                    sys::WARNING,
-                    &format!(
-                        "could not apply transaction {} of member {}: {message} ({sqlstate})",
-                        request.gid, request.origin
-                    ),
-                );
-                send(ToCoordinator::HelperFailed {
-                    gid: request.gid,
-                    sqlstate: guard::pack_sqlstate(&sqlstate),
-                })
-            }
+            Err((sqlstate, message)) => failed(&request, &sqlstate, &message),
         }
     }
 
@@ -266,6 +272,21 @@ impl Helper {
     }
 }
 
+/// Reports that an attempt has failed.
+fn failed(request: &Request, sqlstate: &str, message: &str) -> Result<()> {
+    let (gid, origin) = (request.gid, request.origin);
+    control()
+        .counters
+        .helper_errors
+        .fetch_add(1, Ordering::Relaxed);
+    elog::log(
+        sys::WARNING,
+        &format!("could not apply transaction {gid} of member {origin}: {message} ({sqlstate})"),
+    );
+    let sqlstate = guard::pack_sqlstate(sqlstate);
+    send(ToCoordinator::HelperFailed { gid, sqlstate })
+}
+
 /// The transaction to which others must give way.
 pub(super) fn cause(request: &Request) -> Cause {
     Cause {
@@ -312,6 +333,7 @@ pub fn pre_commit() -> Result<bool> {
     let Some((first, last)) = changeset::positions() else {
         return Ok(true);
     };
+    latch::fail_point(c"replication-apply")?;
     let logged = &control().logged;
     while let Some(interval) = commit_order::until_turn(logged, first) {
         if logged.passed() >= first {

@@ -39,12 +39,22 @@ impl Availability {
         self.target = Some(ordered);
     }
 
+    /// Keeps a member that has caught up closed until it has committed `ordered`, too.
+    pub fn raise(&mut self, ordered: Gid) {
+        self.target = self.target.map(|target| target.max(ordered));
+    }
+
     /// Counts a tick. Returns true if the majority has been missing for too long.
     pub fn tick(&mut self) -> bool {
         if self.primary {
             return false;
         }
         self.lost_ticks = self.lost_ticks.saturating_add(1);
+        self.is_lost()
+    }
+
+    /// Whether the majority has been missing for too long.
+    pub fn is_lost(&self) -> bool {
         self.lost_ticks >= self.quorum_ticks
     }
 

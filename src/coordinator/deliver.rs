@@ -68,6 +68,7 @@ impl Coordinator {
         let id = delivery.id;
         let capabilities = message::capabilities(&delivery.payload);
         self.heard.delivered(id, capabilities);
+        self.role_delivered(id, message::role(&delivery.payload));
         let mut own = None;
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             own = self.in_flight.delivered(id.number);
@@ -161,7 +162,7 @@ impl Coordinator {
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             self.serve_ordered(id.number, out);
         }
-        if self.state == GroupState::Online {
+        if self.sends() {
             // After a delivery the engine may have room for a message that it refused.
             self.offer_held(out);
         }
@@ -237,6 +238,12 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
+        if origin == self.config.me {
+            self.witnessing.last_own = gid;
+        }
+        if self.is_witness() {
+            return self.verdict(ticket, Outcome::Unknown, out);
+        }
         // Keys don't say which changes need the schema of which other change. So a schema change is
         // applied alone.
         let depends_on = if header.flags & FLAG_SCHEMA != 0 {
@@ -339,7 +346,7 @@ impl Coordinator {
     }
 
     /// Replaces the state by a checkpoint. The checkpoint must not contain transactions that this
-    /// copy of the data lacks.
+    /// copy of the data lacks, unless this member is a witness.
     fn restore(&mut self, seq: u64, gid: Gid, state: &[u8], out: &mut Vec<Effect>) {
         let restored = match Replicated::decode(state, &self.config.parameters) {
             Ok(restored) => restored,
@@ -352,7 +359,7 @@ impl Coordinator {
             return self.fail(reason, out);
         }
         let mine = self.config.recovered.max(self.replicated.last_gid());
-        if gid > mine {
+        if gid > mine && !self.skips_to(gid, restored.role(self.config.me), out) {
             let reason = format!(
                 "the group's oldest retained checkpoint is at GID {gid}, but this copy has only GID {mine}: \
                  it needs a new copy of the data"

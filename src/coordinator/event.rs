@@ -1,6 +1,6 @@
 //! The interface of the coordinator's core: events, effects and statistics.
 
-use super::message::{Capabilities, Relations};
+use super::message::{Capabilities, Relations, Role};
 use super::open_transactions::{Bounds, OpenStats};
 use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
@@ -277,11 +277,13 @@ pub enum Event {
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,
+    /// This witness claims the turn to heal, or gives it back; see [`super::healing`].
+    Claim(bool),
     /// The majority is lost for good, and this server goes on alone.
     AbandonGroup,
     /// An administrator removes another member, which is not running.
     RemoveMember(MemberId),
-    /// A message of a hot swap for all members. It is dropped unless this member is online.
+    /// A message of a hot swap for all members. It is dropped unless this member is online or a witness.
     Swap(Bytes),
     /// The member leaves the group. The core refuses new multicasts and waits for those in flight.
     StopGroup,
@@ -323,6 +325,9 @@ pub enum Effect {
     SetView(View),
     /// A message of a hot swap was delivered: its position, its sender and its content.
     Swap(u64, MemberId, Bytes),
+    /// This member can't apply a changeset, for this reason. It goes on voting, but its state is
+    /// [`GroupState::Failed`]. Its helpers and the sessions of its database must end.
+    Witness(String),
     /// This member can't continue and accepts no more writes. The text is the reason, for
     /// administrators. The state is [`GroupState::Failed`], and the core ignores all later events
     /// except for refusing requests.
@@ -362,6 +367,8 @@ pub enum GcsCommand {
     Abandon,
     /// Calls [`gcs::Gcs::remove`].
     Remove(MemberId),
+    /// Calls [`gcs::Gcs::hand_over`].
+    HandOver(Vec<MemberId>),
     /// Reads a delivered payload again from the log. The answer is [`Event::LogRead`].
     Read {
         /// Position of the delivery.
@@ -440,6 +447,8 @@ pub struct Stats {
     pub state: GroupState,
     /// Reason if the state is [`GroupState::Failed`].
     pub failure: Option<String>,
+    /// Set if this member is a witness.
+    pub witness: Option<WitnessStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
     /// Number of changesets in the queue and in helpers.
@@ -470,6 +479,19 @@ pub struct Stats {
     pub members: Vec<MemberStats>,
 }
 
+/// State of a member that votes and applies nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WitnessStats {
+    /// The GID that a new copy must have.
+    pub needs: Gid,
+    /// Whether its log may still reach back to its data, so that it can try again.
+    pub has_log: bool,
+    /// Whether all members know witnesses. Otherwise there are no turns and no copies.
+    pub takes_turns: bool,
+    /// Whether its current claim of the turn is in the total order.
+    pub is_claim_ordered: bool,
+}
+
 /// Counts of the changesets of all members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Contention {
@@ -484,6 +506,8 @@ pub struct Contention {
 pub struct MemberStats {
     /// Number, address and role of the member.
     pub info: MemberInfo,
+    /// Whether it applies changesets.
+    pub role: Role,
     /// Last GID that is visible there, as last reported.
     pub last_committed: Gid,
     /// Last GID in its flushed WAL, as last reported.

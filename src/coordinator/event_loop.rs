@@ -13,7 +13,7 @@ use super::io::peers::{Notice, Peers};
 use super::io::reread::Reread;
 use super::io::run_queue::RunQueue;
 use super::message::feature;
-use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats};
+use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer};
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Output, TICK_MS, View};
 use crate::group_state::GroupState;
@@ -80,6 +80,16 @@ pub trait Host {
     fn leads(&mut self, leads: bool);
     /// Reports that this member can't continue, and the reason.
     fn failed(&mut self, reason: &str);
+    /// See [`Effect::Witness`].
+    fn witness(&mut self, reason: &str) {
+        self.failed(reason);
+    }
+    /// Handles a frame of a [`transfer`].
+    fn transfer_frame(&mut self, _from: MemberId, _frame: Bytes) {}
+    /// Takes out the frames of transfers for other members. Called in each turn.
+    fn transfer_frames(&mut self) -> Vec<(MemberId, Bytes)> {
+        Vec::new()
+    }
     /// Reports a connection that was opened, closed or refused.
     fn notice(&mut self, notice: &Notice);
     /// Called at each tick, with new values for the statistics views.
@@ -231,6 +241,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.tick();
             self.host.collect(&mut self.events);
             self.settle();
+            for (to, frame) in self.host.transfer_frames() {
+                (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);
+            }
             self.peers.drive(&mut *self.backend);
             self.host.flush();
         }
@@ -259,7 +272,12 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     fn settle(&mut self) {
         loop {
             for input in self.inputs.drain(..) {
-                self.gcs.step(input);
+                match input {
+                    Input::Frame { from, bytes } if transfer::is_frame(&bytes) => {
+                        self.host.transfer_frame(from, bytes);
+                    }
+                    input => self.gcs.step(input),
+                }
             }
             while let Some(event) = self.events.pop_front() {
                 self.step(event);
@@ -346,6 +364,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             }
             Effect::SetView(view) => self.host.view(&view),
             Effect::Swap(seq, from, content) => self.host.swap(seq, from, content),
+            Effect::Witness(reason) => self.host.witness(&reason),
             Effect::Fail(reason, cure) => {
                 self.host.failed(&reason);
                 self.peers.close_all(&mut *self.backend);
@@ -366,6 +385,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             GcsCommand::Stable { own, all } => self.gcs.stable(own, all),
             GcsCommand::Abandon => self.gcs.abandon(),
             GcsCommand::Remove(member) => self.gcs.remove(member),
+            GcsCommand::HandOver(to) => self.gcs.hand_over(&to),
             GcsCommand::Read { seq, index, id } => {
                 let payload = self.reread.read(index, id).map_err(|e| e.to_string());
                 self.events.push_back(Event::LogRead { seq, payload });

@@ -45,6 +45,15 @@ impl Paced {
 #[derive(Debug, Default)]
 pub struct FlowControl(BTreeMap<u64, Paced>);
 
+impl FlowControl {
+    /// Stops waiting for a member, from the next tick on.
+    pub fn forget(&mut self, member: MemberId) {
+        for paced in self.0.values_mut() {
+            paced.members.remove(&member);
+        }
+    }
+}
+
 impl Coordinator {
     /// Records that `ordered` fragments of a worker's transaction are in the total order.
     pub(super) fn pace(&mut self, first: u64, ticket: Ticket, ordered: u32, out: &mut Vec<Effect>) {

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | kind | u8 |
 //! | version | u8 |
-//! | [`Capabilities`] of the sender | u8, a zero byte, u32 |
+//! | [`Capabilities`] and [`Role`] of the sender | features u8, role u8, size u32 |
 //! | [`Report`] of the sender | three u64 |
 //!
 //! The content follows the envelope:
@@ -98,8 +98,32 @@ pub mod feature {
     pub const HOT_SWAP: u8 = 9;
     /// Schema changes and comparisons that respect what each member has for itself.
     pub const OWN_STATE: u8 = 10;
+    /// Members that vote without applying, and copy each other over their own connections.
+    pub const WITNESSES: u8 = OWN_STATE;
     /// Newest feature of this release.
     pub const ALL: u8 = OWN_STATE;
+}
+
+/// Whether a member applies changesets. Earlier releases send a zero here.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Role {
+    /// It does, and its database may be open.
+    #[default]
+    Applies = 0,
+    /// Its database is closed, because it could not apply one. Nobody waits for it.
+    Witness = 1,
+    /// It is a witness that claims the turn to take a new copy or to restart.
+    Healing = 2,
+}
+
+impl From<u8> for Role {
+    fn from(byte: u8) -> Role {
+        match byte {
+            1 => Role::Witness,
+            2 => Role::Healing,
+            _ => Role::Applies,
+        }
+    }
 }
 
 /// The sender's part of the envelope.
@@ -109,13 +133,15 @@ pub struct Sender {
     pub report: Report,
     /// Capabilities of the sender.
     pub capabilities: Capabilities,
+    /// Role of the sender.
+    pub role: Role,
 }
 
 impl From<Report> for Sender {
     fn from(report: Report) -> Sender {
         Sender {
             report,
-            capabilities: Capabilities::default(),
+            ..Sender::default()
         }
     }
 }
@@ -331,15 +357,26 @@ pub fn capabilities(payload: &[u8]) -> Capabilities {
     }
 }
 
+/// The role of the sender of a delivered payload.
+#[must_use]
+pub fn role(payload: &[u8]) -> Role {
+    match payload {
+        [_, VERSION, _, role, ..] => Role::from(*role),
+        _ => Role::default(),
+    }
+}
+
 fn envelope(out: &mut [u8], kind: u8, sender: impl Into<Sender>) {
     let Sender {
         report,
         capabilities,
+        role,
     } = sender.into();
     out.fill(0);
     out[0] = kind;
     out[1] = VERSION;
     out[2] = capabilities.features;
+    out[3] = role as u8;
     out[4..8].copy_from_slice(&capabilities.changeset_kb.to_le_bytes());
     put(out, 8, report.horizon.0);
     put(out, 16, report.committed.0);
@@ -429,10 +466,12 @@ mod tests {
         };
         let sender = Sender {
             report: REPORT,
+            role: Role::Witness,
             capabilities,
         };
         let bytes = status(sender, DigestPoint::default());
-        assert_eq!(bytes[..8], [2, 4, 7, 0, 4, 3, 2, 1]);
+        assert_eq!(bytes[..8], [2, 4, 7, 1, 4, 3, 2, 1]);
+        assert_eq!(role(&bytes), Role::Witness);
         assert_eq!(super::capabilities(&bytes), capabilities);
         let same = Message::Status(REPORT, DigestPoint::default());
         assert_eq!(parse(&bytes), Ok(same));

@@ -14,6 +14,7 @@ pub mod event;
 pub mod event_loop;
 mod flow_control;
 mod gid_map;
+pub mod healing;
 mod in_flight;
 pub mod io;
 pub mod message;
@@ -25,11 +26,13 @@ mod reserving;
 mod step;
 mod streaming;
 pub mod swap;
+pub mod transfer;
 mod waiting;
+mod witness;
 
 pub use event::{
     Config, Contention, Cure, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats,
-    Outcome, Stats,
+    Outcome, Stats, WitnessStats,
 };
 pub use in_flight::Ticket;
 pub use open_transactions::Bounds;

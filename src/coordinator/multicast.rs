@@ -55,14 +55,14 @@ impl Coordinator {
         let payload = message::drop_fragments(self.sender(), of);
         self.in_flight
             .hold_ahead(Ahead::Drop((worker, ticket)), payload.into());
-        if self.state == GroupState::Online {
+        if self.sends() {
             self.offer_held(out);
         }
     }
 
     /// Accepts a message of a hot swap.
     pub(super) fn swap(&mut self, content: &[u8], out: &mut Vec<Effect>) {
-        if self.state == GroupState::Online {
+        if self.sends() {
             let payload = message::swap(self.sender(), content);
             self.in_flight.hold_ahead(Ahead::Swap, payload.into());
             self.offer_held(out);

@@ -3,7 +3,7 @@
 
 use super::digests::Digests;
 use super::event::GroupParameters;
-use super::message::{DigestPoint, Relations, Report};
+use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, Fragments, Open, OpenStats, Place};
 use crate::certifier::{self, Certifier, Verdict};
 use crate::changeset::Key;
@@ -45,6 +45,8 @@ pub struct Replicated {
 pub struct Standing {
     /// Whether the member counts in majorities.
     pub voter: bool,
+    /// The role in the member's last message.
+    pub role: Role,
     /// The member's last report.
     pub report: Report,
 }
@@ -174,10 +176,22 @@ impl Replicated {
     }
 
     /// Last GID that is visible on all voters except `me`, as far as reported. `None` if there is
-    /// no other voter.
+    /// no other voter. Witnesses don't count, because nobody can read there.
     pub fn shown_beside(&self, me: MemberId) -> Option<Gid> {
         let others = self.members.iter().filter(|(id, m)| **id != me && m.voter);
-        others.map(|(_, m)| m.report.committed).min()
+        let open = others.filter(|(_, m)| m.role == Role::Applies);
+        open.map(|(_, m)| m.report.committed).min()
+    }
+
+    /// The role of a member.
+    pub fn role(&self, member: MemberId) -> Role {
+        self.members.get(&member).map_or(Role::Applies, |m| m.role)
+    }
+
+    /// Handles a delivered role. Returns the one before.
+    pub fn set_role(&mut self, member: MemberId, role: Role) -> Role {
+        let standing = self.members.get_mut(&member);
+        standing.map_or(role, |m| std::mem::replace(&mut m.role, role))
     }
 
     /// Handles a change of the membership at this point of the order. The horizon of a new member
@@ -201,6 +215,7 @@ impl Replicated {
                 certifier.member_added(member.id, floor);
                 Standing {
                     voter: false,
+                    role: Role::Applies,
                     report: Report {
                         horizon: floor,
                         ..Report::default()
@@ -301,7 +316,7 @@ impl Replicated {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
         for (id, m) in &self.members {
             let report = [m.report.horizon.0, m.report.committed.0, m.report.flushed.0];
-            for word in [u64::from(id.0), u64::from(m.voter)]
+            for word in [u64::from(id.0), u64::from(m.voter) | (m.role as u64) << 8]
                 .into_iter()
                 .chain(report)
             {
@@ -367,13 +382,21 @@ impl Replicated {
         let mut members = BTreeMap::new();
         for _ in 0..from.u32()? {
             let id = MemberId(u16::try_from(from.u64()?).ok()?);
-            let voter = from.u64()? != 0;
+            let [voter, role, ..] = from.u64()?.to_le_bytes();
+            let (voter, role) = (voter != 0, Role::from(role));
             let report = Report {
                 horizon: Gid(from.u64()?),
                 committed: Gid(from.u64()?),
                 flushed: Gid(from.u64()?),
             };
-            members.insert(id, Standing { voter, report });
+            members.insert(
+                id,
+                Standing {
+                    voter,
+                    role,
+                    report,
+                },
+            );
         }
         let digests = Digests::decode(from)?;
         let length = usize::try_from(from.u64()?).ok()?;

@@ -11,6 +11,7 @@ use super::pressure::Pressure;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
+use super::witness::{Witnessing, concerns_witness};
 use crate::gcs::{MemberInfo, View};
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -43,6 +44,8 @@ pub struct Coordinator {
     pub(super) pressure: Pressure,
     /// Decides when the group accepts writes on this server.
     pub(super) availability: Availability,
+    /// Whether this member only votes.
+    pub(super) witnessing: Witnessing,
     /// Positions of this member.
     pub(super) progress: Report,
     /// Content of this member's last report, and the number of ticks since.
@@ -92,6 +95,7 @@ impl Coordinator {
                 committed: config.recovered,
                 flushed: Gid::ZERO,
             },
+            witnessing: Witnessing::default(),
             reported: Default::default(),
             quiet_ticks: 0,
             stable: Default::default(),
@@ -139,6 +143,7 @@ impl Coordinator {
         Stats {
             state: self.state,
             failure: self.failure.clone(),
+            witness: self.witness_stats(),
             last_ordered: self.replicated.last_gid(),
             apply_queue: self.dispatch.len(),
             apply_queue_bytes: self.dispatch.bytes(),
@@ -155,6 +160,7 @@ impl Coordinator {
                     } = standing(m).report;
                     MemberStats {
                         info: m.clone(),
+                        role: standing(m).role,
                         last_committed: committed,
                         flushed,
                         horizon,
@@ -171,7 +177,7 @@ impl Coordinator {
     /// If the caller breaks the contract: a helper reports a changeset that it didn't get, or a
     /// ticket is used twice.
     pub fn step(&mut self, event: Event, out: &mut Vec<Effect>) {
-        if matches!(self.state, GroupState::Failed | GroupState::Left) {
+        if self.has_ended() || self.is_witness() && !concerns_witness(&event) {
             self.refuse_after_the_end(event, out);
             return;
         }
@@ -250,11 +256,11 @@ impl Coordinator {
             } => {
                 self.counts.helper_errors += 1;
                 if let Err(attempts) = self.dispatch.failed(helper, gid, failure) {
-                    self.fail_until(
-                        Cure::Time,
-                        format!("GID {gid} can't be applied after {attempts} attempts: {reason}"),
-                        out,
-                    );
+                    let tried = match attempts {
+                        1 => String::new(),
+                        _ => format!(" after {attempts} attempts"),
+                    };
+                    self.give_up(gid, format!("GID {gid} can't be applied{tried}: {reason}"));
                 }
             }
             Event::HelperGone { helper } => {
@@ -262,10 +268,9 @@ impl Coordinator {
                     Ok(applied) => self.all_applied(applied, out),
                     Err((gid, attempts)) => {
                         self.counts.helper_errors += 1;
-                        self.fail_until(
-                            Cure::Time,
+                        self.give_up(
+                            gid,
                             format!("helpers ended {attempts} times while they applied GID {gid}"),
-                            out,
                         );
                     }
                 }
@@ -283,12 +288,13 @@ impl Coordinator {
             }
             Event::LogRead { seq, payload } => self.log_read(seq, payload, out),
             Event::Tick => self.tick(out),
+            Event::Claim(claims) => self.claim(claims),
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
             Event::Swap(content) => self.swap(&content, out),
             Event::StopGroup => self.stopping = true,
         }
-        if !matches!(self.state, GroupState::Failed | GroupState::Left) {
+        if !self.has_ended() {
             self.settle(out);
         }
     }
@@ -296,6 +302,7 @@ impl Coordinator {
     /// Does what any event can make possible: opens the group, assigns work to helpers, and
     /// continues a stop.
     fn settle(&mut self, out: &mut Vec<Effect>) {
+        self.settle_given_up(out);
         let replicated = &self.replicated;
         self.dispatch
             .settle_streams(|first| replicated.by_first_fragment(first).is_some(), out);
@@ -306,23 +313,25 @@ impl Coordinator {
             .members
             .iter()
             .any(|m| m.id == self.config.me && m.voter);
-        if voter
-            && self.availability.opens(self.progress.committed)
-            && self.state != GroupState::Online
-        {
+        if voter && self.state != GroupState::Online && self.may_open() {
             self.set_state(GroupState::Online, out);
             self.offer_held(out);
         }
         self.serve_reserving(out);
         self.serve_kept_out(out);
         self.serve_waiting(out);
-        if self.abandoned && self.progress.committed == self.replicated.last_gid() {
+        if self.abandoned && self.has_applied_all() {
             return self.left(out);
         }
         if self.stopping {
             self.refuse_held(out);
             self.refuse_readers(out);
-            if self.in_flight.is_idle() && self.state == GroupState::Online && !self.remove_sent {
+            if self.is_witness() && self.availability.is_lost() {
+                // No majority can remove this member, and its database must not stay closed for that.
+                return self.left(out);
+            }
+            let is_idle = self.in_flight.is_idle() && self.state == GroupState::Online;
+            if (is_idle || self.is_witness()) && !self.remove_sent {
                 self.leave(out);
             }
         }
@@ -400,12 +409,13 @@ impl Coordinator {
             self.refuse_held(out);
             self.refuse_readers(out);
         }
-        if self.state == GroupState::Online {
+        if self.sends() {
             self.offer_held(out);
         }
+        self.witness_tick(out);
         self.end_old_reservations();
         self.report_when_quiet(out);
-        let stable = (self.progress.flushed, self.replicated.flushed_by_all());
+        let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {
             self.stable = stable;
             out.push(Effect::Gcs(GcsCommand::Stable {
@@ -422,7 +432,7 @@ impl Coordinator {
         let now = (self.progress, self.replicated.point());
         let due =
             now.1 != self.reported.1 || self.quiet_ticks >= self.config.parameters.status_ticks;
-        let speaks = self.heard.has_new() || due && now != self.reported;
+        let speaks = self.heard.has_new() || self.has_new_role() || due && now != self.reported;
         if !speaks || !self.availability.may_send() || self.in_flight.status_out() {
             return;
         }
@@ -434,14 +444,20 @@ impl Coordinator {
         Sender {
             report: self.progress,
             capabilities: self.config.capabilities,
+            role: self.role(),
         }
     }
 
     // ---- the end ----
 
+    /// Whether this member has committed all of the order that it can.
+    fn has_applied_all(&self) -> bool {
+        self.is_witness() || self.progress.committed == self.replicated.last_gid()
+    }
+
     pub(super) fn leave(&mut self, out: &mut Vec<Effect>) {
         if self.view.members.len() == 1 {
-            if self.progress.committed == self.replicated.last_gid() {
+            if self.has_applied_all() {
                 self.left(out);
             }
             return;
@@ -451,7 +467,7 @@ impl Coordinator {
     }
 
     pub(super) fn left(&mut self, out: &mut Vec<Effect>) {
-        self.set_state(GroupState::Left, out);
+        self.end_in(GroupState::Left, out);
         self.give_up_own(out);
     }
 
@@ -460,7 +476,7 @@ impl Coordinator {
     }
 
     pub(super) fn fail_until(&mut self, cure: Cure, reason: String, out: &mut Vec<Effect>) {
-        self.set_state(GroupState::Failed, out);
+        self.end_in(GroupState::Failed, out);
         self.failure = Some(reason.clone());
         out.push(Effect::Fail(reason, cure));
         self.give_up_own(out);

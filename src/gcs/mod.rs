@@ -205,6 +205,9 @@ pub trait Gcs {
     fn stable(&mut self, own: Gid, all: Gid);
     /// Asks the group to remove a member, for STOP REPLICATION or by an administrator.
     fn remove(&mut self, member: MemberId);
+    /// If this member leads, lets one of these members lead instead, as soon as one is in step. To be
+    /// repeated at each tick.
+    fn hand_over(&mut self, to: &[MemberId]);
     /// Has the others reach this member at `address`, if they know another one. To be repeated at each tick until [`Event::View`] shows
     /// it. All members must be able to read this change.
     fn settle_at(&mut self, address: &str);

@@ -3,7 +3,7 @@
 use crate::apply::{helper, rebuild};
 use crate::pg::guard::boundary;
 use crate::pg::rebuild::NUMBER;
-use crate::pg::{checker, copy, sys};
+use crate::pg::{checker, copy, healing, sys};
 use crate::server;
 use crate::server::helpers::system_views;
 
@@ -18,6 +18,8 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         system_views::NUMBER => system_views::main(),
         checker::NUMBER => server::checker::main(),
         copy::NUMBER => server::accepting::copier(),
+        healing::SENDER => server::healing::processes::sender(),
+        healing::RECEIVER => server::healing::processes::receiver(),
         number => helper::main(number),
     });
 }

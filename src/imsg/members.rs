@@ -119,12 +119,22 @@ pub struct MemberRow {
     pub voter: bool,
     /// Whether this member is connected to it. True for this member itself.
     pub connected: bool,
+    /// Whether it only votes, because it could not apply a changeset.
+    pub is_witness: bool,
     /// Last committed GID that it reported.
     pub last_committed: Gid,
     /// Last flushed GID that it reported.
     pub flushed: Gid,
     /// Address at which it listens.
     pub address: String,
+}
+
+impl MemberRow {
+    /// Whether the member can answer a question that its helpers get.
+    #[must_use]
+    pub fn answers(&self) -> bool {
+        self.connected && !self.is_witness
+    }
 }
 
 const ROW_WORDS: usize = 11;
@@ -154,7 +164,10 @@ impl MemberTable {
         let mut words = vec![rows.len() as u64];
         for row in rows {
             words.push(
-                u64::from(row.id.0) | u64::from(row.voter) << 16 | u64::from(row.connected) << 17,
+                u64::from(row.id.0)
+                    | u64::from(row.voter) << 16
+                    | u64::from(row.connected) << 17
+                    | u64::from(row.is_witness) << 18,
             );
             words.push(row.last_committed.0);
             words.push(row.flushed.0);
@@ -183,6 +196,7 @@ impl MemberTable {
                 id: MemberId(w[0] as u16),
                 voter: w[0] & 1 << 16 != 0,
                 connected: w[0] & 1 << 17 != 0,
+                is_witness: w[0] & 1 << 18 != 0,
                 last_committed: Gid(w[1]),
                 flushed: Gid(w[2]),
                 address: unpack(&w[3..]),
@@ -284,6 +298,7 @@ mod tests {
             id: MemberId(i),
             voter: i.is_multiple_of(2),
             connected: i.is_multiple_of(3),
+            is_witness: i.is_multiple_of(5),
             last_committed: Gid(i.into()),
             flushed: Gid(7),
             address: format!("127.0.0.1:{i}"),

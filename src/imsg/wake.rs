@@ -52,13 +52,18 @@ pub fn wake(control: &Control) {
     if control.coordinator_sleeping.load(Ordering::SeqCst) != 0
         && control.coordinator_sleeping.swap(0, Ordering::SeqCst) != 0
     {
-        let fd = control.wake_fd.load(Ordering::Relaxed).cast_signed();
-        if fd >= 0 {
-            // SAFETY: the postmaster opened it before any fork and never closes it.
-            let fd = unsafe { BorrowedFd::borrow_raw(fd) };
-            // The write fails only if the counter is full. Then the coordinator is awake.
-            let _ = nix::unistd::write(fd, &1u64.to_ne_bytes());
-        }
+        ring(control);
+    }
+}
+
+/// Ends the coordinator's current sleep, or else its next one.
+pub fn ring(control: &Control) {
+    let fd = control.wake_fd.load(Ordering::Relaxed).cast_signed();
+    if fd >= 0 {
+        // SAFETY: the postmaster opened it before any fork and never closes it.
+        let fd = unsafe { BorrowedFd::borrow_raw(fd) };
+        // The write fails only if the counter is full. Then the coordinator is awake.
+        let _ = nix::unistd::write(fd, &1u64.to_ne_bytes());
     }
 }
 

@@ -4,7 +4,7 @@ use super::{ddl, errors};
 use crate::diverged;
 use crate::group_state::GroupState;
 use crate::imsg::{Control, Shared};
-use crate::new_copy;
+use crate::new_copy::{self, Adoption};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
 use std::ffi::c_int;
@@ -32,11 +32,25 @@ pub fn adopt_copy() -> Result<()> {
             format!("could not replace the data by the new copy: {e}"),
         )
     };
-    if new_copy::adopt(Path::new(shmem::DATA_DIR)).map_err(failed)? {
-        elog::log(
-            sys::LOG,
-            "the data was replaced by a copy of another member",
-        );
+    match new_copy::adopt(Path::new(shmem::DATA_DIR)).map_err(failed)? {
+        Adoption::NoCopy => {}
+        Adoption::Refused(why) => {
+            elog::log(
+                sys::WARNING,
+                &format!("this server keeps its data, because {why}"),
+            );
+        }
+        Adoption::Done { lost_slots } => {
+            let news =
+                "the data was replaced by a copy of another member; unlogged tables are empty";
+            elog::log(sys::LOG, news);
+            for slot in lost_slots {
+                elog::log(
+                    sys::WARNING,
+                    &format!("replication slot \"{slot}\" is lost with the old data"),
+                );
+            }
+        }
     }
     Ok(())
 }

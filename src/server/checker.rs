@@ -231,7 +231,7 @@ impl Checker<'_> {
         };
         let members = control().members.get();
         let voters = members.iter().filter(|m: &&MemberRow| m.voter);
-        let voters: Vec<(MemberId, bool)> = voters.map(|m| (m.id, m.connected)).collect();
+        let voters: Vec<(MemberId, bool)> = voters.map(|m| (m.id, m.answers())).collect();
         let finding = judge(own.digest, &control().checks.answers(own.gid), &voters);
         let (name, gid) = (&own.name, own.gid);
         match &finding {

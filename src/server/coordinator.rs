@@ -17,7 +17,6 @@ use crate::coordinator::io::start::{self, Site, Started};
 use crate::coordinator::io::{join, systems};
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::{Cure, GroupParameters, Ticket};
-use crate::diverged;
 use crate::gcs::egcs::members::TOO_OLD;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::options::{self, Network, Options};
@@ -36,6 +35,7 @@ use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::left;
 use crate::process::starting::{self, Stage};
+use crate::{crashes, diverged, new_copy};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -237,7 +237,7 @@ pub(super) fn enter(state: &State, invitation: &str) -> Result<()> {
     let entered = configured().and_then(|options| {
         let failed = |e: std::io::Error| e.to_string();
         start::forget(&data_dir.join(DIR)).map_err(|e| e.to_string())?;
-        diverged::remove(data_dir).map_err(failed)?;
+        forget_failures().map_err(failed)?;
         backup::accept(&options.secret, invitation).map_err(failed)?;
         begin_at(state.group, &state.name, state.gid);
         control.features.store(state.features, Ordering::Relaxed);
@@ -260,6 +260,15 @@ pub(super) fn enter(state: &State, invitation: &str) -> Result<()> {
     Ok(())
 }
 
+/// Removes what failures in an earlier group have left.
+fn forget_failures() -> std::io::Result<()> {
+    let data_dir = Path::new(shmem::DATA_DIR);
+    diverged::remove(data_dir)?;
+    crashes::forget(data_dir)?;
+    new_copy::withdraw(data_dir)?;
+    new_copy::settle(data_dir)
+}
+
 /// Handles START REPLICATION: forms a group of one member.
 fn form(control: &Control, session: SlotNo) -> Result<()> {
     if !starting::take() {
@@ -271,7 +280,7 @@ fn form(control: &Control, session: SlotNo) -> Result<()> {
     let formed = site(true).and_then(|site| {
         // Removes remains of an earlier attempt that has not written the state file.
         start::forget(&site.dir).map_err(|e| e.to_string())?;
-        diverged::remove(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
+        forget_failures().map_err(|e| e.to_string())?;
         start::bootstrap(&site, group, Gid::ZERO).map_err(|e| e.to_string())?;
         let features = feature::ALL.into();
         control.features.store(features, Ordering::Relaxed);
@@ -422,10 +431,8 @@ fn replace_data(control: &Control, reason: &str) -> Result<()> {
 
 /// Tries once to take a copy. If that succeeds, the server restarts.
 fn take_copy(control: &Control, reason: &str, provider: &str) -> Result<()> {
-    let group = GroupId(control.group_id.load(Ordering::Relaxed));
-    let database = Oid(control.database.load(Ordering::SeqCst));
     let (mut broken, mut shown) = (None, None);
-    let taken = copying::take(provider, group, database, &mut |percent| {
+    let taken = copying::take(provider, &mut |percent| {
         if shown != Some(percent) {
             shown = Some(percent);
             let news = format!("{reason}; {percent} % of a new copy is here");
@@ -437,11 +444,7 @@ fn take_copy(control: &Control, reason: &str, provider: &str) -> Result<()> {
         broken.is_none() && !ending() && control.database.load(Ordering::SeqCst) != 0
     });
     match taken {
-        Ok(()) => {
-            let news = "replication group: the server restarts with a new copy of its data";
-            elog::log(sys::LOG, news);
-            copying::restart_server()
-        }
+        Ok(()) => copying::restart_server(),
         Err(NoCopy::Stopped) => broken.map_or(Ok(()), Err),
         Err(NoCopy::Failed(why)) => {
             let news = format!("could not take a new copy of the data: {why}");
@@ -549,6 +552,17 @@ fn begin_and_run(
             group_file::NAME
         ));
     }
+    let data_dir = Path::new(shmem::DATA_DIR);
+    if ending() {
+        // Helpers may still run, whose marks must not count as crashes.
+        return Ok(End::Stopped);
+    }
+    if new_copy::is_fresh(data_dir) {
+        prepared::copied();
+    }
+    // This incarnation may get beyond a copy that an earlier one has taken.
+    copying::discard();
+    crashes::collect(data_dir).map_err(|e| format!("could not count crashes of helpers: {e}"))?;
     let record = moving::recover(&site, &network)?;
     let Started {
         mut parts,
@@ -581,6 +595,10 @@ fn begin_and_run(
     let mut main_loop = Loop::new(host, parts)
         .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
+    if main_loop.core().is_witness() {
+        // A witness has not ended, so another incarnation follows.
+        announce(GroupState::Recovering);
+    }
     *waiting = main_loop.host().take_command();
     *interrupted = main_loop.host().take_interrupted();
     match main_loop.host().take_broken() {
@@ -710,6 +728,7 @@ fn abandon_membership(control: &Control) -> Result<()> {
     left::leave(others.as_ref()).map_err(|e| failed(&e))?;
     // The subscriptions that remain now belong to this server alone.
     subscription::wake_launcher();
+    copying::discard();
     control.members.set(&[]);
     control.open_transactions.set(&[]);
     start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;

@@ -1,13 +1,15 @@
 //! Takes a new copy of the data from another member, because this server's own can't be used any more.
 
-use crate::group_file::{DIR, State};
-use crate::ids::{GroupId, Oid};
-use crate::new_copy;
+use crate::coordinator::io::quiet_thread;
+use crate::group_file::DIR;
+use crate::new_copy::{self, Terms, conninfo};
 use crate::pg::{elog, shmem, sys};
 use nix::libc;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
+use std::ffi::OsString;
 use std::fs::{self, File};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -32,16 +34,10 @@ impl<E: std::fmt::Display> From<E> for NoCopy {
 
 /// Copies a member, which the connection string names. The next start of this server uses the copy. `go_on` is called
 /// again and again with how much has been copied, in percent.
-pub fn take(
-    provider: &str,
-    group: GroupId,
-    database: Oid,
-    go_on: &mut dyn FnMut(u32) -> bool,
-) -> Result<(), NoCopy> {
+pub fn take(provider: &str, go_on: &mut dyn FnMut(u32) -> bool) -> Result<(), NoCopy> {
     let data_dir = Path::new(shmem::DATA_DIR);
-    if let Some(obstacle) = new_copy::obstacle(data_dir, database)? {
-        return Err(format!("this server must be replaced by hand, because {obstacle}").into());
-    }
+    check_replaceable(data_dir)?;
+    let lock = new_copy::lock(data_dir)?;
     new_copy::discard(data_dir)?;
     let folder = new_copy::folder(data_dir);
     let said = data_dir.join(DIR).join("copy.log");
@@ -72,19 +68,50 @@ pub fn take(
         let errors = said.lines().filter(|line| line.contains("error: "));
         return Err(errors.collect::<Vec<_>>().join("; ").into());
     }
-    let copied = State::read(&folder)?;
-    if copied.is_none_or(|copied| copied.group != group) {
-        return Err(
-            "the server that \"replication_provider\" names belongs to another group".into(),
+    if let Err(obstacle) = check_replaceable(data_dir) {
+        new_copy::discard(data_dir)?;
+        return Err(obstacle);
+    }
+    drop(lock);
+    Ok(new_copy::complete(data_dir, Terms::default())?)
+}
+
+fn check_replaceable(data_dir: &Path) -> Result<(), NoCopy> {
+    // pg_basebackup would write them to the provider's locations.
+    let has_tablespaces = !new_copy::tablespaces(data_dir)?.is_empty();
+    let obstacle = new_copy::obstacle(data_dir, Terms::default())?;
+    match obstacle.or(has_tablespaces.then_some("it has tablespaces")) {
+        Some(why) => Err(format!("this server must be replaced by hand, because {why}").into()),
+        None => Ok(()),
+    }
+}
+
+/// Removes a copy that is not wanted any more. A thread does that, because the member must go on voting.
+pub fn discard() {
+    let data_dir = Path::new(shmem::DATA_DIR);
+    if !new_copy::has_remains(data_dir) {
+        return;
+    }
+    let begun = new_copy::withdraw(data_dir).and_then(|()| {
+        let lock = new_copy::lock(data_dir)?;
+        // What the thread leaves is removed before the next copy.
+        quiet_thread::spawn("pgr discard", move || {
+            drop((new_copy::discard(data_dir), lock))
+        })
+    });
+    if let Err(e) = begun {
+        elog::log(
+            sys::WARNING,
+            &format!("could not remove an unused copy of the data: {e}"),
         );
     }
-    new_copy::complete(data_dir)?;
-    Ok(())
 }
 
 fn start(provider: &str, folder: &Path, said: &Path) -> std::io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?.with_file_name("pg_basebackup"));
+    let (provider, password) = conninfo::split_password(provider);
     command
+        .envs(password.map(|password| ("PGPASSWORD", OsString::from_vec(password))))
         .arg("--pgdata")
         .arg(folder)
         .arg("--dbname")
@@ -112,6 +139,8 @@ fn progress(said: &Path) -> Option<u32> {
 
 /// Ends this process as if it had crashed, so the postmaster begins anew with all others.
 pub fn restart_server() -> ! {
+    let news = "replication group: the server restarts with a new copy of its data";
+    elog::log(sys::LOG, news);
     // SAFETY: nothing of this process is needed any more.
     unsafe { libc::_exit(2) }
 }

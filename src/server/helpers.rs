@@ -96,6 +96,14 @@ impl Helpers {
         self.start_due();
     }
 
+    /// Ends all helpers, starts none again, and ignores what they still send. Returns their numbers.
+    pub fn stop(&mut self) -> std::ops::Range<u32> {
+        stop_all();
+        let all = self.helpers.len() as u32;
+        *self = Helpers::new(all - 1);
+        0..all
+    }
+
     /// Counts a tick, and starts the helpers that are due.
     pub fn tick(&mut self) {
         for helper in &mut self.helpers {

@@ -1,6 +1,8 @@
 //! The server around the coordinator's event loop: queues of other processes, the pool, helpers and
 //! statistics views.
 
+use super::healing::transfers::Transfers;
+use super::healing::{Healer, has_crashed_on};
 use super::helpers::Helpers;
 use super::index_builder;
 use super::moving::Moving;
@@ -9,9 +11,12 @@ use super::positions::Positions;
 use super::{coordinator, subscription};
 use crate::changeset::decode::Changeset;
 use crate::coordinator::event_loop::Host;
+use crate::coordinator::healing::Step;
 use crate::coordinator::io::listeners::Listeners;
 use crate::coordinator::io::peers::Notice;
+use crate::coordinator::message::Role;
 use crate::coordinator::{Event, Failure, Outcome, Stats};
+use crate::crashes::CRASHES_MAX;
 use crate::diverged;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{Chunks, View};
@@ -23,9 +28,10 @@ use crate::imsg::members::{MemberRow, OpenRow};
 use crate::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorker};
 use crate::imsg::queue::Words;
 use crate::imsg::{Chain, Control, Shared, SlotNo, wake};
+use crate::new_copy;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
-use crate::pg::{elog, guc, shmem, sys};
+use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::admission;
 use crate::process::announce::announce;
 use crate::process::starting;
@@ -65,6 +71,11 @@ pub struct PgHost {
     /// [`guc::reloads`] when secrets and certificates were read last.
     reloads: u32,
     moving: Moving,
+    transfers: Transfers,
+    /// Set while this member is a witness.
+    healer: Option<Healer>,
+    /// The healer's last step, until the loop has learnt of it.
+    step: Option<Step>,
 }
 
 impl PgHost {
@@ -93,6 +104,9 @@ impl PgHost {
             interrupted: None,
             reloads: guc::reloads(),
             moving,
+            transfers: Transfers::default(),
+            healer: None,
+            step: None,
         }
     }
 
@@ -256,8 +270,17 @@ impl PgHost {
             ToCoordinator::HelperFailed { gid, sqlstate } => {
                 if let Some(helper) = self.helpers.number(from) {
                     let code = guard::unpack_sqlstate(sqlstate);
-                    let failure = failure(&code);
-                    let reason = format!("SQLSTATE {code}, see this server's log");
+                    let (failure, reason) = if has_crashed_on(gid) {
+                        (
+                            Failure::Fatal,
+                            format!("helpers have crashed {CRASHES_MAX} times"),
+                        )
+                    } else {
+                        (
+                            failure(&code),
+                            format!("SQLSTATE {code}, see this server's log"),
+                        )
+                    };
                     out.push_back(Event::HelperFailed {
                         helper,
                         gid,
@@ -391,6 +414,12 @@ impl Host for PgHost {
             self.helper_gone(helper, out);
         }
         out.extend(self.moving.messages().map(Event::Swap));
+        if let Some(step) = self
+            .step
+            .take_if(|s| matches!(s, Step::Claim | Step::Yield))
+        {
+            out.push_back(Event::Claim(step == Step::Claim));
+        }
         self.outbox.send_answers();
         if self.positions.have_moved(self.shared) {
             self.push_progress(out);
@@ -400,6 +429,9 @@ impl Host for PgHost {
     fn go_on(&mut self) -> bool {
         // SAFETY: a flag of this process.
         if unsafe { pgr_shim_shutdown_requested() } || self.broken.is_some() {
+            return false;
+        }
+        if self.step == Some(Step::Retry) && self.command.is_none() {
             return false;
         }
         if let Err(e) = serve_interrupts() {
@@ -475,6 +507,12 @@ impl Host for PgHost {
                     .database
                     .store(starting::database(), Ordering::SeqCst);
             }
+            if let Err(e) = new_copy::settle(Path::new(shmem::DATA_DIR)) {
+                elog::log(
+                    sys::WARNING,
+                    &format!("could not note that the copy is in use: {e}"),
+                );
+            }
             self.helpers.begin();
             announce(state);
             starting::end();
@@ -509,6 +547,7 @@ impl Host for PgHost {
                 id: m.id,
                 voter: m.voter,
                 connected: known(m.id).map_or(u32::from(m.id.0) == me, |k| k.connected),
+                is_witness: known(m.id).is_some_and(|k| k.is_witness),
                 last_committed: known(m.id).map_or(Gid::ZERO, |k| k.last_committed),
                 flushed: known(m.id).map_or(Gid::ZERO, |k| k.flushed),
                 address: m.address.clone(),
@@ -551,6 +590,28 @@ impl Host for PgHost {
         );
     }
 
+    fn witness(&mut self, reason: &str) {
+        subscription::run(false);
+        self.control().failure.set(reason);
+        announce(GroupState::Failed);
+        for helper in self.helpers.stop() {
+            self.outbox.withdraw(helper);
+        }
+        // Writers of other members stop waiting for this one, so nobody may read here any more.
+        healing::terminate_sessions(self.control().database.load(Ordering::SeqCst));
+        self.healer = Some(Healer::new(reason));
+        let news = "this member closes its database, and goes on voting in its replication group";
+        elog::log(sys::WARNING, &format!("{news}: {reason}"));
+    }
+
+    fn transfer_frame(&mut self, from: MemberId, frame: Bytes) {
+        self.transfers.frame(from, frame);
+    }
+
+    fn transfer_frames(&mut self) -> Vec<(MemberId, Bytes)> {
+        self.transfers.pump()
+    }
+
     fn notice(&mut self, notice: &Notice) {
         let text = match notice {
             Notice::Up(m) => format!("connected with member {m}"),
@@ -565,7 +626,15 @@ impl Host for PgHost {
 
     fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
         self.helpers.tick();
-        index_builder::start_if_due();
+        self.transfers.tick();
+        match &mut self.healer {
+            None => index_builder::start_if_due(),
+            // The member is leaving, and its data stays as it is.
+            Some(_) if self.command.is_some() => {}
+            Some(healer) => {
+                self.step = healer.tick(stats, connected, self.leads, &mut self.transfers);
+            }
+        }
         self.positions.tick(self.shared);
         let control = self.control();
         let me = control.member.load(Ordering::Relaxed);
@@ -616,6 +685,7 @@ impl Host for PgHost {
                     id: m.info.id,
                     voter: m.info.voter,
                     connected: is_self || connected(m.info.id),
+                    is_witness: m.role != Role::Applies,
                     // For this member the current position is newer than its last report.
                     last_committed: if is_self {
                         control.visible.passed()

@@ -8,6 +8,7 @@ pub mod coordinator;
 mod copying;
 pub mod ddl;
 pub mod errors;
+pub mod healing;
 pub mod helpers;
 pub mod host;
 pub mod index_builder;

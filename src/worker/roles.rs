@@ -46,7 +46,7 @@ fn name_of(oid: u32) -> Result<Option<CString>> {
 }
 
 fn can_answer(member: &MemberRow) -> bool {
-    member.connected && member.voter
+    member.answers() && member.voter
 }
 
 /// Called with the roles in rows that were just captured. May wait, and serves interrupts.

@@ -24,6 +24,7 @@ mod engines;
 mod fairness;
 mod giving_way;
 mod group;
+mod healing;
 mod health;
 mod index_builds;
 mod index_entries;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom up. What stands on one line does not use each other either, but for files of the crate itself.
-const LAYERS: [&str; 23] = [
+const LAYERS: [&str; 24] = [
     "ids",
     "limits",
     "group_state",
@@ -15,6 +15,7 @@ const LAYERS: [&str; 23] = [
     "group_file",
     "left_group",
     "diverged",
+    "crashes",
     "new_copy",
     "auto_conf",
     "replayed",

@@ -131,10 +131,16 @@ impl Server {
             self.wake_helper(ctx, number, 2);
         }
         ctx.trace(|| format!("{me} helper {number} fails on GID {}", request.gid));
+        let is_fatal = ctx.rng.per_mille(50);
+        self.was_poisoned |= is_fatal;
         let failed = Event::HelperFailed {
             helper: number,
             gid: request.gid,
-            failure: Failure::Error,
+            failure: if is_fatal {
+                Failure::Fatal
+            } else {
+                Failure::Error
+            },
             reason: "out of memory".into(),
         };
         self.tell_coordinator(ctx, 1000 + number, failed);

@@ -169,6 +169,25 @@ impl World {
         self.ctx.later(10, Happening::AskToJoin { site, life });
     }
 
+    /// A witness restarts with its log: with a copy of a member that is past it, or with its own data.
+    pub fn heal_witness(&mut self, site: usize, life: u64) {
+        let running = self.servers[site].running.as_ref();
+        let Some(witness) = running.and_then(|r| r.core.stats().witness) else {
+            return;
+        };
+        let is_past =
+            |s: &&Server| s.state() == GroupState::Online && s.db.committed >= witness.needs;
+        let copy = self.servers.iter().find(is_past).map(|s| s.db.copy());
+        if copy.is_none() && !witness.has_log {
+            return self.ctx.later(300, Happening::HealWitness { site, life });
+        }
+        self.end(site, false);
+        if let Some(copy) = copy {
+            self.servers[site].db = copy;
+        }
+        self.ctx.later(10, Happening::Start { site });
+    }
+
     /// STOP REPLICATION on one member, not the last one: the group would end with it.
     pub fn stop(&mut self, site: usize) {
         let Some(running) = &self.servers[site].running else {

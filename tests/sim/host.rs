@@ -106,6 +106,7 @@ impl Server {
             Effect::Gcs(GcsCommand::Stable { own, all }) => running.node.stable(own, all),
             Effect::Gcs(GcsCommand::Abandon) => running.node.abandon(),
             Effect::Gcs(GcsCommand::Remove(member)) => running.node.remove(member),
+            Effect::Gcs(GcsCommand::HandOver(to)) => running.node.hand_over(&to),
             Effect::Gcs(GcsCommand::Read { seq, .. }) => {
                 let payload = running
                     .log
@@ -174,6 +175,12 @@ impl Server {
             Effect::Fail(reason, _) if ctx.scenario.may_outdate() && is_outdated(&reason) => {
                 ctx.trace(|| format!("{me} failed: {reason}"));
                 ctx.outdated.push(self.site);
+            }
+            Effect::Witness(reason) => {
+                assert!(self.was_poisoned, "{me} only votes: {reason}");
+                ctx.trace(|| format!("{me} only votes: {reason}"));
+                let (site, life, delay) = (self.site, self.life, ctx.rng.between(100, 8000));
+                ctx.later(delay, Happening::HealWitness { site, life });
             }
             Effect::Fail(reason, _) => panic!("{me} failed: {reason}"),
         }
@@ -312,7 +319,7 @@ impl Server {
             return self.step(ctx, Event::Gcs(event));
         };
         let mut delivery = delivery.clone();
-        if self.state() == GroupState::Failed {
+        if self.running.as_ref().is_some_and(|r| r.core.has_ended()) {
             return;
         }
         ctx.check.delivered(me, &delivery);

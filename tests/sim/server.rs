@@ -36,6 +36,8 @@ pub struct Server {
     pub life: u64,
     pub running: Option<Running>,
     pub left: bool,
+    /// Has met a changeset that it could not apply.
+    pub was_poisoned: bool,
     /// Until then helpers get nowhere: maintenance has what they need, or the disk.
     pub helpers_stall: u64,
 }
@@ -70,6 +72,7 @@ impl Server {
             life: 0,
             running: None,
             left: false,
+            was_poisoned: false,
             helpers_stall: 0,
         }
     }
@@ -111,11 +114,17 @@ impl Server {
         };
         writer.set_segment_bytes(ctx.scenario.segment_bytes);
         let incarnation = Incarnation(self.incarnation);
+        let is_beyond_data = self.was_poisoned
+            && recovered
+                .marks
+                .first()
+                .is_some_and(|m| m.gid > self.db.committed);
+        let newest = recovered.marks.last().filter(|_| is_beyond_data);
         let config = egcs::Config {
             group: GROUP,
             me,
             incarnation,
-            recovered: self.db.committed,
+            recovered: newest.map_or(self.db.committed, |mark| mark.gid),
             fingerprint: FINGERPRINT.into(),
             keep_bytes: ctx.scenario.keep_bytes,
             seed: ctx.rng.next(),
@@ -128,7 +137,7 @@ impl Server {
             }
             Err(error) => panic!("{me} can't start: {error}"),
         };
-        let core = Coordinator::new(coordinator::Config {
+        let mut core = Coordinator::new(coordinator::Config {
             me,
             incarnation,
             group: GROUP,
@@ -143,6 +152,9 @@ impl Server {
             },
             parameters: ctx.scenario.parameters,
         });
+        if is_beyond_data {
+            core.start_beyond_data();
+        }
         self.running = Some(Running {
             node,
             core,

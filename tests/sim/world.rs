@@ -100,6 +100,10 @@ pub enum Happening {
         site: usize,
         life: u64,
     },
+    HealWitness {
+        site: usize,
+        life: u64,
+    },
     GoOn {
         site: usize,
     },
@@ -124,7 +128,9 @@ impl Happening {
             Frame { way: (_, to), .. } => Some((to, None)),
             Arrival { site, .. } => Some((site, None)),
             ToEngine { site, life, .. } => Some((site, Some(life))),
-            AskToJoin { site, life } | CopyAgain { site, life } => Some((site, Some(life))),
+            AskToJoin { site, life } | CopyAgain { site, life } | HealWitness { site, life } => {
+                Some((site, Some(life)))
+            }
             Connect | Start { .. } | GoOn { .. } | Heal | Fault => None,
         }
     }
@@ -492,6 +498,7 @@ impl World {
             Happening::Start { site } => servers[site].start(ctx),
             Happening::AskToJoin { site, life } => self.ask_to_join(site, life),
             Happening::CopyAgain { site, life } => self.copy_again(site, life),
+            Happening::HealWitness { site, life } => self.heal_witness(site, life),
             Happening::GoOn { site } => self.go_on(site),
             Happening::Heal => self.heal(),
             Happening::Fault => {

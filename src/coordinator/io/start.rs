@@ -207,11 +207,14 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
     let seed = Nonces::new()
         .and_then(|mut n| n.number())
         .map_err(io("read randomness"))?;
+    // A witness cuts its log like any member, even if its data stays behind.
+    let is_beyond_data = found.marks.first().is_some_and(|m| m.gid > recovered);
+    let newest = found.marks.last().filter(|_| is_beyond_data);
     let config = egcs::Config {
         group,
         me,
         incarnation: identity.incarnation,
-        recovered,
+        recovered: newest.map_or(recovered, |mark| mark.gid),
         fingerprint: site.fingerprint.clone(),
         keep_bytes: site.log_keep_bytes,
         seed: seed as u64,
@@ -220,7 +223,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
     let joining = !voted(&reader, &found, me);
     let gcs = Node::new(config, found, Box::new(reader)).map_err(StartError::Engine)?;
 
-    let core = Coordinator::new(CoreConfig {
+    let mut core = Coordinator::new(CoreConfig {
         me,
         incarnation: identity.incarnation,
         group,
@@ -231,6 +234,9 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         features: site.features,
         parameters: site.parameters,
     });
+    if is_beyond_data {
+        core.start_beyond_data();
+    }
     let (backend, no_uring) = backend::open(site.backend).map_err(io("set io_uring up"))?;
     let local = Local {
         group,

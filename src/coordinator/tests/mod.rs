@@ -11,3 +11,4 @@ mod reserving;
 mod streaming;
 mod verdicts;
 mod waiting;
+mod witness;

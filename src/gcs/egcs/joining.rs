@@ -15,6 +15,8 @@ use raft::eraftpb::ConfChangeType;
 
 /// A request to join that has no answer after this many ticks should be tried elsewhere.
 const JOIN_TICKS: usize = 20 * RETRY_TICKS;
+/// Ticks between two attempts to hand the leadership over.
+const TRANSFER_TICKS: usize = 8 * RETRY_TICKS;
 
 impl Node {
     /// Accepts a request to join. The answer follows when this member delivers the membership
@@ -235,7 +237,7 @@ impl Node {
                 }
             }
         } else if id == self.config.me {
-            self.hand_over();
+            self.step_down();
         } else if members.get(&id).is_some_and(|m| m.voter) {
             self.propose_change(&Change::Demote(id));
         } else {
@@ -243,8 +245,24 @@ impl Node {
         }
     }
 
+    /// Transfers the leadership to the best of these members. Nothing is ordered during a transfer,
+    /// so only a member that is in step is asked, and one that fails is not repeated at once.
+    pub(super) fn transfer_to(&mut self, members: &[MemberId]) {
+        let raft = &self.raft.raft;
+        let in_step = members.iter().filter_map(|id| {
+            let progress = raft.prs().get(id.0.into())?;
+            let follows = progress.recent_active && self.peers.get(id)?.up;
+            let is_close = progress.matched + IN_STEP_ENTRIES_MAX >= raft.raft_log.committed;
+            (follows && is_close).then_some((progress.matched, *id))
+        });
+        if let Some((_, id)) = in_step.max().filter(|_| self.ticks >= self.next_transfer) {
+            self.next_transfer = self.ticks + TRANSFER_TICKS;
+            self.raft.transfer_leader(id.0.into());
+        }
+    }
+
     /// Called by a leader that is to be removed. The voter with the longest log becomes leader.
-    fn hand_over(&mut self) {
+    fn step_down(&mut self) {
         let me = self.config.me;
         let prs = self.raft.raft.prs();
         let voters = self

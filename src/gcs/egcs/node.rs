@@ -151,6 +151,8 @@ pub struct Node {
     pub(super) silence: usize,
     /// Ticks since the last delivery of an own message.
     pub(super) stalled: usize,
+    /// Tick from which the leadership may be handed over again.
+    pub(super) next_transfer: usize,
     pub(super) rng: u64,
     /// Term and role for which the election timeout was drawn.
     pub(super) timeout_for: (u64, StateRole),
@@ -247,6 +249,7 @@ impl Node {
             ticks: 0,
             silence: ELECTION_TICKS,
             stalled: 0,
+            next_transfer: 0,
             rng,
             timeout_for: (u64::MAX, StateRole::Follower),
             timeout: ELECTION_TICKS,
@@ -514,6 +517,12 @@ impl Gcs for Node {
         if self.life == Life::Running {
             self.removals.insert(member);
             self.retry_removals();
+        }
+    }
+
+    fn hand_over(&mut self, to: &[MemberId]) {
+        if self.leads() {
+            self.transfer_to(to);
         }
     }
 

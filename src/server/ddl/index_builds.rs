@@ -48,13 +48,16 @@ pub fn begin(is_unique: bool) -> Result<()> {
 /// its return and the end of its build. `instead` says what else can be done.
 pub(super) fn check_present(what: &str, instead: &str) -> Result<()> {
     let begun = Instant::now();
-    while let Some(away) = others().into_iter().find(|m| !m.connected) {
+    while let Some(away) = others().into_iter().find(|m| !m.answers()) {
         if begun.elapsed() > AWAY {
             return Err(PgError::new(
                 "55000",
                 format!("cannot {what} while a member of the replication group is away"),
             )
-            .detail(format!("Member {} is not connected.", away.id))
+            .detail(format!(
+                "Member {} is not connected, or has failed.",
+                away.id
+            ))
             .hint(format!("Start that member, or {instead}.")));
         }
         latch::sleep_interruptible(
@@ -121,7 +124,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
         }
         let members = others();
         // A member that is away builds the index when it is back.
-        let awaited = members.iter().filter(|m| is_unique || m.connected);
+        let awaited = members.iter().filter(|m| is_unique || m.answers());
         let is_done = |m: &&MemberRow| {
             let has_tried = stage == Stage::Tried && answers.failed.contains(&m.id);
             has_tried || answers.built.contains(&m.id)

@@ -67,7 +67,7 @@ fn ask(name: &CStr) -> Result<()> {
         if let Some(error) = &answers.error {
             return Err(missing(name, error));
         }
-        let asked = others().into_iter().filter(|m| m.connected);
+        let asked = others().into_iter().filter(|m| m.answers());
         let Some(silent) = asked.map(|m| m.id).find(|id| !answers.built.contains(id)) else {
             return Ok(());
         };

@@ -1,0 +1,230 @@
+//! A member that can't apply a changeset becomes a witness: it votes, stores the log and certifies,
+//! but applies nothing. Its state is `Failed`, so its database is closed.
+//!
+//! The member tells its [`Role`] in the total order, and the others stop waiting for it. It keeps
+//! that role in later incarnations until it has caught up. Then it gives the role up, and opens
+//! when it has committed all that was ordered before that message. So a writer that did not wait
+//! for a witness still finds its commit on every open member.
+
+use super::dispatch::Dispatch;
+use super::event::{Effect, Event, GcsCommand, WitnessStats};
+use super::message::{Role, feature};
+use super::step::Coordinator;
+use crate::group_state::GroupState;
+use crate::ids::{Gid, MessageId};
+
+/// This member's way into the role of a witness, and out of it.
+#[derive(Debug, Default)]
+pub struct Witnessing {
+    /// The lowest GID that helpers have given up, and the reason. Lower GIDs are committed first.
+    given_up: Option<(Gid, String)>,
+    /// Set while this member is a witness: the GID that a new copy must have.
+    needs: Option<Gid>,
+    /// Whether the log begins after the end of the data.
+    lacks_log: bool,
+    /// Set while this witness claims the turn: the number of its first message that says so.
+    claim: Option<u64>,
+    is_claim_ordered: bool,
+    /// Whether this incarnation has committed what was ordered before it began.
+    has_caught_up: bool,
+    /// GID of this member's last transaction.
+    pub last_own: Gid,
+}
+
+impl Coordinator {
+    /// Declares that the log begins after the end of the data, so this member can only be a
+    /// witness. Must be called before the first event.
+    pub fn start_beyond_data(&mut self) {
+        self.witnessing.lacks_log = true;
+    }
+
+    /// Whether this member votes and applies nothing.
+    #[must_use]
+    pub fn is_witness(&self) -> bool {
+        self.witnessing.needs.is_some()
+    }
+
+    /// Whether this incarnation takes no part in the group any more.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        matches!(self.state, GroupState::Failed | GroupState::Left) && !self.is_witness()
+    }
+
+    /// Whether this member offers held messages to the engine.
+    pub(super) fn sends(&self) -> bool {
+        self.state == GroupState::Online || self.is_witness()
+    }
+
+    fn all_read_roles(&self) -> bool {
+        let common = self.heard.common(&self.view).features;
+        self.config.features.max(common) >= feature::WITNESSES
+    }
+
+    fn ordered_role(&self) -> Role {
+        self.replicated.role(self.config.me)
+    }
+
+    /// The role that this member's messages tell.
+    pub(super) fn role(&self) -> Role {
+        if self.is_witness() && self.all_read_roles() {
+            self.witnessing
+                .claim
+                .map_or(Role::Witness, |_| Role::Healing)
+        } else if self.witnessing.has_caught_up || self.ordered_role() == Role::Applies {
+            Role::Applies
+        } else {
+            Role::Witness
+        }
+    }
+
+    /// Whether the total order lacks this member's role.
+    pub(super) fn has_new_role(&self) -> bool {
+        let role = self.role();
+        role != self.ordered_role() || role == Role::Healing && !self.witnessing.is_claim_ordered
+    }
+
+    /// Records the role in a delivered message.
+    pub(super) fn role_delivered(&mut self, id: MessageId, role: Role) {
+        let before = self.replicated.set_role(id.member, role);
+        if role != Role::Applies {
+            self.flow_control.forget(id.member);
+        }
+        if id.member != self.config.me {
+            return;
+        }
+        if role == Role::Applies && before != role {
+            self.availability.raise(self.replicated.last_gid());
+        }
+        let is_current = id.incarnation == self.config.incarnation
+            && self
+                .witnessing
+                .claim
+                .is_some_and(|first| id.number >= first);
+        self.witnessing.is_claim_ordered = is_current && role == Role::Healing;
+    }
+
+    /// Whether the database may open, if this member votes.
+    pub(super) fn may_open(&mut self) -> bool {
+        if self.is_witness() || !self.availability.opens(self.progress.committed) {
+            return false;
+        }
+        self.witnessing.has_caught_up = true;
+        self.ordered_role() == Role::Applies
+    }
+
+    /// Claims the turn to heal, or gives it back.
+    pub(super) fn claim(&mut self, claims: bool) {
+        self.witnessing.claim = claims.then(|| self.in_flight.last_sent() + 1);
+        self.witnessing.is_claim_ordered = false;
+    }
+
+    /// Records that no helper can apply `gid`.
+    pub(super) fn give_up(&mut self, gid: Gid, reason: String) {
+        let given_up = &mut self.witnessing.given_up;
+        if given_up.as_ref().is_none_or(|(lowest, _)| gid < *lowest) {
+            *given_up = Some((gid, reason));
+        }
+    }
+
+    /// Makes this member a witness if the next GID to commit was given up.
+    pub(super) fn settle_given_up(&mut self, out: &mut Vec<Effect>) {
+        let next = self.progress.committed.next();
+        if let Some((gid, reason)) = self.witnessing.given_up.take_if(|(gid, _)| *gid <= next) {
+            self.become_witness(gid, reason, out);
+        }
+    }
+
+    /// Handles a checkpoint at `gid` that the data does not reach, and in which this member has
+    /// `role`. Returns whether the member goes on as a witness.
+    pub(super) fn skips_to(&mut self, gid: Gid, role: Role, out: &mut Vec<Effect>) -> bool {
+        if self.is_witness() {
+            self.witnessing.needs = Some(gid);
+        } else if self.witnessing.lacks_log || role != Role::Applies {
+            let next = self.progress.committed.next();
+            let reason = format!("GID {next} was not applied, and is no longer in the group log");
+            self.become_witness(gid, reason, out);
+        }
+        self.witnessing.lacks_log = true;
+        self.is_witness()
+    }
+
+    fn become_witness(&mut self, needs: Gid, reason: String, out: &mut Vec<Effect>) {
+        self.witnessing.needs = Some(needs);
+        self.witnessing.given_up = None;
+        self.dispatch = Dispatch::new(self.config.helpers, 0, 0);
+        self.state = self.state.to(GroupState::Failed);
+        self.failure = Some(reason.clone());
+        out.push(Effect::Witness(reason));
+        self.refuse_held(out);
+        self.refuse_readers(out);
+        self.refuse_writers(out);
+    }
+
+    /// Changes to a final state.
+    pub(super) fn end_in(&mut self, state: GroupState, out: &mut Vec<Effect>) {
+        if self.witnessing.needs.take().is_some() {
+            self.state = state;
+            out.push(Effect::SetState(state));
+        } else {
+            self.set_state(state, out);
+        }
+    }
+
+    /// Keeps a member whose database is closed out of the others' way.
+    pub(super) fn witness_tick(&mut self, out: &mut Vec<Effect>) {
+        if !self.is_witness() && self.role() == Role::Applies {
+            return;
+        }
+        // No transaction begins here before this GID is committed.
+        self.progress.horizon = self.progress.horizon.max(self.replicated.last_gid());
+        // The leader runs the subscriptions, and only if its database is open.
+        let ahead = self.replicated.members().iter().filter(|(_, m)| {
+            m.voter && m.role == Role::Applies && m.report.committed > self.progress.committed
+        });
+        let ahead = ahead.map(|(id, _)| *id).collect();
+        out.push(Effect::Gcs(GcsCommand::HandOver(ahead)));
+    }
+
+    /// The GID from which this member must be able to restart.
+    ///
+    /// A witness may wait for days, so its log must be bounded like that of a member that is away.
+    /// It keeps what no member has in flushed WAL, and what follows a copy that is under way.
+    pub(super) fn restart_gid(&self) -> Gid {
+        let own = self.progress.flushed.max(self.stable.0);
+        if !self.is_witness() || self.role() != Role::Witness {
+            return own;
+        }
+        let members = self.replicated.members().values();
+        members.map(|m| m.report.flushed).fold(own, Gid::max)
+    }
+
+    pub(super) fn witness_stats(&self) -> Option<WitnessStats> {
+        let witnessing = &self.witnessing;
+        Some(WitnessStats {
+            // A helper that commits a transaction of this member records its XID, which means
+            // another transaction in a copy. So the copy must have them all.
+            needs: witnessing.needs?.max(witnessing.last_own),
+            has_log: !witnessing.lacks_log,
+            takes_turns: self.all_read_roles(),
+            is_claim_ordered: witnessing.is_claim_ordered,
+        })
+    }
+}
+
+/// Whether a witness handles this event. Other requests are refused, and helpers are ignored.
+pub fn concerns_witness(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Gcs(_)
+            | Event::Sent { .. }
+            | Event::DropFragments { .. }
+            | Event::Release { .. }
+            | Event::Progress { .. }
+            | Event::Tick
+            | Event::Claim(_)
+            | Event::RemoveMember(_)
+            | Event::Swap(_)
+            | Event::StopGroup
+            | Event::AbandonGroup
+    )
+}

@@ -1,0 +1,264 @@
+//! The data of a server as a stream of records, and how the stream becomes a copy.
+//!
+//! A record is its kind u8, its length u32 (little endian), and its content. Only a stream that ends
+//! with [`END`] is whole.
+
+use super::files::{found, list, name, sync};
+use super::{DATA, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::symlink;
+use std::path::{Component, Path, PathBuf};
+
+/// The path of a folder.
+const FOLDER: u8 = 1;
+/// The path of a file.
+const FILE: u8 = 2;
+/// The next bytes of that file.
+const BYTES: u8 = 3;
+/// The OID of a tablespace, a space, and its name.
+const TABLESPACE: u8 = 4;
+/// Why the sender has given up.
+const ERROR: u8 = 5;
+const END: u8 = 6;
+
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+/// A file is synced after so many bytes, so that no single sync holds up the group log for long.
+const SYNC_BYTES: usize = 32 << 20;
+
+/// Folders whose content a base backup leaves out, as in basebackup.c.
+const EMPTY: [&str; 8] = [
+    "pg_dynshmem",
+    "pg_notify",
+    "pg_replslot",
+    "pg_serial",
+    "pg_snapshots",
+    "pg_stat_tmp",
+    "pg_subtrans",
+    WAL,
+];
+
+/// Names of a server's tablespaces, by OID.
+pub type Tablespaces = BTreeMap<u32, String>;
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("the copy has {what}"))
+}
+
+/// Writes the stream.
+pub struct Packer<'a, W> {
+    /// The data directory.
+    pub data_dir: &'a Path,
+    /// The stream.
+    pub out: W,
+}
+
+impl<W: Write> Packer<'_, W> {
+    fn record(&mut self, kind: u8, content: impl AsRef<[u8]>) -> io::Result<()> {
+        let content = content.as_ref();
+        self.out.write_all(&[kind])?;
+        self.out.write_all(&(content.len() as u32).to_le_bytes())?;
+        self.out.write_all(content)
+    }
+
+    /// Adds all data but WAL. A base backup must be running, whose WAL mends what changes meanwhile.
+    pub fn data(&mut self, tablespaces: &Tablespaces) -> io::Result<()> {
+        for top in DATA {
+            if EMPTY.contains(&top) || top == TABLESPACES {
+                self.record(FOLDER, top)?;
+            } else {
+                self.tree(top)?;
+            }
+        }
+        for (oid, tablespace) in tablespaces {
+            self.record(TABLESPACE, format!("{oid} {tablespace}"))?;
+            let link = format!("{TABLESPACES}/{oid}");
+            for version in version_folders(self.data_dir, &self.data_dir.join(&link))? {
+                self.tree(&format!("{link}/{}", name(&version)))?;
+            }
+        }
+        self.record(FOLDER, format!("{WAL}/archive_status"))?;
+        let wal = list(&self.data_dir.join(WAL))?;
+        let mut histories = wal
+            .iter()
+            .map(|f| name(f))
+            .filter(|f| f.ends_with(".history"));
+        histories.try_for_each(|history| self.wal(history))
+    }
+
+    fn tree(&mut self, path: &str) -> io::Result<()> {
+        let Some(mut file) = found(File::open(self.data_dir.join(path)))? else {
+            return Ok(());
+        };
+        if path == "global/pg_control" {
+            return self.control_file(path);
+        }
+        if !file.metadata()?.is_dir() {
+            return self.file(path, &mut file);
+        }
+        self.record(FOLDER, path)?;
+        for entry in list(&self.data_dir.join(path))? {
+            let name = name(&entry);
+            let is_transient =
+                name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init");
+            if !is_transient && !name.is_empty() {
+                self.tree(&format!("{path}/{name}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A read that meets a checkpoint's write may be torn, and WAL does not mend this file.
+    fn control_file(&mut self, path: &str) -> io::Result<()> {
+        loop {
+            let content = fs::read(self.data_dir.join(path))?;
+            if content == fs::read(self.data_dir.join(path))? {
+                return self.file(path, &mut &content[..]);
+            }
+        }
+    }
+
+    /// Adds a file with this content.
+    pub fn file(&mut self, path: &str, content: &mut dyn Read) -> io::Result<()> {
+        self.record(FILE, path)?;
+        let mut chunk = Vec::with_capacity(CONTENT_BYTES_MAX);
+        while content
+            .take(CONTENT_BYTES_MAX as u64)
+            .read_to_end(&mut chunk)?
+            > 0
+        {
+            self.record(BYTES, &chunk)?;
+            chunk.clear();
+        }
+        Ok(())
+    }
+
+    /// Adds a file of `pg_wal`. The sender archives it, so the receiver must not.
+    pub fn wal(&mut self, name: &str) -> io::Result<()> {
+        let path = format!("{WAL}/{name}");
+        self.file(&path, &mut File::open(self.data_dir.join(&path))?)?;
+        self.record(FILE, format!("{WAL}/archive_status/{name}.done"))
+    }
+
+    /// Ends the stream, as whole or with the reason why it is not.
+    pub fn finish(mut self, result: Result<(), &str>) -> io::Result<()> {
+        match result {
+            Ok(()) => self.record(END, "")?,
+            Err(reason) => self.record(ERROR, reason)?,
+        }
+        self.out.flush()
+    }
+}
+
+/// Makes a durable copy of a stream. `own` are the tablespaces of this server.
+pub fn unpack(data_dir: &Path, own: &Tablespaces, stream: &mut impl Read) -> io::Result<()> {
+    let mut places = Places {
+        data_dir,
+        staged: BTreeMap::new(),
+        folders: Vec::new(),
+    };
+    places.create(folder(data_dir))?;
+    let (mut content, mut file, mut unsynced) = (Vec::new(), None::<File>, 0);
+    loop {
+        let kind = read_record(stream, &mut content)?;
+        if let Some(file) = file
+            .as_ref()
+            .filter(|_| kind != BYTES || unsynced >= SYNC_BYTES)
+        {
+            file.sync_all()?;
+            unsynced = 0;
+        }
+        let text = || String::from_utf8_lossy(&content);
+        match (kind, file.take()) {
+            (BYTES, Some(open)) => {
+                file.insert(open).write_all(&content)?;
+                unsynced += content.len();
+            }
+            (FILE, _) => file = Some(File::create(places.of(&text())?)?),
+            (FOLDER, _) => places.create(places.of(&text())?)?,
+            (TABLESPACE, _) => places.tablespace(&text(), own)?,
+            (ERROR, _) => return Err(io::Error::other(text())),
+            (END, _) => return places.folders.iter().try_for_each(|f| sync(f)),
+            _ => return Err(invalid("an unexpected record")),
+        }
+    }
+}
+
+fn read_record(stream: &mut impl Read, content: &mut Vec<u8>) -> io::Result<u8> {
+    let mut read = |into: &mut [u8]| match stream.read_exact(into) {
+        Err(e) if e.kind() == ErrorKind::UnexpectedEof => Err(invalid("ended too early")),
+        result => result,
+    };
+    let mut header = [0; 5];
+    read(&mut header)?;
+    let [kind, length @ ..] = header;
+    let length = u32::from_le_bytes(length) as usize;
+    if length > CONTENT_BYTES_MAX {
+        return Err(invalid("a record that is too long"));
+    }
+    content.resize(length, 0);
+    read(content).map(|()| kind)
+}
+
+/// Where the parts of a copy go.
+struct Places<'a> {
+    data_dir: &'a Path,
+    /// The folder for each link in `pg_tblspc`.
+    staged: BTreeMap<PathBuf, PathBuf>,
+    /// Folders with new entries.
+    folders: Vec<PathBuf>,
+}
+
+impl Places<'_> {
+    fn create(&mut self, folder: PathBuf) -> io::Result<()> {
+        fs::create_dir(&folder)?;
+        self.folders.push(folder);
+        Ok(())
+    }
+
+    fn of(&self, path: &str) -> io::Result<PathBuf> {
+        let path = Path::new(path);
+        let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
+        if !is_plain || !DATA.iter().any(|top| path.starts_with(top)) {
+            return Err(invalid("a file outside of the data"));
+        }
+        let mut staged = self.staged.iter();
+        let staged = staged.find_map(|(link, to)| Some(to.join(path.strip_prefix(link).ok()?)));
+        Ok(staged.unwrap_or_else(|| folder(self.data_dir).join(path)))
+    }
+
+    /// A tablespace goes to the location that its name has on this server, or else into the data
+    /// directory.
+    fn tablespace(&mut self, record: &str, own: &Tablespaces) -> io::Result<()> {
+        let parts = record.split_once(' ');
+        let parts = parts.and_then(|(oid, name)| Some((oid.parse::<u32>().ok()?, name)));
+        let (oid, name) = parts.ok_or_else(|| invalid("a tablespace without an OID"))?;
+        let link = |oid: u32| Path::new(TABLESPACES).join(oid.to_string());
+        let known = own.iter().find(|(_, own)| *own == name);
+        let location = match known.map(|(oid, _)| self.data_dir.join(link(*oid))) {
+            Some(own) if own.is_symlink() => own,
+            _ => self.spare_location()?,
+        };
+        let location = location.canonicalize()?;
+        // The link comes first, because the remains of an attempt are found by it.
+        symlink(&location, folder(self.data_dir).join(link(oid)))?;
+        found(fs::remove_dir_all(location.join(STAGED)))?;
+        self.create(location.join(STAGED))?;
+        self.staged.insert(link(oid), location.join(STAGED));
+        self.folders.push(location);
+        Ok(())
+    }
+
+    fn spare_location(&mut self) -> io::Result<PathBuf> {
+        let spare = self.data_dir.join(SPARE_TABLESPACES);
+        let mut number = 1;
+        while !list(&spare.join(number.to_string()))?.is_empty() {
+            number += 1;
+        }
+        let location = spare.join(number.to_string());
+        fs::create_dir_all(&location)?;
+        self.folders.extend([spare, self.data_dir.to_owned()]);
+        Ok(location)
+    }
+}

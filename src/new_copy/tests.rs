@@ -1,0 +1,207 @@
+use super::archive::{Packer, Tablespaces, unpack};
+use super::*;
+use crate::ids::{Gid, GroupId};
+use std::os::unix::fs::symlink;
+
+const SAME_MEMBER: Terms = Terms {
+    keeps_member: true,
+    keeps_common_tables: true,
+};
+
+/// A server in `own`, with its WAL and a tablespace beside it, and a provider in `other`.
+struct Servers(PathBuf);
+
+impl Servers {
+    fn new(test: &str) -> Servers {
+        let servers =
+            Servers(std::env::temp_dir().join(format!("pgr-{test}-{}", std::process::id())));
+        servers.write("18\n", "own/PG_VERSION other/PG_VERSION");
+        servers.write(
+            "old",
+            "own/global/pg_control own/global/1 own/base/5/1 own/base/16384/17000 wal/1",
+        );
+        servers.write(
+            "old",
+            "disk/PG_18_1/16384/1 own/pg_group/crashes own/pg_replslot/cdc/state",
+        );
+        servers.write(
+            "mine",
+            "own/pg_hba.conf own/pg_group/identity own/pg_group/log/1",
+        );
+        servers.write("mine", "disk/PG_17_1/9/1 wal/lost+found/1");
+        servers.write(
+            "new",
+            "other/global/pg_control other/base/5/2 other/pg_wal/2",
+        );
+        servers.write(
+            "new",
+            "other/pg_tblspc/30/PG_18_1/16384/2 other/pg_tblspc/31/PG_18_1/16384/3",
+        );
+        servers.write(
+            "theirs",
+            "other/pg_hba.conf other/pg_replslot/a/state other/base/pgsql_tmp/1",
+        );
+        let own = servers.own();
+        fs::create_dir(own.join(TABLESPACES)).unwrap();
+        symlink(servers.0.join("disk"), own.join("pg_tblspc/31")).unwrap();
+        symlink(servers.0.join("wal"), own.join(WAL)).unwrap();
+        for (dir, gid) in [("own", 1), ("other", 2)] {
+            let state = State {
+                group: GroupId(1),
+                name: "g".into(),
+                database: Oid(16384),
+                gid: Gid(gid),
+                features: 0,
+            };
+            state.write(&servers.0.join(dir)).unwrap();
+        }
+        servers
+    }
+
+    fn own(&self) -> PathBuf {
+        self.0.join("own")
+    }
+
+    fn write(&self, text: &str, files: &str) {
+        for path in files.split(' ').map(|file| self.0.join(file)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+    }
+
+    /// The files with this text that the server sees.
+    fn with(&self, text: &str) -> String {
+        let (mut paths, mut files) = (vec![self.own()], Vec::new());
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            } else if fs::read(&path).unwrap() == text.as_bytes() {
+                files.push(path.strip_prefix(self.own()).unwrap().display().to_string());
+            }
+        }
+        files.sort();
+        files.join(" ")
+    }
+
+    fn stream(&self, last_file: &str, result: Result<(), &str>) -> Vec<u8> {
+        let mut stream = Vec::new();
+        let mut packer = Packer {
+            data_dir: &self.0.join("other"),
+            out: &mut stream,
+        };
+        packer
+            .data(&[(30, "fast".into()), (31, "lacking".into())].into())
+            .unwrap();
+        packer.wal("2").unwrap();
+        packer.file(last_file, &mut &b"new"[..]).unwrap();
+        packer.finish(result).unwrap();
+        stream
+    }
+
+    fn unpack(&self, mut stream: &[u8]) -> io::Result<()> {
+        unpack(
+            &self.own(),
+            &Tablespaces::from([(31, "fast".into())]),
+            &mut stream,
+        )
+    }
+
+    fn copy(&self, terms: Terms) {
+        self.unpack(&self.stream("backup_label", Ok(()))).unwrap();
+        assert_eq!(adopt(&self.own()).unwrap(), Adoption::NoCopy);
+        complete(&self.own(), terms).unwrap();
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).unwrap();
+    }
+}
+
+#[test]
+fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
+    for crash in 0.. {
+        let servers = Servers::new("adoption");
+        let (own, mut steps) = (servers.own(), 0..crash);
+        servers.copy(SAME_MEMBER);
+        let done = adopt_by(&own, &mut || {
+            steps.next().map(drop).ok_or(io::Error::other("crash"))
+        });
+        if done.is_err() {
+            assert!(own.join(VERSION).exists() && own.join("global/pg_control").exists());
+            assert!(matches!(adopt(&own).unwrap(), Adoption::Done { .. }));
+        }
+        let new = "backup_label base/5/2 global/pg_control pg_group.tablespaces/1/PG_18_1/16384/3 \
+            pg_tblspc/30/PG_18_1/16384/2 pg_tblspc/31/PG_18_1/16384/3 pg_wal/2";
+        let mine = "pg_group/identity pg_group/log/1 pg_hba.conf pg_tblspc/30/PG_17_1/9/1 pg_wal/lost+found/1";
+        let found = ["new", "mine", "old", "theirs"].map(|text| servers.with(text));
+        assert_eq!(found, [new, mine, "", ""], "after {crash} steps");
+        assert_eq!(State::read(&own).unwrap().unwrap().gid, Gid(2));
+        assert!(is_fresh(&own) && servers.0.join("wal/2").exists());
+        assert_eq!(adopt(&own).unwrap(), Adoption::NoCopy);
+        if let Ok(done) = done {
+            assert_eq!(
+                done,
+                Adoption::Done {
+                    lost_slots: vec!["cdc".into()]
+                }
+            );
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_named_provider_replaces_the_member_and_common_databases() {
+    let servers = Servers::new("provider");
+    servers.write("old", "own/base/5/17000");
+    servers.copy(Terms::default());
+    adopt(&servers.own()).unwrap();
+    assert!(servers.with("old").is_empty() && !servers.with("mine").contains(DIR));
+}
+
+#[test]
+fn what_came_during_the_copy_is_kept() {
+    for (file, why) in [
+        (Some("own/base/17000/1"), "other databases"),
+        (Some("disk/PG_18_1/17000/1"), "other databases"),
+        (Some("own/base/5/17000"), "tables"),
+        (None, "left"),
+    ] {
+        let servers = Servers::new("obstacle");
+        servers.copy(SAME_MEMBER);
+        match file {
+            Some(file) => servers.write("old", file),
+            None => crate::group_file::remove(&servers.own()).unwrap(),
+        }
+        let adoption = adopt(&servers.own()).unwrap();
+        assert!(
+            matches!(adoption, Adoption::Refused(said) if said.contains(why)),
+            "{adoption:?}"
+        );
+        assert_eq!(servers.with("new"), "");
+        assert_eq!(
+            servers.with("old").split(' ').count(),
+            8 + file.iter().len()
+        );
+    }
+}
+
+#[test]
+fn a_stream_that_is_not_whole_or_leaves_the_copy_is_refused() {
+    let servers = Servers::new("stream");
+    let (whole, old) = (servers.stream("backup_label", Ok(())), servers.with("old"));
+    for (stream, why) in [
+        (whole[..whole.len() - 5].to_vec(), "too early"),
+        (servers.stream("backup_label", Err("no WAL")), "no WAL"),
+        (servers.stream("base/../../identity", Ok(())), "outside"),
+        (servers.stream("pg_hba.conf", Ok(())), "outside"),
+        (vec![0xff; 5], "too long"),
+    ] {
+        let error = servers.unpack(&stream).unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+        discard(&servers.own()).unwrap();
+        assert_eq!([servers.with("new"), servers.with("old")], ["", &old]);
+    }
+}

@@ -1,0 +1,108 @@
+/* What a member needs that can't apply a changeset, and one that gives it a copy. */
+#include "shim.h"
+
+#include "access/xlog.h"
+#include "access/xlog_internal.h"
+#include "access/xlogbackup.h"
+#include "miscadmin.h"
+#include "postmaster/bgworker.h"
+#include "postmaster/postmaster.h"
+#include "replication/slot.h"
+#include "storage/proc.h"
+#include "tcop/tcopprot.h"
+#include "utils/guc_tables.h"
+
+static BackupState backup;
+
+void
+pgr_shim_on_quit(void (*handler) (int))
+{
+	pqsignal(SIGQUIT, handler);
+}
+
+/* For a background worker that connects to no database. */
+void
+pgr_shim_take_signals(void)
+{
+	pqsignal(SIGTERM, die);
+	BackgroundWorkerUnblockSignals();
+}
+
+bool
+pgr_shim_restarts_after_crash(void)
+{
+	return restart_after_crash;
+}
+
+bool
+pgr_shim_is_provider_set(void)
+{
+	return find_option("replication_provider", false, true, LOG)->source != PGC_S_DEFAULT;
+}
+
+/* Like TerminateOtherDBBackends, which needs a user and refuses prepared transactions. */
+void
+pgr_shim_terminate_sessions(Oid database)
+{
+	for (int i = 0; i < MaxBackends; i++)
+	{
+		volatile PGPROC *proc = GetPGProcByNumber(i);
+		int			pid = proc->pid;
+
+		if (pid != 0 && proc->databaseId == database)
+			(void) kill(pid, SIGTERM);
+	}
+}
+
+static void
+backup_start(void)
+{
+	/* The slot keeps the WAL until this process ends. */
+	if (max_replication_slots > 0)
+	{
+		ReplicationSlotCreate(psprintf("pg_group_copy_%d", MyProcPid), false, RS_TEMPORARY,
+							  false, false, false);
+		ReplicationSlotReserveWal();
+	}
+	register_persistent_abort_backup_handler();
+	do_pg_backup_start("new copy for a member", true, NULL, &backup, makeStringInfo());
+}
+
+int
+pgr_shim_backup_start(ErrorData **edata)
+{
+	PGR_GUARD(edata, backup_start());
+}
+
+static char *
+backup_stop(void)
+{
+	do_pg_backup_stop(&backup, false);
+	return build_backup_content(&backup, false);
+}
+
+int
+pgr_shim_backup_stop(const char **label, ErrorData **edata)
+{
+	PGR_GUARD(edata, *label = backup_stop());
+}
+
+static const char *
+backup_segment(uint64 nth)
+{
+	static char name[MAXFNAMELEN];
+	XLogSegNo	first;
+	XLogSegNo	last;
+
+	XLByteToSeg(backup.startpoint, first, wal_segment_size);
+	XLByteToPrevSeg(backup.stoppoint, last, wal_segment_size);
+	CheckXLogRemoved(first, backup.stoptli);
+	XLogFileName(name, backup.stoptli, first + nth, wal_segment_size);
+	return first + nth <= last ? name : NULL;
+}
+
+int
+pgr_shim_backup_segment(uint64 nth, const char **name, ErrorData **edata)
+{
+	PGR_GUARD(edata, *name = backup_segment(nth));
+}

@@ -1,0 +1,107 @@
+//! The processes that read and write the files of a new copy, while the coordinators go on voting.
+
+use super::socket::ToCoordinator;
+use crate::coordinator::transfer::CHUNK_BYTES;
+use crate::new_copy::archive::{self, Packer, Tablespaces};
+use crate::new_copy::{self, TABLESPACES};
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::healing::{self, RECEIVER, SENDER};
+use crate::pg::{backend, latch, query, shmem, transaction};
+use crate::process::channel::control;
+use std::fs;
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+fn failed(error: io::Error) -> PgError {
+    PgError::new("58030", error.to_string())
+}
+
+fn connect_to_database() -> Result<()> {
+    backend::start_helper(control().database.load(Ordering::SeqCst))
+}
+
+/// Finds the names of tablespaces. A link without a name is what a crash has left.
+fn named(oids: Vec<u32>) -> Result<Tablespaces> {
+    let mut tablespaces = Tablespaces::new();
+    for oid in oids {
+        transaction::begin()?;
+        let name = query::first(&format!(
+            "SELECT spcname FROM pg_tablespace WHERE oid = {oid}"
+        ))?;
+        transaction::commit()?;
+        tablespaces.insert(oid, name.unwrap_or_default());
+    }
+    Ok(tablespaces)
+}
+
+/// Main function of the process that sends a base backup of this server.
+pub fn sender() -> Result<()> {
+    guard::install_panic_hook();
+    let socket = ToCoordinator::connect(SENDER).map_err(failed)?;
+    connect_to_database()?;
+    let mut packer = Packer {
+        data_dir: Path::new(shmem::DATA_DIR),
+        out: BufWriter::with_capacity(CHUNK_BYTES, socket),
+    };
+    let sent = send(&mut packer);
+    let reason = sent.as_ref().err().map(PgError::message);
+    let finished = packer.finish(reason.as_deref().map_or(Ok(()), Err));
+    sent.and(finished.map_err(failed))
+}
+
+fn send(packer: &mut Packer<impl Write>) -> Result<()> {
+    let last_change = || {
+        fs::metadata(TABLESPACES)
+            .and_then(|m| m.modified())
+            .map_err(failed)
+    };
+    let before = last_change()?;
+    let tablespaces = named(new_copy::tablespaces(packer.data_dir).map_err(failed)?)?;
+    healing::backup_start()?;
+    packer.data(&tablespaces).map_err(failed)?;
+    latch::fail_point(c"replication-copy-send")?;
+    let label = healing::backup_stop()?;
+    // Redo of CREATE TABLESPACE would use this server's location on the other one.
+    if last_change()? != before {
+        return Err(PgError::new(
+            "55000",
+            "a tablespace was created or dropped meanwhile",
+        ));
+    }
+    let mut nth = 0;
+    while let Some(segment) = healing::backup_segment(nth)? {
+        packer.wal(&segment).map_err(failed)?;
+        nth += 1;
+    }
+    packer
+        .file("backup_label", &mut label.as_bytes())
+        .map_err(failed)
+}
+
+/// Main function of the process that stores a copy. It answers with one line, which is empty if
+/// the copy is whole.
+pub fn receiver() -> Result<()> {
+    guard::install_panic_hook();
+    let data_dir = Path::new(shmem::DATA_DIR);
+    let socket = ToCoordinator::connect(RECEIVER).map_err(failed)?;
+    let oids = new_copy::tablespaces(data_dir).map_err(failed)?;
+    // The database may be damaged, so the process enters it only for names.
+    match oids.is_empty() {
+        true => healing::take_signals(),
+        false => connect_to_database()?,
+    }
+    let own = named(oids)?;
+    let mut stream = BufReader::with_capacity(CHUNK_BYTES, socket);
+    // Only a process that the coordinator has accepted gets bytes.
+    stream.fill_buf().map_err(failed)?;
+    let stored = new_copy::lock(data_dir).and_then(|_lock| {
+        new_copy::discard(data_dir)?;
+        let stored = archive::unpack(data_dir, &own, &mut stream);
+        stored.or_else(|error| new_copy::discard(data_dir).and(Err(error)))
+    });
+    let answer = stored.err().map_or_else(String::new, |e| e.to_string());
+    // If the coordinator does not listen any more, it has logged the reason.
+    let _ = writeln!(stream.get_mut(), "{answer}");
+    Ok(())
+}
