@@ -13,10 +13,13 @@ const CATALOGS: &str = "
 SELECT c.relname::text,
        string_agg(quote_ident(a.attname) || CASE WHEN role.is_array THEN '::regrole[]' WHEN role.is_array IS NULL THEN '' ELSE '::regrole' END,
                   ', ' ORDER BY a.attnum),
-       string_agg(quote_ident(a.attname), ', ') FILTER (WHERE a.atttypid = 'oid'::regtype AND role.is_array IS NULL)
+       string_agg(target.catalog || '::int8 << 32 | ' || quote_ident(a.attname) || '::int8', ', ') FILTER (WHERE a.atttypid = 'oid'::regtype)
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
      LEFT JOIN pg_get_catalog_foreign_keys() role
      ON role.fktable = c.oid AND role.fkcols = ARRAY[a.attname::text] AND role.pktable = 'pg_authid'::regclass
+     LEFT JOIN pg_get_catalog_foreign_keys() key ON key.fktable = c.oid AND key.fkcols = ARRAY[a.attname::text] AND key.pkcols = '{oid}',
+     LATERAL (SELECT CASE a.attname WHEN 'oid' THEN c.oid::text WHEN 'objid' THEN 'classid' WHEN 'refobjid' THEN 'refclassid'
+         WHEN 'objoid' THEN 'classoid' ELSE key.pktable::oid::text END) target(catalog)
 WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.relisshared
   AND c.relname NOT IN ('pg_statistic', 'pg_statistic_ext_data', 'pg_largeobject', 'pg_largeobject_metadata')
   AND c.relname || '.' || a.attname NOT IN
@@ -26,31 +29,32 @@ WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.
        'pg_attribute.atthasmissing', 'pg_attribute.attmissingval')
 GROUP BY 1 ORDER BY 1";
 
-/// OIDs of all temporary objects: schemas, what is in them, and what belongs to a relation there. An index
-/// that a failed REINDEX CONCURRENTLY has left belongs to its member, too.
+/// All temporary objects: schemas, what is in them, and what belongs to a relation there. An index
+/// that a failed REINDEX CONCURRENTLY has left belongs to its member, too. Each is one number of its catalog and its
+/// OID, because a replicated object in another catalog may have the same OID.
 const TEMPORARY: &str = "
 schema AS MATERIALIZED (SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_(toast_)?temp_'),
 relation AS MATERIALIZED (SELECT oid FROM pg_class WHERE relnamespace IN (TABLE schema)
     UNION ALL SELECT oid FROM pg_class JOIN pg_index ON indexrelid = oid WHERE relname ~ '_cc(new|old)' AND NOT indisvalid AND NOT indcheckxmin),
-temporary(oids) AS MATERIALIZED (SELECT coalesce(array_agg(oid), '{}') FROM (
-    TABLE schema UNION ALL TABLE relation
-    UNION ALL SELECT oid FROM pg_type WHERE typnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_proc WHERE pronamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_constraint WHERE connamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_operator WHERE oprnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_opclass WHERE opcnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_opfamily WHERE opfnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_collation WHERE collnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_conversion WHERE connamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_statistic_ext WHERE stxnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_ts_config WHERE cfgnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_ts_dict WHERE dictnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_ts_parser WHERE prsnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_ts_template WHERE tmplnamespace IN (TABLE schema)
-    UNION ALL SELECT oid FROM pg_attrdef WHERE adrelid IN (TABLE relation)
-    UNION ALL SELECT oid FROM pg_trigger WHERE tgrelid IN (TABLE relation)
-    UNION ALL SELECT oid FROM pg_rewrite WHERE ev_class IN (TABLE relation)
-    UNION ALL SELECT oid FROM pg_policy WHERE polrelid IN (TABLE relation)) o)";
+temporary(oids) AS MATERIALIZED (SELECT coalesce(array_agg(catalog::int8 << 32 | oid::int8), '{}') FROM (
+    SELECT 'pg_namespace'::regclass::oid AS catalog, oid FROM schema UNION ALL SELECT 'pg_class'::regclass::oid, oid FROM relation
+    UNION ALL SELECT tableoid, oid FROM pg_type WHERE typnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_proc WHERE pronamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_constraint WHERE connamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_operator WHERE oprnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_opclass WHERE opcnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_opfamily WHERE opfnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_collation WHERE collnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_conversion WHERE connamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_statistic_ext WHERE stxnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_config WHERE cfgnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_dict WHERE dictnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_parser WHERE prsnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_template WHERE tmplnamespace IN (TABLE schema)
+    UNION ALL SELECT tableoid, oid FROM pg_attrdef WHERE adrelid IN (TABLE relation)
+    UNION ALL SELECT tableoid, oid FROM pg_trigger WHERE tgrelid IN (TABLE relation)
+    UNION ALL SELECT tableoid, oid FROM pg_rewrite WHERE ev_class IN (TABLE relation)
+    UNION ALL SELECT tableoid, oid FROM pg_policy WHERE polrelid IN (TABLE relation)) o)";
 
 /// Who may use the database, and how. Its OID and its XID horizons belong to each server.
 const DATABASE: &str = "SELECT datdba::regrole, datconnlimit, datallowconn, datistemplate,
@@ -98,7 +102,7 @@ fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Catalog>, Err
         let (name, columns): (String, &str) = (row.get(0), row.get(1));
         let objects = row.get::<_, Option<&str>>(2).unwrap_or_default();
         let rows = format!(
-            "SELECT {columns} FROM {name}, temporary WHERE NOT ARRAY[{objects}]::oid[] && oids"
+            "SELECT {columns} FROM {name}, temporary WHERE NOT ARRAY[{objects}]::int8[] && oids"
         );
         Catalog { name, rows }
     };
