@@ -2,6 +2,13 @@
 //! See `README.md`.
 
 mod differences;
+#[path = "../random/members/mod.rs"]
+#[allow(dead_code)]
+mod members;
+mod others;
+#[path = "../sim/rng.rs"]
+#[allow(dead_code)]
+mod rng;
 mod suites;
 #[path = "../group/support.rs"]
 #[allow(dead_code)]
@@ -10,6 +17,9 @@ mod support;
 mod wanted;
 
 use differences::Differences;
+use members::{accept, checks};
+use others::Others;
+use postgres_r::local_group::Server;
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -24,14 +34,6 @@ const SETTINGS: &str = "ALTER DATABASE regression SET lc_messages TO 'C';
     ALTER DATABASE regression SET bytea_output TO 'hex';
     ALTER DATABASE regression SET timezone_abbreviations TO 'Default';";
 
-/// What no script may cause on any member.
-const CRASHES: [&str; 4] = [
-    "TRAP: ",
-    "PANIC: ",
-    "was terminated by signal",
-    "panicked at",
-];
-
 fn main() {
     let name = std::env::var("PGR_SUITE").unwrap_or_else(|_| "core".to_owned());
     let member =
@@ -39,11 +41,11 @@ fn main() {
     let accepts = std::env::var_os("PGR_ACCEPT").is_some();
     let mut suite = Suite::find(&name, &tree("PGR_SOURCE", "build/src"));
     let is_wanted = wanted::names();
-    let all = suite.schedule();
+    let all = suite.groups.clone();
     suite.keep(&is_wanted);
-    let is_whole = suite.schedule() == all;
+    let is_whole = suite.groups == all;
 
-    let mut options = support::options(3);
+    let mut options = support::options(2);
     options.database = "regression".to_owned();
     options
         .configuration
@@ -54,8 +56,17 @@ fn main() {
     if name == "postgres_fdw" {
         (options.configuration).push_str("unix_socket_directories = '/tmp'\n");
     }
-    let group = support::group_with("core-regress", options, SETTINGS);
-    let run = Run::new(&suite, &group, member);
+    let mut group = support::group_with("core-regress", options.clone(), SETTINGS);
+    accept::add_member(&mut group, &options.configuration).unwrap_or_else(|e| panic!("{e}"));
+    let seed = std::env::var("SEED").map_or(1, |s| s.parse().expect("SEED is a number"));
+    let mut others = Others::new(&group, member, seed);
+    let mut run = Run::new(&suite, &group);
+    for scripts in &suite.groups {
+        run.add(scripts, &suite, group.member(member).expect("member"));
+        others
+            .add_past()
+            .unwrap_or_else(|e| panic!("after {scripts:?}: {e}"));
+    }
 
     let mut listed = Differences::of(&name);
     let mut failed = 0;
@@ -78,7 +89,23 @@ fn main() {
             }
         }
     }
-    println!("1..{}", suite.groups.iter().flatten().count());
+    group.execute(member, checks::SETUP);
+    group
+        .wait_in_step(support::PATIENCE)
+        .unwrap_or_else(|e| panic!("{e}"));
+    let mut number = suite.groups.iter().flatten().count();
+    for (name, check) in checks::ALL {
+        number += 1;
+        match check(&group) {
+            Ok(()) => println!("ok {number} - afterwards: {name}"),
+            Err(fault) => {
+                failed += 1;
+                println!("not ok {number} - afterwards: {name}");
+                fault.lines().for_each(|line| println!("# {line}"));
+            }
+        }
+    }
+    println!("1..{number}");
     if is_whole {
         assert!(
             listed.left().is_empty(),
@@ -86,15 +113,6 @@ fn main() {
             listed.left()
         );
     }
-    for server in &group.servers {
-        let log = std::fs::read_to_string(&server.log).expect("the log of a member");
-        let crash = log
-            .lines()
-            .find(|line| CRASHES.iter().any(|c| line.contains(c)));
-        assert_eq!(crash, None, "member {}", server.number);
-    }
-    let rows = group.assert_identical();
-    println!("# {rows} rows are the same on all members");
     assert_eq!(failed, 0, "of {name}");
 }
 
@@ -108,14 +126,16 @@ fn tree(variable: &str, default: &str) -> PathBuf {
 
 /// What pg_regress said.
 struct Run {
+    /// The folder in which it runs.
+    output: PathBuf,
     /// Whether the output of each script was as expected.
     ended: BTreeMap<String, bool>,
     differences: BTreeMap<String, String>,
 }
 
 impl Run {
-    fn new(suite: &Suite, group: &TestGroup, member: usize) -> Run {
-        let server = group.member(member).expect("member");
+    fn new(suite: &Suite, group: &TestGroup) -> Run {
+        let server = &group.servers[0];
         let output = group.dir.join("regress");
         // Scripts have both the client and the server write files.
         for folder in ["", "results", "testtablespace"].map(|f| output.join(f)) {
@@ -127,12 +147,22 @@ impl Run {
         }
         // Scripts of modules name it without a path.
         symlink(suite.folder.join("data"), output.join("data")).expect("a new link");
+        Run {
+            output,
+            ended: BTreeMap::new(),
+            differences: BTreeMap::new(),
+        }
+    }
+
+    /// Runs scripts at the same time.
+    fn add(&mut self, scripts: &[String], suite: &Suite, server: &Server) {
+        let output = &self.output;
         let schedule = output.join("schedule");
-        std::fs::write(&schedule, suite.schedule()).expect("the schedule");
+        std::fs::write(&schedule, format!("test: {}\n", scripts.join(" "))).expect("the schedule");
         let library = tree("PGR_OBJECTS", "build/obj-check").join("src/test/regress");
         let pg_regress = "../lib/postgresql/pgxs/src/test/regress/pg_regress";
         let said = (server.account)
-            .command(server.bin.join(pg_regress), &output)
+            .command(server.bin.join(pg_regress), output)
             .args([
                 "--use-existing",
                 "--dbname=regression",
@@ -144,7 +174,7 @@ impl Run {
             .arg(folder("dlpath", &library))
             .arg(folder("inputdir", &suite.folder))
             .arg(folder("expecteddir", &suite.folder))
-            .arg(folder("outputdir", &output))
+            .arg(folder("outputdir", output))
             .arg(folder("schedule", &schedule))
             .env("PG_REGRESS_DIFF_OPTS", "-U0")
             .output()
@@ -153,10 +183,8 @@ impl Run {
         let ended: BTreeMap<_, _> = said.lines().filter_map(outcome).collect();
         assert!(!ended.is_empty(), "{said}");
         let diffs = std::fs::read_to_string(output.join("regression.diffs")).unwrap_or_default();
-        Run {
-            ended,
-            differences: differences::parse(&diffs),
-        }
+        self.ended.extend(ended);
+        self.differences.extend(differences::parse(&diffs));
     }
 }
 

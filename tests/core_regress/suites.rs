@@ -53,15 +53,6 @@ impl Suite {
         }
         self.groups.retain(|group| !group.is_empty());
     }
-
-    /// The scripts in pg_regress's form.
-    pub fn schedule(&self) -> String {
-        let lines = self
-            .groups
-            .iter()
-            .map(|g| format!("test: {}\n", g.join(" ")));
-        lines.collect()
-    }
 }
 
 fn words(text: &str) -> Vec<String> {
