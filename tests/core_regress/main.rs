@@ -57,7 +57,7 @@ fn main() {
         (options.configuration).push_str("unix_socket_directories = '/tmp'\n");
     }
     let mut group = support::group_with("core-regress", options.clone(), SETTINGS);
-    accept::add_member(&mut group, &options.configuration).unwrap_or_else(|e| panic!("{e}"));
+    accept::add_member(&mut group, &options.configuration, &[]).unwrap_or_else(|e| panic!("{e}"));
     let seed = std::env::var("SEED").map_or(1, |s| s.parse().expect("SEED is a number"));
     let mut others = Others::new(&group, member, seed);
     let mut run = Run::new(&suite, &group);

@@ -10,6 +10,8 @@ const REFUSALS: &[(&str, &str)] = &[
     ("0A000", "depend on a temporary object"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
     ("0A000", "unlogged"),
+    // Member 3 has another OID for this role, so no row may hold it (docs/sql.md).
+    ("0A000", "kept_b"),
     // What START REPLICATION refuses.
     ("0A000", "access method"),
     ("0A000", "transition table"),
@@ -19,6 +21,7 @@ const REFUSALS: &[(&str, &str)] = &[
     ("2BP01", "past_"),
     ("0A000", "past_"),
     ("0A000", "of other sessions"),
+    ("0A000", "REINDEX CONCURRENTLY has left it behind"),
     ("23", "_ccnew"),
     ("23", "_ccold"),
 ];

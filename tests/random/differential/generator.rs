@@ -85,7 +85,17 @@ impl Generator {
             let template = self.alone.draw(rng);
             let line = self.filler.fill(&template, &mut self.session)?;
             self.run(&line);
-            vec![line]
+            let mut statements = vec![line.clone()];
+            for index in self.ambiguous_indexes(&line) {
+                if index
+                    .rsplit('.')
+                    .next()
+                    .is_some_and(|name| line.contains(&format!(" {name} ON")))
+                {
+                    self.add(&mut statements, &format!("DROP INDEX {index}"));
+                }
+            }
+            vec![statements.join(SEPARATOR)]
         } else {
             self.transaction()
         };
@@ -149,12 +159,24 @@ impl Generator {
             return None;
         }
         let line = self.filler.fill(&template, &mut self.session)?;
-        if self.run(&["SAVEPOINT attempt", &line, "RELEASE attempt"].join(SEPARATOR)) {
+        let succeeds = self.run(&["SAVEPOINT attempt", &line].join(SEPARATOR));
+        if succeeds && self.ambiguous_indexes(&line).is_empty() {
+            self.run("RELEASE attempt");
             return Some(line);
         }
         assert!(self.run("ROLLBACK TO attempt; RELEASE attempt"), "{line}");
         let guarded = ["SAVEPOINT attempt", &line, "ROLLBACK TO attempt"].join(SEPARATOR);
-        self.filler.rng.per_mille(100).then_some(guarded)
+        (!succeeds && self.filler.rng.per_mille(100)).then_some(guarded)
+    }
+
+    /// The indexes that make results depend on the order of OIDs, now that this line has run.
+    fn ambiguous_indexes(&mut self, line: &str) -> Vec<String> {
+        if !line.contains("CREATE") && !line.contains("ALTER TABLE") {
+            return Vec::new();
+        }
+        self.session
+            .rows("SELECT harness.ambiguous_indexes()")
+            .unwrap_or_else(|e| panic!("{e}"))
     }
 
     fn add(&mut self, lines: &mut Vec<String>, line: &str) {

@@ -34,7 +34,7 @@ BEGIN
         WHEN t.typtype = 'e' THEN format('(enum_range(NULL::%s))[1 + g %% 3]', type)
         WHEN t.typtype = 'c' THEN (SELECT format('ROW(%s)', string_agg(harness.value(atttypid), ', ' ORDER BY attnum))
             FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped)
-        WHEN t.typname = 'regrole' THEN $e$CASE g % 2 WHEN 0 THEN 'kept_a' ELSE 'kept_b' END$e$
+        WHEN t.typname = 'regrole' THEN $e$CASE g % 50 WHEN 49 THEN 'kept_b' ELSE 'kept_a' END$e$
         WHEN t.typname = 'regclass' THEN $e$'harness.audit'$e$
         WHEN t.typname = 'bool' THEN 'g % 2 = 0'
         WHEN t.typname = 'timestamptz' THEN 'to_timestamp(g)'
@@ -131,4 +131,14 @@ BEGIN
         EXECUTE format('INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %2$s FROM unnest(%3$L::%1$s[])', c.t, names, tables ->> c.t::text);
         UPDATE pg_class SET (relchecks, relhasrules, relhastriggers) = (c.relchecks, c.relhasrules, c.relhastriggers) WHERE oid = c.t;
     END LOOP;
+END $$;
+
+-- Indexes among which PostgreSQL chooses by the order of OIDs: for a numbered name, a foreign key, or a partitioned index.
+-- Each member counts OIDs by itself, so in a group that is not the order of creation.
+CREATE FUNCTION harness.ambiguous_indexes() RETURNS SETOF regclass LANGUAGE plpgsql AS $$ BEGIN
+    RETURN QUERY SELECT oid::regclass FROM pg_class WHERE oid >= 16384 AND relname ~ '_(idx|key|excl)\d+$';
+    RETURN QUERY SELECT unnest(twins)::regclass FROM (
+        SELECT array_agg(indexrelid) AS twins, bool_or(relispartition) AS is_attached FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+        WHERE c.oid >= 16384 GROUP BY indrelid, indkey::text, indclass, indisunique, indpred IS NULL HAVING count(*) > 1) i
+    WHERE is_attached OR EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND conindid = ANY (twins));
 END $$;

@@ -50,7 +50,11 @@ impl Servers {
     pub fn group() -> Servers {
         let options = options(MEMBERS - 1);
         let mut group = support::group_with("differential", options.clone(), &fixture());
-        must(accept::add_member(&mut group, &options.configuration));
+        must(accept::add_member(
+            &mut group,
+            &options.configuration,
+            &["r1", "r2", "kept_b"],
+        ));
         must(group.servers[1].configure("wal_level = logical\n"));
         Servers::save(group)
     }

@@ -3,8 +3,9 @@
 use crate::support::{PATIENCE, TestGroup};
 use postgres_r::local_group::{Result, Server};
 
-/// Adds such a member, with these lines in its configuration.
-pub fn add_member(group: &mut TestGroup, configuration: &str) -> Result<()> {
+/// Adds such a member, with these lines in its configuration. The server creates these roles for itself first, so they have
+/// other OIDs than in the group.
+pub fn add_member(group: &mut TestGroup, configuration: &str, roles: &[&str]) -> Result<()> {
     let (provider, number) = (group.member(1)?.clone(), group.servers.len() + 1);
     let server = Server {
         number,
@@ -26,9 +27,14 @@ pub fn add_member(group: &mut TestGroup, configuration: &str) -> Result<()> {
     ))?;
     server.start(PATIENCE)?;
     let (database, name) = (&group.database, &group.group);
-    // These roles take the OIDs that the other members have for the database and their first role.
-    let roles = "CREATE ROLE past_clerk; CREATE ROLE past_boss";
-    server.execute("postgres", "creating roles", roles)?;
+    // The first role takes the OID that the database has on the other members.
+    for role in ["past_role"].iter().chain(roles) {
+        server.execute(
+            "postgres",
+            "creating a role",
+            &format!("CREATE ROLE {role}"),
+        )?;
+    }
     let create = format!("CREATE DATABASE {database} TEMPLATE template0 STRATEGY file_copy");
     server.execute("postgres", "creating the database", &create)?;
     let accept = format!("ALTER DATABASE {database} ACCEPT REPLICATION FROM GROUP {name}");

@@ -16,7 +16,7 @@ INSERT INTO {table} (id) SELECT DISTINCT id FROM {other_table} WHERE {some} ON C
 COPY {table} TO '/dev/null'
 8* TRUNCATE {{table}|{table}|ONLY {table}|{table}, {other_table}} {|RESTART IDENTITY} {cascade}
 3* SELECT {readable} FROM {table} WHERE {some}
-4* SET LOCAL enable_seqscan = {on|off} ;; SELECT id FROM {table}, (SELECT {1..40}) x(g) WHERE {column} {=|>} {value}
+4* SET LOCAL enable_seqscan = {on|off} ;; SELECT id FROM {table}, (SELECT {1..40}) x(g) WHERE {column} {=|<>} {value}
 SELECT id FROM {table} WHERE {some} FOR {UPDATE|NO KEY UPDATE|SHARE|KEY SHARE}
 LOCK TABLE {table} IN {ACCESS SHARE|ROW EXCLUSIVE|SHARE|EXCLUSIVE|ACCESS EXCLUSIVE} MODE
 SET CONSTRAINTS ALL {DEFERRED|IMMEDIATE}
