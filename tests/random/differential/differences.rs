@@ -20,6 +20,8 @@ const REFUSALS: &[(&str, &str)] = &[
     // The member's own past is in the way, as it would be on one server.
     ("2BP01", "past_"),
     ("0A000", "past_"),
+    ("22023", "past_"),
+    ("42", "past_"),
     ("0A000", "of other sessions"),
     ("0A000", "REINDEX CONCURRENTLY has left it behind"),
     ("23", "_ccnew"),

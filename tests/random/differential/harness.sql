@@ -83,7 +83,8 @@ DECLARE
     violated text;
 BEGIN
     FOR t IN TABLE harness.unlogged LOOP
-        EXECUTE format($q$SELECT concat_ws('|', %s, %L, count(*), coalesce(sum(hashtext(ROW(%s)::text)), 0) %s),
+        EXECUTE format($q$SELECT concat_ws('|', %s, %L, coalesce(string_agg(coalesce(id, -1)::text, ' ' ORDER BY id), ''),
+                coalesce(sum(hashtext(ROW(%s)::text)), 0) %s),
                 min(CASE WHEN false THEN '' %s END) FROM ONLY %s own$q$,
             t::oid, t, harness.readable(t),
             (SELECT string_agg(format($q$, '%s %s', coalesce(sum(hashtext(%1$s::text)), 0)$q$, attname, atttypid), '')

@@ -94,6 +94,7 @@ struct Run<'a> {
     members: Vec<Side>,
     pasts: Vec<Past>,
     reference: Side,
+    baselines: unlogged::Baselines,
     counts: Counts,
     steps: usize,
     phase: &'static str,
@@ -117,6 +118,7 @@ impl<'a> Run<'a> {
                 .map(|s| Past::new(s, DATABASE))
                 .collect(),
             reference: side(reference.first()),
+            baselines: unlogged::Baselines::default(),
             counts: Counts::default(),
             steps: 0,
             phase: STEPS,
@@ -195,6 +197,7 @@ impl<'a> Run<'a> {
             ("the reference", &expected),
             (step.member, &unlogged::digests(&after)),
         )?;
+        let mut others = Vec::new();
         for (n, side) in self
             .members
             .iter_mut()
@@ -202,8 +205,11 @@ impl<'a> Run<'a> {
             .filter(|(n, _)| *n != origin)
         {
             let (own, origin) = ([&before[n], &side.unlogged], [&before[origin], &after]);
-            unlogged::check_kept(step, own, origin, &mut side.observer)?;
+            self.baselines
+                .check_kept(step, own, origin, &mut side.observer)?;
+            others.push(&side.unlogged);
         }
+        self.baselines.update(step, &others);
         self.members[origin].unlogged = after;
         Ok(())
     }
