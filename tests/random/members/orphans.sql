@@ -22,7 +22,8 @@ BEGIN
     FOR k IN SELECT source, class::regclass, array_agg(DISTINCT object) AS objects FROM (
         SELECT 'pg_depend', classid, objid FROM pg_depend
         UNION ALL SELECT 'pg_depend', refclassid, refobjid FROM pg_depend
-        UNION ALL SELECT 'pg_description', classoid, objoid FROM pg_description
+        -- PostgreSQL's DROP SUBSCRIPTION leaves the comment behind.
+        UNION ALL SELECT 'pg_description', classoid, objoid FROM pg_description WHERE classoid <> 'pg_subscription'::regclass
         UNION ALL SELECT 'pg_init_privs', classoid, objoid FROM pg_init_privs
         UNION ALL SELECT 'pg_seclabel', classoid, objoid FROM pg_seclabel
         UNION ALL SELECT 'pg_shdescription', classoid, objoid FROM pg_shdescription
