@@ -7,7 +7,6 @@ const REFUSALS: &[(&str, &str)] = &[
     // docs/refused.md
     ("0A000", "cannot PREPARE a transaction that has"),
     ("0A000", "cannot change foreign table"),
-    ("0A000", "depend on a temporary object"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
     ("0A000", "unlogged"),
     // Member 3 has another OID for this role, so no row may hold it (docs/sql.md).
@@ -29,8 +28,22 @@ const REFUSALS: &[(&str, &str)] = &[
 ];
 
 /// Whether the error is one of those. The reference then does not run the statement.
-pub fn is_refusal(error: &SqlError) -> bool {
+pub fn is_refusal(statement: &str, error: &SqlError) -> bool {
+    if error.text.contains("depend on a temporary object") {
+        return statement.starts_with("ALTER TABLE") && statement.contains("pg_temp.");
+    }
     (REFUSALS.iter()).any(|(code, text)| error.code.starts_with(code) && error.text.contains(text))
+}
+
+/// The unique index that another member could not build from its rows. That is right only for an unlogged table.
+pub fn unbuilt_index(error: &SqlError) -> Option<&str> {
+    let name = error
+        .text
+        .split_once("could not build index \"")?
+        .1
+        .split('"')
+        .next();
+    name.filter(|_| error.code == "55000" && error.text.contains("(23505)"))
 }
 
 /// Whether a member and the reference gave the same answer.

@@ -219,7 +219,24 @@ impl<'a> Run<'a> {
         if self.shows {
             crate::comment(&format!("on {member}: {statement}\n    {}", describe(&own)));
         }
-        if own.as_ref().is_err_and(differences::is_refusal) {
+        if let Some(name) = own.as_ref().err().and_then(differences::unbuilt_index) {
+            let find = format!(
+                "SELECT oid::regclass FROM pg_class WHERE relname = '{name}' AND relpersistence = 'u'"
+            );
+            let observer = &mut self.members[member - 1].observer;
+            if let Some(index) = observer.rows(&find)?.first() {
+                self.counts.refused += 1;
+                // The group keeps an invalid index, which the reference can't be made to have.
+                // Event triggers have committed their rows with the first part of the statement.
+                let sql = format!("DROP INDEX IF EXISTS {index}; DELETE FROM harness.audit");
+                observer.rows(&sql)?;
+                return self.reference.observer.rows(&sql).map(drop);
+            }
+        }
+        if own
+            .as_ref()
+            .is_err_and(|e| differences::is_refusal(statement, e))
+        {
             self.counts.refused += 1;
             // The reference's transaction must end up in the same state.
             let ends = statement == "COMMIT" || statement.starts_with("PREPARE TRANSACTION");
