@@ -10,6 +10,7 @@
 use super::changeset;
 use super::helper::shown;
 use crate::capture::schema;
+use crate::capture::scope::{self, Scope};
 use crate::ids::{Gid, Oid};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::Unfinished;
@@ -124,6 +125,7 @@ pub fn main() -> Result<()> {
         latch::sleep_interruptible(Some(BUSY_PAUSE), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
     }
     rebuild::connect(database)?;
+    scope::replace(Scope::Local);
     // An error that ends the process lies in this memory when it is reported.
     let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr rebuild")?);
     answer_again(&memory)?;

@@ -95,7 +95,7 @@ impl<'t> Applier<'t> {
             return self.catalog(oid, fingerprint);
         }
         if self.schema.announced {
-            self.show_written()?;
+            self.before_rows()?;
         }
         let table = self.tables.get(oid)?;
         if table.fingerprint != fingerprint || table.attrs.len() != usize::from(natts) {
@@ -309,7 +309,10 @@ impl<'t> Applier<'t> {
     }
 
     /// To be called after the last entry.
-    pub fn finish(self) -> Result<()> {
+    pub fn finish(mut self) -> Result<()> {
+        if self.schema.announced {
+            self.finish_schema()?;
+        }
         self.tables.rest()?;
         self.tables.settle_files()
     }

@@ -3,33 +3,40 @@
 //! A schema change is applied when everything before it is visible, and nothing after it begins
 //! before it is committed. So its rows are here as the origin saw them.
 
+mod files;
+mod local_objects;
+mod unlogged;
+
 use super::rows::Applier;
 use super::set_aside::{self, Failed};
 use super::updates::Update;
 use super::{changeset, libraries};
+use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
-use crate::capture::schema::{FILE, is_statistics};
 use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, MemberId};
 use crate::imsg::index_builds::BuildError;
 use crate::limits::INDEX_BUILD_PAGES_MAX;
+use crate::pg::catalog::{self, Row};
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, File, Object, ServerObject};
 use crate::pg::tuple::{check, has_varwidth};
-use crate::pg::{rebuild, replorigin, sys};
+use crate::pg::{local, rebuild, replorigin, sys};
 use crate::process::channel::control;
 use crate::row::layout::Attrs;
 use crate::row::tuple::TupleBytes;
-use std::collections::{HashMap, HashSet};
+use files::Files;
+use local_objects::LocalObjects;
+use std::collections::HashSet;
 use std::ffi::CString;
 
 /// Columns of `pg_index`.
-const VALID: usize = sys::Anum_pg_index_indisvalid as usize - 1;
-const PRIMARY: usize = sys::Anum_pg_index_indisprimary as usize - 1;
-const REPLICA_IDENTITY: usize = sys::Anum_pg_index_indisreplident as usize - 1;
+const VALID: usize = column(sys::Anum_pg_index_indisvalid);
+const PRIMARY: usize = column(sys::Anum_pg_index_indisprimary);
+const REPLICA_IDENTITY: usize = column(sys::Anum_pg_index_indisreplident);
 
 /// What a helper remembers during a schema change.
 #[derive(Default)]
@@ -38,8 +45,10 @@ pub(super) struct SchemaChange {
     pub announced: bool,
     /// Columns of the catalog whose rows are being changed.
     columns: Attrs,
-    /// For files of the origin, the file that takes its place here.
-    files: HashMap<u32, File>,
+    /// Tables that were truncated since the last change of the schema.
+    pub truncated: HashSet<u32>,
+    files: Files,
+    local: LocalObjects,
     /// Roles and tablespaces that have another OID here.
     server_objects: Vec<ServerObject>,
     /// Relations that are being dropped.
@@ -49,9 +58,14 @@ pub(super) struct SchemaChange {
 }
 
 impl SchemaChange {
-    fn file(&self, file: u32) -> Result<File> {
-        let known = self.files.get(&file).copied();
-        known.ok_or_else(|| internal(format!("a schema change uses unknown file {file}")))
+    /// The file of this server for a row of `pg_class` with this identity and these values.
+    fn file_of(&mut self, identity: &Row, values: &Row) -> Result<File> {
+        if identity.catalog() != sys::RelationRelationId {
+            return Ok(File::default());
+        }
+        let relation = identity.number(sys::Anum_pg_class_oid);
+        self.files
+            .assign(relation, values.number(sys::Anum_pg_class_relfilenode))
     }
 
     /// The tablespace of this server for one of the origin; 0 if that is the database's.
@@ -74,6 +88,11 @@ fn may_differ(catalog: Handle) -> bool {
     relation::form(catalog).relisshared || is_statistics(relation::oid(catalog))
 }
 
+/// Whether an object that only this member has can have a unique key of this row.
+fn may_collide(catalog: Handle, row: &Row) -> bool {
+    row.object().is_some() && !relation::form(catalog).relisshared
+}
+
 fn check_found(catalog: u32, found: bool) -> Result<()> {
     if found {
         return Ok(());
@@ -91,7 +110,27 @@ impl Applier<'_> {
                 "a changeset changes the schema and does not say so",
             ));
         }
-        self.tables.replace_files()
+        self.tables.replace_files()?;
+        for table in self.schema.truncated.drain() {
+            catalog::parts(table)?
+                .into_iter()
+                .try_for_each(local::unpin)?;
+        }
+        Ok(())
+    }
+
+    /// Called before a schema change goes on with rows of a table.
+    pub(super) fn before_rows(&mut self) -> Result<()> {
+        self.show_written()?;
+        self.schema.files.repair_indexes()
+    }
+
+    /// Called when all entries of a schema change are applied.
+    pub(super) fn finish_schema(&mut self) -> Result<()> {
+        self.begin_schema()?;
+        self.show_written()?;
+        self.schema.files.finish()?;
+        self.schema.local.finish()
     }
 
     /// Begins entries about rows of a catalog.
@@ -115,6 +154,10 @@ impl Applier<'_> {
         oid: u32,
         change: impl FnOnce(&mut Self, Handle) -> Result<T>,
     ) -> Result<T> {
+        // TRUNCATE can come between two rows of one catalog.
+        if !self.schema.truncated.is_empty() {
+            self.begin_schema()?;
+        }
         let memory = self.memory;
         memory.reset();
         memory.within(|| {
@@ -136,24 +179,19 @@ impl Applier<'_> {
         Ok(buffer.form(catalog, row.natts, row.bitmap, row.data, varwidth))
     }
 
-    /// The file of this server for the relation that the row of `pg_class`, which was formed last,
-    /// describes. Its number is 0 if the relation has none.
-    fn file_of(&self, catalog: u32, row: &TupleBytes) -> Result<File> {
-        if catalog != sys::RelationRelationId {
-            return Ok(File::default());
-        }
-        let bytes = self.spans[FILE].of(row.data).and_then(|b| b.first_chunk());
-        match bytes.map_or(0, |bytes| u32::from_ne_bytes(*bytes)) {
-            0 => Ok(File::default()),
-            file => self.schema.file(file),
-        }
-    }
-
     /// Inserts a row into a catalog.
     pub(super) fn insert_into_catalog(&mut self, oid: u32, row: &TupleBytes) -> Result<()> {
         self.with_catalog(oid, |applier, catalog| {
             let tuple = applier.form(oid, row, 0)?;
-            let file = applier.file_of(oid, row)?;
+            let row = Row::of(catalog, tuple)?;
+            if may_collide(catalog, &row) {
+                applier
+                    .schema
+                    .local
+                    .make_room(&catalog::duplicates(catalog, None, tuple)?)?;
+            }
+            applier.schema.local.before_insert(&row)?;
+            let file = applier.schema.file_of(&row, &row)?;
             schema::insert(catalog, tuple, file, &applier.schema.server_objects)
         })?;
         if oid == sys::IndexRelationId {
@@ -169,10 +207,16 @@ impl Applier<'_> {
         let found = self.with_catalog(oid, |applier, catalog| {
             let identity = applier.form(oid, &update.identity, 0)?;
             let values = applier.form(oid, &update.new, 1)?;
-            let file = applier.file_of(oid, &update.new)?;
             let changed: Vec<bool> = (0..applier.schema.columns.len())
                 .map(|i| update.changed.has(i))
                 .collect();
+            let row = Row::of(catalog, identity)?;
+            if may_collide(catalog, &row) {
+                let duplicates = catalog::duplicates(catalog, Some((identity, &changed)), values)?;
+                applier.schema.local.make_room(&duplicates)?;
+            }
+            applier.schema.local.before_update(&row, &changed)?;
+            let file = applier.schema.file_of(&row, &Row::of(catalog, values)?)?;
             let known = &applier.schema.server_objects;
             let found = schema::update(catalog, identity, (values, &changed), file, known)?;
             Ok(found || may_differ(catalog))
@@ -197,7 +241,9 @@ impl Applier<'_> {
             && let Some(index) = update.identity.data.first_chunk()
         {
             self.show_written()?;
-            rebuild::build_now(u32::from_ne_bytes(*index))?;
+            let index = u32::from_ne_bytes(*index);
+            rebuild::build_now(index, false)?;
+            local::unpin(index)?;
         }
         Ok(())
     }
@@ -205,19 +251,25 @@ impl Applier<'_> {
     /// Deletes a row of a catalog.
     pub(super) fn delete_from_catalog(&mut self, oid: u32, identity: &TupleBytes) -> Result<()> {
         self.show_written()?;
-        // Columns go only with their relation. Its OID is the first column.
-        if oid == sys::AttributeRelationId
-            && let Some(relation) = identity.data.first_chunk()
-        {
-            let relation = u32::from_ne_bytes(*relation);
-            if self.schema.dropped.insert(relation) {
-                schema::forget_relation(relation)?;
-            }
-        }
         let found = self.with_catalog(oid, |applier, catalog| {
             let identity = applier.form(oid, identity, 0)?;
-            let found = schema::delete(catalog, identity, &applier.schema.server_objects)?;
-            Ok(found || may_differ(catalog))
+            let (row, change) = (Row::of(catalog, identity)?, &mut applier.schema);
+            // Columns go only with their relation.
+            let relation = row.number(sys::Anum_pg_attribute_attrelid);
+            if oid == sys::AttributeRelationId && change.dropped.insert(relation) {
+                change.local.before_drop(relation)?;
+                schema::forget_relation(relation)?;
+            } else if oid == sys::AuthIdRelationId {
+                change
+                    .local
+                    .before_drop_role(schema::server_object_oid(oid, row.raw_name())?)?;
+            } else if !relation::form(catalog).relisshared {
+                change.local.before_delete(&row)?;
+            }
+            let found = schema::delete(catalog, identity, &change.server_objects)?;
+            // The comment of a large object has gone with the entry that dropped the object.
+            let is_of_large_object = row.owners().any(|o| o.class == sys::LargeObjectRelationId);
+            Ok(found || may_differ(catalog) || is_of_large_object)
         })?;
         check_found(oid, found)
     }
@@ -240,7 +292,11 @@ impl Applier<'_> {
                 mode,
             } => {
                 let (class, oid) = (class.0, object.0);
-                schema::lock(Object { class, oid }, mode.into())
+                schema::lock(Object { class, oid }, mode.into())?;
+                if class == sys::RelationRelationId && u32::from(mode) == sys::AccessExclusiveLock {
+                    local::drop_leftovers(oid)?;
+                }
+                Ok(())
             }
             SchemaStep::CreateFile {
                 file,
@@ -248,29 +304,23 @@ impl Applier<'_> {
                 persistence,
             } => {
                 let tablespace = self.schema.tablespace(tablespace.0);
-                let here = schema::create_file(tablespace, persistence)?;
-                self.schema.files.insert(file, here);
-                Ok(())
+                self.schema.files.create(file, tablespace, persistence)
             }
             SchemaStep::HasFile { relation, file } => {
-                with_open(relation.0, sys::AccessShareLock, |rel| {
-                    let here = File::of(rel);
-                    self.schema.files.entry(file).or_insert(here);
+                with_open(relation.0, sys::AccessExclusiveLock, |rel| {
+                    self.schema.files.name(file, rel);
                     Ok(())
                 })
             }
             SchemaStep::DropFile { relation, file } => {
                 with_open(relation.0, sys::AccessExclusiveLock, |rel| {
-                    let here = File::of(rel);
-                    self.schema.files.entry(file).or_insert(here);
-                    schema::drop_file(rel)
+                    self.schema.files.remove(file, rel)
                 })
             }
-            SchemaStep::KeepFile { file } => schema::keep_file(self.schema.file(file)?),
+            SchemaStep::KeepFile { file } => self.schema.files.keep(file),
             SchemaStep::CopyFile { relation, file } => {
-                let to = self.schema.file(file)?;
                 with_open(relation.0, sys::AccessExclusiveLock, |rel| {
-                    schema::copy_file(rel, to)
+                    self.schema.files.copy(rel, file)
                 })
             }
             SchemaStep::BuildIndex {
@@ -280,7 +330,13 @@ impl Applier<'_> {
             } => with_open(table.0, sys::ShareLock, |table| {
                 with_open(index.0, sys::AccessExclusiveLock, |handle| {
                     let is_unbuilt = set_aside::is_unbuilt(index.0);
-                    if is_unbuilt || !again && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX {
+                    // Nothing would keep writers of an unlogged table from adding duplicates meanwhile.
+                    let form = relation::index_form(handle);
+                    let may_wait = relation::form(table).relpersistence as u8 == b'p'
+                        || !form.indisunique && !form.indisexclusion;
+                    if is_unbuilt
+                        || !again && may_wait && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
+                    {
                         if rebuild::set_aside(index.0)?.is_some() {
                             set_aside::leave_work();
                             return Ok(());
@@ -315,6 +371,26 @@ impl Applier<'_> {
             }
             SchemaStep::Invalidate { relation } => schema::invalidate(relation.0),
             SchemaStep::FindLibrary { task, name } => libraries::answer(task, name),
+            SchemaStep::AskRows {
+                table,
+                limit,
+                is_binding,
+            } => {
+                let question =
+                    changeset::current().ok_or_else(|| internal("a question has no GID"))?;
+                unlogged::answer(question, table.0, limit, is_binding)
+            }
+            SchemaStep::HasRows {
+                question,
+                member,
+                rows,
+                sum,
+            } => {
+                control()
+                    .unlogged
+                    .record(question, MemberId(member), [rows, sum]);
+                Ok(())
+            }
             SchemaStep::Answer {
                 task,
                 member,

@@ -75,6 +75,8 @@ impl Needs {
             SchemaStep::Answer { .. }
             | SchemaStep::IndexWanted { .. }
             | SchemaStep::FindLibrary { .. }
+            | SchemaStep::AskRows { .. }
+            | SchemaStep::HasRows { .. }
             | SchemaStep::Replorigin { .. } => self.has_lasting_effects = true,
             _ => {}
         }

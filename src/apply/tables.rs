@@ -207,6 +207,15 @@ impl Tables {
             .is_none_or(|k| k.table.locked_in != self.transaction)
         {
             relation::lock(oid, sys::RowExclusiveLock as i32)?;
+            // As in ExecOpenIndices(): who gives an index another file may lock only the index.
+            let indexes = self
+                .open
+                .get(&oid)
+                .into_iter()
+                .flat_map(|k| &k.table.indexes);
+            for index in indexes.take_while(|_| CHANGES.get() == self.changes_seen) {
+                relation::lock(relation::oid(index.handle), sys::RowExclusiveLock as i32)?;
+            }
             if CHANGES.get() != self.changes_seen {
                 // Tables that this transaction has used are locked, so they are opened again with
                 // the same definition.
@@ -357,8 +366,7 @@ impl Kept {
         }
         let mut indexes = Vec::new();
         for index in relation::indexes(handle)? {
-            // The transaction owns this lock. Later transactions lock only the table, which is
-            // enough to keep the index from being dropped.
+            // The transaction owns this lock.
             relation::lock(index, sys::RowExclusiveLock as i32)?;
             indexes.extend(keep(&|| relation::open(index, 0))?.map(|handle| (index, handle)));
         }

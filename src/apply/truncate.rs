@@ -25,6 +25,7 @@ impl Applier<'_> {
             self.fire_truncate(relations, When::Before)?;
         }
         heap::truncate(relations, options)?;
+        self.schema.truncated.extend(relations);
         self.catch_up()?;
         if has_triggers {
             self.fire_truncate(relations, When::After)?;

@@ -1,5 +1,6 @@
 //! Turns a change of a row into keys and an entry of the changeset.
 
+use super::catalog::{self, Change};
 use super::entries;
 use super::evaluate::{Evaluated, Evaluator};
 use super::read;
@@ -34,6 +35,7 @@ use crate::writeset::read_set::Detail;
 use crate::writeset::table_mode::{COMER, WRITER};
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -53,6 +55,16 @@ pub(super) struct Scratch {
     indexes: Writer,
     /// Context for values that PostgreSQL computes or detoasts.
     memory: Option<Context>,
+}
+
+impl Scratch {
+    /// Marks the columns whose bytes differ between the rows that `old` and `new` describe.
+    fn compare(&mut self, old: &[u8], new: &[u8]) {
+        let pairs = self.old.iter().zip(&self.new);
+        self.changed.clear();
+        self.changed
+            .extend(pairs.map(|(o, n)| o.of(old) != n.of(new)));
+    }
 }
 
 thread_local! {
@@ -79,13 +91,30 @@ pub(super) fn with_scratch<T>(f: impl FnOnce(&mut Scratch) -> Result<T>) -> Resu
     result
 }
 
+fn is_catalog(rel: Handle) -> bool {
+    relation::is_catalog(crate::pg::relation::oid(rel))
+}
+
+/// Whether this is a change of a catalog that belongs to this server.
+fn is_local(rel: Handle, change: Change) -> Result<bool> {
+    if !is_catalog(rel) {
+        return Ok(false);
+    }
+    with_scratch(|s| {
+        let changed = |old, new| {
+            let relation = relation::lookup(rel)?;
+            let (_, old) = whole(rel, &relation, old, &mut s.old)?;
+            let (_, new) = whole(rel, &relation, new, &mut s.new)?;
+            s.compare(old.data, new.data);
+            Ok(s.changed.clone())
+        };
+        Ok(!catalog::is_sent(rel, change, changed)?)
+    })
+}
+
 /// Returns the relation if its rows are captured, after adding the relation's key to the writeset.
 /// `new` says that all of its indexes get an entry.
 fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
-    let oid = crate::pg::relation::oid(rel);
-    if relation::is_catalog(oid) && !schema::is_captured() && !subscription::is_captured(oid) {
-        return Ok(None);
-    }
     let relation = relation::lookup(rel)?;
     match relation.kind {
         Kind::Ignored => return Ok(None),
@@ -163,11 +192,28 @@ pub fn insert_many(
     stored: impl Fn(usize) -> Tuple,
     original: impl Fn(usize) -> Result<Tuple>,
 ) -> Result<()> {
+    if !is_catalog(rel) {
+        return insert_rows(rel, 0..n, &stored, &original);
+    }
+    for i in 0..n {
+        if !is_local(rel, Change::Insert(stored(i)))? {
+            insert_rows(rel, i..i + 1, &stored, &original)?;
+        }
+    }
+    Ok(())
+}
+
+fn insert_rows(
+    rel: Handle,
+    rows: Range<usize>,
+    stored: impl Fn(usize) -> Tuple,
+    original: impl Fn(usize) -> Result<Tuple>,
+) -> Result<()> {
     let Some(relation) = begin(rel, true)? else {
         return Ok(());
     };
     let evaluator = Evaluator::new(rel, &relation)?;
-    for i in 0..n {
+    for i in rows {
         let evaluator = evaluator.as_ref();
         with_scratch(|s| insert_row(rel, &relation, evaluator, stored(i), || original(i), s))?;
     }
@@ -263,6 +309,9 @@ pub fn update(
     original: Tuple,
     key_intact: bool,
 ) -> Result<()> {
+    if is_local(rel, Change::Update(old, new))? {
+        return Ok(());
+    }
     let Some(relation) = begin(rel, false)? else {
         return Ok(());
     };
@@ -298,24 +347,12 @@ fn update_row(
     }
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
-    s.changed.clear();
-    s.changed.extend(
-        s.old
-            .iter()
-            .zip(&s.new)
-            .map(|(o, n)| o.of(old_row.data) != n.of(new_row.data)),
-    );
+    s.compare(old_row.data, new_row.data);
     if relation.oid == sys::SubscriptionRelRelationId {
         subscription::check_state((&s.old, old_row.data), (&s.new, new_row.data))?;
     }
-    if is_catalog && !schema::keep_replicated(relation.oid, &mut s.changed) {
+    if is_catalog && !catalog::keep_replicated(relation.oid, &mut s.changed) {
         return Ok(());
-    }
-    if relation.oid == sys::RelationRelationId && s.changed[schema::FILE] {
-        let number = |i: usize| s.old[i].of(old_row.data).and_then(|b| b.first_chunk());
-        if let (Some(oid), Some(file)) = (number(0), number(schema::FILE)) {
-            schema::had_file(u32::from_ne_bytes(*oid), u32::from_ne_bytes(*file))?;
-        }
     }
     s.changed_bits.clear();
     s.changed_bits.extend(s.changed.chunks(8).map(|eight| {
@@ -400,6 +437,9 @@ fn update_row(
 
 /// Captures a deleted row. `leaves` says that its new version is inserted into another partition.
 pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
+    if is_local(rel, Change::Delete(old))? {
+        return Ok(());
+    }
     let Some(relation) = begin(rel, false)? else {
         return Ok(());
     };

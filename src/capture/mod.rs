@@ -5,6 +5,8 @@ pub mod oid_share;
 pub mod savepoints;
 
 #[cfg(feature = "server")]
+pub mod catalog;
+#[cfg(feature = "server")]
 pub mod change;
 #[cfg(feature = "server")]
 pub mod entries;
@@ -13,9 +15,13 @@ pub mod evaluate;
 #[cfg(feature = "server")]
 pub mod large_object;
 #[cfg(feature = "server")]
+pub mod locality;
+#[cfg(feature = "server")]
 pub mod message;
 #[cfg(feature = "server")]
 pub mod notify;
+#[cfg(feature = "server")]
+pub mod obstacles;
 #[cfg(feature = "server")]
 pub mod prepare;
 #[cfg(feature = "server")]
@@ -29,6 +35,8 @@ pub mod row_hashes;
 #[cfg(feature = "server")]
 pub mod schema;
 #[cfg(feature = "server")]
+pub mod scope;
+#[cfg(feature = "server")]
 pub mod search;
 #[cfg(feature = "server")]
 pub mod subscription;
@@ -40,3 +48,5 @@ pub mod transaction;
 pub mod trigger;
 #[cfg(feature = "server")]
 pub mod truncate;
+#[cfg(feature = "server")]
+pub mod unlogged;

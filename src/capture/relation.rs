@@ -2,13 +2,14 @@
 
 use super::evaluate::Definitions;
 use super::savepoints::Place;
+use super::unlogged;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
+use crate::pg::local;
 use crate::pg::rebuild;
 use crate::pg::relation::{self, Column, Handle, HashProc};
-use crate::pg::schema::{self, Object};
 use crate::pg::search;
 use crate::pg::sys;
 use crate::pg::tuple;
@@ -38,7 +39,7 @@ pub enum Kind {
     Local,
     /// Unlogged table: likewise, but other sessions see its rows.
     Unlogged,
-    /// Catalog: its rows are captured while a statement changes the schema.
+    /// Catalog: `catalog.rs` decides which rows are captured.
     Catalog,
     /// Nothing is captured: TOAST tables, and relations without rows.
     Ignored,
@@ -404,10 +405,7 @@ fn build(rel: Handle) -> Result<Relation> {
             if index_form.indisready || is_new {
                 known.push(kin);
             } else if (index_form.indisunique || index_form.indisexclusion)
-                && !schema::is_temporary(Object {
-                    class: sys::RelationRelationId,
-                    oid: index,
-                })?
+                && !local::is_leftover(index)?
             {
                 let (index, is_new) = (relation::name(handle), rebuild::pages(handle)? == 0);
                 aside.push((kin, Aside { index, is_new }));
@@ -442,8 +440,12 @@ pub fn is_catalog(oid: u32) -> bool {
 #[must_use]
 pub fn takes_rows(rel: Handle) -> bool {
     // Changes of `pg_largeobject_metadata` travel by the names of roles, never as rows.
-    let oid = relation::oid(rel);
-    oid != METADATA && kind(oid, relation::form(rel)) == Kind::Replicated
+    let (oid, form) = (relation::oid(rel), relation::form(rel));
+    match kind(oid, form) {
+        Kind::Replicated => oid != METADATA,
+        Kind::Unlogged => form.relrewrite != 0,
+        _ => false,
+    }
 }
 
 /// Whether other members may truncate a relation. Partitioned tables count too.
@@ -466,6 +468,7 @@ fn kind(oid: u32, form: &sys::FormData_pg_class) -> Kind {
     } else {
         match form.relpersistence as u8 {
             b'p' => Kind::Replicated,
+            b'u' if unlogged::is_sent(form.relrewrite, oid) => Kind::Replicated,
             b'u' => Kind::Unlogged,
             _ => Kind::Local,
         }

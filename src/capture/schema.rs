@@ -1,40 +1,41 @@
-//! Captures schema changes: the rows of catalogs that a statement writes, and what it does to files,
+//! Captures what goes with the rows of catalogs in a schema change: keys of objects, and steps for files,
 //! indexes and locks.
-//!
-//! Only statements that change the schema are captured in this way. What others do to catalogs, such
-//! as VACUUM, belongs to this server.
 
+use super::locality::{self, Locality};
 use super::relation::{FIRST_NORMAL_OID, Relation};
+use super::scope::{self, Scope};
 use super::transaction::{self, KeyUse, keeps};
 use super::{savepoints, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, Oid};
 use crate::limits::INDEX_AHEAD_PAGES;
+use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, library, rebuild, replorigin, sys, transaction as pg_transaction, tuple};
+use crate::pg::{backend, library, locks, rebuild, replorigin, sys, tuple};
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_LOCK_ONLY;
 use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE};
 use savepoints::Place;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
 use std::mem::ManuallyDrop;
 
 #[derive(Default)]
 struct State {
-    /// The statements that are running, outermost first: the subtransaction in which each began,
-    /// and whether the schema was captured before it.
-    statements: Vec<(u32, bool)>,
     /// Locks that the changeset already has, by object and mode.
     locks: HashMap<(Object, i32), Place>,
     /// Roles and tablespaces that the changeset already names.
     server_objects: HashMap<Object, Place>,
-    /// Objects that belong to the session, or to this server.
-    temporary: HashSet<Object>,
+    /// Files that the changeset creates.
+    created: HashSet<u32>,
+    /// Those of them that have the content of another file.
+    copies: HashSet<u32>,
+    /// Other files that it has named since the last rollback.
+    named: HashSet<u32>,
     /// The relation that was invalidated last, if nothing was captured since.
     invalidated: Option<u32>,
     /// Libraries of new functions, for [`take_libraries`].
@@ -45,62 +46,54 @@ thread_local! {
     /// Borrowed only while no PostgreSQL code runs.
     static STATE: ManuallyDrop<RefCell<Option<State>>> =
         const { ManuallyDrop::new(RefCell::new(None)) };
-    /// Whether the running statement changes the schema in several transactions.
-    static IN_SEVERAL: Cell<bool> = const { Cell::new(false) };
 }
 
 fn with<T>(f: impl FnOnce(&mut State) -> T) -> T {
     STATE.with(|state| f(state.borrow_mut().get_or_insert_default()))
 }
 
-/// Called when a statement begins, with whether it changes the schema.
-pub fn begin(captures: bool) {
-    let (current, before) = (
-        pg_transaction::current_subtransaction(),
-        schema::is_captured(),
-    );
-    with(|state| state.statements.push((current, before)));
-    schema::set_captured(captures);
-}
-
-/// Called when a statement begins that changes the schema in several transactions.
-pub fn begin_several() {
-    begin(true);
-    transaction::local_effect();
-    IN_SEVERAL.set(true);
-}
-
-/// Called when the statement has ended without an error.
-pub fn end() {
-    IN_SEVERAL.set(false);
-    if let Some((_, before)) = with(|state| state.statements.pop()) {
-        schema::set_captured(before);
-    }
-}
-
-/// Ends the statements that began in a subtransaction that was rolled back, or in its children.
-pub fn subtransaction_aborted(ended: u32) {
+/// Called when a subtransaction was rolled back.
+pub fn subtransaction_aborted() {
     with(|state| {
         state.invalidated = None;
-        while let Some((_, before)) = state.statements.pop_if(|(began, _)| *began >= ended) {
-            schema::set_captured(before);
-        }
+        state.named.clear();
     });
 }
 
 /// Called at the end of the transaction.
-pub fn transaction_ended(committed: bool) {
+pub fn transaction_ended() {
     STATE.with(|state| state.borrow_mut().take());
-    schema::set_captured(false);
-    if IN_SEVERAL.take() && committed {
-        begin_several();
-    }
+    locality::forget();
 }
 
-/// Whether changes of catalogs are captured now.
-#[must_use]
-pub fn is_captured() -> bool {
-    schema::is_captured()
+/// Must be called before a change of the schema is captured. If no statement has announced one, it begins here,
+/// with the locks that the transaction has taken so far.
+pub(super) fn enter() -> Result<()> {
+    if scope::current() != Scope::Open {
+        return Ok(());
+    }
+    scope::check_schema_change()?;
+    scope::replace(Scope::Implicit);
+    for lock in locks::of_relations()? {
+        let object = Object::relation(lock.relation);
+        lock.modes().try_for_each(|mode| locked(object, mode))?;
+    }
+    Ok(())
+}
+
+/// Whether a step about this relation is sent. No step may name what only this member has.
+fn sends(relation: u32) -> Result<bool> {
+    if scope::current() == Scope::Local || locality::is_local(Object::relation(relation))? {
+        return Ok(false);
+    }
+    enter()?;
+    Ok(true)
+}
+
+/// Whether the transaction has met an object as one of this member. Catalogs can't be read while a lock is being
+/// taken or a cache invalidated, and other members accept these steps for objects that they lack.
+fn is_known_local(object: Object) -> bool {
+    locality::known(object).is_some_and(|locality| locality != Locality::Group)
 }
 
 fn step(step: SchemaStep<'_>) -> Result<()> {
@@ -120,7 +113,9 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     if is_relation && object.oid < FIRST_NORMAL_OID || object.class == replorigin::CATALOG {
         return Ok(());
     }
-    if with(|state| state.locks.get(&(object, mode)).copied()).is_some_and(keeps) {
+    if is_known_local(object)
+        || with(|state| state.locks.get(&(object, mode)).copied()).is_some_and(keeps)
+    {
         return Ok(());
     }
     transaction::enter()?;
@@ -213,9 +208,11 @@ const TEMPORARY: u8 = b't';
 
 /// Captures a new file. It has no relation yet.
 pub fn file_created(tablespace: u32, file: u32, persistence: u8) -> Result<()> {
-    if persistence == TEMPORARY {
+    if persistence == TEMPORARY || scope::current() == Scope::Local {
         return Ok(());
     }
+    enter()?;
+    with(|state| state.created.insert(file));
     let tablespace = match tablespace {
         t if t == backend::tablespace() => 0,
         oid => {
@@ -231,19 +228,55 @@ pub fn file_created(tablespace: u32, file: u32, persistence: u8) -> Result<()> {
     })
 }
 
-fn is_local(rel: Handle) -> Result<bool> {
-    let object = Object {
-        class: sys::RelationRelationId,
-        oid: relation::oid(rel),
-    };
-    Ok(relation::form(rel).relpersistence as u8 == TEMPORARY || is_of_session(object)?)
+/// Captures which file a relation has had so far.
+pub(super) fn has_file(relation: u32, file: u32) -> Result<()> {
+    with(|state| state.named.insert(file));
+    step(SchemaStep::HasFile {
+        relation: Oid(relation),
+        file,
+    })
+}
+
+/// Makes sure that other members know which of their files stands for one that a relation gets.
+pub(super) fn name_file(tablespace: u32, file: u32) -> Result<()> {
+    if file == 0 || with(|state| state.named.contains(&file)) {
+        return Ok(());
+    }
+    match catalog::relation_of_file(tablespace, file)? {
+        Some(relation) if sends(relation)? => has_file(relation, file),
+        None if with(|state| state.created.contains(&file)) => Ok(()),
+        _ => Err(not_expressed(&format!("use file {file} for a relation"))),
+    }
+}
+
+/// Whether a new file has got the content of the one that it replaces.
+pub(super) fn is_copy(file: u32) -> bool {
+    with(|state| state.copies.contains(&file))
+}
+
+/// Refuses to change the rows of a replicated table past the calls that capture them.
+pub fn check_raw_write(rel: Handle) -> Result<()> {
+    if relation::form(rel).relpersistence as u8 != b'p' || scope::current() == Scope::Local {
+        return Ok(());
+    }
+    Err(not_expressed(&format!(
+        "write the file of table \"{}\" directly",
+        relation::name(rel)
+    )))
+}
+
+fn not_expressed(what: &str) -> PgError {
+    PgError::new("0A000", format!("cannot {what} in a replicated database"))
+        .detail("Other members could not repeat this.")
+        .hint("Use the statement that makes this change.")
 }
 
 /// Captures that the file of a relation goes when the transaction commits.
 pub fn file_dropped(rel: Handle) -> Result<()> {
-    if is_local(rel)? {
+    if !sends(relation::oid(rel))? {
         return Ok(());
     }
+    with(|state| state.named.insert(relation::file(rel).1));
     step(SchemaStep::DropFile {
         relation: Oid(relation::oid(rel)),
         file: relation::file(rel).1,
@@ -252,9 +285,10 @@ pub fn file_dropped(rel: Handle) -> Result<()> {
 
 /// Captures that the new file of a relation got the content of the old one.
 pub fn file_copied(rel: Handle, file: u32) -> Result<()> {
-    if is_local(rel)? {
+    if !sends(relation::oid(rel))? {
         return Ok(());
     }
+    with(|state| state.copies.insert(file));
     step(SchemaStep::CopyFile {
         relation: Oid(relation::oid(rel)),
         file,
@@ -263,12 +297,15 @@ pub fn file_copied(rel: Handle, file: u32) -> Result<()> {
 
 /// Captures that a file stays after all.
 pub fn file_kept(file: u32) -> Result<()> {
+    if !with(|state| state.named.contains(&file)) {
+        return Ok(());
+    }
     step(SchemaStep::KeepFile { file })
 }
 
 /// Captures that an index is about to be built. Returns whether that takes other members some time.
 pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
-    if is_local(table)? {
+    if !sends(relation::oid(index))? {
         return Ok(false);
     }
     if schema::is_computed(index) {
@@ -312,7 +349,7 @@ pub fn index_wanted(index: u32) -> Result<()> {
 
 /// Captures the tuple that the new file of a sequence gets.
 pub fn sequence_filled(rel: Handle, row: Tuple) -> Result<()> {
-    if is_local(rel)? {
+    if !sends(relation::oid(rel))? {
         return Ok(());
     }
     // The columns are `last_value` int8, `log_cnt` int8 and `is_called` bool. None is null.
@@ -328,11 +365,7 @@ pub fn sequence_filled(rel: Handle, row: Tuple) -> Result<()> {
 /// Captures that all rows of a table will have all columns. Here they may have them already, and not
 /// on other members.
 pub fn missing_cleared(table: u32) -> Result<()> {
-    let object = Object {
-        class: sys::RelationRelationId,
-        oid: table,
-    };
-    if is_of_session(object)? {
+    if !sends(table)? {
         return Ok(());
     }
     step(SchemaStep::ClearMissing { table: Oid(table) })
@@ -342,11 +375,7 @@ pub fn missing_cleared(table: u32) -> Result<()> {
 pub fn invalidated(relation: u32) -> Result<()> {
     let is_catalog = relation != 0 && relation < FIRST_NORMAL_OID;
     let again = with(|state| state.invalidated) == Some(relation);
-    let object = Object {
-        class: sys::RelationRelationId,
-        oid: relation,
-    };
-    if is_catalog || again || with(|state| state.temporary.contains(&object)) {
+    if is_catalog || again || is_known_local(Object::relation(relation)) {
         return Ok(());
     }
     step(SchemaStep::Invalidate {
@@ -356,15 +385,9 @@ pub fn invalidated(relation: u32) -> Result<()> {
     Ok(())
 }
 
-/// Whether the statistics in this catalog belong to this server.
-#[must_use]
-pub fn is_statistics(catalog: u32) -> bool {
-    [sys::StatisticRelationId, sys::StatisticExtDataRelationId].contains(&catalog)
-}
-
-/// Called before a row of a catalog is captured. Returns false if the row belongs to this server, or
-/// to the session. Otherwise adds the key of the row's object, and names the roles and
-/// tablespaces in the row. `new` says that the row is inserted, or that this is the new version of a row.
+/// Called before a row of a catalog is sent. Adds the key of the row's object, and names the roles and
+/// tablespaces in the row. Returns false if a step stands for the row. `new` says that the row is inserted, or that
+/// this is the new version of a row.
 pub(super) fn takes(
     rel: Handle,
     relation: &Relation,
@@ -376,29 +399,8 @@ pub(super) fn takes(
         subscription::origin_changed(rel, row, new)?;
         return Ok(false);
     }
-    if new && is_statistics(relation.oid) || !schema::is_replicated(rel, row)? {
-        return Ok(false);
-    }
-    let objects = schema::row_objects(rel, row)?;
-    for owner in &objects.owners {
-        if is_of_session(*owner)? {
-            if let Some(own) = objects.own {
-                with(|state| state.temporary.insert(own));
-            }
-            return Ok(false);
-        }
-    }
-    if let Some(own) = objects.own {
-        if is_of_session(own)? {
-            return Ok(false);
-        }
+    if let Some(own) = Row::of(rel, row)?.object() {
         transaction::key(own.class, object_key(own), KeyUse { mode, flags: 0 })?;
-    }
-    if new
-        && let Some(needs) = objects.needs
-        && is_of_session(needs)?
-    {
-        return Err(needs_temporary());
     }
     let roles = schema::server_objects(rel, row)?;
     name_row(relation.oid, row, &roles, mode)?;
@@ -415,25 +417,12 @@ pub(super) fn takes(
 
 /// Returns the libraries of the functions that were created or changed since the last call.
 pub fn take_libraries() -> Vec<CString> {
-    with(|state| std::mem::take(&mut state.libraries))
-}
-
-fn is_of_session(object: Object) -> Result<bool> {
-    let known = with(|state| state.temporary.contains(&object));
-    let is_local = known || schema::is_temporary(object)?;
-    if is_local && !known {
-        with(|state| state.temporary.insert(object));
-    }
-    Ok(is_local)
-}
-
-fn needs_temporary() -> PgError {
-    PgError::new(
-        "0A000",
-        "cannot make an object of a replicated database depend on a temporary object",
-    )
-    .detail("The temporary object exists in this session only.")
-    .hint("Create the object in pg_temp.")
+    STATE.with(|state| {
+        let mut state = state.borrow_mut();
+        state
+            .as_mut()
+            .map_or_else(Vec::new, |state| std::mem::take(&mut state.libraries))
+    })
 }
 
 /// Adds the name of a role or tablespace, unless the changeset has it.
@@ -457,47 +446,4 @@ fn name_server_object(object: Object) -> Result<()> {
     })?;
     with(|state| state.server_objects.insert(object, place));
     Ok(())
-}
-
-/// Number of a column from its `Anum_` constant, which counts from 1.
-const fn column(number: u32) -> usize {
-    number as usize - 1
-}
-
-/// Column of `pg_class` with the number of the relation's file.
-pub const FILE: usize = column(sys::Anum_pg_class_relfilenode);
-
-/// Columns that differ between members.
-const LOCAL_OF_CLASS: [usize; 6] = [
-    column(sys::Anum_pg_class_relpages),
-    column(sys::Anum_pg_class_reltuples),
-    column(sys::Anum_pg_class_relallvisible),
-    column(sys::Anum_pg_class_relallfrozen),
-    column(sys::Anum_pg_class_relfrozenxid),
-    column(sys::Anum_pg_class_relminmxid),
-];
-
-/// Removes the marks of columns that belong to this server. Returns whether any mark is left. A
-/// relation that gets another file gets the statistics of that file.
-pub fn keep_replicated(catalog: u32, changed: &mut [bool]) -> bool {
-    match catalog {
-        sys::RelationRelationId if !changed[FILE] => {
-            LOCAL_OF_CLASS.into_iter().for_each(|i| changed[i] = false);
-        }
-        sys::DatabaseRelationId => {
-            changed[column(sys::Anum_pg_database_datfrozenxid)] = false;
-            changed[column(sys::Anum_pg_database_datminmxid)] = false;
-        }
-        sys::IndexRelationId => changed[column(sys::Anum_pg_index_indcheckxmin)] = false,
-        _ => {}
-    }
-    changed.contains(&true)
-}
-
-/// Captures which file a relation has had so far. It gets another one.
-pub(super) fn had_file(relation: u32, file: u32) -> Result<()> {
-    step(SchemaStep::HasFile {
-        relation: Oid(relation),
-        file,
-    })
 }

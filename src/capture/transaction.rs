@@ -228,15 +228,18 @@ pub fn key(relation: u32, hash: u64, usage: KeyUse) -> Result<()> {
 /// Appends a key whose lock this transaction took at `lock_gid`.
 pub fn key_locked_at(relation: u32, hash: u64, usage: KeyUse, lock_gid: Gid) -> Result<()> {
     let KeyUse { mode, flags } = usage;
-    append(|builder| {
-        builder.key(Key {
-            hash,
-            lock_gid,
-            relation,
-            mode,
-            flags,
-        })
+    add_key(Key {
+        hash,
+        lock_gid,
+        relation,
+        mode,
+        flags,
     })
+}
+
+/// Appends a key as it is.
+pub fn add_key(key: Key) -> Result<()> {
+    append(|builder| builder.key(key))
 }
 
 fn key_of_replorigin(name: &CStr) -> Key {

@@ -128,9 +128,29 @@ pub enum SchemaStep<'a> {
         /// Whether the origin exists now.
         exists: bool,
     },
+    /// Every other member tells in a [`SchemaStep::HasRows`] what it has in an unlogged table.
+    AskRows {
+        /// OID of the table.
+        table: Oid,
+        /// A member that has more rows than this stops at the next one.
+        limit: u64,
+        /// Whether the member must report its next write to the table.
+        is_binding: bool,
+    },
+    /// The answer to [`SchemaStep::AskRows`].
+    HasRows {
+        /// GID of the question.
+        question: Gid,
+        /// Number of the member.
+        member: u16,
+        /// Number of its rows.
+        rows: u64,
+        /// Sum of their hashes.
+        sum: u64,
+    },
 }
 
-/// Encoded fields: the kind of the step, two numbers, and up to twelve bytes after them. The text of a
+/// Encoded fields: the kind of the step, two numbers, and up to 24 bytes after them. The text of a
 /// step follows them.
 type Fields = (u8, [u32; 2], [u8; TAIL_BYTES_MAX]);
 
@@ -142,8 +162,10 @@ const COPY_FILE: u8 = 13;
 const INDEX_WANTED: u8 = 14;
 const FIND_LIBRARY: u8 = 15;
 const REPLORIGIN: u8 = 16;
+const ASK_ROWS: u8 = 17;
+const HAS_ROWS: u8 = 18;
 
-const TAIL_BYTES_MAX: usize = 12;
+const TAIL_BYTES_MAX: usize = 24;
 
 /// Number of bytes after the numbers of a step; `None` for an unknown step.
 pub(super) const fn tail_bytes(kind: u8) -> Option<usize> {
@@ -152,8 +174,9 @@ pub(super) const fn tail_bytes(kind: u8) -> Option<usize> {
         2 => Some(5),
         3 | 4 | 5 | 8 | SERVER_OBJECT | SETTING | CLEAR_MISSING | COPY_FILE | INDEX_WANTED
         | FIND_LIBRARY => Some(0),
-        7 => Some(9),
-        ANSWER => Some(TAIL_BYTES_MAX),
+        7 | ASK_ROWS => Some(9),
+        ANSWER => Some(12),
+        HAS_ROWS => Some(TAIL_BYTES_MAX),
         _ => None,
     }
 }
@@ -231,7 +254,7 @@ impl<'a> SchemaStep<'a> {
                 ..
             } => {
                 tail[..4].copy_from_slice(&sqlstate.to_le_bytes());
-                tail[4..].copy_from_slice(&since.0.to_le_bytes());
+                tail[4..12].copy_from_slice(&since.0.to_le_bytes());
                 (ANSWER, [task.0, member.into()])
             }
             SchemaStep::IndexWanted { index } => (INDEX_WANTED, [index.0, 0]),
@@ -239,6 +262,24 @@ impl<'a> SchemaStep<'a> {
             SchemaStep::Replorigin { exists, .. } => {
                 tail[0] = exists.into();
                 (REPLORIGIN, [0, 0])
+            }
+            SchemaStep::AskRows {
+                table,
+                limit,
+                is_binding,
+            } => {
+                tail[..8].copy_from_slice(&limit.to_le_bytes());
+                tail[8] = is_binding.into();
+                (ASK_ROWS, [table.0, 0])
+            }
+            SchemaStep::HasRows {
+                question,
+                member,
+                rows,
+                sum,
+            } => {
+                tail.copy_from_slice([question.0, rows, sum].map(u64::to_le_bytes).as_flattened());
+                (HAS_ROWS, [member.into(), 0])
             }
         };
         (kind, numbers, tail)
@@ -317,6 +358,21 @@ impl<'a> SchemaStep<'a> {
                 name: text,
                 exists: flag(exists)?,
             },
+            (ASK_ROWS, [table, 0], [limit @ .., is_binding]) => SchemaStep::AskRows {
+                table: Oid(table),
+                limit: u64::from_le_bytes(limit.try_into().ok()?),
+                is_binding: flag(*is_binding)?,
+            },
+            (HAS_ROWS, [member, 0], words) => {
+                let words: [[u8; 8]; 3] = words.as_chunks().0.try_into().ok()?;
+                let [question, rows, sum] = words.map(u64::from_le_bytes);
+                SchemaStep::HasRows {
+                    question: Gid(question),
+                    member: member.try_into().ok()?,
+                    rows,
+                    sum,
+                }
+            }
             _ => return None,
         })
     }

@@ -468,6 +468,29 @@ fn schema_steps() -> [SchemaStep<'static>; 17] {
     ]
 }
 
+#[test]
+fn questions_about_unlogged_rows_keep_their_fields() {
+    let ask = SchemaStep::AskRows {
+        table: Oid(16400),
+        limit: 1 << 40,
+        is_binding: true,
+    };
+    let answer = SchemaStep::HasRows {
+        question: Gid(1 << 33),
+        member: 3,
+        rows: 7,
+        sum: u64::MAX,
+    };
+    for step in [ask, answer] {
+        let (kind, numbers, tail) = step.fields();
+        let tail = &tail[..super::schema::tail_bytes(kind).expect("a step")];
+        assert_eq!(
+            SchemaStep::from_fields(kind, numbers, tail, c""),
+            Some(step)
+        );
+    }
+}
+
 fn schema_changes() -> Vec<u8> {
     let mut b = Builder::new(Vec::new(), Vec::new());
     for step in schema_steps() {

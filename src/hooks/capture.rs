@@ -7,7 +7,7 @@ use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
-use crate::worker::{self, large};
+use crate::worker::{self, large, unlogged};
 use std::ffi::{CStr, c_char, c_int};
 
 /// Makes room in the changeset, and then runs `body`, which captures something.
@@ -113,7 +113,12 @@ extern "C" fn pgr_do_table_locked(relation: u32, mode: c_int, children: bool) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_relation_locked(relation: u32, mode: c_int) {
-    boundary(|| table_lock::granted(relation, mode));
+    boundary(|| {
+        if mode == sys::RowExclusiveLock as c_int {
+            unlogged::before_write(relation)?;
+        }
+        table_lock::granted(relation, mode)
+    });
 }
 
 #[unsafe(no_mangle)]

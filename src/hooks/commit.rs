@@ -1,11 +1,12 @@
 //! Steps of a commit, as called by xact.c.
 
 use crate::apply::helper;
-use crate::capture::row_hashes;
+use crate::capture::{row_hashes, scope};
 use crate::ids::Gid;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, latch, sys};
 use crate::process::commit_order;
+use crate::server::ddl;
 use crate::worker::{commit, outcome};
 use std::ffi::c_char;
 
@@ -26,7 +27,7 @@ extern "C" fn pgr_do_pre_commit() -> bool {
         let commits = if backend::is_helper() {
             helper::pre_commit()
         } else {
-            commit::pre_commit()
+            ddl::before_commit().and_then(|()| commit::pre_commit())
         }?;
         if commit_gid::get() != Gid::ZERO {
             // An error between here and the commit record must not end in a rollback.
@@ -43,7 +44,8 @@ extern "C" fn pgr_do_pre_commit() -> bool {
 extern "C" fn pgr_replay_wait() {
     // SAFETY: a variable of this process.
     unsafe { pgr_replayed = false };
-    boundary(commit::replay_wait);
+    // No rollback follows this error, and it ends the statement.
+    boundary(|| commit::replay_wait().inspect_err(|_| scope::reset()));
 }
 
 #[unsafe(no_mangle)]

@@ -1,16 +1,18 @@
 //! Schema changes, as reported by the commands that make them.
 
+use crate::capture::scope::{self, Scope};
 use crate::capture::{large_object, schema};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::Object;
-use crate::pg::{maintenance, shmem, sys};
+use crate::pg::unlogged::Heap;
+use crate::pg::{local, maintenance, shmem, sys};
 use crate::process::membership;
 use crate::server::ddl;
 use crate::worker::{large, sequence};
 use std::ffi::{c_char, c_int};
 
-/// A statement is running whose changes of catalogs, files and locks are captured.
+/// The schema is being changed, so locks and invalidations are captured.
 #[unsafe(no_mangle)]
 pub static mut pgr_captures_schema: bool = false;
 
@@ -66,6 +68,10 @@ unsafe extern "C" fn pgr_do_index_built(table: sys::Relation, index: sys::Relati
     // SAFETY: both are open during this call.
     let (table, index) = unsafe { (Handle::from_raw(table), Handle::from_raw(index)) };
     boundary(|| {
+        let form = relation::index_form(index);
+        if !again && (form.indisunique || form.indisexclusion) {
+            ddl::unlogged::before_check(table, false)?;
+        }
         if schema::index_built(table, index, again)? {
             large::send_ahead()?;
         }
@@ -78,6 +84,9 @@ unsafe extern "C" fn pgr_do_sequence_filled(rel: sys::Relation, tuple: sys::Heap
     // SAFETY: during this call, the sequence is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
     boundary(|| {
+        if scope::current() == Scope::Local {
+            return Ok(());
+        }
         schema::sequence_filled(rel, tuple)?;
         sequence::created(rel);
         Ok(())
@@ -118,4 +127,57 @@ unsafe extern "C" fn pgr_do_swap_index_files(new: *mut u32, old: *mut u32) -> bo
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_keeps_toast_table() -> bool {
     boundary_nofail(membership::enabled)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_stays_invalid(index: u32) -> bool {
+    boundary(|| local::is_leftover(index))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_local_work(begins: bool) {
+    boundary_nofail(|| {
+        if begins {
+            scope::begin(Scope::Local)
+        } else {
+            scope::end()
+        }
+    });
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_raw_write(rel: sys::Relation) {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    boundary(|| schema::check_raw_write(rel));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_check_rows(rel: sys::Relation, is_foreign_key: bool) {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    boundary(|| ddl::unlogged::before_check(rel, is_foreign_key));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_begin_rewrite(
+    old: sys::Relation,
+    layout: sys::TupleDesc,
+    new: sys::Relation,
+) {
+    // SAFETY: both are open during this call, and PostgreSQL passes the layout of the old rows.
+    let (old, new) = unsafe {
+        (
+            Heap::with_layout(Handle::from_raw(old), layout),
+            Handle::from_raw(new),
+        )
+    };
+    boundary(|| ddl::unlogged::before_rewrite(old, new));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_end_rewrite(old: sys::Relation, new: sys::Relation) {
+    // SAFETY: both are open during this call.
+    let (old, new) = unsafe { (Handle::from_raw(old), Handle::from_raw(new)) };
+    boundary(|| ddl::unlogged::after_rewrite(old, new));
 }

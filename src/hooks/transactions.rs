@@ -2,7 +2,7 @@
 //! has them.
 
 use crate::capture::transaction::{self as captured, Extent, extent};
-use crate::capture::{prepare, read, schema};
+use crate::capture::{prepare, read, schema, scope, unlogged};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::{channel, membership, proxy};
@@ -40,7 +40,14 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     if ends.contains(&event) {
         boundary_nofail(|| {
             captured::discard();
-            schema::transaction_ended(event == sys::XACT_EVENT_COMMIT);
+            schema::transaction_ended();
+            unlogged::forget(0);
+            // SAFETY: a variable of this process.
+            if event == sys::XACT_EVENT_COMMIT || unsafe { sys::pgr_replayed } {
+                scope::committed();
+            } else {
+                scope::reset();
+            }
             fragments::end();
             read::discard();
             worker::ended();
@@ -59,7 +66,9 @@ extern "C" fn on_subxact(
         sys::SUBXACT_EVENT_COMMIT_SUB => captured::subtransaction_committed(ended, parent),
         sys::SUBXACT_EVENT_ABORT_SUB => {
             captured::subtransaction_aborted(ended);
-            schema::subtransaction_aborted(ended);
+            schema::subtransaction_aborted();
+            scope::subtransaction_aborted(ended);
+            unlogged::forget(ended);
             read::subtransaction_aborted();
             victim::subtransaction_aborted();
         }

@@ -21,6 +21,7 @@ use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64};
 use super::turn::Turn;
+use super::unlogged::Unlogged;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
 use std::mem::{align_of, size_of};
 
@@ -128,6 +129,8 @@ pub struct Control {
     pub rebuilding: AtomicU32,
     /// What members have said about new indexes.
     pub index_builds: IndexBuilds,
+    /// What members have said about their unlogged rows.
+    pub unlogged: Unlogged,
     /// Comparisons of rows with other members.
     pub checks: Checks,
     /// Roles that other members have under the same OIDs. Written by workers and helpers.
@@ -325,6 +328,7 @@ impl Control {
             search_hints: SearchHints::new(),
             rebuilding: AtomicU32::new(0),
             index_builds: IndexBuilds::new(),
+            unlogged: Unlogged::new(),
             checks: Checks::new(),
             role_oids: RoleOids::new(),
             row_hashes: RowHashes::new(),

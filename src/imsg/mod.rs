@@ -26,6 +26,7 @@ pub mod search_hints;
 pub mod swap;
 mod sync;
 pub mod turn;
+pub mod unlogged;
 pub mod wake;
 
 pub use layout::{Control, ProcSlot, Shape, Shared, SlotNo};

@@ -266,6 +266,13 @@ pub fn end_transaction_timeout() {
     unsafe { pgr_shim_end_transaction_timeout() };
 }
 
+/// Whether this process is a worker of autovacuum.
+#[must_use]
+pub fn is_autovacuum() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::MyBackendType == sys::B_AUTOVAC_WORKER }
+}
+
 /// Whether this process serves a client.
 #[must_use]
 pub fn is_client() -> bool {

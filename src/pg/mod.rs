@@ -1,6 +1,7 @@
 //! Safe bindings to PostgreSQL. See `README.md` in this folder.
 
 pub mod backend;
+pub mod catalog;
 pub mod checker;
 pub mod commit_gid;
 pub mod copy;
@@ -15,6 +16,7 @@ pub mod index;
 pub mod large_object;
 pub mod latch;
 pub mod library;
+pub mod local;
 pub mod locks;
 pub mod maintenance;
 pub mod notify;
@@ -35,6 +37,7 @@ pub mod text;
 pub mod transaction;
 pub mod trigger;
 pub mod tuple;
+pub mod unlogged;
 pub mod version;
 pub mod victim;
 

@@ -21,7 +21,7 @@ unsafe extern "C" {
     fn pgr_shim_finish_new(index: u32, e: Edata) -> c_int;
     fn pgr_shim_next_new(after: u32, out: *mut NewIndex, e: Edata) -> c_int;
     fn pgr_shim_make_valid(index: u32, settles: bool, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_build_now(index: u32, e: Edata) -> c_int;
+    fn pgr_shim_build_now(index: u32, always: bool, e: Edata) -> c_int;
     fn pgr_shim_rebuild(index: u32, e: Edata) -> c_int;
     fn pgr_shim_drop_leftovers(index: u32, e: Edata) -> c_int;
     fn pgr_shim_rebuilder_start(e: Edata) -> c_int;
@@ -136,10 +136,10 @@ pub fn make_valid(index: u32, settles: bool) -> Result<bool> {
     })
 }
 
-/// Builds an index in the current transaction, unless it takes entries already.
-pub fn build_now(index: u32) -> Result<()> {
+/// Builds an index in the current transaction: `always`, or if it takes no entries so far.
+pub fn build_now(index: u32, always: bool) -> Result<()> {
     // SAFETY: called in a transaction.
-    guard::call0(|e| unsafe { pgr_shim_build_now(index, e) })
+    guard::call0(|e| unsafe { pgr_shim_build_now(index, always, e) })
 }
 
 /// Rebuilds an index as REINDEX CONCURRENTLY does.

@@ -74,6 +74,10 @@ impl Handle {
     pub unsafe fn from_raw(relation: sys::Relation) -> Handle {
         Handle(relation)
     }
+
+    pub(super) fn raw(self) -> sys::Relation {
+        self.0
+    }
 }
 
 /// A heap tuple. It lies in a pinned buffer, in a slot or in a memory context.
@@ -266,6 +270,13 @@ pub fn identity_index(rel: Handle) -> Result<Option<u32>> {
     // SAFETY: an open relation.
     guard::call0(|e| unsafe { pgr_shim_identity_index(rel, &raw mut out, e) })?;
     Ok((out != 0).then_some(out))
+}
+
+/// Whether the current transaction has created an open relation.
+#[must_use]
+pub fn is_created_here(rel: Handle) -> bool {
+    // SAFETY: an open relation.
+    unsafe { (*rel.0).rd_createSubid != 0 }
 }
 
 /// OIDs of a relation's indexes, in OID order.

@@ -11,12 +11,21 @@ type Edata = *mut *mut sys::ErrorData;
 /// An object of the schema: the OID of its catalog, and its own. (`PgrObject` of
 /// shim_server_objects.h.)
 #[repr(C)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Object {
     /// OID of the catalog.
     pub class: u32,
     /// OID of the object.
     pub oid: u32,
+}
+
+impl Object {
+    /// A relation.
+    #[must_use]
+    pub const fn relation(oid: u32) -> Object {
+        let class = sys::RelationRelationId;
+        Object { class, oid }
+    }
 }
 
 /// A role or tablespace of the origin, and the one of the same name on this server.
@@ -39,6 +48,8 @@ pub struct File {
     pub tablespace: u32,
     /// `relfilenode` of the relation.
     pub number: u32,
+    frozen_xid: u32,
+    min_multi: u32,
 }
 
 impl File {
@@ -46,24 +57,17 @@ impl File {
     #[must_use]
     pub fn of(rel: Handle) -> File {
         let (tablespace, number) = relation::file(rel);
-        File { tablespace, number }
+        let form = relation::form(rel);
+        File {
+            tablespace,
+            number,
+            frozen_xid: form.relfrozenxid,
+            min_multi: form.relminmxid,
+        }
     }
 }
 
-/// `PGR_ROW_OBJECTS_MAX`
-const ROW_OBJECTS_MAX: usize = 16;
-
 unsafe extern "C" {
-    fn pgr_shim_row_objects(
-        catalog: Handle,
-        tuple: Tuple,
-        own: *mut Object,
-        owners: *mut Object,
-        nowners: *mut c_int,
-        needs: *mut Object,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_object_is_temporary(object: Object, out: *mut bool, e: Edata) -> c_int;
     fn pgr_shim_is_replicated_row(catalog: Handle, tuple: Tuple, out: *mut bool, e: Edata)
     -> c_int;
     fn pgr_shim_object_deleted(catalog: Handle, identity: Tuple, e: Edata) -> c_int;
@@ -117,10 +121,15 @@ unsafe extern "C" {
         found: *mut bool,
         e: Edata,
     ) -> c_int;
-    fn pgr_shim_file_create(tablespace: u32, persistence: c_char, out: *mut u32, e: Edata)
-    -> c_int;
+    fn pgr_shim_file_create(
+        tablespace: u32,
+        persistence: c_char,
+        out: *mut File,
+        e: Edata,
+    ) -> c_int;
     fn pgr_shim_file_drop(rel: Handle, e: Edata) -> c_int;
     fn pgr_shim_file_copy(rel: Handle, file: File, e: Edata) -> c_int;
+    fn pgr_shim_file_unlink(file: File, e: Edata) -> c_int;
     fn pgr_shim_file_keep(file: File, e: Edata) -> c_int;
     fn pgr_shim_index_build(
         table: Handle,
@@ -159,53 +168,11 @@ pub fn is_captured() -> bool {
     unsafe { sys::pgr_captures_schema }
 }
 
-/// What a row of a catalog is about.
-pub struct RowObjects {
-    /// The object that the row describes, if the row has an OID.
-    pub own: Option<Object>,
-    /// The objects that the row belongs to. The row is temporary if one of them is.
-    pub owners: Vec<Object>,
-    /// For a row of `pg_depend`, the object that its object depends on.
-    pub needs: Option<Object>,
-}
-
-/// Returns the objects that a row of a catalog names.
-pub fn row_objects(catalog: Handle, tuple: Tuple) -> Result<RowObjects> {
-    let (mut own, mut needs, mut nowners) = (Object::default(), Object::default(), 0);
-    let mut owners = [Object::default(); ROW_OBJECTS_MAX];
-    // SAFETY: a row of this open catalog; all pointers are to live locals, with enough room.
-    guard::call0(|e| unsafe {
-        pgr_shim_row_objects(
-            catalog,
-            tuple,
-            &raw mut own,
-            owners.as_mut_ptr(),
-            &raw mut nowners,
-            &raw mut needs,
-            e,
-        )
-    })?;
-    let named = |object: Object| (object.oid != 0).then_some(object);
-    Ok(RowObjects {
-        own: named(own),
-        owners: owners[..nowners as usize].to_vec(),
-        needs: named(needs),
-    })
-}
-
 /// Whether all members have this row of a catalog. Others belong to this server.
 pub fn is_replicated(catalog: Handle, tuple: Tuple) -> Result<bool> {
     // SAFETY: a row of this open catalog.
     guard::call(false, |out, e| unsafe {
         pgr_shim_is_replicated_row(catalog, tuple, out, e)
-    })
-}
-
-/// Whether an existing object is in a temporary schema.
-pub fn is_temporary(object: Object) -> Result<bool> {
-    // SAFETY: writes to a live local.
-    guard::call(false, |out, e| unsafe {
-        pgr_shim_object_is_temporary(object, out, e)
     })
 }
 
@@ -287,10 +254,9 @@ pub fn delete(catalog: Handle, identity: Tuple, known: &[ServerObject]) -> Resul
 pub fn create_file(tablespace: u32, persistence: u8) -> Result<File> {
     let persistence = persistence as c_char;
     // SAFETY: writes to a live local.
-    let number = guard::call(0, |out, e| unsafe {
+    guard::call(File::default(), |out, e| unsafe {
         pgr_shim_file_create(tablespace, persistence, out, e)
-    })?;
-    Ok(File { tablespace, number })
+    })
 }
 
 /// Copies the file of a relation into a new one.
@@ -303,6 +269,12 @@ pub fn copy_file(rel: Handle, to: File) -> Result<()> {
 pub fn drop_file(rel: Handle) -> Result<()> {
     // SAFETY: an open relation.
     guard::call0(|e| unsafe { pgr_shim_file_drop(rel, e) })
+}
+
+/// Removes a file that the transaction has created and not used, when the transaction ends.
+pub fn unlink_file(file: File) -> Result<()> {
+    // SAFETY: plain integers.
+    guard::call0(|e| unsafe { pgr_shim_file_unlink(file, e) })
 }
 
 /// Keeps a file that was to be removed.

@@ -50,7 +50,7 @@ update_class_row(Relation catalog, HeapTuple tuple)
 /*
  * The index "oldid" has the file of "newid" now.  REINDEX CONCURRENTLY also
  * repairs an index that is not valid.  A new one that all members build becomes
- * valid when all have it.
+ * valid when all have it, and a leftover never does.
  */
 static void
 make_valid(Oid newid, Oid oldid)
@@ -67,7 +67,7 @@ make_valid(Oid newid, Oid oldid)
 		((Form_pg_index) GETSTRUCT(other))->indisready = false;
 		CatalogTupleUpdate(catalog, &other->t_self, other);
 	}
-	if (!form->indisvalid || form->indcheckxmin)
+	if ((!form->indisvalid || form->indcheckxmin) && !pgr_is_leftover(oldid))
 	{
 		bool		is_new = !form->indisvalid && form->indcheckxmin;
 

@@ -36,6 +36,17 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
+/* ChooseRelationName() appends a number if the name is taken. */
+static bool
+is_leftover_name(const char *name)
+{
+	const char *label = name == NULL ? NULL : strrchr(name, '_');
+
+	if (label == NULL || (strncmp(label, "_ccnew", 6) != 0 && strncmp(label, "_ccold", 6) != 0))
+		return false;
+	return label[6 + strspn(label + 6, "0123456789")] == '\0';
+}
+
 /*
  * Must run in a transaction of its own, or in the one that creates the index.  A
  * transaction that has used the index holds a lock on it, and may go on to use it.
@@ -53,9 +64,10 @@ set_aside(Oid indexid, char **name)
 	if (!OidIsValid(tableid))
 		return false;
 	table = table_open(tableid, ShareUpdateExclusiveLock);
-	/* The index holds the identity of rows. */
+	/* The index holds the identity of rows, or would be taken for a leftover. */
 	if (RelationGetReplicaIndex(table) == indexid ||
-		RelationGetPrimaryKeyIndex(table, false) == indexid)
+		RelationGetPrimaryKeyIndex(table, false) == indexid ||
+		(is_leftover_name(get_rel_name(indexid)) && get_index_isvalid(indexid)))
 	{
 		table_close(table, NoLock);
 		return false;
@@ -101,12 +113,6 @@ pgr_index_row(Oid indexid)
 	return tuple;
 }
 
-static bool
-is_leftover_name(const char *name)
-{
-	return strstr(name, "_ccnew") != NULL || strstr(name, "_ccold") != NULL;
-}
-
 /*
  * Is this an index that a failed REINDEX CONCURRENTLY has left behind?  Only this
  * server has it.
@@ -118,7 +124,7 @@ pgr_is_leftover(Oid indexid)
 	HeapTuple	tuple;
 	bool		found = false;
 
-	if (name == NULL || !is_leftover_name(name))
+	if (!is_leftover_name(name) || get_rel_relkind(indexid) != RELKIND_INDEX)
 		return false;
 	tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(indexid));
 	if (HeapTupleIsValid(tuple))
@@ -219,30 +225,29 @@ pgr_shim_table_pages(Relation table, BlockNumber *out, ErrorData **edata)
 }
 
 static void
-build_now(Oid indexid)
+build_now(Oid indexid, bool always)
 {
 	Form_pg_index form = (Form_pg_index) GETSTRUCT(pgr_index_row(indexid));
 	ReindexParams params = {0};
 
-	if (!form->indisready)
+	if (always || !form->indisready)
 		reindex_index(NULL, indexid, false, get_rel_persistence(indexid), &params);
 }
 
-/* Builds an index in the current transaction, unless it takes entries already. */
 int
-pgr_shim_build_now(Oid indexid, ErrorData **edata)
+pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata)
 {
-	GUARD(build_now(indexid));
+	GUARD(build_now(indexid, always));
 }
 
-/*
- * Drops what failed REINDEX CONCURRENTLY have left behind for the indexes of a
- * table, or for the index "name" only.
- */
-void
-pgr_drop_leftovers(Oid tableid, const char *name)
+/* Drops what failed REINDEX CONCURRENTLY have left behind for an index. */
+static void
+drop_leftovers(Oid indexid)
 {
-	Relation	table = try_table_open(tableid, AccessShareLock);
+	char	   *name = get_rel_name(indexid);
+	Oid			tableid = IndexGetRelation(indexid, true);
+	Relation	table = name != NULL && OidIsValid(tableid) ?
+		try_table_open(tableid, AccessShareLock) : NULL;
 
 	if (table == NULL)
 		return;
@@ -251,23 +256,12 @@ pgr_drop_leftovers(Oid tableid, const char *name)
 		ObjectAddress address;
 
 		if (!pgr_is_leftover(other) ||
-			(name != NULL &&
-			 strncmp(get_rel_name(other), name, Min(strlen(name), NAMEDATALEN - 12)) != 0))
+			strncmp(get_rel_name(other), name, Min(strlen(name), NAMEDATALEN - 12)) != 0)
 			continue;
 		ObjectAddressSet(address, RelationRelationId, other);
 		performDeletion(&address, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
 	}
 	table_close(table, NoLock);
-}
-
-static void
-drop_leftovers(Oid indexid)
-{
-	Oid			tableid = IndexGetRelation(indexid, true);
-	char	   *name = get_rel_name(indexid);
-
-	if (OidIsValid(tableid) && name != NULL)
-		pgr_drop_leftovers(tableid, name);
 }
 
 static void

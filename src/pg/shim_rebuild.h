@@ -21,6 +21,5 @@ extern PgrIndexState pgr_index_state(Form_pg_index form);
 extern PgrIndexState pgr_next_unfinished(Oid after, Oid *found);
 extern HeapTuple pgr_index_row(Oid indexid);
 extern bool pgr_is_leftover(Oid indexid);
-extern void pgr_drop_leftovers(Oid tableid, const char *name);
 
 #endif

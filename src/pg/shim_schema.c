@@ -11,25 +11,19 @@
 #include "access/multixact.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "access/xlogutils.h"
 #include "catalog/catalog.h"
 #include "catalog/heap.h"
 #include "catalog/index.h"
 #include "catalog/indexing.h"
-#include "catalog/namespace.h"
-#include "catalog/objectaddress.h"
-#include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_depend.h"
-#include "catalog/pg_description.h"
 #include "catalog/pg_event_trigger.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
-#include "catalog/pg_init_privs.h"
-#include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
-#include "catalog/pg_seclabel.h"
 #include "catalog/pg_sequence.h"
 #include "catalog/pg_shdepend.h"
 #include "catalog/pg_subscription.h"
@@ -58,6 +52,7 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
+#include "shim_catalog.h"
 #include "shim_rebuild.h"
 #include "shim_schema.h"
 #include "shim_server_objects.h"
@@ -85,139 +80,6 @@ pgr_reference_column(const SysFKRelationship *reference, TupleDesc desc)
 			return i + 1;
 	}
 	return 0;
-}
-
-static Oid
-oid_at(HeapTuple tuple, TupleDesc desc, AttrNumber column)
-{
-	bool		is_null;
-	Datum		value = heap_getattr(tuple, column, desc, &is_null);
-
-	return is_null ? InvalidOid : DatumGetObjectId(value);
-}
-
-static void
-object_at(HeapTuple tuple, TupleDesc desc, AttrNumber class_column,
-		  AttrNumber object_column, PgrObject *out)
-{
-	out->class_id = oid_at(tuple, desc, class_column);
-	out->object_id = oid_at(tuple, desc, object_column);
-}
-
-static void
-row_objects(Relation catalog, HeapTuple tuple, PgrObject *self,
-			PgrObject *owners, int *nowners, PgrObject *needs)
-{
-	TupleDesc	desc = RelationGetDescr(catalog);
-	Oid			catalogid = RelationGetRelid(catalog);
-	AttrNumber	first = 0;
-	PgrObject	first_object = {0};
-
-	memset(self, 0, sizeof(*self));
-	memset(needs, 0, sizeof(*needs));
-	*nowners = 0;
-	switch (catalogid)
-	{
-		case DependRelationId:
-			object_at(tuple, desc, Anum_pg_depend_classid, Anum_pg_depend_objid,
-					  &owners[(*nowners)++]);
-			object_at(tuple, desc, Anum_pg_depend_refclassid, Anum_pg_depend_refobjid,
-					  needs);
-			return;
-		case SharedDependRelationId:
-			object_at(tuple, desc, Anum_pg_shdepend_classid, Anum_pg_shdepend_objid,
-					  &owners[(*nowners)++]);
-			return;
-		case DescriptionRelationId:
-			object_at(tuple, desc, Anum_pg_description_classoid, Anum_pg_description_objoid,
-					  &owners[(*nowners)++]);
-			return;
-		case SecLabelRelationId:
-			object_at(tuple, desc, Anum_pg_seclabel_classoid, Anum_pg_seclabel_objoid,
-					  &owners[(*nowners)++]);
-			return;
-		case InitPrivsRelationId:
-			object_at(tuple, desc, Anum_pg_init_privs_classoid, Anum_pg_init_privs_objoid,
-					  &owners[(*nowners)++]);
-			return;
-	}
-	if (strcmp(NameStr(TupleDescAttr(desc, 0)->attname), "oid") == 0)
-	{
-		self->class_id = catalogid;
-		self->object_id = oid_at(tuple, desc, 1);
-	}
-	for (int i = 0; i < lengthof(sys_fk_relationships); i++)
-	{
-		const SysFKRelationship *reference = &sys_fk_relationships[i];
-		AttrNumber	column;
-		PgrObject	object;
-
-		if (reference->fk_table != catalogid || reference->is_array ||
-			reference->pk_table == AuthIdRelationId)
-			continue;
-		column = pgr_reference_column(reference, desc);
-		if (column == 0)
-			continue;
-		object.class_id = reference->pk_table;
-		object.object_id = oid_at(tuple, desc, column);
-		if (!OidIsValid(object.object_id))
-			continue;
-		if (reference->pk_table == NamespaceRelationId ||
-			(reference->pk_table == RelationRelationId &&
-			 *nowners < PGR_ROW_OBJECTS_MAX - 1))
-			owners[(*nowners)++] = object;
-		else if (first == 0 || column < first)
-		{
-			first = column;
-			first_object = object;
-		}
-	}
-	if (first != 0)
-		owners[(*nowners)++] = first_object;
-}
-
-/*
- * The object that a row of a catalog describes ("self", or zeros), and the
- * objects to which the row belongs: it is temporary if one of them is.  These
- * are schemas, relations, and what its first reference names.  "needs" is what a
- * row of pg_depend says that its object depends on.
- */
-int
-pgr_shim_row_objects(Relation catalog, HeapTuple tuple, PgrObject *self,
-					 PgrObject *owners, int *nowners, PgrObject *needs,
-					 ErrorData **edata)
-{
-	GUARD(row_objects(catalog, tuple, self, owners, nowners, needs));
-}
-
-static bool
-is_temporary(PgrObject object)
-{
-	ObjectAddress address;
-	Oid			namespace;
-
-	if (object.class_id == NamespaceRelationId)
-		return isAnyTempNamespace(object.object_id);
-	if (object.class_id == RelationRelationId)
-		return SearchSysCacheExists1(RELOID, ObjectIdGetDatum(object.object_id)) &&
-			(get_rel_persistence(object.object_id) == RELPERSISTENCE_TEMP ||
-			 pgr_is_leftover(object.object_id));
-	if (!is_objectclass_supported(object.class_id) ||
-		get_object_attnum_namespace(object.class_id) == InvalidAttrNumber ||
-		get_object_catcache_oid(object.class_id) < 0 ||
-		!SearchSysCacheExists1(get_object_catcache_oid(object.class_id),
-							   ObjectIdGetDatum(object.object_id)))
-		return false;
-	ObjectAddressSet(address, object.class_id, object.object_id);
-	namespace = get_object_namespace(&address);
-	return OidIsValid(namespace) && isAnyTempNamespace(namespace);
-}
-
-/* Does an object that exists belong to a session, or to this server? */
-int
-pgr_shim_object_is_temporary(PgrObject object, bool *out, ErrorData **edata)
-{
-	GUARD(*out = is_temporary(object));
 }
 
 /* ---------------- rows of catalogs ---------------- */
@@ -249,8 +111,8 @@ use_file(HeapTuple tuple, PgrFile file)
 		form->reltablespace = file.tablespace == MyDatabaseTableSpace ? InvalidOid : file.tablespace;
 	if (TransactionIdIsValid(form->relfrozenxid))
 	{
-		form->relfrozenxid = RecentXmin;
-		form->relminmxid = GetOldestMultiXactId();
+		form->relfrozenxid = file.frozen_xid;
+		form->relminmxid = file.min_multi;
 	}
 	/* Indexes and sequences make the copy for a crash by themselves. */
 	if (form->relpersistence != RELPERSISTENCE_UNLOGGED || !RelFileNumberIsValid(file.number) ||
@@ -295,32 +157,17 @@ is_same_row(Relation catalog, HeapTuple a, HeapTuple b)
 	return true;
 }
 
-/*
- * Finds a row by its name, or by the primary key of its catalog.  pg_depend and
- * pg_shdepend have none: there the identity has all columns, and one of several
- * equal rows is found.
- */
+/* Finds a row by the columns of an index.  If that is not unique, all columns must be equal. */
 static HeapTuple
-find(Relation catalog, HeapTuple identity)
+find_by(Relation catalog, Oid indexid, HeapTuple identity)
 {
 	Oid			catalogid = RelationGetRelid(catalog);
-	Oid			name_index = pgr_name_index(catalogid);
-	Oid			primary = OidIsValid(name_index) ? name_index :
-		RelationGetPrimaryKeyIndex(catalog, false);
-	Relation	index;
+	Relation	index = index_open(indexid, AccessShareLock);
 	ScanKeyData keys[INDEX_MAX_KEYS];
 	int			nkeys;
 	SysScanDesc scan;
 	HeapTuple	tuple;
 
-	if (catalogid == DependRelationId)
-		index = index_open(DependDependerIndexId, AccessShareLock);
-	else if (catalogid == SharedDependRelationId)
-		index = index_open(SharedDependDependerIndexId, AccessShareLock);
-	else if (OidIsValid(primary))
-		index = index_open(primary, AccessShareLock);
-	else
-		elog(ERROR, "rows of catalog %u have no identity", catalogid);
 	nkeys = IndexRelationGetNumberOfKeyAttributes(index);
 	for (int i = 0; i < nkeys; i++)
 	{
@@ -338,7 +185,7 @@ find(Relation catalog, HeapTuple identity)
 	}
 	scan = systable_beginscan(catalog, RelationGetRelid(index), true, NULL, nkeys, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		if (OidIsValid(primary) || is_same_row(catalog, tuple, identity))
+		if (index->rd_index->indisunique || is_same_row(catalog, tuple, identity))
 			break;
 	if (HeapTupleIsValid(tuple))
 		tuple = heap_copytuple(tuple);
@@ -348,9 +195,80 @@ find(Relation catalog, HeapTuple identity)
 }
 
 /*
- * Likewise, and locks the row, so that nobody else changes it before this
+ * Finds a row by its name, or by the primary key of its catalog.  pg_depend and
+ * pg_shdepend have none: there the identity has all columns, and one of several
+ * equal rows is found.
+ */
+static HeapTuple
+find(Relation catalog, HeapTuple identity)
+{
+	Oid			catalogid = RelationGetRelid(catalog);
+	Oid			index = pgr_name_index(catalogid);
+
+	if (catalogid == DependRelationId)
+		index = DependDependerIndexId;
+	else if (catalogid == SharedDependRelationId)
+		index = SharedDependDependerIndexId;
+	else if (!OidIsValid(index))
+		index = RelationGetPrimaryKeyIndex(catalog, false);
+	if (!OidIsValid(index))
+		elog(ERROR, "rows of catalog %u have no identity", catalogid);
+	return find_by(catalog, index, identity);
+}
+
+static HeapTuple
+modified(Relation catalog, HeapTuple old, HeapTuple values, const bool *changed)
+{
+	TupleDesc	desc = RelationGetDescr(catalog);
+	Datum	   *new_values = palloc(desc->natts * sizeof(Datum));
+	bool	   *new_nulls = palloc(desc->natts * sizeof(bool));
+
+	heap_deform_tuple(values, desc, new_values, new_nulls);
+	return heap_modify_tuple(old, desc, new_values, new_nulls, changed);
+}
+
+static List *
+duplicates(Relation catalog, HeapTuple identity, HeapTuple values, const bool *changed)
+{
+	HeapTuple	old = identity == NULL ? NULL : find(catalog, identity);
+	List	   *rows = NIL;
+
+	if (old != NULL)
+		values = modified(catalog, old, values, changed);
+	else if (identity != NULL)
+		return NIL;
+	foreach_oid(index, RelationGetIndexList(catalog))
+	{
+		bool		is_unique = ((Form_pg_index) GETSTRUCT(pgr_index_row(index)))->indisunique;
+		HeapTuple	other = is_unique ? find_by(catalog, index, values) : NULL;
+
+		if (other != NULL && (old == NULL || !ItemPointerEquals(&other->t_self, &old->t_self)))
+			rows = pgr_append_row(rows, catalog, other);
+	}
+	return rows;
+}
+
+int
+pgr_shim_catalog_duplicates(Relation catalog, HeapTuple identity, HeapTuple values,
+							const bool *changed, List **out, ErrorData **edata)
+{
+	GUARD(*out = duplicates(catalog, identity, values, changed));
+}
+
+static void
+unlock_inplace(Relation catalog, ItemPointer tid)
+{
+	if (IsInplaceUpdateRelation(catalog))
+		UnlockTuple(catalog, tid, InplaceUpdateTupleLock);
+}
+
+/*
+ * Finds a row and locks it, so that nobody else changes it before this
  * transaction has ended.  Locks of relations don't suffice: GRANT takes none, and
  * ANALYZE changes rows of catalogs meanwhile.
+ *
+ * heap_inplace_lock() takes the tuple lock and then waits for xmax.  So this takes
+ * them in the same order, and keeps the tuple lock until the row is changed.
  */
 static HeapTuple
 find_locked(Relation catalog, HeapTuple identity)
@@ -365,6 +283,8 @@ find_locked(Relation catalog, HeapTuple identity)
 
 		if (!HeapTupleIsValid(row))
 			return NULL;
+		if (IsInplaceUpdateRelation(catalog))
+			LockTuple(catalog, &row->t_self, InplaceUpdateTupleLock);
 		result = heap_lock_tuple(catalog, row, GetCurrentCommandId(true), LockTupleExclusive,
 								 LockWaitBlock, false, &buffer, &failure);
 		/* It may have been changed in place since it was found */
@@ -373,6 +293,7 @@ find_locked(Relation catalog, HeapTuple identity)
 		ReleaseBuffer(buffer);
 		if (HeapTupleIsValid(locked))
 			return locked;
+		unlock_inplace(catalog, &row->t_self);
 		if (result != TM_Updated && result != TM_Deleted)
 			elog(ERROR, "a row of catalog %u can't be locked (%d)",
 				 RelationGetRelid(catalog), (int) result);
@@ -395,18 +316,11 @@ find_locked_oid(Relation catalog, Oid oid)
 	return find_locked(catalog, heap_form_tuple(desc, values, nulls));
 }
 
-/* Changes a row that is locked.  Some catalogs want another lock for that. */
 static void
 update_locked(Relation catalog, ItemPointer tid, HeapTuple new)
 {
-	bool		in_place = RelationGetRelid(catalog) == RelationRelationId ||
-		RelationGetRelid(catalog) == DatabaseRelationId;
-
-	if (in_place)
-		LockTuple(catalog, tid, InplaceUpdateTupleLock);
 	CatalogTupleUpdate(catalog, tid, new);
-	if (in_place)
-		UnlockTuple(catalog, tid, InplaceUpdateTupleLock);
+	unlock_inplace(catalog, tid);
 }
 
 /*
@@ -558,13 +472,35 @@ make_valid(Form_pg_index form)
 	form->indisvalid = form->indisvalid && form->indisready;
 }
 
+/*
+ * VACUUM FULL removes the value for rows that lack a column, on its member only.  So
+ * the origin's change of a type may or may not cover this member's value.  Without a
+ * rewrite, the types are binary compatible.
+ */
+static HeapTuple
+retype_missing_value(Relation catalog, HeapTuple tuple)
+{
+	Form_pg_attribute form = (Form_pg_attribute) GETSTRUCT(tuple);
+	int			column = Anum_pg_attribute_attmissingval;
+	bool		is_null;
+	Datum		value = heap_getattr(tuple, column, RelationGetDescr(catalog), &is_null);
+
+	is_null |= form->attisdropped || !form->atthasmissing;
+	form->atthasmissing = !is_null;
+	if (!is_null)
+	{
+		ArrayType  *array = DatumGetArrayTypePCopy(value);
+
+		ARR_ELEMTYPE(array) = form->atttypid;
+		value = PointerGetDatum(array);
+	}
+	return heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &value, &is_null);
+}
+
 static bool
 catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 			   const bool *changed, PgrFile file, const PgrServerObject *known, int nknown)
 {
-	TupleDesc	desc = RelationGetDescr(catalog);
-	Datum	   *new_values = palloc(desc->natts * sizeof(Datum));
-	bool	   *new_nulls = palloc(desc->natts * sizeof(bool));
 	HeapTuple	old;
 	HeapTuple	new;
 	ItemPointerData tid;
@@ -578,8 +514,9 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 	if (!HeapTupleIsValid(old))
 		return false;
 	tid = old->t_self;
-	heap_deform_tuple(values, desc, new_values, new_nulls);
-	new = heap_modify_tuple(old, desc, new_values, new_nulls, changed);
+	new = modified(catalog, old, values, changed);
+	if (RelationGetRelid(catalog) == AttributeRelationId && changed[Anum_pg_attribute_atttypid - 1])
+		new = retype_missing_value(catalog, new);
 	if (RelationGetRelid(catalog) == RelationRelationId && changed[Anum_pg_class_relfilenode - 1])
 		use_file(new, file);
 	if (RelationGetRelid(catalog) == IndexRelationId && changed[Anum_pg_index_indisvalid - 1])
@@ -620,6 +557,7 @@ catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *know
 	else if (RelationGetRelid(catalog) == SubscriptionRelationId)
 		pgstat_drop_subscription(((Form_pg_subscription) GETSTRUCT(old))->oid);
 	CatalogTupleDelete(catalog, &old->t_self);
+	unlock_inplace(catalog, &old->t_self);
 	return true;
 }
 
@@ -633,17 +571,19 @@ pgr_shim_catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObj
 
 /* ---------------- files, indexes, sequences, locks ---------------- */
 
-static RelFileNumber
+static PgrFile
 file_create(Oid tablespace, char persistence)
 {
 	PgrFile		file = {tablespace, GetNewRelFileNumber(tablespace, NULL, persistence)};
 
 	RelationCreateStorage(locate(file), persistence, true);
-	return file.number;
+	file.frozen_xid = RecentXmin;
+	file.min_multi = GetOldestMultiXactId();
+	return file;
 }
 
 int
-pgr_shim_file_create(Oid tablespace, char persistence, RelFileNumber *out,
+pgr_shim_file_create(Oid tablespace, char persistence, PgrFile *out,
 					 ErrorData **edata)
 {
 	GUARD(*out = file_create(tablespace, persistence));
@@ -653,6 +593,23 @@ int
 pgr_shim_file_drop(Relation rel, ErrorData **edata)
 {
 	GUARD(RelationDropStorage(rel));
+}
+
+static void
+file_unlink(PgrFile file)
+{
+	Relation	rel = CreateFakeRelcacheEntry(locate(file));
+
+	/* A fake entry has no pin that RelationCloseSmgr() could release */
+	rel->rd_smgr = NULL;
+	RelationDropStorage(rel);
+	FreeFakeRelcacheEntry(rel);
+}
+
+int
+pgr_shim_file_unlink(PgrFile file, ErrorData **edata)
+{
+	GUARD(file_unlink(file));
 }
 
 /* Copies the file of a relation, as ALTER TABLE ... SET TABLESPACE does. */
@@ -719,26 +676,10 @@ pgr_shim_sequence_fill(Relation rel, int64 last_value, bool is_called,
 	GUARD(sequence_fill(rel, last_value, is_called));
 }
 
-/*
- * To be called once for a relation that is being dropped, before its first row in
- * pg_attribute goes.  The relation cache would build an entry with a new file
- * again, and fail.
- */
-static void
-forget_relation(Oid relid)
-{
-	char		kind = get_rel_relkind(relid);
-
-	/* The origin does not know these, so it has not dropped them. */
-	if (kind == RELKIND_RELATION || kind == RELKIND_MATVIEW || kind == RELKIND_TOASTVALUE)
-		pgr_drop_leftovers(relid, NULL);
-	RelationForgetRelation(relid);
-}
-
 int
 pgr_shim_forget_relation(Oid relid, ErrorData **edata)
 {
-	GUARD(forget_relation(relid));
+	GUARD(RelationForgetRelation(relid));
 }
 
 int

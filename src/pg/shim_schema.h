@@ -10,21 +10,16 @@
 
 #include "shim_server_objects.h"
 
-/* Most objects that pgr_shim_row_objects() returns. */
-#define PGR_ROW_OBJECTS_MAX 16
-
 /* A file of a relation.  Tablespace 0 is that of the database. */
 typedef struct
 {
 	Oid			tablespace;
 	RelFileNumber number;
+	/* The horizons of the rows in it, if it has rows */
+	TransactionId frozen_xid;
+	MultiXactId min_multi;
 } PgrFile;
 
-extern int	pgr_shim_row_objects(Relation catalog, HeapTuple tuple,
-								 PgrObject *self, PgrObject *owners, int *nowners,
-								 PgrObject *needs, ErrorData **edata);
-extern int	pgr_shim_object_is_temporary(PgrObject object, bool *out,
-										 ErrorData **edata);
 extern int	pgr_shim_catalog_insert(Relation catalog, HeapTuple tuple,
 									PgrFile file, const PgrServerObject *known,
 									int nknown, ErrorData **edata);
@@ -36,9 +31,10 @@ extern int	pgr_shim_catalog_delete(Relation catalog, HeapTuple identity,
 									const PgrServerObject *known, int nknown, bool *found,
 									ErrorData **edata);
 extern int	pgr_shim_file_create(Oid tablespace, char persistence,
-								 RelFileNumber *out, ErrorData **edata);
+								 PgrFile *out, ErrorData **edata);
 extern int	pgr_shim_file_drop(Relation rel, ErrorData **edata);
 extern int	pgr_shim_file_copy(Relation rel, PgrFile file, ErrorData **edata);
+extern int	pgr_shim_file_unlink(PgrFile file, ErrorData **edata);
 extern int	pgr_shim_file_keep(PgrFile file, ErrorData **edata);
 extern int	pgr_shim_index_build(Relation table, Relation index, IndexInfo *info,
 								 bool again, ErrorData **edata);

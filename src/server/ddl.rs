@@ -31,6 +31,7 @@ mod reindex;
 mod remove_member;
 mod set_gcs;
 mod suitable;
+pub mod unlogged;
 
 pub use index_builds::await_members as await_index;
 pub use maintenance::{begin as begin_maintenance, end as end_maintenance};
@@ -318,6 +319,12 @@ fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<bool> {
     }
     claim.request(request, what)?;
     Ok(others)
+}
+
+/// Checks what a transaction's changes of the schema need from other members, before it is multicast.
+pub fn before_commit() -> Result<()> {
+    libraries::check()?;
+    unlogged::before_commit()
 }
 
 fn database_oid(name: &CStr) -> Result<u32> {

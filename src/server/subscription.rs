@@ -1,6 +1,6 @@
 //! Decides which server runs the subscriptions of a replicated database.
 
-use crate::capture::schema;
+use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, latch, maintenance, shmem, sys};
 use crate::worker::consistency;
@@ -52,8 +52,10 @@ pub fn are_run_here(database: u32) -> bool {
 /// Gives up the subscriptions, because this server leaves a group that continues with them. This
 /// happens in the current transaction.
 pub fn give_up(database: u32) -> Result<()> {
-    // SAFETY: in a transaction of a superuser.
-    guard::call0(|e| unsafe { pgr_shim_give_up_subscriptions(database, e) })
+    scope::within(Scope::Local, || {
+        // SAFETY: in a transaction of a superuser.
+        guard::call0(|e| unsafe { pgr_shim_give_up_subscriptions(database, e) })
+    })
 }
 
 /// Called before DROP SUBSCRIPTION, which is the whole transaction. If another member runs the
@@ -64,13 +66,13 @@ pub fn before_drop(drop: &sys::DropSubscriptionStmt) -> Result<()> {
     if are_run_here(backend::database()) {
         return Ok(());
     }
-    schema::begin(true);
+    scope::begin(Scope::Schema);
     // SAFETY: a statement, as the parser made it.
     let is_disabled = guard::call(false, |out, e| unsafe {
         pgr_shim_disable_subscription(drop, out, e)
     })?;
+    scope::end();
     if !is_disabled {
-        schema::end();
         return Ok(());
     }
     maintenance::commit_and_go_on()?;

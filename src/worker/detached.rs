@@ -2,14 +2,17 @@
 
 use super::commit::{self, state};
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::changeset::header::{FLAG_DETACHED, Header};
+use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
+use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::imsg::message::{ToCoordinator, ToWorker};
+use crate::imsg::ranges::Ranges;
 use crate::imsg::{ChainWriter, Class};
 use crate::pg::guard::Result;
-use crate::pg::shmem;
+use crate::pg::sequence::with_ranges;
+use crate::pg::{elog, shmem, sys};
 use crate::process::channel;
 
 /// A changeset that was sent.
@@ -69,4 +72,18 @@ pub fn send(
         ticket,
         incarnation,
     })
+}
+
+/// Sends a helper's answer to a question of another member. The session that asks waits a limited time, so
+/// an answer that can't be sent is only logged.
+pub fn answer(step: SchemaStep<'_>) {
+    // These are about earlier answers.
+    while channel::receive().is_some() {}
+    let ticket = with_ranges(Ranges::ticket);
+    if let Err(error) = send(FLAG_SCHEMA, ticket, |builder, _| builder.schema(step)) {
+        elog::log(
+            sys::LOG,
+            &format!("could not answer another member: {error}"),
+        );
+    }
 }

@@ -28,6 +28,8 @@ pub mod roles;
 #[cfg(feature = "server")]
 pub mod sequence;
 #[cfg(feature = "server")]
+pub mod unlogged;
+#[cfg(feature = "server")]
 pub mod victim;
 
 /// Called when a transaction has ended at all levels.

@@ -40,6 +40,7 @@ mod notify;
 mod oid_shares;
 mod order;
 mod other_database;
+mod own_state;
 mod pipeline;
 mod preparing;
 mod processes;

@@ -4,14 +4,14 @@
 //! they are there. Only then do they become visible, all together. Tables are empty at first, and indexes are not built.
 
 use super::Stream;
+use crate::capture::catalog::{FILE, keep_replicated};
 use crate::capture::relation::FIRST_UNPINNED_OID;
-use crate::capture::schema::{FILE, keep_replicated};
-use crate::pg::copy;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, File, Object, ServerObject};
 use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
+use crate::pg::{catalog, copy};
 use crate::pg::{query, sys, transaction};
 use crate::row::layout::{Attrs, Span, walk};
 use crate::row::tuple::TupleBytes;
@@ -350,12 +350,10 @@ impl Copy<'_> {
             &row.data,
             true,
         );
-        let objects = memory.within(|| schema::row_objects(catalog.handle, tuple))?;
-        let is_known = |object: &Object| self.temporary.contains(object);
-        let found =
-            objects.owners.iter().any(is_known) || objects.own.as_ref().is_some_and(is_known);
+        let row = memory.within(|| catalog::Row::of(catalog.handle, tuple))?;
+        let found = (row.owners().chain(row.object())).any(|o| self.temporary.contains(&o));
         if found {
-            self.temporary.extend(objects.own);
+            self.temporary.extend(row.object());
         }
         Ok(found)
     }

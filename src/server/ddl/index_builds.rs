@@ -7,7 +7,8 @@
 //! index that has all rows there, and carries a key for certification. So this build finds every
 //! duplicate that was there before, and no new one can come.
 
-use crate::capture::{schema, transaction};
+use crate::capture::scope::{self, Scope};
+use crate::capture::transaction;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::imsg::index_builds::BuildError;
 use crate::imsg::members::MemberRow;
@@ -40,11 +41,11 @@ pub fn begin(is_unique: bool) -> Result<()> {
     }
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
-    schema::begin(true);
+    scope::begin_until_commit(Scope::Schema, Scope::Local);
     Ok(())
 }
 
-/// Refuses to do `what` for a unique index while a member is away. It would accept duplicates between
+/// Refuses to do `what` while a member is away. For a unique index, it would accept duplicates between
 /// its return and the end of its build. `instead` says what else can be done.
 pub(super) fn check_present(what: &str, instead: &str) -> Result<()> {
     let begun = Instant::now();
@@ -78,7 +79,7 @@ pub fn await_members(index: u32, built: bool) -> Result<()> {
     if built {
         await_answers(index, is_unique, Stage::Built)?;
         rebuild::finish_new(index)?;
-        schema::begin(true);
+        scope::replace(Scope::Schema);
     } else if is_unique {
         await_answers(index, is_unique, Stage::Tried)?;
     }

@@ -1,7 +1,7 @@
 //! Maintenance commands, which may delay helpers for a limited time
 //! (`replication_max_apply_delay`).
 
-use crate::capture::schema;
+use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{maintenance, sys, transaction};
 use crate::process::channel;
@@ -41,10 +41,10 @@ pub fn mark_clustered(statement: *mut sys::Node) -> Result<()> {
 
 /// Marks the index that a CLUSTER uses, for all members. Returns false if that changes nothing.
 pub fn mark(cluster: *mut sys::Node) -> Result<bool> {
-    schema::begin(true);
+    scope::begin(Scope::Schema);
     // SAFETY: a CLUSTER statement, by the callers.
     let marks = unsafe { maintenance::mark_clustered(cluster.cast()) }?;
-    schema::end();
+    scope::end();
     Ok(marks)
 }
 

@@ -1,7 +1,7 @@
 //! Decides how a statement is replicated, and refuses those that are not, before they change anything.
 //!
 //! Statements come through `ProcessUtility_hook`. Most of them change the schema, and are captured by
-//! what they do (`capture/schema.rs`). [`verdict`] names the others.
+//! what they do (`capture/catalog.rs`). [`verdict`] names the others.
 
 mod by_hand;
 mod explain;
@@ -12,16 +12,15 @@ pub use explain::is_explained_only;
 
 use super::{index_builds, libraries, maintenance, reindex, remove_member};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
-use crate::capture::{schema, transaction, trigger};
+use crate::capture::scope::{self, Scope, check_schema_change};
+use crate::capture::transaction;
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::Value;
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::relation::Handle;
-use crate::pg::{backend, query, relation, shmem, sys};
-use crate::process::channel::control;
+use crate::pg::{backend, local, query, relation, shmem, sys};
 use crate::process::left;
-use crate::process::{membership, starting};
-use crate::server::helpers::system_views;
+use crate::process::membership;
 use crate::server::subscription;
 use crate::worker::{consistency, fairness};
 use std::ffi::{CStr, c_char, c_int};
@@ -89,7 +88,7 @@ enum After {
     Maintenance {
         by_itself: bool,
     },
-    /// The statement decided whether changes of the schema are captured.
+    /// The statement has opened a scope.
     Schema,
 }
 
@@ -128,13 +127,13 @@ unsafe extern "C" fn process_utility(
         After::Nothing => {}
         After::Maintenance { by_itself } => boundary(|| {
             maintenance::end();
-            schema::end();
+            scope::end();
             in_block::keep_lock(statement, by_itself)?;
             reindex::end(by_itself, !is_concurrent(statement)?)
         }),
         After::Schema => boundary(|| {
             libraries::check()?;
-            schema::end();
+            scope::end();
             Ok(())
         }),
     }
@@ -154,6 +153,9 @@ fn utility(
         return super::allow_writes(database).map(|()| None);
     }
     let top_level = context == sys::PROCESS_UTILITY_TOPLEVEL;
+    if top_level {
+        scope::reset();
+    }
     // A session without a majority is read-only, where ALTER DATABASE fails.
     if let Some(database) = is_option(statement, c"stop", c"replication") {
         return super::stop(database, top_level).map(|()| None);
@@ -180,7 +182,7 @@ fn utility(
             let by_itself = context == sys::PROCESS_UTILITY_TOPLEVEL && !query::in_block();
             if !by_itself {
                 in_block::begin(statement)?;
-            } else if has_schema_changes() {
+            } else if scope::all_have(feature::SCHEMA_CHANGES) {
                 maintenance::mark_clustered(statement)?;
             }
             if is_vacuum(statement) {
@@ -191,16 +193,21 @@ fn utility(
             }
             reindex::begin()?;
             maintenance::begin()?;
-            schema::begin(false);
+            scope::begin(Scope::Local);
             Ok(Some(After::Maintenance { by_itself }))
         }
         Apart => {
-            schema::begin(false);
+            scope::begin(Scope::Local);
+            Ok(Some(After::Schema))
+        }
+        Temporary => {
+            transaction::local_effect();
+            scope::begin(Scope::Open);
             Ok(Some(After::Schema))
         }
         Local => {
             transaction::local_effect();
-            schema::begin(false);
+            scope::begin(Scope::Local);
             Ok(Some(After::Schema))
         }
         Schema | InSeveral | Refused(_) if changes_nothing(statement)? => Ok(Some(After::Nothing)),
@@ -222,7 +229,8 @@ fn utility(
             if fairness::wants() {
                 consistency::before_snapshot()?;
             }
-            schema::begin(true);
+            drop_leftovers(statement)?;
+            scope::begin(Scope::Schema);
             Ok(Some(After::Schema))
         }
         InSeveral => {
@@ -233,7 +241,7 @@ fn utility(
             };
             match index {
                 Some(index) => index_builds::begin(index.unique)?,
-                None => schema::begin_several(),
+                None => scope::begin_several(),
             }
             Ok(Some(After::Schema))
         }
@@ -254,13 +262,34 @@ fn utility(
     }
 }
 
-/// Whether this session may change the schema now.
-fn check_schema_change() -> Result<()> {
-    if backend::is_helper() {
-        return Err(trigger::refused("change the schema"));
+/// Drops the leftovers of REINDEX CONCURRENTLY that a statement would make indexes of all members: ALTER
+/// TABLE creates the indexes of a changed column again, and CREATE INDEX adopts those of partitions.
+fn drop_leftovers(statement: *mut sys::Node) -> Result<()> {
+    // SAFETY: a node begins with its tag; each cast is to what the tag says.
+    let (recreates, adopts) = unsafe {
+        let tag = (*statement).type_;
+        let has = |wanted: &[sys::AlterTableType]| {
+            tag == sys::T_AlterTableStmt
+                && nodes(node::<sys::AlterTableStmt>(statement).cmds)
+                    .any(|command| wanted.contains(&node::<sys::AlterTableCmd>(command).subtype))
+        };
+        (
+            has(&[sys::AT_AlterColumnType, sys::AT_SetExpression]),
+            tag == sys::T_IndexStmt,
+        )
+    };
+    if !recreates && !adopts {
+        return Ok(());
     }
-    left::check_writes()?;
-    check_members()
+    for table in changed_tables(statement)? {
+        if recreates || relation::persistence_and_kind(table)?.1 == b'p' {
+            let mut tables = relation::inheritors(table)?.into_iter();
+            tables.try_for_each(|table| {
+                scope::within(Scope::Local, || local::drop_leftovers(table))
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// An ALTER DATABASE, unless it is START REPLICATION.
@@ -389,13 +418,15 @@ fn is_vacuum(statement: *mut sys::Node) -> bool {
 }
 
 enum Verdict {
-    /// The statement changes no catalog itself. Statements that it runs are checked by themselves.
+    /// The statement needs no scope of its own. Statements that it runs are checked by themselves.
     Allowed,
     /// What the statement does to catalogs belongs to this server, or is replicated in another way.
     Apart,
     /// Likewise, but a changeset can't contain all its effects. So a replay by a helper loses some of
     /// them.
     Local,
+    /// The statement names only objects of this session or this member. What it does to others is captured.
+    Temporary,
     /// The statement changes the schema.
     Schema,
     /// Likewise, in several transactions.
@@ -403,35 +434,7 @@ enum Verdict {
     Refused(&'static str),
 }
 
-use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema};
-
-/// Whether all members of the group can read schema changes. START forms a group of this member only.
-fn has_schema_changes() -> bool {
-    control().features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
-        || starting::database() == backend::database()
-}
-
-fn check_members() -> Result<()> {
-    let (detail, hint) = if !has_schema_changes() {
-        (
-            "Some member of the replication group runs a release that can't apply schema changes.",
-            "Try again when all members run this release.",
-        )
-    } else if !system_views::are_settled() {
-        (
-            "The replication group is completing its upgrade.",
-            "Try again in a moment.",
-        )
-    } else {
-        return Ok(());
-    };
-    Err(PgError::new(
-        "0A000",
-        "cannot change the schema of a replicated database now",
-    )
-    .detail(detail)
-    .hint(hint))
-}
+use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 
 /// Casts a node to the statement type of its tag.
 ///
@@ -494,7 +497,7 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
                 Schema
             }
             _ if object_type(statement) == Some(sys::OBJECT_DATABASE) => on_database(statement)?,
-            sys::T_DiscardStmt => Local,
+            sys::T_DiscardStmt => Temporary,
             sys::T_ExplainStmt => explained(node(statement), context)?,
             sys::T_ConstraintsSetStmt => {
                 if !node::<sys::ConstraintsSetStmt>(statement).constraints.is_null() {
@@ -510,7 +513,7 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
                 } else {
                     consistency::before_statement_without_snapshot()?;
                 }
-                Apart
+                Allowed
             }
             sys::T_CreateStmt => on_new(node::<sys::CreateStmt>(statement).relation)?,
             sys::T_CreateSeqStmt => on_new(node::<sys::CreateSeqStmt>(statement).sequence)?,
@@ -676,7 +679,7 @@ fn on_database(statement: *mut sys::Node) -> Result<Verdict> {
     let is_other = guard::call(false, |out, e| unsafe {
         pgr_shim_names_other_database(statement, out, e)
     })?;
-    Ok(temporary_if(is_other))
+    Ok(if is_other { Local } else { Schema })
 }
 
 /// Checks a statement about objects of this kind.
@@ -688,7 +691,7 @@ fn on_kind(kind: sys::ObjectType, temporary: bool) -> Verdict {
 }
 
 fn temporary_if(temporary: bool) -> Verdict {
-    if temporary { Local } else { Schema }
+    if temporary { Temporary } else { Schema }
 }
 
 /// CONCURRENTLY takes several transactions.
@@ -767,7 +770,7 @@ fn on_object(kind: sys::ObjectType, object: *mut sys::Node) -> Result<Verdict> {
 fn on_old(relation: *mut sys::RangeVar) -> Result<Verdict> {
     Ok(match persistence(relation)? {
         0 => Allowed,
-        TEMPORARY => Local,
+        TEMPORARY => Temporary,
         _ => Schema,
     })
 }
@@ -840,7 +843,7 @@ pub fn catalog(rel: Handle) -> Result<()> {
     // The script of an extension may do so.
     if oid >= FIRST_NORMAL_OID
         || explain::is_explained_only()
-        || schema::is_captured()
+        || scope::current() == Scope::Schema
         || oid < FIRST_UNPINNED_OID && is_catalog(oid)
     {
         return Ok(());

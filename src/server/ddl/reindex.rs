@@ -8,6 +8,7 @@ use super::index_builds::{Stage, await_answers, check_present, uniqueness};
 use super::maintenance;
 use super::pgr_shim_next_transaction;
 use crate::capture::schema;
+use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
 use crate::pg::{elog, relation, sys};
@@ -77,8 +78,7 @@ fn complete(index: u32, settles: bool) -> Result<()> {
     schema::index_wanted(index)?;
     next_transaction()?;
     await_answers(index, is_unique, Stage::Asked(commit::last_gid()))?;
-    schema::begin(true);
-    let is_valid = rebuild::make_valid(index, settles)?;
+    let is_valid = scope::within(Scope::Schema, || rebuild::make_valid(index, settles))?;
     next_transaction()?;
     if is_valid {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Checks whether a database can be replicated.
 
+use crate::capture::obstacles;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sys;
 use std::ffi::{CStr, c_char, c_int};
@@ -37,10 +38,10 @@ const PREPARED: Obstacle = Obstacle {
 const OBSTACLES: &[Obstacle] = &[
     Obstacle {
         query: c"SELECT 'table ' || c.oid::regclass FROM pg_class c JOIN pg_am a ON a.oid = c.relam \
-            WHERE a.amtype = 't' AND a.amname <> 'heap' AND c.relpersistence = 'p'",
+            WHERE a.amtype = 't' AND a.amhandler <> 'heap_tableam_handler'::regproc AND c.relpersistence = 'p'",
         code: "0A000",
         message: "this database has tables under an access method that is not replicated",
-        reason: "Changes are captured in tables under the access method \"heap\".",
+        reason: obstacles::ACCESS_METHOD,
         hint: "ALTER TABLE ... SET ACCESS METHOD heap, before replication starts.",
     },
     Obstacle {
@@ -56,7 +57,7 @@ const OBSTACLES: &[Obstacle] = &[
             WHERE k.contype = 'f' AND c.relpersistence = 'u' AND p.relpersistence = 'p'",
         code: "0A000",
         message: "this database has unlogged tables that refer to replicated ones",
-        reason: "What other members change would not be checked against rows that are here only.",
+        reason: obstacles::FOREIGN_KEY,
         hint: "ALTER TABLE ... SET LOGGED, or drop the foreign key, before replication starts.",
     },
     Obstacle {
@@ -64,7 +65,7 @@ const OBSTACLES: &[Obstacle] = &[
             WHERE c.relpersistence = 'u' AND p.relpersistence = 'p'",
         code: "0A000",
         message: "this database has unlogged partitions or children of replicated tables",
-        reason: "Unlogged tables are not replicated.",
+        reason: obstacles::CHILD,
         hint: "ALTER TABLE ... SET LOGGED, or detach them, before replication starts.",
     },
     Obstacle {
@@ -73,7 +74,7 @@ const OBSTACLES: &[Obstacle] = &[
             AND t.tgtype & 1 = 1 AND (t.tgoldtable IS NOT NULL OR t.tgnewtable IS NOT NULL)",
         code: "0A000",
         message: "this database has row triggers with transition tables that fire where changes are applied",
-        reason: "Where a change is applied there is no statement whose rows such tables could hold.",
+        reason: obstacles::TRANSITION_TABLE,
         hint: "ALTER TABLE ... ENABLE TRIGGER, without ALWAYS or REPLICA, before replication starts.",
     },
     // Some statements use several transactions, and replication must not miss one of them.

@@ -4,13 +4,13 @@
 //! the member that leads, once all members can apply schema changes. They reach the others in the
 //! order of commits, like every schema change, and have the same OIDs there.
 
-use crate::capture::{message, schema};
+use crate::capture::message;
+use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
 use crate::pg::guard::{self, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
-use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::sync::atomic::Ordering;
 
@@ -148,7 +148,7 @@ WHERE i.indrelid >= 16384 AND c.relpersistence <> 't'";
 fn tell_index_oids() -> Result<()> {
     // With these locks, the transaction fails if another member drops an index before it.
     let tables = query::first(INDEXED)?.unwrap_or_default();
-    schema::begin(true);
+    scope::begin(Scope::Schema);
     for oid in tables.split_whitespace() {
         let object = Object {
             class: sys::RelationRelationId,
@@ -156,7 +156,7 @@ fn tell_index_oids() -> Result<()> {
         };
         lock(object, sys::AccessShareLock as c_int)?;
     }
-    schema::end();
+    scope::end();
     match query::first(INDEXES)? {
         Some(list) => message::index_oids(list.as_bytes()),
         None => Ok(()),
@@ -223,17 +223,6 @@ fn lacks_functions() -> Result<bool> {
     Ok(!missing.is_empty())
 }
 
-thread_local! {
-    static IS_MAKER: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether schema changes may begin. After an upgrade the group first settles the OIDs of indexes, and
-/// until then a new object could have the OID of another member's index.
-#[must_use]
-pub fn are_settled() -> bool {
-    shmem::server().lacks_views.load(Ordering::SeqCst) == 0 || IS_MAKER.get()
-}
-
 /// Called when all members have the views and OIDs of the one that leads.
 pub fn settled() {
     shmem::server().lacks_views.store(0, Ordering::SeqCst);
@@ -298,7 +287,7 @@ pub fn main() -> Result<()> {
         return Ok(());
     }
     rebuild::connect(database)?;
-    IS_MAKER.set(true);
+    scope::complete_upgrade();
     loop {
         // Another member can have created them, even while this one tries.
         let missing = missing()?;

@@ -1,6 +1,6 @@
 //! INSERT, UPDATE, DELETE and MERGE on system catalogs. What they do is captured as a schema change.
 
-use crate::capture::schema;
+use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
 use crate::pg::sys;
 use crate::process::membership;
@@ -24,20 +24,25 @@ unsafe extern "C" fn executor_run(
     count: u64,
 ) {
     super::explain::reset();
-    let captures = membership::enabled() && boundary(|| begin(query));
+    let has_scope = membership::enabled() && boundary(|| begin(query));
     // SAFETY: all arguments are passed on unchanged.
     unsafe { sys::standard_ExecutorRun(query, direction, count) };
-    if captures {
-        boundary_nofail(schema::end);
+    if has_scope {
+        boundary_nofail(scope::end);
     }
 }
 
 fn begin(query: *const sys::QueryDesc) -> Result<bool> {
-    if schema::is_captured() {
+    if scope::current() == Scope::Schema {
         return Ok(false);
     }
     // SAFETY: PostgreSQL passes a query that is ready to run.
     match unsafe { pgr_shim_changed_catalog(query) } {
+        // Maintenance runs queries of users, in event triggers and in functions of indexes.
+        0 if scope::current() == Scope::Local => {
+            scope::begin(Scope::Open);
+            return Ok(true);
+        }
         0 => return Ok(false),
         1 => {}
         // Members have other files, so they could not follow.
@@ -49,7 +54,7 @@ fn begin(query: *const sys::QueryDesc) -> Result<bool> {
             .hint("Use the statement that makes this change."));
         }
     }
-    super::check_schema_change()?;
-    schema::begin(true);
+    scope::check_schema_change()?;
+    scope::begin(Scope::Schema);
     Ok(true)
 }

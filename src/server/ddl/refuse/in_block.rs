@@ -1,6 +1,6 @@
 //! REINDEX and CLUSTER in a transaction that does more.
 
-use crate::capture::{table_lock, transaction};
+use crate::capture::{scope, table_lock, transaction};
 use crate::pg::guard::{self, Result};
 use crate::pg::sys;
 use crate::pg::transaction::next_command;
@@ -27,7 +27,7 @@ pub(super) fn begin(statement: *mut sys::Node) -> Result<()> {
     if tag != sys::T_ClusterStmt {
         return Ok(());
     }
-    super::check_schema_change()?;
+    scope::check_schema_change()?;
     super::maintenance::mark(statement)?;
     // CLUSTER looks at the mark.
     next_command()

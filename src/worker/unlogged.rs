@@ -1,0 +1,60 @@
+//! Reports the first write to an unlogged table after this member has told another one of its rows.
+//!
+//! That member is committing a schema change which relies on them. If the report is ordered first, the
+//! change fails certification. Otherwise the change is applied before the writer goes on.
+
+use super::detached::{self, Sent};
+use super::{commit, consistency};
+use crate::capture::unlogged;
+use crate::changeset::header::FLAG_SCHEMA;
+use crate::changeset::schema::SchemaStep;
+use crate::group_state::GroupState;
+use crate::ids::Oid;
+use crate::imsg::ranges::Ranges;
+use crate::pg::guard::Result;
+use crate::pg::sequence::with_ranges;
+use crate::pg::{backend, latch, sys};
+use crate::process::channel::{self, control};
+use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::writeset::key::KEY_BLIND;
+
+/// Sends the report.
+pub fn report(table: u32) -> Result<Sent> {
+    detached::send(
+        FLAG_SCHEMA,
+        with_ranges(Ranges::ticket),
+        |builder, header| {
+            builder.key(unlogged::key(table, header.snapshot_gid, KEY_BLIND))?;
+            builder.schema(SchemaStep::Invalidate {
+                relation: Oid(table),
+            })
+        },
+    )
+}
+
+/// Called when the transaction has locked a table in order to change its rows.
+pub fn before_write(table: u32) -> Result<()> {
+    if !control().unlogged.is_watched(table) || commit::has_left_group() {
+        return Ok(());
+    }
+    // A trigger in a helper can't wait for what is ordered after its own transaction.
+    if backend::is_helper() {
+        report(table)?;
+    } else {
+        channel::attach(false);
+        let sent = report(table)?;
+        let gid = loop {
+            if let Some(gid) = sent.ordered()? {
+                break gid;
+            }
+            if commit::state() != Some(GroupState::Online) || !sent.is_same_incarnation() {
+                return Err(commit::closed(commit::state()));
+            }
+            let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
+            latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
+        };
+        consistency::await_visible(gid)?;
+    }
+    control().unlogged.unwatch(table);
+    Ok(())
+}

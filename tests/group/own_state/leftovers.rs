@@ -1,0 +1,70 @@
+//! The copies of indexes that a cancelled REINDEX CONCURRENTLY leaves on its member.
+
+use super::{assert_refused, assert_sound, group, run, value, values};
+use crate::support::TestGroup;
+
+const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1');
+    CREATE OR REPLACE FUNCTION f(int4) RETURNS int4 IMMUTABLE RETURN $1;
+    CREATE UNIQUE INDEX t_v ON t (v); CREATE INDEX t_f ON t (f(id));";
+const LEFT: &str =
+    "SELECT count(*) FROM pg_index WHERE indexrelid::regclass::text ~ '_ccnew' AND NOT indisvalid";
+
+/// Leaves copies that take entries, also of the index of the TOAST table.
+fn cancel_reindex(group: &TestGroup, member: usize) {
+    let mut reader = group.client(member);
+    run(&mut reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT");
+    let mut client = group.client_with(member, "lock_timeout", "'100ms'");
+    client
+        .batch_execute("REINDEX TABLE CONCURRENTLY t")
+        .expect_err("it waits for the snapshot");
+    assert_eq!(value(group, member, LEFT), "4");
+}
+
+#[test]
+fn leftovers_stop_no_schema_change() {
+    let group = group("leftovers", 2, "");
+    let cases: [&[&str]; 9] = [
+        &["ALTER TABLE t ALTER v TYPE int4 USING v::int4"],
+        &["ALTER TABLE t ADD r float8 DEFAULT random()"],
+        &["ALTER TABLE t DROP v, ADD v int4"],
+        &["ALTER TABLE t OWNER TO pg_monitor"],
+        &["ALTER TABLE t SET UNLOGGED", "ALTER TABLE t SET LOGGED"],
+        &["DROP INDEX CONCURRENTLY t_f", "DROP FUNCTION f CASCADE"],
+        &["TRUNCATE t"],
+        &["VACUUM FULL t", "REINDEX TABLE t"],
+        &[
+            "DROP INDEX IF EXISTS t_v_ccnew",
+            "CREATE TABLE t_v_ccnew ()",
+            "DROP TABLE t_v_ccnew",
+        ],
+    ];
+    let valid =
+        "SELECT count(*) FROM pg_index WHERE indexrelid::regclass::text ~ '_ccnew' AND indisvalid";
+    for case in cases {
+        for member in [1, 2] {
+            group.execute(1, TABLE);
+            cancel_reindex(&group, member);
+            case.iter().for_each(|sql| group.execute(1, sql));
+            group.execute(1, "INSERT INTO t VALUES (2, '2')");
+            assert_eq!(values(&group, valid), ["0", "0"], "{case:?}");
+        }
+        assert_sound(&group);
+    }
+    group.execute(1, TABLE);
+    cancel_reindex(&group, 1);
+    assert_refused(
+        &group,
+        1,
+        "ALTER INDEX t_v_ccnew RENAME TO mine",
+        "t_v_ccnew",
+    );
+    group.execute(1, "REINDEX INDEX t_v_ccnew");
+    group.execute(1, "REINDEX INDEX CONCURRENTLY t_f_ccnew");
+    group.execute(1, "DROP INDEX CONCURRENTLY t_pkey_ccnew");
+    assert_eq!(values(&group, LEFT), ["3", "0"]);
+    group.execute(2, "DROP TABLE t");
+    assert_sound(&group);
+    let stray = "CHECKPOINT; SELECT f FROM pg_database d, pg_ls_dir('base/' || d.oid) f
+        WHERE datname = 'app' AND CASE WHEN f ~ '^[0-9]+$' THEN pg_filenode_relation(0, f::oid) IS NULL END";
+    assert_eq!(values(&group, stray), ["", ""]);
+}
