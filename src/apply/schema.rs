@@ -5,6 +5,7 @@
 
 mod files;
 mod local_objects;
+mod temporary_schema;
 mod unlogged;
 
 use super::rows::Applier;

@@ -33,6 +33,21 @@ pub fn drop_temporary(schema: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_local_drop_temporary(schema, e) })
 }
 
+/// Drops a temporary schema, with its objects and its schema for TOAST tables. `schema` is either of the two.
+pub fn drop_temporary_schemas(schema: u32) -> Result<()> {
+    // SAFETY: a plain integer.
+    guard::call0(|e| unsafe { sys::pgr_shim_local_drop_temporary_schemas(schema, e) })
+}
+
+/// PID of another process of this database that would get this temporary schema, whether it uses it or not.
+pub fn slot_process(schema: u32) -> Result<Option<i32>> {
+    // SAFETY: a plain integer.
+    let pid = guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_local_slot_process(schema, out, e)
+    })?;
+    Ok((pid != 0).then_some(pid))
+}
+
 /// PID of the session that uses a temporary schema.
 pub fn session(schema: u32) -> Result<Option<i32>> {
     // SAFETY: a plain integer.

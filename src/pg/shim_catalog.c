@@ -22,7 +22,9 @@
 #include "catalog/pg_type.h"
 #include "catalog/system_fk_info.h"
 #include "commands/defrem.h"
+#include "miscadmin.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/relfilenumbermap.h"
@@ -218,6 +220,43 @@ int
 pgr_shim_local_drop_temporary(Oid schema, ErrorData **edata)
 {
 	GUARD(drop_temporary(schema));
+}
+
+static void
+drop_temporary_schemas(Oid schema)
+{
+	ProcNumber	slot = GetTempNamespaceProcNumber(schema);
+	char	   *names[] = {psprintf("pg_temp_%d", slot), psprintf("pg_toast_temp_%d", slot)};
+
+	for (int i = 0; i < lengthof(names); i++)
+	{
+		ObjectAddress address = {NamespaceRelationId, get_namespace_oid(names[i], true), 0};
+
+		if (OidIsValid(address.objectId))
+			performDeletion(&address, DROP_CASCADE,
+							PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY |
+							PERFORM_DELETION_SKIP_EXTENSIONS);
+	}
+}
+
+int
+pgr_shim_local_drop_temporary_schemas(Oid schema, ErrorData **edata)
+{
+	GUARD(drop_temporary_schemas(schema));
+}
+
+static int
+slot_process(Oid schema)
+{
+	PGPROC	   *process = ProcNumberGetProc(GetTempNamespaceProcNumber(schema));
+
+	return process != NULL && process != MyProc && process->databaseId == MyDatabaseId ? process->pid : 0;
+}
+
+int
+pgr_shim_local_slot_process(Oid schema, int *pid, ErrorData **edata)
+{
+	GUARD(*pid = slot_process(schema));
 }
 
 int

@@ -41,6 +41,8 @@ extern int	pgr_shim_relation_of_file(Oid tablespace, RelFileNumber file, Oid *ou
 extern int	pgr_shim_local_is_leftover(Oid index, bool *out, ErrorData **edata);
 extern int	pgr_shim_local_drop_index(Oid index, ErrorData **edata);
 extern int	pgr_shim_local_drop_temporary(Oid schema, ErrorData **edata);
+extern int	pgr_shim_local_drop_temporary_schemas(Oid schema, ErrorData **edata);
+extern int	pgr_shim_local_slot_process(Oid schema, int *pid, ErrorData **edata);
 extern int	pgr_shim_local_session(Oid schema, int *pid, ErrorData **edata);
 extern int	pgr_shim_local_drop_statistics(Oid relation, AttrNumber column, ErrorData **edata);
 extern int	pgr_shim_local_drop_extended_statistics(Oid statistics, ErrorData **edata);

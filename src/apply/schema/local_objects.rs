@@ -4,6 +4,7 @@
 //! REINDEX CONCURRENTLY are dropped, and so are the temporary objects of a session, which is ended. Each
 //! check comes before the change of the row, while the object can still be opened.
 
+use super::temporary_schema;
 use crate::capture::catalog::column;
 use crate::capture::locality::{self, Locality};
 use crate::pg::catalog::{self, Dependent, Row};
@@ -25,7 +26,16 @@ impl LocalObjects {
     /// Drops what has the name or the OID that a row is about to get.
     pub fn make_room(&mut self, duplicates: &[Row]) -> Result<()> {
         let mut objects = duplicates.iter().filter_map(Row::object);
-        objects.try_for_each(|object| self.evict(object))
+        objects.try_for_each(|object| {
+            if object.class != sys::NamespaceRelationId || !locality::is_local(object)? {
+                return self.evict(object);
+            }
+            // The schemas that `finish` needs may be about to go.
+            self.finish()?;
+            self.sessions.clear();
+            locality::forget();
+            temporary_schema::remove(object.oid)
+        })
     }
 
     /// Called before a row is inserted.
@@ -34,6 +44,10 @@ impl LocalObjects {
             sys::RelationRelationId => {
                 self.childless.insert(row.number(sys::Anum_pg_class_oid));
                 Ok(())
+            }
+            // A row type comes before its relation, and would be dropped with a local relation of that OID.
+            sys::TypeRelationId => {
+                self.evict(Object::relation(row.number(sys::Anum_pg_type_typrelid)))
             }
             sys::AttributeRelationId => {
                 self.evict_children(row.number(sys::Anum_pg_attribute_attrelid))
