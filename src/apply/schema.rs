@@ -36,6 +36,7 @@ use std::ffi::CString;
 
 /// Columns of `pg_index`.
 const VALID: usize = column(sys::Anum_pg_index_indisvalid);
+const READY: usize = column(sys::Anum_pg_index_indisready);
 const PRIMARY: usize = column(sys::Anum_pg_index_indisprimary);
 const REPLICA_IDENTITY: usize = column(sys::Anum_pg_index_indisreplident);
 
@@ -183,6 +184,10 @@ impl Applier<'_> {
     /// Inserts a row into a catalog.
     pub(super) fn insert_into_catalog(&mut self, oid: u32, row: &TupleBytes) -> Result<()> {
         self.with_catalog(oid, |applier, catalog| {
+            if relation::form(catalog).relisshared {
+                // The changeset may have deleted a row of this name.
+                applier.show_written()?;
+            }
             let tuple = applier.form(oid, row, 0)?;
             let row = Row::of(catalog, tuple)?;
             if may_collide(catalog, &row) {
@@ -238,13 +243,20 @@ impl Applier<'_> {
         if is_set(VALID) {
             set_aside::leave_work();
         }
-        if (is_set(PRIMARY) || is_set(REPLICA_IDENTITY))
-            && let Some(index) = update.identity.data.first_chunk()
-        {
+        let index = update
+            .identity
+            .data
+            .first_chunk()
+            .map_or(0, |oid| u32::from_ne_bytes(*oid));
+        if is_set(PRIMARY) || is_set(REPLICA_IDENTITY) {
             self.show_written()?;
-            let index = u32::from_ne_bytes(*index);
             rebuild::build_now(index, false)?;
             local::unpin(index)?;
+        } else if is_set(READY) && set_aside::is_unbuilt(index) {
+            // A rewrite has built the index at the origin, and could not here.
+            self.show_written()?;
+            rebuild::set_aside(index)?;
+            self.show()?;
         }
         Ok(())
     }

@@ -345,6 +345,9 @@ fn update_row(
     if is_catalog && !schema::takes(rel, relation, new, LockMode::NoKeyUpdate, true)? {
         return Ok(());
     }
+    if relation.oid == sys::SharedDependRelationId {
+        schema::replaces(rel, old)?;
+    }
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
     s.compare(old_row.data, new_row.data);

@@ -72,6 +72,13 @@ pub fn of_row(row: &Row) -> Result<Locality> {
         Ok(locality) => known.borrow_mut().insert(object, locality),
         Err(_) => known.borrow_mut().remove(&object),
     });
+    // The dependencies of a composite type name its relation before that has a row.
+    if let (sys::TypeRelationId, Ok(session @ Locality::Session(_))) = (object.class, &found) {
+        let relation = Object::relation(row.number(sys::Anum_pg_type_typrelid));
+        if relation.oid != 0 {
+            KNOWN.with(|known| known.borrow_mut().insert(relation, *session));
+        }
+    }
     found
 }
 

@@ -401,6 +401,10 @@ pub(super) fn takes(
     }
     if let Some(own) = Row::of(rel, row)?.object() {
         transaction::key(own.class, object_key(own), KeyUse { mode, flags: 0 })?;
+        // The settings and the comment of a role are deleted when its name is gone.
+        if own.class == sys::AuthIdRelationId && !new {
+            name_server_object(own)?;
+        }
     }
     let roles = schema::server_objects(rel, row)?;
     name_row(relation.oid, row, &roles, mode)?;
@@ -413,6 +417,12 @@ pub(super) fn takes(
     }
     transaction::changes_schema();
     Ok(true)
+}
+
+/// Names the roles and tablespaces in the old version of a row, by which other members may find it.
+pub(super) fn replaces(rel: Handle, old: Tuple) -> Result<()> {
+    let objects = schema::server_objects(rel, old)?;
+    objects.into_iter().try_for_each(name_server_object)
 }
 
 /// Returns the libraries of the functions that were created or changed since the last call.

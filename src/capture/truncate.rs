@@ -3,14 +3,15 @@
 use super::change::unjudged;
 use super::read;
 use super::relation::FIRST_NORMAL_OID;
+use super::scope::{self, Scope};
 use super::transaction::{self, KeyUse};
 use super::{table_lock, trigger};
 use crate::changeset::LockMode;
 use crate::changeset::entry::TruncateOptions;
 use crate::coordinator::message::feature;
-use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
+use crate::pg::{backend, catalog, rebuild, sys};
 use crate::process::channel::control;
 use crate::process::left;
 use crate::process::refused;
@@ -74,5 +75,23 @@ pub fn truncated(
     if control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
         options = TruncateOptions::default();
     }
-    transaction::append(|builder| builder.truncate(&oids, options))
+    transaction::append(|builder| builder.truncate(&oids, options))?;
+    oids.into_iter().try_for_each(make_indexes_valid)
+}
+
+/// Every member has built the indexes of the empty table, also those of a failed CREATE INDEX CONCURRENTLY.
+/// PostgreSQL makes them valid, unless they enforce a constraint.
+fn make_indexes_valid(table: u32) -> Result<()> {
+    for row in catalog::rows(sys::IndexRelationId, sys::IndexIndrelidIndexId, &[table])? {
+        let index = row.number(sys::Anum_pg_index_indexrelid);
+        if !row.is_set(sys::Anum_pg_index_indisvalid)
+            && row.is_set(sys::Anum_pg_index_indcheckxmin)
+            && !row.is_set(sys::Anum_pg_index_indisunique)
+            && !row.is_set(sys::Anum_pg_index_indisexclusion)
+            && relation::persistence_and_kind(index)?.1 == b'i'
+        {
+            scope::within(Scope::Schema, || rebuild::make_valid(index, false))?;
+        }
+    }
+    Ok(())
 }

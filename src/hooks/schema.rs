@@ -6,7 +6,7 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::Object;
 use crate::pg::unlogged::Heap;
-use crate::pg::{local, maintenance, shmem, sys};
+use crate::pg::{maintenance, shmem, sys};
 use crate::process::membership;
 use crate::server::ddl;
 use crate::worker::{large, sequence};
@@ -131,7 +131,7 @@ extern "C" fn pgr_do_keeps_toast_table() -> bool {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_stays_invalid(index: u32) -> bool {
-    boundary(|| local::is_leftover(index))
+    boundary(|| ddl::stays_invalid(index))
 }
 
 #[unsafe(no_mangle)]

@@ -26,7 +26,7 @@ WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.
       ('pg_class.relfilenode', 'pg_class.reltablespace', 'pg_class.relpages', 'pg_class.reltuples', 'pg_class.relallvisible',
        'pg_class.relallfrozen', 'pg_class.relfrozenxid', 'pg_class.relminmxid', 'pg_class.relhasindex', 'pg_class.relhasrules',
        'pg_class.relhastriggers', 'pg_class.relhassubclass', 'pg_index.indcheckxmin', 'pg_index.indisready', 'pg_index.indisvalid',
-       'pg_attribute.atthasmissing', 'pg_attribute.attmissingval')
+       'pg_attribute.atthasmissing', 'pg_attribute.attmissingval', 'pg_collation.collversion')
 GROUP BY 1 ORDER BY 1";
 
 /// All temporary objects: schemas, what is in them, and what belongs to a relation there. An index

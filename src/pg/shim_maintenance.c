@@ -17,6 +17,7 @@
 #include "commands/cluster.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "replication/postgres_r.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
 #include "utils/acl.h"
@@ -67,7 +68,7 @@ make_valid(Oid newid, Oid oldid)
 		((Form_pg_index) GETSTRUCT(other))->indisready = false;
 		CatalogTupleUpdate(catalog, &other->t_self, other);
 	}
-	if ((!form->indisvalid || form->indcheckxmin) && !pgr_is_leftover(oldid))
+	if ((!form->indisvalid || form->indcheckxmin) && !pgr_do_stays_invalid(oldid))
 	{
 		bool		is_new = !form->indisvalid && form->indcheckxmin;
 

@@ -345,6 +345,8 @@ set_flag(Oid relid, size_t offset)
 			*flag = true;
 			update_locked(catalog, &tid, tuple);
 		}
+		else
+			unlock_inplace(catalog, &tid);
 	}
 	table_close(catalog, RowExclusiveLock);
 }
@@ -370,6 +372,8 @@ set_login_flag(HeapTuple event_trigger)
 		((Form_pg_database) GETSTRUCT(tuple))->dathasloginevt = true;
 		update_locked(catalog, &tid, tuple);
 	}
+	else
+		unlock_inplace(catalog, &tid);
 	table_close(catalog, RowExclusiveLock);
 }
 
@@ -464,11 +468,14 @@ pgr_shim_catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
 	GUARD(catalog_insert(catalog, tuple, file, known, nknown));
 }
 
-/* An index becomes valid where it is built.  Elsewhere it is set aside. */
+/*
+ * An index becomes valid where it is built.  Elsewhere it is set aside.  One that
+ * all members have made invalid gets the mark of a new one.
+ */
 static void
-make_valid(Form_pg_index form)
+set_validity(Form_pg_index form)
 {
-	form->indcheckxmin = false;
+	form->indcheckxmin = !form->indisvalid;
 	form->indisvalid = form->indisvalid && form->indisready;
 }
 
@@ -505,6 +512,8 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 	HeapTuple	new;
 	ItemPointerData tid;
 
+	/* An unchanged column may tell the catalog of a changed reference */
+	values = modified(catalog, identity, values, changed);
 	identity = pgr_with_local_objects(catalog, identity, known, nknown);
 	values = pgr_with_local_objects(catalog, values, known, nknown);
 	if (RelationGetRelid(catalog) == DatabaseRelationId)
@@ -520,7 +529,7 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 	if (RelationGetRelid(catalog) == RelationRelationId && changed[Anum_pg_class_relfilenode - 1])
 		use_file(new, file);
 	if (RelationGetRelid(catalog) == IndexRelationId && changed[Anum_pg_index_indisvalid - 1])
-		make_valid((Form_pg_index) GETSTRUCT(new));
+		set_validity((Form_pg_index) GETSTRUCT(new));
 	update_locked(catalog, &tid, new);
 	if (RelationGetRelid(catalog) == EventTriggerRelationId)
 		set_login_flag(new);

@@ -36,6 +36,7 @@ pub mod unlogged;
 pub use index_builds::await_members as await_index;
 pub use maintenance::{begin as begin_maintenance, end as end_maintenance};
 pub use refuse::{catalog, database, install as install_refusals, is_explained_only};
+pub use reindex::stays_invalid;
 
 type Edata = *mut *mut sys::ErrorData;
 

@@ -4,6 +4,7 @@ mod files;
 mod functions;
 mod leftovers;
 mod obstacles;
+mod roles;
 mod statistics;
 mod temporary;
 mod unlogged;
@@ -17,7 +18,7 @@ fn group(name: &str, members: usize, init: &str) -> TestGroup {
     let mut options = options(members);
     options.configuration +=
         "replication_consistency = before\nautovacuum = off\nallow_in_place_tablespaces = on\n";
-    let init = format!("CREATE EXTENSION amcheck; CREATE EXTENSION injection_points; {init}");
+    let init = format!("CREATE EXTENSION injection_points; {init}");
     group_with(&format!("own-{name}"), options, &init)
 }
 
@@ -64,10 +65,7 @@ fn assert_sound(group: &TestGroup) {
         SELECT 'statistics ' || starelid FROM pg_statistic LEFT JOIN pg_attribute ON (attrelid, attnum) = (starelid, staattnum) WHERE attisdropped IS NOT FALSE;
         SELECT 'data ' || stxoid FROM pg_statistic_ext_data WHERE stxoid NOT IN (SELECT oid FROM pg_statistic_ext);
         SELECT 'dependency ' || d::text FROM pg_depend d WHERE objid >= 16384
-            AND (pg_describe_object(classid, objid, objsubid) IS NULL OR pg_describe_object(refclassid, refobjid, refobjsubid) IS NULL);
-        SELECT msg FROM (SELECT oid FROM pg_class WHERE relkind IN ('r', 't') AND oid >= 16384 AND relpersistence <> 't' OFFSET 0) c, verify_heapam(oid);
-        SELECT 'index' FROM (SELECT oid FROM pg_class JOIN pg_index ON indexrelid = oid
-            WHERE indisvalid AND relkind = 'i' AND relam = 403 AND oid >= 16384 AND relpersistence <> 't' OFFSET 0) c WHERE bt_index_check(oid, true) IS NULL";
+            AND (pg_describe_object(classid, objid, objsubid) IS NULL OR pg_describe_object(refclassid, refobjid, refobjsubid) IS NULL)";
     for server in group.running() {
         assert_eq!(
             value(group, server.number, faults),

@@ -1,7 +1,8 @@
 //! The copies of indexes that a cancelled REINDEX CONCURRENTLY leaves on its member.
 
 use super::{assert_refused, assert_sound, group, run, value, values};
-use crate::support::TestGroup;
+use crate::support::{PATIENCE, TestGroup};
+use postgres_r::local_group::server::wait_for;
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1');
     CREATE OR REPLACE FUNCTION f(int4) RETURNS int4 IMMUTABLE RETURN $1;
@@ -67,4 +68,41 @@ fn leftovers_stop_no_schema_change() {
     let stray = "CHECKPOINT; SELECT f FROM pg_database d, pg_ls_dir('base/' || d.oid) f
         WHERE datname = 'app' AND CASE WHEN f ~ '^[0-9]+$' THEN pg_filenode_relation(0, f::oid) IS NULL END";
     assert_eq!(values(&group, stray), ["", ""]);
+}
+
+#[test]
+fn an_index_that_is_invalid_on_all_members_becomes_valid_on_all() {
+    let group = group("invalid", 2, "");
+    let valid = "SELECT bool_and(indisvalid) FROM pg_index WHERE indrelid = 't'::regclass";
+    for cancelled in [
+        "CREATE INDEX CONCURRENTLY ON t (id, v)",
+        "DROP INDEX CONCURRENTLY t_f",
+    ] {
+        for rebuild in [
+            "TRUNCATE t",
+            "ALTER TABLE t ADD r float8 DEFAULT random()",
+            "REINDEX TABLE t",
+        ] {
+            for member in [1, 2] {
+                group.execute(1, TABLE);
+                let mut writer = group.client(1);
+                run(&mut writer, "BEGIN; LOCK t IN ROW EXCLUSIVE MODE");
+                let mut client = group.client_with(1, "lock_timeout", "'100ms'");
+                client
+                    .batch_execute(cancelled)
+                    .expect_err("it waits for the writer");
+                run(&mut writer, "ROLLBACK");
+                assert_eq!(values(&group, valid), ["f"; 2], "{cancelled}");
+                group.execute(member, rebuild);
+                let all_valid = wait_for(PATIENCE, || {
+                    (values(&group, valid) == ["t"; 2]).then_some(())
+                });
+                assert!(
+                    all_valid.is_some(),
+                    "{cancelled}; {rebuild} on member {member}"
+                );
+            }
+            assert_sound(&group);
+        }
+    }
 }

@@ -23,6 +23,7 @@ const REFUSALS: &[(&str, &str)] = &[
     ("42", "past_"),
     ("0A000", "of other sessions"),
     ("0A000", "REINDEX CONCURRENTLY has left it behind"),
+    ("0A000", "DROP INDEX CONCURRENTLY has nearly dropped it"),
     ("23", "_ccnew"),
     ("23", "_ccold"),
 ];

@@ -20,6 +20,16 @@ CREATE FUNCTION harness.audit_event() RETURNS event_trigger LANGUAGE plpgsql AS 
     INSERT INTO harness.audit VALUES (concat_ws(' ', TG_EVENT, TG_TAG));
 END $$;
 
+-- LIKE copies even invalid indexes, which the reference lacks. So this DROP must not be audited either.
+CREATE PROCEDURE harness.drop_leftovers(t regclass) LANGUAGE plpgsql SET event_triggers = off AS $$
+DECLARE
+    leftover regclass;
+BEGIN
+    FOR leftover IN SELECT indexrelid FROM pg_index WHERE indrelid = t AND NOT indisvalid AND indexrelid::regclass::text ~ '_cc(new|old)' LOOP
+        EXECUTE 'DROP INDEX ' || leftover;
+    END LOOP;
+END $$;
+
 -- Does not compress, so it goes to a TOAST table.
 CREATE FUNCTION harness.wide(g int8) RETURNS bytea IMMUTABLE
     RETURN (SELECT string_agg(sha512(int8send(g + i)), '') FROM generate_series(1, CASE WHEN g % 4 = 0 THEN 36 ELSE 1 END) i);

@@ -7,9 +7,10 @@ use postgres_r::local_group::{LocalGroup, Server, status, verify};
 use std::collections::BTreeSet;
 
 /// No member's log may have a line with one of these.
-const ALARMS: [&str; 8] = [
+const ALARMS: [&str; 9] = [
     "TRAP: ",
     "PANIC: ",
+    "held at commit",
     "was terminated by signal",
     "panicked at",
     "could not apply",

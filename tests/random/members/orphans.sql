@@ -9,7 +9,9 @@ BEGIN
         EXECUTE format('SELECT f::text FROM (SELECT %s %s(%I) AS last FROM %s) f WHERE last IS NOT NULL %s
                         AND NOT EXISTS (SELECT FROM %s p WHERE %s p.%I = f.last)',
             CASE WHEN cardinality(k.fkcols) = 2 THEN format('%I AS first,', k.fkcols[1]) END,
-            CASE WHEN k.is_array THEN 'unnest' END, k.fkcols[cardinality(k.fkcols)], k.fktable,
+            CASE WHEN k.is_array THEN 'unnest' END, k.fkcols[cardinality(k.fkcols)],
+            -- A dropped column keeps its collation.
+            replace(k.fktable::text, 'pg_attribute', 'pg_attribute WHERE NOT attisdropped'),
             CASE WHEN k.is_opt THEN 'AND last <> 0' END, k.pktable,
             CASE WHEN cardinality(k.pkcols) = 2 THEN format('p.%I = f.first AND', k.pkcols[1]) END,
             k.pkcols[cardinality(k.pkcols)]) INTO orphan;
@@ -61,6 +63,7 @@ BEGIN
         UNION ALL
         SELECT 'an init fork that does not fit the persistence', oid FROM pg_class
         WHERE relfilenode <> 0 AND (relpersistence = 'u') = ((pg_stat_file(pg_relation_filepath(oid) || '_init', true)).size IS NULL)
+          AND oid NOT IN (SELECT indexrelid FROM pg_index WHERE NOT indisready)
     LOOP
         RAISE '%', k.what USING DETAIL = k.relation::text;
     END LOOP;

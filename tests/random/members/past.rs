@@ -66,6 +66,17 @@ impl Past {
         // The session is still open, so a crash leaves its temporary objects in the catalogs.
         let restarted = (server.stop(mode))
             .and_then(|()| server.start(PATIENCE))
+            // Any PostgreSQL fails to start once if the crash lost the rollback that removed an unlogged file.
+            .or_else(|error| {
+                let is_stale_file = |line: &str| {
+                    line.contains("FATAL:  could not create file") && line.ends_with("File exists")
+                };
+                if server.log_tail(6).lines().any(is_stale_file) {
+                    server.start(PATIENCE)
+                } else {
+                    Err(error)
+                }
+            })
             .and_then(|()| status::wait_online(server, PATIENCE));
         self.0.close();
         restarted.map_err(|e| e.to_string())

@@ -34,7 +34,7 @@ DECLARE {+x} CURSOR {|WITH HOLD} FOR SELECT id FROM {table} ORDER BY id ;; MOVE 
 
 -- Tables
 4* CREATE {|||UNLOGGED }TABLE {+t} (id int {PRIMARY KEY|PRIMARY KEY|UNIQUE|}, {+c} {type}, {+c2} {type}{|, {+s} serial}) {|||TABLESPACE {tablespace}}
-2* CREATE TABLE {+t} (LIKE {table} INCLUDING ALL)
+2* CALL harness.drop_leftovers('{table}') ;; CREATE TABLE {+t} (LIKE {table} INCLUDING ALL)
 2* CREATE {||UNLOGGED }TABLE {+t} AS SELECT * FROM {table} {||WITH NO DATA}
 SELECT * INTO {+t} FROM {table} WHERE {some}
 CREATE TABLE {+t} ({+c} {type}) INHERITS ({table})
