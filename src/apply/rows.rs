@@ -380,6 +380,9 @@ impl<'t> Applier<'t> {
 
 /// Hash of a row in the heap that is changed; see [`row_hashes::hash`].
 pub(super) fn hash(table: &Table, old: Tuple, change: [&[u8]; 2]) -> Result<u64> {
+    if table.own_xid.is_some() {
+        return Ok(0);
+    }
     let attrs = &table.attrs;
     row_hashes::hash(table.oid, attrs, change, || {
         Ok(tuple::row(heap::expand(old, table.handle, attrs.len())?))

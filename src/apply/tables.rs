@@ -7,6 +7,7 @@
 
 use super::sorted_entries::SortedEntries;
 use crate::capture::relation::takes_rows;
+use crate::pg::extensions;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context, Slot, Snapshot, internal};
 use crate::pg::index::{self, Computer, Info, RowValues};
@@ -98,6 +99,8 @@ pub struct Table {
     pub last_block: u32,
     /// Whether triggers of this table fire where changes are applied.
     pub has_triggers: bool,
+    /// The column in which an update stores the XID of this member instead of the origin's.
+    pub own_xid: Option<usize>,
     /// The open triggers, once one had to fire in the current transaction.
     pub triggers: Option<Triggers>,
     /// Slots for rows that go to the heap. The first one also serves single rows.
@@ -395,6 +398,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         is_unique: false,
         last_block: 0,
         has_triggers: trigger::is_fired(handle, false),
+        own_xid: extensions::own_xid_column(handle),
         triggers: None,
         slots: vec![heap::slot_new(handle)?],
         found: heap::slot_new_buffered(handle)?,

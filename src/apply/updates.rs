@@ -6,8 +6,9 @@ use super::keyless::Run;
 use super::rows::{Applier, Change, TRIES_MAX, hash, moved};
 use super::tables::{BATCH_BYTES, Table};
 use crate::capture::relation::is_catalog;
-use crate::capture::row_hashes;
+use crate::capture::{row_hashes, scope};
 use crate::changeset::entry::IndexEntries;
+use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Indexes, Outcome, PerRow};
 use crate::pg::relation::Tuple;
@@ -61,7 +62,7 @@ impl Columns {
     ) -> Result<Tuple> {
         check(&table.attrs, &update.new, spans)?;
         let row = tuple::row(old);
-        if self.fit(&table.attrs, &row, update, spans) {
+        if table.own_xid.is_none() && self.fit(&table.attrs, &row, update, spans) {
             let tuple = buffer.copy(old);
             let data = buffer.data_mut();
             for i in (0..self.end).filter(|i| self.changed[*i]) {
@@ -84,6 +85,11 @@ impl Columns {
             let value = spans[i].of(update.new.data);
             self.nulls[i] = value.is_none();
             self.values[i] = value.map_or(0, |bytes| tuple::datum(*attr, bytes));
+        }
+        if let Some(column) = table.own_xid
+            && scope::all_have(feature::OWN_STATE)
+        {
+            self.values[column] = transaction::xid()? as sys::Datum;
         }
         let (values, nulls) = (&mut self.values, &mut self.nulls);
         heap::modify(old, table.handle, values, nulls, &mut self.changed)

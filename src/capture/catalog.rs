@@ -5,11 +5,11 @@
 
 use super::locality::{self, Locality};
 use super::scope::{self, Scope};
-use super::{obstacles, schema, subscription, unlogged};
+use super::{obstacles, read, schema, subscription, unlogged};
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{replorigin, schema as pg_schema, sys};
+use crate::pg::{extensions, replorigin, schema as pg_schema, sys};
 
 /// The change of a row.
 #[derive(Clone, Copy)]
@@ -82,6 +82,10 @@ pub(super) fn is_sent(
         obstacles::check_row(old.as_ref(), &row)?;
         if catalog == sys::RelationRelationId {
             name_files(old.as_ref(), &row)?;
+            // pg_repack wants only one snapshot of SERIALIZABLE. Its log has what others write meanwhile.
+            if old.is_none() && read::is_tracked() && extensions::is_repack_copy(&row)? {
+                read::ignore();
+            }
         }
     }
     Ok(true)

@@ -497,6 +497,9 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
 
 /// Counts a row that is replaced or deleted in the hashes that members compare.
 fn count(relation: &Relation, old: &Row<'_>, change: [&[u8]; 2]) -> Result<()> {
+    if relation.has_own_xid {
+        return Ok(());
+    }
     let hash = row_hashes::hash(relation.oid, &relation.attrs, change, || Ok(*old))?;
     row_hashes::replaced(relation.oid, hash);
     Ok(())

@@ -85,6 +85,11 @@ pub fn discard() {
     backend::set_unread(0);
 }
 
+/// Lets the transaction be certified by its writes alone, as at REPEATABLE READ.
+pub(super) fn ignore() {
+    READS.with(|reads| *reads.borrow_mut() = None);
+}
+
 /// Ends any foreign-key check that was under way when a subtransaction was rolled back. Its reads
 /// stay recorded, because the client has seen them.
 pub fn subtransaction_aborted() {

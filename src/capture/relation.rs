@@ -3,6 +3,7 @@
 use super::evaluate::Definitions;
 use super::savepoints::Place;
 use super::unlogged;
+use crate::pg::extensions;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
@@ -74,6 +75,8 @@ pub struct Relation {
     identity: Option<Columns>,
     /// Number and type of the columns whose values may name roles.
     pub role_columns: Vec<(usize, u32)>,
+    /// Whether members store different values in a column, so that their rows have no common hash.
+    pub has_own_xid: bool,
     /// Unique indexes other than `identity_index`.
     pub uniques: Vec<Unique>,
     /// Indexes that can be searched by leading columns or ranges.
@@ -376,6 +379,7 @@ fn build(rel: Handle) -> Result<Relation> {
         identity: None,
         identity_columns: Vec::new(),
         role_columns: Vec::new(),
+        has_own_xid: extensions::own_xid_column(rel).is_some(),
         uniques: Vec::new(),
         sorted: Vec::new(),
         definitions: None,

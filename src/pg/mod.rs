@@ -7,6 +7,7 @@ pub mod commit_gid;
 pub mod copy;
 pub mod crash_mark;
 pub mod elog;
+pub mod extensions;
 pub mod guard;
 pub mod guard_test;
 pub mod guc;

@@ -125,6 +125,11 @@ changed_tables(Node *statement)
 			return add_table(NIL, ((CreateTrigStmt *) statement)->relation);
 		case T_RuleStmt:
 			return add_table(NIL, ((RuleStmt *) statement)->relation);
+		case T_LockStmt:
+			if (((LockStmt *) statement)->mode > ShareUpdateExclusiveLock)
+				foreach(cell, ((LockStmt *) statement)->relations)
+					tables = add_table(tables, lfirst(cell));
+			return tables;
 		case T_DropStmt:
 			switch (((DropStmt *) statement)->removeType)
 			{

@@ -34,14 +34,16 @@ typedef struct PgrTriggers
 
 /*
  * Constraint triggers are internal.  They don't fire, because the origin has
- * checked the constraints.
+ * checked the constraints.  Nor does the trigger of pg_repack, whose log comes
+ * with the changeset.
  */
 static bool
 fires_here(const Trigger *trigger)
 {
 	return !trigger->tgisinternal &&
 		(trigger->tgenabled == TRIGGER_FIRES_ALWAYS ||
-		 trigger->tgenabled == TRIGGER_FIRES_ON_REPLICA);
+		 trigger->tgenabled == TRIGGER_FIRES_ON_REPLICA) &&
+		strcmp(trigger->tgname, "repack_trigger") != 0;
 }
 
 /*

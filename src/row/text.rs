@@ -19,7 +19,7 @@ pub const SETTINGS: [(&str, &str); 8] = [
 pub struct Columns {
     /// Expressions with commas between them.
     pub list: String,
-    /// Whether some value is printed by its OID.
+    /// Whether some value is printed by its OID, or left out.
     pub has_oids: bool,
 }
 
@@ -45,10 +45,13 @@ const SHAPE: &str = "CASE
     WHEN y.oid < 10000 AND y.typname LIKE 'reg%' THEN 'oid 0'
     ELSE 'plain 0' END";
 
+/// Whether each member has its own value in column `a`; see `pg/extensions.rs`.
+const OWN_XID: &str = "y.oid = 'xid8'::regtype AND (SELECT relname FROM pg_class WHERE oid = a.attrelid) = 'pg_ivm_immv'";
+
 fn fields<E>(relation: &str, row: &str, query: Query<'_, E>) -> Result<Columns, E> {
     // A name may contain any separator, so it comes in hexadecimal digits.
     let lines = query(&format!(
-        "SELECT string_agg({SHAPE} || ':' || encode(convert_to(a.attname::text, 'UTF8'), 'hex'), ',' ORDER BY a.attnum)
+        "SELECT string_agg(CASE WHEN {OWN_XID} THEN 'own 0' ELSE {SHAPE} END || ':' || encode(convert_to(a.attname::text, 'UTF8'), 'hex'), ',' ORDER BY a.attnum)
          FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
          WHERE a.attrelid = {relation} AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'"
     ))?;
@@ -87,6 +90,7 @@ fn by_oids<E>(shape: &str, value: &str, query: Query<'_, E>) -> Result<Option<St
     };
     let parts = match kind {
         "oid" => return Ok(Some(format!("{value}::oid"))),
+        "own" => return Ok(Some(format!("num_nulls({value})"))),
         "domain" => return part(value),
         "aclitem" => Some(format!(
             "CASE WHEN {value} IS NOT NULL THEN ARRAY(SELECT aclexplode(ARRAY[{value}::aclitem])::text) END"

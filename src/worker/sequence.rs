@@ -12,7 +12,7 @@ use crate::imsg::ranges::{Answer, Ranges};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
-use crate::pg::{backend, guc, latch, shmem, sys, transaction};
+use crate::pg::{backend, extensions, guc, latch, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::left;
@@ -60,7 +60,12 @@ pub fn nextval(rel: Handle) -> Result<i64> {
         }
         let (rule, cache) = sequence::rule(oid)?;
         let cache = u32::try_from(cache).unwrap_or(u32::MAX);
-        match take(oid, demand(oid, cache.max(guc::sequence_range())))? {
+        let least = if extensions::is_repack_log(rel)? {
+            1
+        } else {
+            cache.max(guc::sequence_range())
+        };
+        match take(oid, demand(oid, least))? {
             Taken::Value(value) => return Ok(value),
             Taken::Ended => return Err(ended(rel, rule)),
             Taken::Lost => {}

@@ -1,5 +1,6 @@
 //! Schema changes meet what each member has for itself. `docs/own-state.md` has the rules.
 
+mod extensions;
 mod files;
 mod functions;
 mod leftovers;

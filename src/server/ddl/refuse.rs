@@ -18,7 +18,7 @@ use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::Value;
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::relation::Handle;
-use crate::pg::{backend, local, query, relation, shmem, sys};
+use crate::pg::{backend, extensions, local, query, relation, shmem, sys};
 use crate::process::left;
 use crate::process::membership;
 use crate::server::subscription;
@@ -506,6 +506,9 @@ fn verdict(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> Re
                 Allowed
             }
             sys::T_LockStmt | sys::T_TruncateStmt => {
+                if extensions::is_repack_session() {
+                    fairness::expect(&changed_tables(statement)?);
+                }
                 // The lock would block transactions that are ordered before the reservation. So the
                 // reservation comes first, even if the transaction has a snapshot.
                 if fairness::wants() {
