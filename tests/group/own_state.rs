@@ -7,6 +7,7 @@ mod leftovers;
 mod obstacles;
 mod roles;
 mod statistics;
+mod storm;
 mod temporary;
 mod unlogged;
 
