@@ -13,6 +13,7 @@
 #include "access/xact.h"
 #include "access/xlogutils.h"
 #include "catalog/catalog.h"
+#include "catalog/dependency.h"
 #include "catalog/heap.h"
 #include "catalog/index.h"
 #include "catalog/indexing.h"
@@ -127,14 +128,43 @@ use_file(HeapTuple tuple, PgrFile file)
 	}
 }
 
-/* Is this the dependency on a role or tablespace that this server lacks? */
+/*
+ * A relation without a file depends on its tablespace.  The origin may have it in
+ * another one, so each member records this by itself.
+ */
+static void
+depend_on_tablespace(Form_pg_class form)
+{
+	Relation	catalog;
+	ScanKeyData keys[3];
+	SysScanDesc scan;
+	HeapTuple	tuple;
+
+	if (RELKIND_HAS_STORAGE(form->relkind))
+		return;
+	/* changeDependencyOnTablespace() can remove the dependencies on roles as well */
+	catalog = table_open(SharedDependRelationId, RowExclusiveLock);
+	ScanKeyInit(&keys[0], Anum_pg_shdepend_dbid, BTEqualStrategyNumber, F_OIDEQ, MyDatabaseId);
+	ScanKeyInit(&keys[1], Anum_pg_shdepend_classid, BTEqualStrategyNumber, F_OIDEQ, RelationRelationId);
+	ScanKeyInit(&keys[2], Anum_pg_shdepend_objid, BTEqualStrategyNumber, F_OIDEQ, form->oid);
+	scan = systable_beginscan(catalog, SharedDependDependerIndexId, true, NULL, lengthof(keys), keys);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		if (((Form_pg_shdepend) GETSTRUCT(tuple))->deptype == SHARED_DEPENDENCY_TABLESPACE)
+			CatalogTupleDelete(catalog, &tuple->t_self);
+	systable_endscan(scan);
+	table_close(catalog, RowExclusiveLock);
+	if (OidIsValid(form->reltablespace))
+		recordDependencyOnTablespace(RelationRelationId, form->oid, form->reltablespace);
+}
+
+/* Is this the dependency on a tablespace, or on a role that this server lacks? */
 static bool
 is_void(Relation catalog, HeapTuple tuple)
 {
 	Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
 
 	return RelationGetRelid(catalog) == SharedDependRelationId &&
-		(!OidIsValid(form->refobjid) ||
+		(form->deptype == SHARED_DEPENDENCY_TABLESPACE || !OidIsValid(form->refobjid) ||
 		 IsPinnedObject(form->refclassid, form->refobjid));
 }
 
@@ -388,6 +418,8 @@ inserted(Relation catalog, HeapTuple tuple)
 			class = (Form_pg_class) GETSTRUCT(tuple);
 			if (RELKIND_HAS_STORAGE(class->relkind))
 				pgstat_create_transactional(PGSTAT_KIND_RELATION, MyDatabaseId, class->oid);
+			if (OidIsValid(class->reltablespace))
+				depend_on_tablespace(class);
 			break;
 		case ProcedureRelationId:
 			pgstat_create_function(((Form_pg_proc) GETSTRUCT(tuple))->oid);
@@ -441,7 +473,7 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
 			   const PgrServerObject *known, int nknown)
 {
 	tuple = pgr_with_local_objects(catalog, tuple, known, nknown);
-	if (nknown > 0 && is_void(catalog, tuple))
+	if (is_void(catalog, tuple))
 		return;
 	if (RelationGetRelid(catalog) == RelationRelationId)
 		use_file(tuple, file);
@@ -504,6 +536,9 @@ retype_missing_value(Relation catalog, HeapTuple tuple)
 	return heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &value, &is_null);
 }
 
+static bool catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *known,
+						   int nknown);
+
 static bool
 catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 			   const bool *changed, PgrFile file, const PgrServerObject *known, int nknown)
@@ -514,6 +549,15 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 
 	/* An unchanged column may tell the catalog of a changed reference */
 	values = modified(catalog, identity, values, changed);
+	/* Either version of a dependency may be void here */
+	if (RelationGetRelid(catalog) == SharedDependRelationId)
+	{
+		if (((Form_pg_shdepend) GETSTRUCT(identity))->deptype == SHARED_DEPENDENCY_TABLESPACE)
+			return true;
+		catalog_delete(catalog, identity, known, nknown);
+		catalog_insert(catalog, values, file, known, nknown);
+		return true;
+	}
 	identity = pgr_with_local_objects(catalog, identity, known, nknown);
 	values = pgr_with_local_objects(catalog, values, known, nknown);
 	if (RelationGetRelid(catalog) == DatabaseRelationId)
@@ -531,6 +575,8 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 	if (RelationGetRelid(catalog) == IndexRelationId && changed[Anum_pg_index_indisvalid - 1])
 		set_validity((Form_pg_index) GETSTRUCT(new));
 	update_locked(catalog, &tid, new);
+	if (RelationGetRelid(catalog) == RelationRelationId && changed[Anum_pg_class_reltablespace - 1])
+		depend_on_tablespace((Form_pg_class) GETSTRUCT(new));
 	if (RelationGetRelid(catalog) == EventTriggerRelationId)
 		set_login_flag(new);
 	pgr_wake_subscription(catalog, new);

@@ -87,3 +87,31 @@ fn what_maintenance_has_left_on_one_member_survives_a_change_of_type() {
     group.await_value(&group.servers[1], valid, 1);
     assert_sound(&group);
 }
+
+#[test]
+fn a_partitioned_table_depends_on_the_tablespace_that_it_has_on_each_member() {
+    let group = group("tablespaces", 2, "");
+    values(&group, "CREATE TABLESPACE common LOCATION ''");
+    group.execute(1, "CREATE TABLESPACE own LOCATION ''");
+    let needed = "SELECT spcname FROM pg_shdepend LEFT JOIN pg_tablespace t ON t.oid = refobjid WHERE deptype = 't'";
+    for (member, sql, expected) in [
+        (
+            1,
+            "CREATE TABLE p (a int4) PARTITION BY LIST (a) TABLESPACE common; CREATE ROLE r; GRANT ALL ON p TO r",
+            ["common"; 2],
+        ),
+        (1, "ALTER TABLE p SET TABLESPACE own", ["own", ""]),
+        (1, "ALTER TABLE p SET TABLESPACE common", ["common"; 2]),
+        (1, "ALTER TABLE p SET TABLESPACE own", ["own", ""]),
+        (2, "ALTER TABLE p SET TABLESPACE common", ["common"; 2]),
+        (1, "ALTER TABLE p SET TABLESPACE own", ["own", ""]),
+        (2, "DROP TABLE p", [""; 2]),
+    ] {
+        group.execute(member, sql);
+        assert_eq!(values(&group, needed), expected, "{sql} on member {member}");
+        let granted =
+            "SELECT count(*) = num_nonnulls(to_regclass('p')) FROM pg_shdepend WHERE deptype = 'a'";
+        assert_eq!(values(&group, granted), ["t"; 2], "{sql}");
+    }
+    assert_sound(&group);
+}
