@@ -159,8 +159,25 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Whether maintenance would make an index valid, which the reference does not repeat. Templates avoid
+    /// such tables, but after a refusal the run differs from the one that made the script.
+    fn revives_index(&mut self, line: &str) -> Checked<bool> {
+        if !line.starts_with("VACUUM") && !line.starts_with("REINDEX") {
+            return Ok(false);
+        }
+        let table = line.rsplit(' ').next().unwrap_or_default();
+        let invalid = self.reference.observer.rows(&format!(
+            "SELECT indexrelid FROM pg_index, to_regclass('{table}') t
+             WHERE NOT indisvalid AND (indrelid = t OR indrelid IN (SELECT relid FROM pg_partition_tree(t)))"
+        ))?;
+        Ok(!invalid.is_empty())
+    }
+
     fn past(&mut self, step: &Step) -> Checked {
         for line in &step.lines {
+            if self.revives_index(line)? {
+                continue;
+            }
             if self.shows {
                 crate::comment(&format!("past {}: {line}", step.member));
             }
