@@ -142,8 +142,14 @@ pub struct Address {
 }
 
 impl Address {
-    fn parse(text: &str) -> Result<Address, OptionsError> {
+    /// Parses `host:port`.
+    pub fn parse(text: &str) -> Result<Address, OptionsError> {
         let wrong = |why: &str| OptionsError(format!("address \"{text}\" {why}"));
+        if text.contains('=') {
+            return Err(wrong(
+                "runs into another option: put a semicolon between options",
+            ));
+        }
         let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("has no port"))?;
         let host = match host.strip_prefix('[') {
             Some(rest) => {
@@ -273,7 +279,9 @@ pub fn parse_for(value: &str, node: u16, secret: &str) -> Result<Option<Options>
             Network::Tcp {
                 listen: Address::parse(listen)?,
                 seeds: seeds
-                    .map(|seed| Address::parse(seed.trim()))
+                    .map(str::trim)
+                    .filter(|seed| !seed.is_empty())
+                    .map(Address::parse)
                     .collect::<Result<_, _>>()?,
             }
         }
@@ -347,6 +355,8 @@ mod tests {
         let seeds = "127.0.0.1:7002 127.0.0.1:7003".to_owned();
         assert_eq!(tcp(example("egcs")), ("127.0.0.1:7001".to_owned(), seeds));
         assert_eq!(right(example("egcs")).secret, DEFAULT_SECRET);
+        assert_eq!(tcp("egcs:listen=a:1;seeds=").1, "");
+        assert_eq!(tcp("egcs:listen=a:1;seeds=b:1, c:1,").1, "b:1 c:1");
         let spaces = "egcs: listen=[::1]:7001 ; secret=/etc/pg/secret;";
         assert_eq!(tcp(spaces), ("[::1]:7001".to_owned(), String::new()));
         assert_eq!(right(spaces).secret, "/etc/pg/secret");
@@ -391,7 +401,8 @@ mod tests {
             ("egcs:listen=[::1:7001", "bracket"),
             ("egcs:listen=[x]:7001", "no IPv6 address"),
             ("egcs:listen=a:1;listen=b:1", "given twice"),
-            ("egcs:listen=a:1;seeds=", "has no port"),
+            ("egcs:listen=a:1,seeds=b:1", "semicolon"),
+            ("egcs:listen=a:1 seeds=b:1", "semicolon"),
             ("egcs:listen=a:1;secret=", "names no file"),
             ("egcs:listen=a:1;color=red", "no option \"color\""),
         ] {
