@@ -47,6 +47,8 @@ pub struct Server {
     /// 1 if the replicated database lacks statistics views that this release has. Set by the first
     /// helper. Reset by the process that creates them, and by the helper that gets them from there.
     pub lacks_views: AtomicU32,
+    /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
+    pub lacks_initial_privileges: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,
 }

@@ -20,6 +20,7 @@ mod corosync;
 mod crash;
 #[path = "../daemons/mod.rs"]
 mod daemons;
+mod dumps;
 mod engines;
 mod fairness;
 mod giving_way;

@@ -165,7 +165,36 @@ fn tell_index_oids() -> Result<()> {
 
 /// Statements for START REPLICATION.
 pub fn statements() -> impl Iterator<Item = CString> {
-    (VIEWS.iter()).flat_map(|view| [view.create.to_owned(), view.grant()])
+    (VIEWS.iter())
+        .flat_map(|view| [view.create.to_owned(), view.grant()])
+        .chain([record_privileges()])
+}
+
+/// Selects the rows of `pg_init_privs` that the views lack. Without them pg_dump writes a GRANT for each view,
+/// which fails in a database that is not replicated.
+fn unrecorded_privileges() -> String {
+    let names = VIEWS.map(|view| view.name.to_string_lossy()).join(",");
+    format!(
+        "SELECT c.oid, c.tableoid, 0, 'i', pg_catalog.array_append(pg_catalog.acldefault('r', relowner), pg_catalog.makeaclitem(0, relowner, 'SELECT', false))
+         FROM pg_catalog.pg_class c WHERE relnamespace = 'pg_catalog'::regnamespace::oid AND relname = ANY ('{{{names}}}'::name[])
+         AND NOT EXISTS (SELECT FROM pg_catalog.pg_init_privs WHERE (objoid, classoid, objsubid) = (c.oid, c.tableoid, 0))"
+    )
+}
+
+fn record_privileges() -> CString {
+    let insert = format!(
+        "INSERT INTO pg_catalog.pg_init_privs {}",
+        unrecorded_privileges()
+    );
+    CString::new(insert).unwrap_or_default()
+}
+
+/// Must be called outside of transactions.
+fn lacks_privileges() -> Result<bool> {
+    transaction::begin()?;
+    let first = query::first(&unrecorded_privileges())?;
+    transaction::commit()?;
+    Ok(first.is_some())
 }
 
 impl View {
@@ -199,6 +228,7 @@ fn create(missing: &[(&View, bool)]) -> Result<()> {
         }
         query::system(&view.grant())?;
     }
+    query::system(&record_privileges())?;
     transaction::commit()
 }
 
@@ -233,6 +263,8 @@ pub fn look() -> Result<()> {
     let lacks = !missing()?.is_empty() || lacks_functions()?;
     let flag = &shmem::server().lacks_views;
     flag.store(lacks.into(), Ordering::SeqCst);
+    let flag = &shmem::server().lacks_initial_privileges;
+    flag.store(lacks_privileges()?.into(), Ordering::SeqCst);
     Ok(())
 }
 
@@ -272,8 +304,9 @@ impl Maker {
 }
 
 fn is_due() -> bool {
-    let control = control();
-    shmem::server().lacks_views.load(Ordering::SeqCst) == 1
+    let (control, server) = (control(), shmem::server());
+    (server.lacks_views.load(Ordering::SeqCst) == 1
+        || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1)
         && control.runs_subscriptions.load(Ordering::SeqCst) == 1
         && control.features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
 }
@@ -302,5 +335,13 @@ pub fn main() -> Result<()> {
         transaction::abort()?;
     }
     settled();
+    if lacks_privileges()? {
+        transaction::begin()?;
+        query::system(&record_privileges())?;
+        transaction::commit()?;
+    }
+    shmem::server()
+        .lacks_initial_privileges
+        .store(0, Ordering::SeqCst);
     Ok(())
 }

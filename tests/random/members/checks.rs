@@ -133,8 +133,7 @@ pub fn dump(server: &Server, database: &str) -> Checked<Vec<String>> {
     let paragraphs = text.split("\n\n").map(str::trim);
     dump.extend(
         paragraphs
-            // A replicated database has views of its own.
-            .filter(|p| !p.starts_with("--") && !p.contains("pg_catalog.pg_stat_replication_"))
+            .filter(|p| !p.starts_with("--"))
             .map(str::to_owned),
     );
     Ok(dump)
