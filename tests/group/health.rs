@@ -1,8 +1,9 @@
 //! What clients and load balancers learn of a member before they use it.
 
 use crate::support::{PATIENCE, TestGroup, bin_dir, group};
+use nix::sys::signal::Signal;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::wait_for;
+use postgres_r::local_group::server::{StopMode, wait_for};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -92,6 +93,9 @@ fn clients_find_a_member_that_they_can_use() {
     assert_eq!(status, 200, "{metrics}");
     for line in [
         "# TYPE postgres_r_commits_total counter",
+        "postgres_r_state{member_id=\"1\",state=\"online\"} 1",
+        "postgres_r_state{member_id=\"1\",state=\"no_quorum\"} 0",
+        "postgres_r_failure{member_id=\"1\"} 0",
         "postgres_r_voters{member_id=\"1\"} 3",
         "postgres_r_member_connected{member_id=\"2\",address=",
     ] {
@@ -117,6 +121,7 @@ fn clients_find_a_member_that_they_can_use() {
     }
     let is_alone = || (health.get("/writable") == (503, "no_quorum\n".into())).then_some(());
     wait_for(PATIENCE, is_alone).expect("it notices");
+    assert!(health.get("/metrics").1.contains("state=\"no_quorum\"} 1"));
     assert_eq!(health.get("/readable").0, 200);
     let mut client = group.client(1);
     let insert = "INSERT INTO t VALUES (1)";
@@ -147,4 +152,65 @@ fn clients_find_a_member_that_they_can_use() {
     group.await_online(2);
     assert_eq!(is_ready(&group, 1), Some(0));
     group.assert_identical();
+}
+
+#[test]
+fn no_client_and_no_server_holds_up_an_answer() {
+    let group = group("health-stalls", 1, "");
+    let (server, health) = (group.member(1).expect("member"), Health::of(&group, 1));
+    let _stalled = [
+        "",
+        "GET /wri",
+        "POST / HTTP/1.1\r\nContent-Length: 99999999999\r\n\r\n",
+    ]
+    .map(|part| {
+        let mut stream = TcpStream::connect(&health.address).expect("connect");
+        stream.write_all(part.as_bytes()).expect("send");
+        stream
+    });
+    assert_eq!(health.get("/writable?from=balancer").0, 200);
+    assert_eq!(health.get("/a b").0, 400);
+    assert_eq!(health.get(&"/".repeat(100_000)).0, 400);
+
+    server.signal_all(Signal::SIGSTOP).expect("pause");
+    let answer = health.get("/writable");
+    server.signal_all(Signal::SIGCONT).expect("resume");
+    assert_eq!(answer, (503, "the server does not answer\n".into()));
+    wait_for(PATIENCE, || {
+        (health.get("/writable").0 == 200).then_some(())
+    })
+    .expect("it answers again");
+
+    server.stop(StopMode::Fast).expect("stop");
+    group.start(1);
+    assert_eq!(
+        health.get("/writable").0,
+        200,
+        "the kept connection has ended"
+    );
+}
+
+#[test]
+fn a_member_that_is_read_only_by_default_is_not_writable() {
+    let group = group("health-read-only", 1, "");
+    let mut admin = group.client_with(1, "default_transaction_read_only", "off");
+    for (target, status) in [
+        ("SYSTEM", 503),
+        ("DATABASE app", 503),
+        ("DATABASE postgres", 200),
+    ] {
+        for (value, status) in [("on", status), ("DEFAULT", 200)] {
+            let sql = format!("ALTER {target} SET default_transaction_read_only = {value}");
+            admin.batch_execute(&sql).expect(&sql);
+            admin
+                .batch_execute("SELECT pg_reload_conf()")
+                .expect("reload");
+            let health = Health::of(&group, 1);
+            wait_for(PATIENCE, || {
+                (health.get("/writable").0 == status).then_some(())
+            })
+            .expect(&sql);
+            assert_eq!(health.get("/readable").0, 200, "{sql}");
+        }
+    }
 }

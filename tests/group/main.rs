@@ -29,6 +29,7 @@ mod healing;
 mod health;
 mod index_builds;
 mod index_entries;
+mod join_command;
 mod large;
 mod large_objects;
 mod leaving;

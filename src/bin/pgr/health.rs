@@ -1,17 +1,31 @@
 //! `pgr health`: tells load balancers whether a member can be used, and Prometheus its statistics.
 
 use super::connect::{cause, connect, parse};
+use super::http::{self, Response};
 use postgres::Client;
 use postgres::config::Config;
+use postgres_r::group_state::GroupState;
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::fmt::Write as _;
+use std::net::TcpListener;
+use std::sync::mpsc;
 use std::time::Duration;
-use tiny_http::{Response, Server};
 
 /// How long the member may take to accept a connection, and for each answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a request waits for the member. A server that stands still enforces no timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Further requests that would wait for the member are answered with 503 at once.
+const WAITING_MAX: usize = 64;
 /// A member is in step if it has to apply no more transactions than this.
 const IN_STEP_MAX: i64 = 1000;
+
+/// Whether new sessions of the replicated database are read-only. Settings of this session's own role or database don't count.
+const IS_READ_ONLY: &str = "coalesce(
+    (SELECT split_part(setting, '=', 2)::bool FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
+     WHERE setrole = 0 AND datname = g.database AND setting ^@ 'default_transaction_read_only='),
+    (SELECT setting::bool AND source IN ('configuration file', 'command line', 'global') FROM pg_settings
+     WHERE name = 'default_transaction_read_only'))";
 
 /// Names of labels, each with the SQL expression of its value.
 type Labels = &'static [(&'static str, &'static str)];
@@ -61,20 +75,25 @@ pub fn serve(listen: &str, connection: &str) -> Result<()> {
         .application_name("pgr health")
         .options(&format!("-c statement_timeout={milliseconds}"));
     let failed = |e| LocalGroupError::new(format!("listening on {listen}"), e);
-    let server = Server::http(listen).map_err(failed)?;
-    println!("listening on {}", server.server_addr());
+    let listener = TcpListener::bind(listen).map_err(failed)?;
+    println!("listening on {}", listener.local_addr().map_err(failed)?);
     let mut member = Member {
         config,
         client: None,
     };
-    for request in server.incoming_requests() {
-        let path = request.url().split('?').next().unwrap_or_default();
-        let (status, text) = member.answer(path);
-        let response = Response::from_string(text).with_status_code(status);
-        // The other end may have gone.
-        let _ = request.respond(response);
-    }
-    Ok(())
+    let (requests, waiting) = mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
+    std::thread::spawn(move || {
+        for (path, reply) in waiting {
+            // The request may have timed out.
+            let _ = reply.send(member.answer(&path));
+        }
+    });
+    http::serve(&listener, move |path| {
+        let (reply, answer) = mpsc::channel();
+        let sent = requests.try_send((path.to_owned(), reply)).ok();
+        sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
+            .unwrap_or_else(|| (503, "the server does not answer\n".into()))
+    })
 }
 
 /// The member that is asked. The connection is kept.
@@ -84,10 +103,11 @@ struct Member {
 }
 
 impl Member {
-    fn answer(&mut self, path: &str) -> (u16, String) {
+    fn answer(&mut self, path: &str) -> Response {
+        let was_connected = self.client.is_some();
         let answer = match path {
             "/" | "/writable" => self.is("state = 'online'"),
-            "/readable" => self.is("state IN ('online', 'no_quorum')"),
+            "/readable" => self.is("state IN ('online', 'read_only', 'no_quorum')"),
             "/in-step" => self.is(&format!(
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
             )),
@@ -96,6 +116,10 @@ impl Member {
         };
         answer.unwrap_or_else(|e| {
             self.client = None;
+            // The kept connection may be from before a restart.
+            if was_connected {
+                return self.answer(path);
+            }
             (503, format!("{}\n", cause(&e)))
         })
     }
@@ -109,8 +133,10 @@ impl Member {
     }
 
     /// 200 if the condition holds for the row of the group, else 503. The text is the state.
-    fn is(&mut self, condition: &str) -> std::result::Result<(u16, String), postgres::Error> {
-        let sql = format!("SELECT {condition}, state FROM pg_stat_get_replication_group()");
+    fn is(&mut self, condition: &str) -> std::result::Result<Response, postgres::Error> {
+        let sql = format!("SELECT {condition}, state FROM (
+                SELECT CASE WHEN state = 'online' AND {IS_READ_ONLY} THEN 'read_only' ELSE state END AS state, last_ordered_gid, last_committed_gid
+                FROM pg_stat_get_replication_group() g) member");
         let Some(row) = self.client()?.query_opt(&sql, &[])? else {
             return Ok((503, "this server belongs to no group\n".into()));
         };
@@ -118,9 +144,31 @@ impl Member {
         Ok((status, format!("{}\n", row.get::<_, String>(1))))
     }
 
+    /// A gauge for each state, and one for whether `failure` has a text.
+    fn state_metrics(&mut self) -> std::result::Result<String, postgres::Error> {
+        let sql = "SELECT concat(member_id), state, concat(failure) <> '' FROM pg_stat_get_replication_group()";
+        let Some(row) = self.client()?.query_opt(sql, &[])? else {
+            return Ok(String::new());
+        };
+        let (member, current, has_failure): (&str, &str, bool) =
+            (row.get(0), row.get(1), row.get(2));
+        let mut text = format!(
+            "# TYPE postgres_r_failure gauge\npostgres_r_failure{{member_id=\"{member}\"}} {}\n# TYPE postgres_r_state gauge\n",
+            u8::from(has_failure)
+        );
+        for state in GroupState::ALL.map(GroupState::name) {
+            let value = u8::from(state == current);
+            let _ = writeln!(
+                text,
+                "postgres_r_state{{member_id=\"{member}\",state=\"{state}\"}} {value}"
+            );
+        }
+        Ok(text)
+    }
+
     /// All statistics in the text format of Prometheus.
     fn metrics(&mut self) -> std::result::Result<String, postgres::Error> {
-        let mut text = String::new();
+        let mut text = self.state_metrics()?;
         for (prefix, function, labels) in STATISTICS {
             let labels = labels.iter().map(|(name, value)| {
                 format!(

@@ -4,6 +4,7 @@ mod commands;
 mod connect;
 mod demo;
 mod health;
+mod http;
 mod members;
 mod remote;
 

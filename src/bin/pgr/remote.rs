@@ -3,17 +3,19 @@
 
 use super::commands::{programs, progress};
 use postgres_r::auto_conf;
-use postgres_r::gcs::options::{self, Network, Options};
-use postgres_r::local_group::server::wait_for;
+use postgres_r::gcs::options::{self, Address, Network, Options};
 use postgres_r::local_group::{Account, LocalGroupError, Result};
 use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long `pgr join` waits for the new member.
 const JOIN_PATIENCE: Duration = Duration::from_secs(600);
+/// The longest pause between two looks at it. Each one leaves a line in its log.
+const JOIN_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// PostgreSQL's programs, run under the account of the servers.
 struct Programs {
@@ -84,9 +86,11 @@ pub fn join(from: &str, data: &Path, listen: &str, port: Option<u16>) -> Result<
         );
         return Err(LocalGroupError::new(step, why));
     };
+    let listen = check_listen(listen)?;
+    check_layout(&programs, from)?;
     say("copying the data");
     let place = data.display().to_string();
-    programs.run("pg_basebackup", &["-d", from, "-D", &place, "-c", "fast"])?;
+    copy(&programs, from, &place)?;
     // A file with the secret lies at the same place on all machines.
     let gcs = auto_conf::gcs_line(&format!(
         "egcs:listen={listen};seeds={seeds};secret={secret}"
@@ -99,7 +103,7 @@ pub fn join(from: &str, data: &Path, listen: &str, port: Option<u16>) -> Result<
         .open(configuration)
         .and_then(|mut file| file.write_all(lines.as_bytes()))
         .and_then(|()| auto_conf::reset_gcs(&data))
-        .map_err(failed)?;
+        .map_err(|e| LocalGroupError::new("changing postgresql.conf of the copy", e))?;
 
     say("starting the server");
     let log = data.with_extension("log").display().to_string();
@@ -122,14 +126,81 @@ pub fn join(from: &str, data: &Path, listen: &str, port: Option<u16>) -> Result<
         return Err(LocalGroupError::new(step, "the server has ended"));
     };
     let host = if socket.is_empty() { address } else { socket };
-    let ready = ["-q", "-h", host, "-p", port, "-d", database];
-    let joined = wait_for(JOIN_PATIENCE, || programs.run("pg_isready", &ready).ok());
-    if joined.is_none() {
-        let why = format!("it has not joined yet, and goes on trying: see {log}");
-        return Err(LocalGroupError::new("joining the group", why));
+    await_open(&programs, &["-h", host, "-p", port, "-d", database]).map_err(|why| {
+        LocalGroupError::new(
+            "joining the group",
+            format!("{why}\npgr has not stopped the server. See {log}"),
+        )
+    })?;
+    let host = listen.host.as_str();
+    if port
+        .parse()
+        .is_ok_and(|port: u16| TcpStream::connect((host, port)).is_err())
+    {
+        say(&format!(
+            "clients can't connect at {host}: the copy has \"listen_addresses\" of its source"
+        ));
     }
     say("the new member is in step");
     Ok(())
+}
+
+fn check_listen(text: &str) -> Result<Address> {
+    let step = format!("checking --listen {text}");
+    let address = Address::parse(text.trim()).map_err(|e| LocalGroupError::new(&step, e))?;
+    TcpListener::bind(address.to_string()).map_err(|e| LocalGroupError::new(&step, e))?;
+    Ok(address)
+}
+
+/// Fails if a copy would have no configuration. A user who may not look at files learns that after the copy.
+fn check_layout(programs: &Programs, from: &str) -> Result<()> {
+    let is_missing = programs.sql(from, "SELECT pg_stat_file('postgresql.conf', true) IS NULL");
+    if is_missing.is_ok_and(|answer| answer == "t") {
+        let why = "it keeps postgresql.conf outside of its data directory: take a base backup, add a configuration and start it, as the manual says";
+        return Err(LocalGroupError::new("checking the source", why));
+    }
+    Ok(())
+}
+
+/// Takes a base backup. On a terminal, pg_basebackup shows its progress.
+fn copy(programs: &Programs, from: &str, place: &str) -> Result<()> {
+    let step = "running pg_basebackup";
+    let status = programs
+        .command("pg_basebackup")
+        .args(["-d", from, "-D", place, "-c", "fast"])
+        .args(std::io::stderr().is_terminal().then_some("--progress"))
+        .status()
+        .map_err(|e| LocalGroupError::new(step, e))?;
+    status
+        .success()
+        .then_some(())
+        .ok_or_else(|| LocalGroupError::new(step, status))
+}
+
+/// Waits until a database opens. A closed one gives its reason before it asks for a password.
+fn await_open(programs: &Programs, database: &[&str]) -> std::result::Result<(), String> {
+    /// Exit code of pg_isready.
+    const NO_RESPONSE: i32 = 2;
+    let begun = Instant::now();
+    loop {
+        let ready = programs
+            .command("pg_isready")
+            .args(["-q", "-t", "60"])
+            .args(database)
+            .status();
+        let ready = ready.map_err(|e| format!("pg_isready: {e}"))?;
+        if ready.success() {
+            return Ok(());
+        }
+        if let Err(refusal) = programs.run("psql", &[&["-Xwc", ""], database].concat())
+            && (refusal.cause.contains("It has failed")
+                || ready.code() == Some(NO_RESPONSE)
+                || begun.elapsed() > JOIN_PATIENCE)
+        {
+            return Err(refusal.cause);
+        }
+        std::thread::sleep((begun.elapsed() / 2).min(JOIN_PAUSE_MAX));
+    }
 }
 
 /// Prints the members as this one knows them. The exit code says whether all that count in majorities are connected.
