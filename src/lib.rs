@@ -34,6 +34,7 @@ pub mod process;
 pub mod replayed;
 pub mod row;
 pub mod sequence;
+pub mod timeline;
 pub mod worker;
 pub mod writeset;
 

@@ -15,7 +15,7 @@
 
 pub mod archive;
 pub mod conninfo;
-mod files;
+pub(crate) mod files;
 
 use crate::group_file::{DIR, State, replace};
 use crate::ids::Oid;
@@ -40,7 +40,9 @@ pub const TABLESPACES: &str = "pg_tblspc";
 const STAGED: &str = "pg_group.copy";
 /// Has the locations of tablespaces that only the provider had.
 const SPARE_TABLESPACES: &str = "pg_group.tablespaces";
-const WAL: &str = "pg_wal";
+pub(crate) const WAL: &str = "pg_wal";
+/// End of the name of a timeline's history file.
+pub(crate) const HISTORY: &str = ".history";
 const VERSION: &str = "PG_VERSION";
 const GLOBAL: &str = "global";
 const CONTROL_FILE: &str = "pg_control";
@@ -292,9 +294,14 @@ fn remove_data(data_dir: &Path, step: Step) -> io::Result<()> {
             sync(&link)?;
         }
     }
+    // The next timeline must be higher than those of the old data.
+    let wal = list(&data_dir.join(WAL))?;
+    let mut kept: Vec<&str> = wal.iter().map(|file| name(file)).collect();
+    kept.retain(|file| file.ends_with(HISTORY));
+    kept.push(CONTROL_FILE);
     for top in DATA.iter().filter(|top| **top != VERSION) {
         match data_dir.join(top) {
-            folder if folder.is_dir() => empty(&folder, &[CONTROL_FILE], step)?,
+            folder if folder.is_dir() => empty(&folder, &kept, step)?,
             file => remove(&file, step)?,
         }
     }

@@ -16,6 +16,7 @@ mod sequence;
 mod server;
 mod stat;
 mod subscription;
+mod timeline;
 mod transactions;
 mod trigger;
 mod version;

@@ -4,7 +4,7 @@
 //! with [`END`] is whole.
 
 use super::files::{found, list, name, sync};
-use super::{DATA, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
+use super::{DATA, HISTORY, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -80,10 +80,7 @@ impl<W: Write> Packer<'_, W> {
         }
         self.record(FOLDER, format!("{WAL}/archive_status"))?;
         let wal = list(&self.data_dir.join(WAL))?;
-        let mut histories = wal
-            .iter()
-            .map(|f| name(f))
-            .filter(|f| f.ends_with(".history"));
+        let mut histories = wal.iter().map(|f| name(f)).filter(|f| f.ends_with(HISTORY));
         histories.try_for_each(|history| self.wal(history))
     }
 

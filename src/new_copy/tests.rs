@@ -28,7 +28,7 @@ impl Servers {
             "mine",
             "own/pg_hba.conf own/pg_group/identity own/pg_group/log/1",
         );
-        servers.write("mine", "disk/PG_17_1/9/1 wal/lost+found/1");
+        servers.write("mine", "disk/PG_17_1/9/1 wal/lost+found/1 wal/9.history");
         servers.write(
             "new",
             "other/global/pg_control other/base/5/2 other/pg_wal/2",
@@ -134,7 +134,8 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
         }
         let new = "backup_label base/5/2 global/pg_control pg_group.tablespaces/1/PG_18_1/16384/3 \
             pg_tblspc/30/PG_18_1/16384/2 pg_tblspc/31/PG_18_1/16384/3 pg_wal/2";
-        let mine = "pg_group/identity pg_group/log/1 pg_hba.conf pg_tblspc/30/PG_17_1/9/1 pg_wal/lost+found/1";
+        let mine = "pg_group/identity pg_group/log/1 pg_hba.conf pg_tblspc/30/PG_17_1/9/1 \
+            pg_wal/9.history pg_wal/lost+found/1";
         let found = ["new", "mine", "old", "theirs"].map(|text| servers.with(text));
         assert_eq!(found, [new, mine, "", ""], "after {crash} steps");
         assert_eq!(State::read(&own).unwrap().unwrap().gid, Gid(2));

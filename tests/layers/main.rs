@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom up. What stands on one line does not use each other either, but for files of the crate itself.
-const LAYERS: [&str; 24] = [
+const LAYERS: [&str; 25] = [
     "ids",
     "limits",
     "group_state",
@@ -17,6 +17,7 @@ const LAYERS: [&str; 24] = [
     "diverged",
     "crashes",
     "new_copy",
+    "timeline",
     "auto_conf",
     "replayed",
     "imsg",
