@@ -169,6 +169,14 @@ fn check_open(control: &Control) -> Result<()> {
         .detail(format!("{why} replication group \"{group}\"."))
         .hint(hint)
     };
+    // SAFETY: a variable that the postmaster has set.
+    if unsafe { sys::IsBinaryUpgrade } {
+        return Err(PgError::new(
+            "55000",
+            format!("pg_upgrade can't take a member of replication group \"{group}\""),
+        )
+        .hint("Start this server as usual, and run ALTER DATABASE ... STOP REPLICATION."));
+    }
     let other = "Connect to another member of the group.";
     match state {
         GroupState::Online | GroupState::NoQuorum => Ok(()),

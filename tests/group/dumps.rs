@@ -47,7 +47,6 @@ fn a_dump_restores_also_if_an_earlier_release_made_the_views() {
 #[test]
 fn pg_upgrade_takes_a_database_that_has_left_its_group() {
     let group = group("pg-upgrade", 1, INIT);
-    group.execute(1, "ALTER DATABASE app STOP REPLICATION");
     let old = group.member(1).expect("member");
     old.stop(StopMode::Fast).expect("stop");
     let new = Server {
@@ -56,11 +55,15 @@ fn pg_upgrade_takes_a_database_that_has_left_its_group() {
     };
     new.initdb_once(group.initdb_template()).expect("initdb");
     let bin = old.bin.display().to_string();
-    run(
-        old,
-        "pg_upgrade",
-        &["-N", "-U", "postgres", "-b", &bin, "-d", "m1", "-D", "new"],
-    );
+    let upgrade = ["-N", "-U", "postgres", "-b", &bin, "-d", "m1", "-D", "new"];
+    let check = [&upgrade[..], &["--check"]].concat();
+    let refusal = old.run("checking", "pg_upgrade", &check);
+    let refusal = refusal.expect_err("it is a member").to_string();
+    assert!(refusal.contains("STOP REPLICATION"), "{refusal}");
+    group.start(1);
+    group.execute(1, "ALTER DATABASE app STOP REPLICATION");
+    old.stop(StopMode::Fast).expect("stop");
+    run(old, "pg_upgrade", &upgrade);
     // The new data takes the member's place, so that the group cleans up after it.
     std::fs::copy(
         old.data.join("postgresql.conf"),
