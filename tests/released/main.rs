@@ -1,10 +1,13 @@
 //! Data that earlier releases stored opens, is whole, and goes on as a group. See `README.md`.
 
+#[path = "../group/archive.rs"]
+mod archive;
 #[path = "../group/support.rs"]
 #[allow(dead_code, reason = "shared with the tests of groups")]
 mod support;
 mod upgrade;
 
+use archive::{await_archived, base_backup, restored_value, timeline};
 use postgres::error::SqlState;
 use postgres_r::local_group::group::{query_one, reachable_programs};
 use postgres_r::local_group::server::{StopMode, wait_for};
@@ -38,6 +41,8 @@ fn what_0_1_0_stored_opens_and_goes_on() {
     has_all_interfaces(&group, release);
     changes_its_schema(&group);
     group.assert_identical();
+    dumps_without_its_views(&group);
+    takes_a_timeline_and_keeps_its_backups(&group);
 
     // One member leaves, and another one joins.
     group.execute(2, "ALTER DATABASE app STOP REPLICATION");
@@ -178,4 +183,51 @@ fn changes_its_schema(group: &TestGroup) {
             done.unwrap_or_else(|e| panic!("{statement}: {e:?}"));
         }
     }
+}
+
+/// A dump restores into a database without replication.
+fn dumps_without_its_views(group: &TestGroup) {
+    let server = group.member(3).expect("member");
+    let recorded = "SELECT count(*) FROM pg_class c WHERE relnamespace = 'pg_catalog'::regnamespace
+        AND relkind = 'v' AND relacl IS NOT NULL AND oid NOT IN (SELECT objoid FROM pg_init_privs)";
+    group.await_value(server, recorded, 0);
+    group.execute(3, "CREATE DATABASE restored");
+    let run = |program, arguments: &[&str]| {
+        let done = server.run(program, program, arguments);
+        done.unwrap_or_else(|e| panic!("{e}"))
+    };
+    run("pg_dump", &["-Fc", "-f", "dump", &server.url("app")]);
+    run("pg_restore", &["-1", "-d", &server.url("restored"), "dump"]);
+}
+
+/// Members of earlier releases share a timeline. A backup from before the step leads up to it, and beyond it.
+fn takes_a_timeline_and_keeps_its_backups(group: &TestGroup) {
+    let server = group.member(3).expect("member");
+    let restart = || {
+        server.stop(StopMode::Fast).expect("stop");
+        group.start(3);
+    };
+    server.configure(archive::SETTINGS).expect("configure");
+    restart();
+    let own = "CREATE UNLOGGED TABLE own AS SELECT 1; CREATE TABLE steps (n int PRIMARY KEY)";
+    group.execute(3, own);
+    base_backup(server, "old", &[]).expect("a backup");
+    group.execute(3, "INSERT INTO steps VALUES (1)");
+    let shared = timeline(group.member(1).expect("member"));
+    assert_eq!(timeline(server), shared);
+
+    std::fs::write(server.data.join("pg_group/new_timeline"), "").expect("write");
+    restart();
+    let own = timeline(server);
+    assert!(own > shared + 1000, "{own}");
+    group.await_value(server, "SELECT count(*) FROM own", 1);
+    group.execute(3, "INSERT INTO steps VALUES (2)");
+    restart();
+    assert_eq!(timeline(server), own);
+    await_archived(server);
+
+    let steps = "SELECT count(*) FROM steps";
+    assert_eq!(restored_value(server, "old", "", "app", steps), 1);
+    let beyond = format!("recovery_target_timeline = {own}");
+    assert_eq!(restored_value(server, "old", &beyond, "app", steps), 2);
 }

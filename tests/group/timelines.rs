@@ -1,0 +1,123 @@
+//! Every member writes its WAL on a timeline of its own.
+
+use crate::archive::{self, Restored, await_archived, base_backup, restored_value, timeline};
+use crate::support::{PATIENCE, TestGroup, group_with, options};
+use postgres_r::local_group::Server;
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::collections::BTreeSet;
+
+fn archiving_group(name: &str, members: usize) -> TestGroup {
+    let mut options = options(members);
+    options.configuration += archive::SETTINGS;
+    options.configuration += "summarize_wal = on\nwal_keep_size = 64MB\n";
+    let init = "CREATE EXTENSION injection_points; CREATE TABLE t (id int PRIMARY KEY)";
+    group_with(name, options, init)
+}
+
+fn assert_apart(group: &TestGroup) {
+    let timelines: BTreeSet<i32> = group.servers.iter().map(timeline).collect();
+    assert_eq!(timelines.len(), group.servers.len(), "{timelines:?}");
+    group.servers.iter().for_each(await_archived);
+}
+
+fn await_line(server: &Server, words: &str) {
+    let says = || std::fs::read_to_string(&server.log).ok()?.find(words);
+    wait_for(PATIENCE, says).unwrap_or_else(|| panic!("{words}:\n{}", server.log_tail(30)));
+}
+
+#[test]
+fn members_share_an_archive_and_their_backups_and_standbys_do_not_mix() {
+    let group = archiving_group("timelines", 3);
+    assert_apart(&group);
+    for server in &group.servers {
+        base_backup(server, &format!("full{}", server.number), &[]).expect("a backup");
+        let own = format!("CREATE TABLE own AS SELECT {}::int8", server.number);
+        server.execute("postgres", "writing", &own).expect(&own);
+    }
+    assert_apart(&group);
+    for (number, server) in (1..).zip(&group.servers) {
+        let backup = format!("full{number}");
+        let own = restored_value(server, &backup, "", "postgres", "TABLE own");
+        assert_eq!(own, number);
+    }
+
+    for (full, other) in [(1, 2), (2, 1), (2, 3)] {
+        let (own, other) = (&group.servers[full - 1], &group.servers[other - 1]);
+        let (backup, more) = (format!("full{full}"), format!("more{full}{}", other.number));
+        let incremental = ["-i", &format!("{backup}/backup_manifest")];
+        let refusal = base_backup(other, &more, &incremental).expect_err("another member's");
+        assert!(refusal.to_string().contains("timeline"), "{refusal}");
+        base_backup(own, &more, &incremental).expect("its own");
+
+        let follows = |server: &Server| {
+            let primary = format!("primary_conninfo = '{}'", server.url("postgres"));
+            Restored::start(own, &backup, "standby.signal", &primary)
+        };
+        let standby = follows(other);
+        let refusal = match timeline(other) < timeline(own) {
+            true => "is behind recovery timeline",
+            false => "could not receive timeline history file",
+        };
+        await_line(&standby.0, refusal);
+        std::fs::remove_file(&standby.0.log).expect("remove");
+        drop(standby);
+        let standby = follows(own);
+        let id = 10 * full + other.number;
+        group.execute(other.number, &format!("INSERT INTO t VALUES ({id})"));
+        let row = format!("SELECT count(*) FROM t WHERE id = {id}");
+        group.await_value(&standby.0, &row, 1);
+    }
+}
+
+#[test]
+fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
+    let mut group = archiving_group("timeline-crash", 2);
+    let copy = group.prepare_join(&mut |_| {}).expect("a base backup");
+    group.execute(1, "INSERT INTO t VALUES (1)");
+    // The first start fails once the label is gone, the second one in the checkpoint on the new timeline.
+    for (obstacle, histories) in [("base/5/99999_init", 0), ("pg_group.state.tmp", 1)] {
+        let obstacle = copy.data.join(obstacle);
+        std::fs::create_dir(&obstacle).expect("a folder");
+        copy.start(PATIENCE).expect_err("an obstacle");
+        wait_for(PATIENCE, || copy.pid().is_none().then_some(())).expect("it ends");
+        std::fs::remove_dir(&obstacle).expect("remove");
+        let wal = std::fs::read_dir(copy.data.join("pg_wal")).expect("pg_wal");
+        let is_history =
+            |file: &std::fs::DirEntry| file.path().extension() == Some("history".as_ref());
+        assert_eq!(wal.flatten().filter(is_history).count(), histories);
+        assert!(!copy.data.join("backup_label").exists());
+    }
+    group.start(copy.number);
+    let own = timeline(&copy);
+    copy.stop(StopMode::Immediate).expect("stop");
+    group.start(copy.number);
+    assert_eq!(timeline(&copy), own);
+    group.execute(copy.number, "CHECKPOINT");
+    assert_apart(&group);
+    group.assert_identical();
+}
+
+#[test]
+fn each_new_copy_has_a_later_timeline() {
+    let group = archiving_group("timeline-copies", 3);
+    let server = &group.servers[2];
+    let first = timeline(server);
+    group.execute(
+        3,
+        "SELECT injection_points_attach('replication-apply', 'error')",
+    );
+    group.execute(1, "INSERT INTO t VALUES (1)");
+    await_line(server, "the data was replaced");
+    group.await_new_copy(server, 3);
+    let second = timeline(server);
+    assert_apart(&group);
+
+    group.name_providers();
+    server.stop(StopMode::Fast).expect("stop");
+    postgres_r::diverged::write(&server.data, "a test says so").expect("write");
+    group.start_quietly(3);
+    group.await_new_copy(server, 4);
+    assert!(first < second && second < timeline(server));
+    assert_apart(&group);
+    group.assert_identical();
+}
