@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# The commands of docs/moving.md, as they are written there. OLD and NEW name the programs of stock servers. Without them the
+# way in begins at Debian's PostgreSQL 15, if that is installed, and this build without replication stands for the rest.
+. "$(dirname "$0")/lib/page.sh"
+page=$top/docs/moving.md
+debian=/usr/lib/postgresql/15/bin
+[ -x "$debian/postgres" ] || debian=$bin
+export OLD=${OLD:-$debian} NEW=${NEW:-$bin}
+echo "# from $("$OLD/postgres" --version) to $("$NEW/postgres" --version)"
+
+has_row() { prints '1|<old/>' "PGOPTIONS='${2:-}' psql -p $1 app -Atc 'TABLE items'"; }
+
+check "there is an old server" follow "Move in"
+[ "$failures" -eq 0 ] || exit
+check "its dump restores into a group" follow "By a dump"
+check "another member has the row" has_row 5613 -creplication_consistency=before
+check "pg_upgrade leads to a group" follow "By pg_upgrade"
+check "it has the row" has_row 5611
+check "a member's dump restores without replication" follow "By a dump of a member"
+check "that server has the row" has_row 5614
+check "pg_upgrade takes the last member out" follow "By pg_upgrade of the last member"
+check "the row has come all the way" has_row 5611
