@@ -193,12 +193,12 @@ mod tests {
 
     #[test]
     fn a_switch_archives_only_whole_segments_and_passes_earlier_attempts() {
-        let attempt = ["00005000.history", "00005000000000000000000A"];
+        let attempt = ["00005001.history", "00005001000000000000000A"];
         let files = ["00000002.history", attempt[0], attempt[1]].map(|f| format!("{WAL}/{f}"));
         let data = Data::new("timeline-switch", &files.each_ref().map(String::as_str));
         let chosen = choose(&data.0, Timeline(2), SEGMENTS[1], 7).unwrap();
-        assert_eq!(chosen, Timeline(0x5000 + GAP + 7));
-        let marks = "2/9.ready 2/A.done 2/B.done 5000.history.done 5000/A.done";
+        assert_eq!(chosen, Timeline(0x5001 + GAP + 7));
+        let marks = "2/9.ready 2/A.done 2/B.done 5001.history.done 5001/A.done";
         assert_eq!(data.marks(), marks);
     }
 
