@@ -85,6 +85,24 @@ impl Account {
         command
     }
 
+    /// If this process is root's, replaces it with the same command under the account. Passwords and certificates are
+    /// then the account's, as with `sudo -u`.
+    pub fn assume(&self) -> Result<()> {
+        let Some((uid, gid)) = self.ids else {
+            return Ok(());
+        };
+        let step = format!("running as account {}", self.name);
+        let program = std::env::current_exe().map_err(|e| LocalGroupError::new(&step, e))?;
+        let user = User::from_uid(uid).ok().flatten();
+        let error = Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .env("HOME", user.map(|user| user.dir).unwrap_or_default())
+            .uid(uid.as_raw())
+            .gid(gid.as_raw())
+            .exec();
+        Err(LocalGroupError::new(step, error))
+    }
+
     /// Gives a file or folder to the account.
     pub fn own(&self, path: &Path) -> Result<()> {
         let Some((uid, gid)) = self.ids else {

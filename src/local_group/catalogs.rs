@@ -3,8 +3,8 @@
 //! Some columns belong to a server, such as the number of a file. Roles are compared by name. What is
 //! in temporary schemas belongs to a session.
 
-use super::{LocalGroupError, Result, db_error};
-use postgres::{Error, Transaction};
+use super::libpq::{Connection, Error, Row};
+use super::{LocalGroupError, Result};
 
 /// Returns a row for each catalog: its name, the columns that all members have in common, and those
 /// that can name a temporary object. Maintenance changes the other columns on one member. Some say that a table may have an index, a rule or a
@@ -75,21 +75,17 @@ impl Catalog {
 }
 
 /// Returns the catalogs that are not equal on all members.
-pub(super) fn differing(
-    members: &[usize],
-    snapshots: &mut [Transaction<'_>],
-) -> Result<Vec<Catalog>> {
+pub(super) fn differing(members: &[usize], snapshots: &mut [Connection]) -> Result<Vec<Catalog>> {
     if members.len() < 2 {
         return Ok(Vec::new());
     }
-    let failed =
-        |member: usize, e: &Error| LocalGroupError::of(member, "comparing catalogs", db_error(e));
+    let failed = |member: usize, e: &Error| LocalGroupError::of(member, "comparing catalogs", e);
     let catalogs = list(&mut snapshots[0]).map_err(|e| failed(members[0], &e))?;
     let mut digests = Vec::new();
     for (snapshot, member) in snapshots.iter_mut().zip(members) {
         digests.push(digest(snapshot, &catalogs).map_err(|e| failed(*member, &e))?);
     }
-    let is_equal = |i: usize| digests.iter().all(|d| d[i] == digests[0][i]);
+    let is_equal = |i: usize| digests.iter().all(|d| d.get(i) == digests[0].get(i));
     let numbered = catalogs.into_iter().enumerate();
     Ok(numbered
         .filter(|(i, _)| !is_equal(*i))
@@ -97,10 +93,9 @@ pub(super) fn differing(
         .collect())
 }
 
-fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Catalog>, Error> {
-    let catalog = |row: &postgres::Row| {
-        let (name, columns): (String, &str) = (row.get(0), row.get(1));
-        let objects = row.get::<_, Option<&str>>(2).unwrap_or_default();
+fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
+    let catalog = |row: &Row| {
+        let (name, columns, objects) = (row.text(0).to_owned(), row.text(1), row.text(2));
         let rows = format!(
             "SELECT {columns} FROM {name}, temporary WHERE NOT ARRAY[{objects}]::int8[] && oids"
         );
@@ -110,15 +105,12 @@ fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Catalog>, Err
         name: "pg_database".into(),
         rows: DATABASE.into(),
     };
-    let rows = snapshot.query(CATALOGS, &[])?;
+    let rows = snapshot.query(CATALOGS)?;
     Ok(rows.iter().map(catalog).chain([database]).collect())
 }
 
-/// Returns a digest of each catalog.
-fn digest(
-    snapshot: &mut Transaction<'_>,
-    catalogs: &[Catalog],
-) -> std::result::Result<Vec<String>, Error> {
+/// Returns a column with a digest for each catalog.
+fn digest(snapshot: &mut Connection, catalogs: &[Catalog]) -> std::result::Result<Row, Error> {
     let digests: Vec<String> = (catalogs.iter())
         .map(|c| {
             format!(
@@ -127,6 +119,6 @@ fn digest(
             )
         })
         .collect();
-    let sql = format!("WITH {TEMPORARY} SELECT ARRAY[{}]", digests.join(", "));
-    Ok(snapshot.query_one(&sql, &[])?.get(0))
+    let sql = format!("WITH {TEMPORARY} SELECT {}", digests.join(", "));
+    snapshot.query_one(&sql)
 }

@@ -517,7 +517,7 @@ impl LocalGroup {
 }
 
 /// Quotes an SQL identifier.
-pub(crate) fn quote(name: &str) -> String {
+pub fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 

@@ -6,8 +6,8 @@
 //! indexes are searched once, with a condition that reads them as a whole.
 
 use super::group::quote;
-use super::{LocalGroupError, Result, db_error};
-use postgres::Transaction;
+use super::libpq::{self, Connection, Row};
+use super::{LocalGroupError, Result};
 
 struct Index {
     name: String,
@@ -19,14 +19,14 @@ struct Index {
 /// if it can't be searched from here, because its functions need a setting.
 pub(super) fn compare(
     members: &[usize],
-    snapshots: &mut [Transaction<'_>],
+    snapshots: &mut [Connection],
 ) -> Result<(usize, Vec<String>)> {
     let (mut searched, mut differences) = (0, Vec::new());
     if members.len() < 2 {
         return Ok((searched, differences));
     }
     let indexes = list(&mut snapshots[0])
-        .map_err(|e| LocalGroupError::of(members[0], "comparing indexes", db_error(&e)))?;
+        .map_err(|e| LocalGroupError::of(members[0], "comparing indexes", e))?;
     for index in &indexes {
         let mut searches = index.searches.iter();
         let Some((sql, first)) =
@@ -47,41 +47,36 @@ pub(super) fn compare(
     Ok((searched, differences))
 }
 
-fn search(
-    snapshot: &mut Transaction<'_>,
-    sql: &str,
-) -> std::result::Result<String, postgres::Error> {
-    let mut savepoint = snapshot.transaction()?;
+fn search(snapshot: &mut Connection, sql: &str) -> libpq::Result<Vec<Row>> {
     // Operators of extensions, and names in users' functions, are usually in `public`.
-    savepoint.batch_execute("SET LOCAL search_path = public; SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off")?;
-    let found = savepoint.query_one(sql, &[])?.get(0);
-    savepoint.rollback()?;
-    Ok(found)
+    let settings = "SET LOCAL search_path = public; SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
+    snapshot.query_and_undo(&format!("{settings}; {sql}"))
 }
 
-fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Index>, postgres::Error> {
+fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
+    // One row for each key of an index.
     let sql = "SELECT n.nspname, t.relname, c.relname, pg_get_expr(i.indpred, i.indrelid), \
-                      (SELECT array_agg(pg_get_indexdef(i.indexrelid, k, true) ORDER BY k) FROM generate_series(1, i.indnkeyatts) k), \
+                      pg_get_indexdef(i.indexrelid, k, true), \
                       m.amname, (SELECT opcname FROM pg_opclass WHERE oid = i.indclass[0]) \
                FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_class t ON t.oid = i.indrelid \
-                    JOIN pg_namespace n ON n.oid = t.relnamespace JOIN pg_am m ON m.oid = c.relam \
+                    JOIN pg_namespace n ON n.oid = t.relnamespace JOIN pg_am m ON m.oid = c.relam, generate_series(1, i.indnkeyatts) k \
                WHERE (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL OR m.amname <> 'btree') AND i.indisvalid \
-                 AND t.relkind IN ('r', 'm') AND t.relpersistence = 'p' ORDER BY 1, 2, 3";
-    let rows = snapshot.query(sql, &[])?;
-    let index = |row: &postgres::Row| {
-        let (schema, table, name): (&str, &str, &str) = (row.get(0), row.get(1), row.get(2));
-        let predicate: Option<String> = row.get(3);
-        let keys: Vec<String> = row.get(4);
+                 AND t.relkind IN ('r', 'm') AND t.relpersistence = 'p' ORDER BY 1, 2, 3, k";
+    let rows = snapshot.query(sql)?;
+    let index = |rows: &[Row]| {
+        let row = &rows[0];
+        let (schema, table, name) = (row.text(0), row.text(1), row.text(2));
+        let keys: Vec<&str> = rows.iter().map(|row| row.text(4)).collect();
         let table = format!("ONLY {}.{}", quote(schema), quote(table));
-        let predicate = predicate.unwrap_or_else(|| "true".into());
+        let predicate = row.get(3).unwrap_or("true");
         let count = |condition: &str| {
-            let key = &keys[0];
+            let key = keys[0];
             vec![format!(
                 "SELECT count(*)::text FROM {table} WHERE ({key}) {condition} AND {predicate}"
             )]
         };
-        let searches = match (row.get(5), row.get(6)) {
-            ("btree" | "hash", _) => probes(&table, &keys, &predicate),
+        let searches = match (row.text(5), row.text(6)) {
+            ("btree" | "hash", _) => probes(&table, &keys, predicate),
             ("gist" | "spgist", _) => count("IS NOT NULL"),
             ("gin", "array_ops" | "jsonb_ops" | "jsonb_path_ops") => count("@> '{}'"),
             ("gin", "tsvector_ops") => count("@@ 'a | !a'::tsquery"),
@@ -91,12 +86,13 @@ fn list(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Index>, postg
         let name = format!("{}.{}", quote(schema), quote(name));
         Index { name, searches }
     };
-    Ok(rows.iter().map(index).collect())
+    let is_same = |a: &Row, b: &Row| (a.text(0), a.text(2)) == (b.text(0), b.text(2));
+    Ok(rows.chunk_by(is_same).map(index).collect())
 }
 
 /// Queries that search an index for each of its values. The digest has no text of a value: equal values may look
 /// different, and DISTINCT keeps any one of them. The second query is for types without a hash function.
-fn probes(table: &str, keys: &[String], predicate: &str) -> Vec<String> {
+fn probes(table: &str, keys: &[&str], predicate: &str) -> Vec<String> {
     let numbered = || keys.iter().enumerate();
     let values: Vec<String> = numbered()
         .map(|(i, key)| format!("({key}) AS v{i}"))

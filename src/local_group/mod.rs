@@ -8,6 +8,7 @@ pub mod account;
 mod catalogs;
 pub mod group;
 mod indexes;
+pub mod libpq;
 pub mod network;
 pub mod server;
 pub mod status;

@@ -1,5 +1,6 @@
 //! One server: its data directory, programs and processes.
 
+use super::libpq::{self, Connection, Conninfo, Libpq};
 use super::{Account, LocalGroupError, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -289,6 +290,13 @@ impl Server {
                 super::db_error(&e),
             )
         })
+    }
+
+    /// The same with libpq, for code that also serves members on other machines.
+    pub fn open(&self, database: &str) -> libpq::Result<Connection> {
+        let conninfo = Conninfo::parse(Libpq::beside(&self.bin)?, &self.url("postgres"))?;
+        let conninfo = conninfo.at_own("127.0.0.1", self.port);
+        Connection::open(&conninfo.with("dbname", database))
     }
 
     /// Runs SQL that returns nothing.

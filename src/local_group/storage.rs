@@ -3,10 +3,8 @@
 //! The database need not have the extension. Its functions are declared as temporary ones, in a transaction that is rolled
 //! back.
 
-use super::db_error;
+use super::libpq::{Connection, Error};
 use super::verify::Report;
-use postgres::error::SqlState;
-use postgres::{Client, Error, IsolationLevel};
 
 const DECLARE: &str = "SET LOCAL event_triggers = off;
     CREATE FUNCTION pg_temp.check_index(oid, heapallindexed bool) RETURNS void
@@ -21,7 +19,10 @@ const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i'
     WHERE (c.oid >= 16384 OR relname ^@ 'pg_largeobject') AND relpersistence <> 't' AND relkind IN ('r', 'm', 't', 'i')
       AND (amname = 'heap' OR amname = 'btree' AND indisvalid AND indexprs IS NULL AND indpred IS NULL) ORDER BY 2";
 
-/// Queries that return a row for a fault, or raise an error.
+/// SQLSTATEs of damaged data and of a damaged index.
+const FAULTS: [&str; 2] = ["XX001", "XX002"];
+
+/// Queries of a relation's OID that return a row for a fault, or raise an error.
 const INDEX: &str = "SELECT '' FROM pg_temp.check_index($1, true) OFFSET 1";
 const TABLE: &str = "SELECT format('relfrozenxid %s or relminmxid %s is in the future, or older than that of the database', relfrozenxid, relminmxid)
     FROM pg_class c, pg_database WHERE c.oid = $1 AND datname = current_database()
@@ -30,38 +31,32 @@ const TABLE: &str = "SELECT format('relfrozenxid %s or relminmxid %s is in the f
     LIMIT 1";
 
 /// Adds the faults of a member to the report, and what could not be checked.
-pub(super) fn check(member: usize, client: &mut Client, report: &mut Report) {
+pub(super) fn check(member: usize, client: &mut Connection, report: &mut Report) {
     if let Err(error) = check_all(member, client, report) {
-        let why = db_error(&error);
         report.unchecked.push(format!(
-            "indexes and XID horizons of member {member}: {why}"
+            "indexes and XID horizons of member {member}: {error}"
         ));
     }
 }
 
-fn check_all(member: usize, client: &mut Client, report: &mut Report) -> Result<(), Error> {
-    let builder = client.build_transaction().read_only(false);
-    let mut transaction = builder
-        .isolation_level(IsolationLevel::ReadCommitted)
-        .start()?;
-    transaction.batch_execute(DECLARE)?;
-    let (index, table) = (transaction.prepare(INDEX)?, transaction.prepare(TABLE)?);
-    let is_fault =
-        |code: &SqlState| [SqlState::DATA_CORRUPTED, SqlState::INDEX_CORRUPTED].contains(code);
-    for relation in transaction.query(RELATIONS, &[])? {
-        let (oid, name): (u32, &str) = (relation.get(0), relation.get(1));
-        let (kind, query) = if relation.get(2) {
-            ("index", &index)
+fn check_all(member: usize, client: &mut Connection, report: &mut Report) -> Result<(), Error> {
+    client.execute("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE")?;
+    client.execute(DECLARE)?;
+    let is_fault = |error: &Error| error.code.as_deref().is_some_and(|c| FAULTS.contains(&c));
+    for relation in client.query(RELATIONS)? {
+        let (oid, name) = (format!("{}::oid", relation.text(0)), relation.text(1));
+        let (kind, query) = if relation.is_true(2) {
+            ("index", INDEX)
         } else {
-            ("table", &table)
+            ("table", TABLE)
         };
-        let (list, text) = match transaction.transaction()?.query_opt(query, &[&oid]) {
-            Ok(None) => continue,
-            Ok(Some(fault)) => (&mut report.differences, fault.get(0)),
-            Err(e) if e.code().is_some_and(is_fault) => (&mut report.differences, db_error(&e)),
-            Err(e) => (&mut report.unchecked, db_error(&e)),
+        let (list, text) = match client.query_and_undo(&query.replace("$1", &oid)).as_deref() {
+            Ok([]) => continue,
+            Ok([fault, ..]) => (&mut report.differences, fault.text(0).to_owned()),
+            Err(e) if is_fault(e) => (&mut report.differences, e.to_string()),
+            Err(e) => (&mut report.unchecked, e.to_string()),
         };
         list.push(format!("{kind} {name} on member {member}: {text}"));
     }
-    transaction.rollback()
+    client.execute("ROLLBACK")
 }

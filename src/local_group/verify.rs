@@ -2,12 +2,11 @@
 //! of sequences; and what indexes find. Then checks the storage of each.
 
 use super::group::quote;
+use super::libpq::{self, Connection};
 use super::server::{Server, pause_briefly};
-use super::{LocalGroup, LocalGroupError, Result, catalogs, db_error, indexes, storage};
+use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, storage};
 use crate::row::text;
-use postgres::{Client, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
 
 /// Most differing rows that are reported for one table.
@@ -74,14 +73,14 @@ pub struct Members {
     /// Their numbers.
     pub numbers: Vec<usize>,
     /// A connection to the replicated database of each.
-    pub clients: Vec<Client>,
+    pub clients: Vec<Connection>,
     /// Members that can't be compared, with the reason.
     pub unreached: Vec<String>,
 }
 
 impl Members {
     /// Adds a member, or says why it is not compared.
-    pub fn add(&mut self, number: usize, client: std::result::Result<Client, String>) {
+    pub fn add(&mut self, number: usize, client: std::result::Result<Connection, String>) {
         match client {
             Ok(client) => {
                 self.numbers.push(number);
@@ -125,29 +124,28 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
         .map(|(name, value)| format!("SET {name} = '{value}'"))
         .collect();
     for (client, member) in clients.iter_mut().zip(&numbers) {
-        (client.batch_execute(&settings.join("; ")))
-            .map_err(|e| LocalGroupError::of(*member, "fixing settings", db_error(&e)))?;
+        (client.execute(&settings.join("; ")))
+            .map_err(|e| LocalGroupError::of(*member, "fixing settings", e))?;
     }
     let deadline = Instant::now() + timeout;
     loop {
-        let mut snapshots = Vec::new();
         let mut gids = Vec::new();
         for (client, member) in clients.iter_mut().zip(&numbers) {
-            let (snapshot, gid) = snapshot(client)
-                .map_err(|e| LocalGroupError::of(*member, "taking a snapshot", db_error(&e)))?;
-            snapshots.push(snapshot);
+            let gid = snapshot(client)
+                .map_err(|e| LocalGroupError::of(*member, "taking a snapshot", e))?;
             gids.push(gid);
         }
         let late = Instant::now() > deadline;
         if let [Some(first), rest @ ..] = gids.as_slice()
             && rest.iter().all(|g| *g == Some(*first))
         {
-            let (sequences, mut differences) = compare_sequences(&numbers, &mut snapshots)?;
+            let (sequences, mut differences) = compare_sequences(&numbers, &mut clients)?;
             // Sequences are read without a snapshot, so one may be ahead for a moment.
             if differences.is_empty() || late {
-                let (indexes, found) = indexes::compare(&numbers, &mut snapshots)?;
+                let (indexes, found) = indexes::compare(&numbers, &mut clients)?;
                 differences.extend(found);
-                let mut report = compare(&numbers, snapshots, *first)?;
+                let mut report = compare(&numbers, &mut clients, *first)?;
+                end_snapshots(&numbers, &mut clients)?;
                 report.sequences = sequences;
                 report.indexes = indexes;
                 report.unreached = unreached;
@@ -171,29 +169,29 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
                 format!("{}; is something still writing?", seen.join(", ")),
             ));
         }
-        drop(snapshots);
+        end_snapshots(&numbers, &mut clients)?;
         pause_briefly();
     }
 }
 
 /// Connects to the database of a member. The error says why the member can't be compared.
-fn reach(group: &LocalGroup, server: &Server) -> std::result::Result<Client, String> {
+fn reach(group: &LocalGroup, server: &Server) -> std::result::Result<Connection, String> {
     if server.pid().is_none() {
         return Err("the server is not running".into());
     }
-    let mut client = server.connect(&group.database).map_err(|e| e.cause)?;
+    let mut client = server.open(&group.database).map_err(|e| e.to_string())?;
     let member = "SELECT FROM pg_stat_get_replication_group() WHERE database IS NOT NULL";
-    match client.query_opt(member, &[]) {
+    match client.query_opt(member) {
         Ok(Some(_)) => Ok(client),
         Ok(None) => Err("it belongs to no group".into()),
-        Err(e) => Err(db_error(&e)),
+        Err(e) => Err(e.to_string()),
     }
 }
 
 /// Returns the number of sequences, and the differences between members.
 fn compare_sequences(
     members: &[usize],
-    snapshots: &mut [Transaction<'_>],
+    snapshots: &mut [Connection],
 ) -> Result<(usize, Vec<String>)> {
     let sql = "SELECT n.nspname, c.relname, d.last_value, d.is_called \
                FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, pg_get_sequence_data(c.oid) d \
@@ -201,11 +199,11 @@ fn compare_sequences(
     let mut lists = Vec::new();
     for (snapshot, member) in snapshots.iter_mut().zip(members) {
         let rows = snapshot
-            .query(sql, &[])
-            .map_err(|e| LocalGroupError::of(*member, "reading sequences", db_error(&e)))?;
+            .query(sql)
+            .map_err(|e| LocalGroupError::of(*member, "reading sequences", e))?;
         let states = rows.iter().map(|row| {
-            let name = format!("{}.{}", quote(row.get(0)), quote(row.get(1)));
-            (name, (row.get::<_, i64>(2), row.get::<_, bool>(3)))
+            let name = format!("{}.{}", quote(row.text(0)), quote(row.text(1)));
+            (name, (row.text(2).to_owned(), row.is_true(3)))
         });
         lists.push(states.collect::<BTreeMap<_, _>>());
     }
@@ -226,25 +224,24 @@ fn compare_sequences(
     Ok((lists[0].len(), differences))
 }
 
-/// Takes a read-only snapshot, and returns its GID. `None` if commits happened meanwhile.
-fn snapshot(
-    client: &mut Client,
-) -> std::result::Result<(Transaction<'_>, Option<i64>), postgres::Error> {
+/// Begins a read-only transaction, and returns the GID of its snapshot. `None` if commits happened meanwhile.
+fn snapshot(client: &mut Connection) -> libpq::Result<Option<i64>> {
     let gid = "SELECT last_committed_gid, last_ordered_gid FROM pg_stat_get_replication_group()";
-    let before = client.query_one(gid, &[])?;
-    let mut snapshot = client
-        .build_transaction()
-        .isolation_level(postgres::IsolationLevel::RepeatableRead)
-        .read_only(true)
-        .start()?;
+    let before = client.query_one(gid)?.number(0);
+    client.execute("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
     // This statement takes the snapshot.
-    let after = snapshot.query_one(gid, &[])?;
-    let (committed, ordered): (i64, i64) = (after.get(0), after.get(1));
-    let still = before.get::<_, i64>(0) == committed && committed == ordered;
-    Ok((snapshot, still.then_some(committed)))
+    let after = client.query_one(gid)?;
+    Ok(before.filter(|_| before == after.number(0) && before == after.number(1)))
 }
 
-fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> Result<Report> {
+fn end_snapshots(members: &[usize], snapshots: &mut [Connection]) -> Result<()> {
+    (snapshots.iter_mut().zip(members)).try_for_each(|(snapshot, member)| {
+        (snapshot.execute("ROLLBACK"))
+            .map_err(|e| LocalGroupError::of(*member, "ending a snapshot", e))
+    })
+}
+
+fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<Report> {
     let mut report = Report {
         gid,
         members: members.len(),
@@ -252,10 +249,8 @@ fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> 
     };
     let mut lists = Vec::new();
     for (snapshot, member) in snapshots.iter_mut().zip(members) {
-        lists.push(
-            tables(snapshot)
-                .map_err(|e| LocalGroupError::of(*member, "listing tables", db_error(&e)))?,
-        );
+        lists
+            .push(tables(snapshot).map_err(|e| LocalGroupError::of(*member, "listing tables", e))?);
     }
     for (list, member) in lists.iter().zip(members).skip(1) {
         let names = |l: &[Table]| l.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
@@ -266,7 +261,7 @@ fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> 
             ));
         }
     }
-    let catalogs = catalogs::differing(members, &mut snapshots)?;
+    let catalogs = catalogs::differing(members, snapshots)?;
     let (first, others) = snapshots.split_first_mut().expect("there is a member");
     for catalog in catalogs {
         let table = Table {
@@ -285,8 +280,8 @@ fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> 
     for table in &lists[0] {
         report.tables += 1;
         if others.is_empty() {
-            report.rows += count(first, table)
-                .map_err(|e| LocalGroupError::of(members[0], "counting", db_error(&e)))?;
+            report.rows +=
+                count(first, table).map_err(|e| LocalGroupError::of(members[0], "counting", e))?;
         }
         for (i, (other, member)) in others.iter_mut().zip(&members[1..]).enumerate() {
             let rows = compare_table(
@@ -307,15 +302,15 @@ fn compare(members: &[usize], mut snapshots: Vec<Transaction<'_>>, gid: i64) -> 
     Ok(report)
 }
 
-fn tables(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Table>, postgres::Error> {
+fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
     let sql = "SELECT n.nspname, c.relname, \
-               (SELECT array_agg(a.attname::text ORDER BY k.ord) \
+               (SELECT string_agg('t.' || quote_ident(a.attname), ', ' ORDER BY k.ord) \
                   FROM pg_index i, unnest(i.indkey::int2[]) WITH ORDINALITY k(attnum, ord), pg_attribute a \
                  WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.attnum), c.oid \
                FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
                WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated \
                  AND n.nspname NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2";
-    let rows = snapshot.query(sql, &[])?;
+    let rows = snapshot.query(sql)?;
     let large_objects = LARGE_OBJECTS.map(|(name, source, key)| Table {
         name: name.into(),
         source: source.into(),
@@ -323,50 +318,40 @@ fn tables(snapshot: &mut Transaction<'_>) -> std::result::Result<Vec<Table>, pos
         key: Some(key.into()),
     });
     let mut query = |sql: &str| {
-        let rows = snapshot.query_typed(sql, &[])?;
-        Ok(rows
-            .first()
-            .and_then(|row| row.get::<_, Option<String>>(0))
-            .unwrap_or_default())
+        let row = snapshot.query_opt(sql)?;
+        Ok(row.map_or_else(String::new, |row| row.text(0).to_owned()))
     };
     let mut tables = Vec::new();
     for row in rows {
-        let name = format!("{}.{}", quote(row.get(0)), quote(row.get(1)));
-        let columns = text::columns::<postgres::Error>(row.get(3), &mut query)?;
+        let name = format!("{}.{}", quote(row.text(0)), quote(row.text(1)));
+        let columns = text::columns::<libpq::Error>(row.number(3).unwrap_or_default(), &mut query)?;
         // The key only labels a row in the report. It must not bring names of objects back.
-        let key = row
-            .get::<_, Option<Vec<String>>>(2)
-            .filter(|_| !columns.has_oids);
-        let qualified = |column: &String| format!("t.{}", quote(column));
+        let key = row.get(2).filter(|_| !columns.has_oids);
         tables.push(Table {
             source: format!("ONLY {name}"),
             name,
             columns: columns.list,
-            key: key.map(|key| key.iter().map(qualified).collect::<Vec<_>>().join(", ")),
+            key: key.map(str::to_owned),
         });
     }
     tables.extend(large_objects);
     Ok(tables)
 }
 
-fn count(
-    snapshot: &mut Transaction<'_>,
-    table: &Table,
-) -> std::result::Result<u64, postgres::Error> {
-    Ok(snapshot
-        .query_one(&format!("SELECT count(*) FROM {} t", table.source), &[])?
-        .get::<_, i64>(0) as u64)
+fn count(snapshot: &mut Connection, table: &Table) -> libpq::Result<u64> {
+    let row = snapshot.query_one(&format!("SELECT count(*) FROM {} t", table.source))?;
+    Ok(row.number(0).unwrap_or_default())
 }
 
 /// Reads both tables in the same order, as lines `key <tab> row`, and merges them. Returns the
 /// number of rows on the first member.
 fn compare_table(
-    first: &mut Transaction<'_>,
-    other: &mut Transaction<'_>,
+    first: &mut Connection,
+    other: &mut Connection,
     table: &Table,
     numbers: (usize, usize),
     differences: &mut Vec<String>,
-) -> std::result::Result<u64, String> {
+) -> libpq::Result<u64> {
     let key = table
         .key
         .as_ref()
@@ -375,15 +360,8 @@ fn compare_table(
         "COPY (SELECT {key} COLLATE \"C\", ROW({})::text COLLATE \"C\" FROM {} t ORDER BY 1, 2) TO STDOUT",
         table.columns, table.source
     );
-    let left = BufReader::with_capacity(1 << 18, first.copy_out(&sql).map_err(|e| db_error(&e))?);
-    let right = BufReader::with_capacity(1 << 18, other.copy_out(&sql).map_err(|e| db_error(&e))?);
-    let (mut left, mut right) = (left.lines(), right.lines());
-    let next = |side: &mut dyn Iterator<Item = std::io::Result<String>>| {
-        side.next().transpose().map_err(|e| {
-            let inner = e.get_ref().and_then(|e| e.downcast_ref());
-            inner.map_or_else(|| e.to_string(), db_error)
-        })
-    };
+    let (mut left, mut right) = (first.copy_out(&sql)?, other.copy_out(&sql)?);
+    let next = |side: &mut libpq::CopyOut<'_>| side.next().transpose();
     let (mut a, mut b) = (next(&mut left)?, next(&mut right)?);
     let (mut rows, mut found) = (0, 0usize);
     loop {
@@ -392,7 +370,7 @@ fn compare_table(
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
-            (Some(x), Some(y)) => x.as_bytes().cmp(y.as_bytes()),
+            (Some(x), Some(y)) => x.cmp(y),
         };
         if order != Ordering::Equal {
             found += 1;
@@ -402,10 +380,8 @@ fn compare_table(
                 (&b, numbers.1)
             };
             if found <= DIFFERENCES_SHOWN {
-                let (key, row) = line
-                    .as_deref()
-                    .and_then(|l| l.split_once('\t'))
-                    .unwrap_or(("", ""));
+                let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
+                let (key, row) = line.split_once('\t').unwrap_or_default();
                 let key = if key.is_empty() {
                     String::new()
                 } else {

@@ -9,13 +9,13 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 /// `pgr health` for a member.
-struct Health {
+pub struct Health {
     process: Child,
-    address: String,
+    pub address: String,
 }
 
 impl Health {
-    fn of(group: &TestGroup, number: usize) -> Health {
+    pub fn of(group: &TestGroup, number: usize) -> Health {
         let url = group.member(number).expect("member").url("postgres");
         let mut process = Command::new(bin_dir().join("pgr"))
             .args(["health", "--listen", "127.0.0.1:0", &url])
@@ -31,7 +31,7 @@ impl Health {
     }
 
     /// Returns the status and the text.
-    fn get(&self, path: &str) -> (u16, String) {
+    pub fn get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.address).expect("connect");
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).expect("send");
@@ -213,4 +213,15 @@ fn a_member_that_is_read_only_by_default_is_not_writable() {
             assert_eq!(health.get("/readable").0, 200, "{sql}");
         }
     }
+}
+
+#[test]
+fn a_standby_is_readable() {
+    let mut group = group("health-standby", 1, "");
+    let standby = group.prepare_join(&mut |_| {}).expect("a copy");
+    std::fs::write(standby.data.join("standby.signal"), "").expect("write");
+    standby.start(PATIENCE).expect("start");
+    let health = Health::of(&group, 2);
+    assert_eq!(health.get("/readable"), (200, "standby\n".into()));
+    assert_eq!(health.get("/writable").0, 503);
 }

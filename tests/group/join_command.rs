@@ -1,51 +1,106 @@
-//! `pgr join --from` says what is wrong, and early.
+//! `pgr join --from` makes a member, or says what is wrong, and early.
 
-use crate::support::{TestGroup, bin_dir, group};
-use std::process::Command;
+use crate::pgr_command::pgr;
+use crate::support::{TestGroup, group};
+use postgres_r::local_group::Server;
+use postgres_r::local_group::server::StopMode;
+use std::fs;
 
-/// Joins from member 1, and stops the copy again. Returns whether that succeeded, and all output.
-fn join(group: &TestGroup, folder: &str, listen: &str) -> (bool, String) {
-    let source = group.member(1).expect("member");
-    let output = Command::new(bin_dir().join("pgr"))
-        .args(["join", "--from", &source.url("app"), "--listen", listen])
-        .args(["--port", &(source.port + 1).to_string(), "-D"])
-        .arg(group.dir.join(folder))
-        .output()
-        .expect("pgr");
-    // It may never have started.
-    let _ = source.run(
-        "stopping",
-        "pg_ctl",
-        &["stop", "-D", folder, "-m", "immediate"],
+/// Makes the group's next server from member 1. The group stops that server at its end.
+fn add(group: &mut TestGroup, more: &[&str]) -> (bool, String) {
+    let (source, number) = (group.servers[0].clone(), group.servers.len() + 1);
+    let name = format!("m{number}");
+    let server = Server {
+        number,
+        data: group.dir.join(&name),
+        log: group.dir.join(format!("{name}.log")),
+        port: source.port + number as u16 - 1,
+        ..source.clone()
+    };
+    let (from, listen, port) = (
+        source.url("app"),
+        group.group_address(&server),
+        server.port.to_string(),
     );
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.success(), text)
+    let mut arguments = vec!["join", "--from", &from];
+    for usual in [["-D", &name], ["--listen", &listen], ["--port", &port]] {
+        if !more.contains(&usual[0]) {
+            arguments.extend(usual);
+        }
+    }
+    let outcome = pgr(group, &[&arguments, more].concat(), &[]);
+    if server.data.exists() {
+        group.servers.push(server);
+    }
+    outcome
 }
 
 #[test]
 fn a_join_ends_with_the_cause() {
-    let group = group("join-command", 1, "");
-    let source = group.member(1).expect("member");
-    let free = format!("127.0.0.2:{}", source.port + 2);
-    let assert_refused = |listen: &str, cause: &str| {
-        let (succeeded, text) = join(&group, "refused", listen);
-        assert!(!succeeded && text.contains(cause), "{listen}: {text}");
-        assert!(!group.dir.join("refused").exists(), "{listen}");
-    };
-    assert_refused("127.0.0.2", "has no port");
-    assert_refused(&format!("127.0.0.1:{}", source.port), "in use");
-    let (inside, outside) = (source.data.join("postgresql.conf"), group.dir.join("moved"));
-    std::fs::rename(&inside, &outside).expect("rename");
-    assert_refused(&free, "postgresql.conf");
-    std::fs::rename(&outside, &inside).expect("rename");
-
-    let file = group.dir.join("secret");
-    let secret = std::fs::read(&file).expect("the secret");
-    std::fs::write(&file, "short").expect("write");
-    let (succeeded, text) = join(&group, "failed", &free);
+    let mut group = group("join-command", 1, "");
+    let port = group.port;
+    for (arguments, cause) in [
+        (["--listen", "127.0.0.2"], "has no port"),
+        (["--listen", &format!("127.0.0.1:{port}")], "in use"),
+        (
+            ["--listen", &format!("0.0.0.0:{}", port + 5)],
+            "an address that they reach",
+        ),
+        (["--port", &port.to_string()], "--port"),
+        (["-D", "m1"], "not empty"),
+    ] {
+        let (succeeded, text) = add(&mut group, &arguments);
+        assert!(
+            !succeeded && text.contains(cause) && !text.contains("copying"),
+            "{arguments:?}: {text}"
+        );
+    }
+    let (succeeded, text) = add(&mut group, &["-c", "shared_buffers = plenty"]);
+    assert!(!succeeded && text.contains("plenty"), "{text}");
+    fs::write(group.dir.join("secret"), "short").expect("write");
+    let (succeeded, text) = add(&mut group, &[]);
     assert!(!succeeded && text.contains("secret"), "{text}");
-    std::fs::write(&file, secret).expect("write");
+}
 
-    let (succeeded, text) = join(&group, "joined", &free);
-    assert!(succeeded && text.contains("listen_addresses"), "{text}");
+#[test]
+fn a_source_may_keep_its_configuration_elsewhere() {
+    let mut group = group("join-layout", 1, "CREATE DATABASE other");
+    let (source, dir) = (group.servers[0].clone(), group.dir.display().to_string());
+    group.execute(1, &format!("ALTER SYSTEM SET port = {}", source.port));
+    source.stop(StopMode::Fast).expect("stop");
+    let lines = format!(
+        "data_directory = '{dir}/m1'\nhba_file = '{dir}/pg_hba.conf'\ninclude 'more.conf'\n"
+    );
+    source.configure(&lines).expect("configure");
+    fs::write(group.dir.join("more.conf"), "work_mem = 5MB\n").expect("write");
+    for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {
+        fs::rename(source.data.join(name), group.dir.join(name)).expect("rename");
+    }
+    let (data, option) = (
+        format!("{dir}/m1"),
+        format!("-c config_file={dir}/postgresql.conf"),
+    );
+    let start = ["start", "-D", &data, "-l", "m1.log", "-o", &option];
+    source.run("starting", "pg_ctl", &start).expect("start");
+    group.await_online(1);
+
+    let (succeeded, text) = add(&mut group, &[]);
+    assert!(
+        succeeded && text.contains("drift apart: other") && text.contains("(100%)"),
+        "{text}"
+    );
+    let copy = &group.servers[1];
+    let own_address = copy.url("app").replace("127.0.0.1", "127.0.0.2");
+    let mut client =
+        postgres::Client::connect(&own_address, postgres::NoTls).expect("its own address");
+    assert_eq!(
+        client
+            .query_one("SHOW work_mem", &[])
+            .expect("show")
+            .get::<_, &str>(0),
+        "5MB"
+    );
+    let log = fs::read_to_string(&copy.log).expect("a log");
+    assert!(!log.contains("FATAL"), "{log}");
+    group.assert_identical();
 }

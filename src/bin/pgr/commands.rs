@@ -1,6 +1,8 @@
 //! The commands of `pgr`, one function for each.
 
-use super::{Command, demo, health, members, remote};
+use super::connect::alter;
+use super::new_member::{self, Request};
+use super::{Command, NewServer, demo, health, log, members};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, UpOptions, status, verify};
@@ -57,9 +59,9 @@ pub fn run(command: Command) -> Result<ExitCode> {
             dir,
             from,
             listen,
-            port,
+            server,
         } => match from.zip(listen) {
-            Some((from, listen)) => remote::join(&from, &dir.dir, &listen, port)?,
+            Some((from, listen)) => new_member::join(&request(from, dir.dir, listen, server))?,
             None => drop(LocalGroup::open(&dir.dir)?.join(&mut progress())?),
         },
         Command::Status {
@@ -68,16 +70,16 @@ pub fn run(command: Command) -> Result<ExitCode> {
             json,
         } => {
             return match connection {
-                Some(connection) => remote::status(&connection),
+                Some(connection) => super::status::of_member(&connection, json),
                 None => {
                     let group = LocalGroup::open(&dir.unwrap_or_default())?;
-                    Ok(print_status(&group, json))
+                    Ok(super::status::of_folder(&group, json))
                 }
             };
         }
-        Command::Leave { connection } => remote::alter(&connection, "STOP REPLICATION")?,
+        Command::Leave { connection } => alter(&connection, "STOP REPLICATION")?,
         Command::Remove { connection, member } => {
-            remote::alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
+            alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
         }
         Command::Verify {
             dir,
@@ -121,11 +123,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
         }
         Command::Demo { time, port, dir } => return demo::run(time, port, dir),
         Command::Health { listen, connection } => health::serve(&listen, &connection)?,
-        Command::Log { dir, check } => {
-            let mut out = std::io::stdout().lock();
-            postgres_r::gcs::egcs::log::inspect(&dir, !check, &mut out)
-                .map_err(|e| LocalGroupError::new(format!("checking {}", dir.display()), e))?;
-        }
+        Command::Log { dir, check } => log::check(&dir, !check)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -157,97 +155,12 @@ pub fn print_report(report: &verify::Report) -> ExitCode {
     }
 }
 
-/// Prints the state of all members. The exit code says whether all of them were reached.
-fn print_status(group: &LocalGroup, json: bool) -> ExitCode {
-    let mut rows = Vec::new();
-    for server in &group.servers {
-        let group = server.pid().map(|_| status::group_state(server));
-        let (state, group) = match group {
-            None => ("down".to_owned(), None),
-            Some(Ok(g)) => (g.state.clone(), Some(g)),
-            Some(Err(e)) => (format!("unknown: {}", e.cause), None),
-        };
-        rows.push((server, state, group));
+fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {
+    Request {
+        from,
+        data,
+        listen,
+        port: server.port,
+        config: server.config,
     }
-    let unreached: Vec<String> = (rows.iter())
-        .filter(|(_, _, group)| group.is_none())
-        .map(|(server, ..)| server.number.to_string())
-        .collect();
-    let code = if unreached.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    };
-    if json {
-        let lines: Vec<String> = rows
-            .iter()
-            .map(|(server, state, group)| {
-                let mut text = format!("{{\"member\": {}, \"port\": {}, \"state\": {}", server.number, server.port, json_string(state));
-                if let Some(g) = group {
-                    text.push_str(&format!(
-                        ", \"group\": {}, \"database\": {}, \"member_id\": {}, \"last_committed_gid\": {}, \"last_ordered_gid\": {}, \"apply_queue\": {}, \"members\": {}, \"voters\": {}, \"commits\": {}, \"applied\": {}, \"certification_failures\": {}, \"local_victims\": {}, \"helper_errors\": {}, \"failure\": {}",
-                        json_string(&g.group), json_string(&g.database), g.member, g.last_committed_gid, g.last_ordered_gid, g.apply_queue, g.members, g.voters,
-                        g.commits, g.applied, g.certification_failures, g.local_victims, g.helper_errors,
-                        g.failure.as_deref().map_or("null".into(), json_string)
-                    ));
-                }
-                text.push('}');
-                text
-            })
-            .collect();
-        println!("[{}]", lines.join(",\n "));
-        return code;
-    }
-    println!(
-        "{:>6} {:>6} {:<11} {:>12} {:>12} {:>6} {:>7} {:>10} {:>10} {:>9} {:>7}",
-        "member",
-        "port",
-        "state",
-        "committed",
-        "ordered",
-        "queue",
-        "voters",
-        "commits",
-        "applied",
-        "conflicts",
-        "errors"
-    );
-    for (server, state, group) in rows {
-        print!("{:>6} {:>6} {:<11}", server.number, server.port, state);
-        if let Some(g) = group {
-            print!(
-                " {:>12} {:>12} {:>6} {:>7} {:>10} {:>10} {:>9} {:>7}",
-                g.last_committed_gid,
-                g.last_ordered_gid,
-                g.apply_queue,
-                format!("{}/{}", g.voters, g.members),
-                g.commits,
-                g.applied,
-                g.certification_failures + g.local_victims,
-                g.helper_errors
-            );
-            if let Some(failure) = g.failure {
-                print!("  {failure}");
-            }
-        }
-        println!();
-    }
-    if !unreached.is_empty() {
-        println!("not reached: member {}", unreached.join(", "));
-    }
-    code
-}
-
-fn json_string(text: &str) -> String {
-    let mut out = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            c if (c as u32) < 0x20 => out.push_str(&format!("\\u{:04x}", c as u32)),
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-    out
 }

@@ -1,148 +1,59 @@
-//! Connections of `pgr` itself, with the password and the encryption that libpq would choose.
+//! Connections to the members that a user names.
 
-use postgres::config::{Config, Host};
-use postgres::{Client, Error};
-use postgres_r::gcs::egcs::tls;
+use super::commands::programs;
+use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
+use postgres_r::local_group::libpq::{Connection, Conninfo, Libpq};
 use postgres_r::local_group::{LocalGroupError, Result};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
-use std::sync::Arc;
-use tokio_postgres_rustls::MakeRustlsConnect;
+use std::io::{self, IsTerminal as _};
 
-pub const DEFAULT_PORT: u16 = 5432;
+/// How long a server may take to accept a connection, unless the user says otherwise.
+const CONNECT_SECONDS: u32 = 10;
 
-/// Reads a connection string: `host=… dbname=…` or `postgresql://…`.
-pub fn parse(connection: &str) -> Result<Config> {
-    let failed = |e| LocalGroupError::new("reading the connection string", cause(&e));
-    connection.parse().map_err(failed)
+pub const NO_GROUP: &str = "the server belongs to no group";
+
+/// Reads a connection string as `psql` does, but the default database is `postgres`.
+pub fn parse(connection: &str) -> Result<Conninfo> {
+    let failed = |e| LocalGroupError::new("reading the connection string", e);
+    let libpq = Libpq::beside(&programs()?).map_err(failed)?;
+    let conninfo = Conninfo::parse(libpq, connection).map_err(failed)?;
+    Ok((conninfo.with_default("dbname", "postgres"))
+        .with_default("connect_timeout", CONNECT_SECONDS))
 }
 
-/// What lies behind an error, which itself says only of which kind it is.
-pub fn cause(error: &Error) -> String {
-    std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
-}
-
-pub fn connect(config: &Config) -> std::result::Result<Client, Error> {
-    let mut config = config.clone();
-    if config.get_password().is_none()
-        && let Some(password) = password(&config)
-    {
-        config.password(password);
-    }
-    let provider = tls::provider();
-    let tls = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])
-        .expect("the provider has suites for it")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
-        .with_no_client_auth();
-    config.connect(MakeRustlsConnect::new(tls))
-}
-
-/// The password of the environment, else of the password file.
-fn password(config: &Config) -> Option<String> {
-    if let Ok(password) = std::env::var("PGPASSWORD") {
-        return Some(password);
-    }
-    let file = std::env::var_os("PGPASSFILE").map(PathBuf::from);
-    let file = file.or_else(|| std::env::home_dir().map(|home| home.join(".pgpass")))?;
-    // libpq ignores a file that others can read, too.
-    let mode = std::fs::metadata(&file).ok()?.permissions().mode();
-    if mode & 0o077 != 0 {
-        return None;
-    }
-    let host = match config.get_hosts().first() {
-        Some(Host::Tcp(host)) => host.clone(),
-        _ => "localhost".to_owned(),
-    };
-    let port = config.get_ports().first().unwrap_or(&DEFAULT_PORT);
-    let user = config.get_user().unwrap_or_default();
-    let database = config.get_dbname().unwrap_or(user);
-    let text = std::fs::read_to_string(file).ok()?;
-    find(&text, [&host, &port.to_string(), database, user])
-}
-
-/// The password in the first line of a password file whose four fields fit.
-fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
-    text.lines().find_map(|line| {
-        let mut fields = vec![String::new()];
-        let mut characters = line.trim_end_matches('\r').chars();
-        while let Some(character) = characters.next() {
-            let is_password = fields.len() > wanted.len();
-            let field = fields.last_mut()?;
-            match character {
-                '\\' => field.extend(characters.next()),
-                ':' if !is_password => fields.push(String::new()),
-                other => field.push(other),
-            }
+/// Connects. On a terminal, it asks for a password that is missing.
+pub fn connect(connection: &str) -> Result<Connection> {
+    let conninfo = parse(connection)?;
+    let opened = match Connection::open(&conninfo) {
+        Err(error) if error.needs_password && io::stdin().is_terminal() => {
+            let password =
+                ask_password().map_err(|e| LocalGroupError::new("reading the password", e))?;
+            Connection::open(&conninfo.with("password", password))
         }
-        let password = fields.pop()?;
-        let fits = fields.len() == wanted.len()
-            && (fields.iter().zip(wanted)).all(|(field, wanted)| field == "*" || field == wanted);
-        fits.then_some(password)
-    })
+        opened => opened,
+    };
+    opened.map_err(|e| LocalGroupError::new("connecting", e))
 }
 
-/// As `sslmode=require` has it: the connection is encrypted, and whoever answers is believed.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _certificate: &CertificateDer<'_>,
-        _between: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+fn ask_password() -> io::Result<String> {
+    let (terminal, mut line) = (io::stdin(), String::new());
+    let usual = tcgetattr(&terminal)?;
+    let mut silent = usual.clone();
+    silent.local_flags.remove(LocalFlags::ECHO);
+    tcsetattr(&terminal, SetArg::TCSANOW, &silent)?;
+    eprint!("Password: ");
+    let read = terminal.read_line(&mut line);
+    eprintln!();
+    tcsetattr(&terminal, SetArg::TCSANOW, &usual)?;
+    read.map(|_| line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::find;
-
-    #[test]
-    fn the_first_line_that_fits_has_the_password() {
-        let text = "# a comment\n10.0.0.1:5432:app:ann:one\n*:*:*:ann:t\\:w\\\\o:2\r\n*:5433:app:*:three\n";
-        let of = |wanted| find(text, wanted);
-        assert_eq!(of(["10.0.0.1", "5432", "app", "ann"]), Some("one".into()));
-        assert_eq!(
-            of(["10.0.0.2", "5432", "app", "ann"]),
-            Some("t:w\\o:2".into())
-        );
-        assert_eq!(of(["10.0.0.2", "5433", "app", "bob"]), Some("three".into()));
-        assert_eq!(of(["10.0.0.2", "5432", "app", "bob"]), None);
-    }
+/// Runs ALTER DATABASE with this action for the replicated database of a member.
+pub fn alter(connection: &str, action: &str) -> Result<()> {
+    let mut member = connect(connection)?;
+    let failed = |e| LocalGroupError::new(format!("running {action}"), e);
+    let name = "SELECT quote_ident(database) FROM pg_stat_get_replication_group()";
+    let name = member.query_opt(name).map_err(failed)?;
+    let name = name.ok_or_else(|| LocalGroupError::new("asking the server", NO_GROUP))?;
+    let statement = format!("ALTER DATABASE {} {action}", name.text(0));
+    member.execute(&statement).map_err(failed)
 }

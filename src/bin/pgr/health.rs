@@ -1,12 +1,11 @@
-//! `pgr health`: tells load balancers whether a member can be used, and Prometheus its statistics.
+//! `pgr health`: answers load balancers, Prometheus and browsers about one member.
 
-use super::connect::{cause, connect, parse};
+use super::connect::{NO_GROUP, parse};
 use super::http::{self, Response};
-use postgres::Client;
-use postgres::config::Config;
-use postgres_r::group_state::GroupState;
+use super::report::Report;
+use super::{metrics, page};
+use postgres_r::local_group::libpq::{self, Connection, Conninfo};
 use postgres_r::local_group::{LocalGroupError, Result};
-use std::fmt::Write as _;
 use std::net::TcpListener;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -27,58 +26,19 @@ const IS_READ_ONLY: &str = "coalesce(
     (SELECT setting::bool AND source IN ('configuration file', 'command line', 'global') FROM pg_settings
      WHERE name = 'default_transaction_read_only'))";
 
-/// Names of labels, each with the SQL expression of its value.
-type Labels = &'static [(&'static str, &'static str)];
-
-/// Functions with statistics: the prefix of their names, and the labels of each row with what they show. Columns that
-/// are neither numbers nor booleans are left out. There are views, too, but only in the replicated database, which
-/// may be closed.
-const STATISTICS: [(&str, &str, Labels); 3] = [
-    (
-        "postgres_r",
-        "pg_stat_get_replication_group()",
-        &[("member_id", "v.member_id")],
-    ),
-    (
-        "postgres_r_member",
-        "pg_stat_get_replication_members()",
-        &[("member_id", "v.member_id"), ("address", "v.address")],
-    ),
-    (
-        "postgres_r_conflicts",
-        "pg_stat_get_replication_conflicts()",
-        &[("relation", "v.relid::regclass")],
-    ),
-];
-
-/// Statistics that only grow.
-const COUNTERS: [&str; 10] = [
-    "applied",
-    "below_floor",
-    "certification_failures",
-    "changeset_bytes",
-    "commits",
-    "helper_errors",
-    "local_victims",
-    "replays",
-    "retries",
-    "trigger_errors",
-];
+const PAGE: &str = "/status";
 
 /// Answers HTTP requests on an address until the process ends.
 pub fn serve(listen: &str, connection: &str) -> Result<()> {
-    let mut config = parse(connection)?;
-    let milliseconds = PATIENCE.as_millis();
-    config
-        .connect_timeout(PATIENCE)
-        .tcp_user_timeout(PATIENCE)
-        .application_name("pgr health")
-        .options(&format!("-c statement_timeout={milliseconds}"));
+    let conninfo = parse(connection)?
+        .with("connect_timeout", PATIENCE.as_secs())
+        .with("tcp_user_timeout", PATIENCE.as_millis())
+        .with_default("application_name", "pgr health");
     let failed = |e| LocalGroupError::new(format!("listening on {listen}"), e);
     let listener = TcpListener::bind(listen).map_err(failed)?;
     println!("listening on {}", listener.local_addr().map_err(failed)?);
     let mut member = Member {
-        config,
+        conninfo,
         client: None,
     };
     let (requests, waiting) = mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
@@ -92,112 +52,76 @@ pub fn serve(listen: &str, connection: &str) -> Result<()> {
         let (reply, answer) = mpsc::channel();
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
-            .unwrap_or_else(|| (503, "the server does not answer\n".into()))
+            .unwrap_or_else(|| unavailable(path, "the server does not answer"))
     })
+}
+
+fn unavailable(path: &str, why: &str) -> Response {
+    match path {
+        PAGE => Response::html(503, page::of_error(why)),
+        _ => Response::text(503, why),
+    }
 }
 
 /// The member that is asked. The connection is kept.
 struct Member {
-    config: Config,
-    client: Option<Client>,
+    conninfo: Conninfo,
+    client: Option<Connection>,
 }
 
 impl Member {
     fn answer(&mut self, path: &str) -> Response {
         let was_connected = self.client.is_some();
-        let answer = match path {
-            "/" | "/writable" => self.is("state = 'online'"),
-            "/readable" => self.is("state IN ('online', 'read_only', 'no_quorum')"),
+        match self.ask(path) {
+            Ok(response) => response.unwrap_or_else(|| unavailable(path, NO_GROUP)),
+            Err(error) => {
+                self.client = None;
+                // The kept connection may be from before a restart.
+                if was_connected {
+                    return self.answer(path);
+                }
+                unavailable(path, &error.message)
+            }
+        }
+    }
+
+    /// `None` if the server belongs to no group.
+    fn ask(&mut self, path: &str) -> libpq::Result<Option<Response>> {
+        Ok(match path {
+            "/" | "/writable" => self.is("state = 'online'")?,
+            "/readable" => self.is("state IN ('online', 'read_only', 'no_quorum', 'standby')")?,
             "/in-step" => self.is(&format!(
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
+            ))?,
+            "/metrics" => metrics::collect(self.client()?)?.map(|text| Response::text(200, &text)),
+            PAGE => Report::query(self.client()?)?
+                .map(|report| Response::html(200, page::of_group(&report))),
+            _ => Some(Response::text(
+                404,
+                "/writable, /readable, /in-step, /metrics, /status",
             )),
-            "/metrics" => self.metrics().map(|text| (200, text)),
-            _ => return (404, "/writable, /readable, /in-step, /metrics\n".into()),
-        };
-        answer.unwrap_or_else(|e| {
-            self.client = None;
-            // The kept connection may be from before a restart.
-            if was_connected {
-                return self.answer(path);
-            }
-            (503, format!("{}\n", cause(&e)))
         })
     }
 
-    fn client(&mut self) -> std::result::Result<&mut Client, postgres::Error> {
-        let client = match self.client.take().filter(|client| !client.is_closed()) {
+    fn client(&mut self) -> libpq::Result<&mut Connection> {
+        let client = match self.client.take() {
             Some(client) => client,
-            None => connect(&self.config)?,
+            None => {
+                let mut client = Connection::open(&self.conninfo)?;
+                client.execute(&format!("SET statement_timeout = {}", PATIENCE.as_millis()))?;
+                client
+            }
         };
         Ok(self.client.insert(client))
     }
 
     /// 200 if the condition holds for the row of the group, else 503. The text is the state.
-    fn is(&mut self, condition: &str) -> std::result::Result<Response, postgres::Error> {
+    fn is(&mut self, condition: &str) -> libpq::Result<Option<Response>> {
         let sql = format!("SELECT {condition}, state FROM (
-                SELECT CASE WHEN state = 'online' AND {IS_READ_ONLY} THEN 'read_only' ELSE state END AS state, last_ordered_gid, last_committed_gid
+                SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' WHEN state = 'online' AND {IS_READ_ONLY} THEN 'read_only' ELSE state END AS state,
+                    last_ordered_gid, last_committed_gid
                 FROM pg_stat_get_replication_group() g) member");
-        let Some(row) = self.client()?.query_opt(&sql, &[])? else {
-            return Ok((503, "this server belongs to no group\n".into()));
-        };
-        let status = if row.get(0) { 200 } else { 503 };
-        Ok((status, format!("{}\n", row.get::<_, String>(1))))
-    }
-
-    /// A gauge for each state, and one for whether `failure` has a text.
-    fn state_metrics(&mut self) -> std::result::Result<String, postgres::Error> {
-        let sql = "SELECT concat(member_id), state, concat(failure) <> '' FROM pg_stat_get_replication_group()";
-        let Some(row) = self.client()?.query_opt(sql, &[])? else {
-            return Ok(String::new());
-        };
-        let (member, current, has_failure): (&str, &str, bool) =
-            (row.get(0), row.get(1), row.get(2));
-        let mut text = format!(
-            "# TYPE postgres_r_failure gauge\npostgres_r_failure{{member_id=\"{member}\"}} {}\n# TYPE postgres_r_state gauge\n",
-            u8::from(has_failure)
-        );
-        for state in GroupState::ALL.map(GroupState::name) {
-            let value = u8::from(state == current);
-            let _ = writeln!(
-                text,
-                "postgres_r_state{{member_id=\"{member}\",state=\"{state}\"}} {value}"
-            );
-        }
-        Ok(text)
-    }
-
-    /// All statistics in the text format of Prometheus.
-    fn metrics(&mut self) -> std::result::Result<String, postgres::Error> {
-        let mut text = self.state_metrics()?;
-        for (prefix, function, labels) in STATISTICS {
-            let labels = labels.iter().map(|(name, value)| {
-                format!(
-                    "'{name}=' || to_json(replace(coalesce({value}::text, ''), E'\\n', ' '))::text"
-                )
-            });
-            let sql = format!(
-                "SELECT key, CASE value WHEN 'true' THEN '1' WHEN 'false' THEN '0' ELSE value::text END, concat_ws(',', {})
-                 FROM {function} v, jsonb_each(to_jsonb(v)) WHERE jsonb_typeof(value) IN ('number', 'boolean') AND key !~ '^(member_|rel)id$'
-                 ORDER BY key, 3",
-                labels.collect::<Vec<_>>().join(", ")
-            );
-            let mut last = String::new();
-            for row in self.client()?.query(&sql, &[])? {
-                let (key, value, labels): (String, String, String) =
-                    (row.get(0), row.get(1), row.get(2));
-                let (kind, suffix) = if COUNTERS.contains(&key.as_str()) {
-                    ("counter", "_total")
-                } else {
-                    ("gauge", "")
-                };
-                let name = format!("{prefix}_{key}{suffix}");
-                if name != last {
-                    let _ = writeln!(text, "# TYPE {name} {kind}");
-                }
-                let _ = writeln!(text, "{name}{{{labels}}} {value}");
-                last = name;
-            }
-        }
-        Ok(text)
+        let row = self.client()?.query_opt(&sql)?;
+        Ok(row.map(|row| Response::text(if row.is_true(0) { 200 } else { 503 }, row.text(1))))
     }
 }

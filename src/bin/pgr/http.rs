@@ -14,8 +14,33 @@ const HEADERS_MAX: usize = 256;
 /// Pause after a failed accept, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A status and a plain text.
-pub type Response = (u16, String);
+/// Nothing in an answer may run or load anything.
+const POLICY: &str = "Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store";
+
+pub struct Response {
+    status: u16,
+    content_type: &'static str,
+    body: String,
+}
+
+impl Response {
+    /// Plain text, which gets the end of a line.
+    pub fn text(status: u16, text: &str) -> Response {
+        Response {
+            status,
+            content_type: "text/plain",
+            body: format!("{}\n", text.trim_end()),
+        }
+    }
+
+    pub fn html(status: u16, body: String) -> Response {
+        Response {
+            status,
+            content_type: "text/html",
+            body,
+        }
+    }
+}
 
 /// Answers each request by its path, without the query.
 pub fn serve(
@@ -39,7 +64,7 @@ pub fn serve(
 fn exchange(stream: &TcpStream, answer: &impl Fn(&str) -> Response) -> io::Result<()> {
     let mut client = Timed::new(stream);
     let (mut head, mut length) = (vec![0; HEAD_BYTES_MAX], 0);
-    let ((status, text), wants_body) = loop {
+    let (response, wants_body) = loop {
         match client.read(&mut head[length..])? {
             0 => return Ok(()),
             read => length += read,
@@ -56,11 +81,16 @@ fn exchange(stream: &TcpStream, answer: &impl Fn(&str) -> Response) -> io::Resul
             }
             Ok(httparse::Status::Partial) if length < HEAD_BYTES_MAX => {}
             Ok(httparse::Status::Partial) => {
-                break ((400, "the request is too long\n".into()), true);
+                break (Response::text(400, "the request is too long"), true);
             }
-            Err(error) => break ((400, format!("{error}\n")), true),
+            Err(error) => break (Response::text(400, &error.to_string()), true),
         }
     };
+    let Response {
+        status,
+        content_type,
+        body,
+    } = response;
     let reason = match status {
         200 => "OK",
         400 => "Bad Request",
@@ -68,9 +98,9 @@ fn exchange(stream: &TcpStream, answer: &impl Fn(&str) -> Response) -> io::Resul
         _ => "Service Unavailable",
     };
     let response = format!(
-        "HTTP/1.1 {status} {reason}\r\nContent-Type: text/plain; charset=UTF-8\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}",
-        text.len(),
-        if wants_body { &text } else { "" }
+        "HTTP/1.1 {status} {reason}\r\nContent-Type: {content_type}; charset=UTF-8\r\n{POLICY}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}",
+        body.len(),
+        if wants_body { &body } else { "" }
     );
     let mut client = Timed::new(stream);
     client.write_all(response.as_bytes())?;

@@ -5,8 +5,14 @@ mod connect;
 mod demo;
 mod health;
 mod http;
+mod json;
+mod log;
 mod members;
-mod remote;
+mod metrics;
+mod new_member;
+mod page;
+mod report;
+mod status;
 
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -58,11 +64,10 @@ enum Command {
         /// Address of the new server for other members, as HOST:PORT
         #[arg(long, requires = "from")]
         listen: Option<String>,
-        /// Port of the new server for clients
-        #[arg(long, requires = "from")]
-        port: Option<u16>,
+        #[command(flatten)]
+        server: NewServer,
     },
-    /// Show the state of every member
+    /// Show the state of every member; exit 1 if one is stuck or can't be reached
     Status {
         /// Folder of the group
         #[arg(short = 'D', required_unless_present = "connection")]
@@ -71,7 +76,7 @@ enum Command {
         #[arg(conflicts_with = "dir")]
         connection: Option<String>,
         /// Print JSON
-        #[arg(long, requires = "dir")]
+        #[arg(long)]
         json: bool,
     },
     /// Let a member leave its group
@@ -129,19 +134,19 @@ enum Command {
         #[arg(short = 'D')]
         dir: Option<PathBuf>,
     },
-    /// Answer HTTP requests about a member: /writable, /readable and /in-step with 200 or 503, and /metrics for
-    /// Prometheus
+    /// Answer HTTP requests about a member: /writable, /readable and /in-step with 200 or 503, /metrics for
+    /// Prometheus, and /status for browsers
     Health {
         /// Address on which to listen
         #[arg(short, long, default_value = "127.0.0.1:8008")]
         listen: String,
         /// Connection to the member, to any of its databases
-        #[arg(default_value = "host=/var/run/postgresql user=postgres dbname=postgres")]
+        #[arg(default_value = "user=postgres dbname=postgres")]
         connection: String,
     },
     /// Print and check a group log offline
     Log {
-        /// Folder of the log (pg_group/log in a data directory)
+        /// A data directory, or the folder of its log
         dir: PathBuf,
         /// Check the log without printing it
         #[arg(long)]
@@ -154,6 +159,16 @@ struct Dir {
     /// Folder of the group
     #[arg(short = 'D')]
     dir: PathBuf,
+}
+
+#[derive(clap::Args)]
+struct NewServer {
+    /// Port of the new server for clients; by default that of the member at --from
+    #[arg(long, requires = "from")]
+    port: Option<u16>,
+    /// Line for the new server's postgresql.conf; may be repeated
+    #[arg(short, long = "config", requires = "from")]
+    config: Vec<String>,
 }
 
 #[derive(clap::Args)]

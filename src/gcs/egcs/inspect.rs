@@ -5,14 +5,56 @@ use super::log::{Entry, EntryKind, Record};
 use super::recover::{self, LogError};
 use super::segment::{self, End, HEADER_BYTES, Header};
 use super::wire::{self, Change};
+use crate::ids::Gid;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+/// The end of a log: its newest checkpoint, and what follows it.
+#[derive(Debug, Default)]
+pub struct Tail {
+    /// Last entry and GID of the checkpoint.
+    checkpoint: Option<(u64, Gid)>,
+    /// Batches by the index of their entry.
+    batches: BTreeMap<u64, Bytes>,
+}
+
+impl Tail {
+    fn take(&mut self, record: &Record) {
+        match record {
+            Record::Entry(e) => {
+                // An entry supersedes all from its index on.
+                self.batches.split_off(&e.index);
+                if e.kind == EntryKind::Batch {
+                    self.batches.insert(e.index, e.data.clone());
+                }
+            }
+            Record::Checkpoint(c) => {
+                self.checkpoint = Some((c.index, c.gid));
+                self.batches = self.batches.split_off(&(c.index + 1));
+            }
+            Record::Restore(c, _) => {
+                self.checkpoint = Some((c.index, c.gid));
+                self.batches.clear();
+            }
+            Record::HardState(_) => {}
+        }
+    }
+
+    /// A GID that nothing in the log exceeds. `may_get_gid` says of a message whether it may get one.
+    pub fn gid_bound(&self, may_get_gid: impl Fn(&Bytes) -> bool) -> Gid {
+        let messages = (self.batches.values())
+            .flat_map(|batch| wire::decode_batch(batch.clone()).unwrap_or_default());
+        let later = messages.filter(|(_, payload)| may_get_gid(payload)).count();
+        Gid(self.checkpoint.map_or(0, |(_, gid)| gid.0) + later as u64)
+    }
+}
+
 /// Checks the log in a directory. With `print` it prints each record. It changes nothing, and only
 /// mentions a torn tail. The server must not be running, because the files are mapped.
-pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<(), LogError> {
+pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<Tail, LogError> {
     let disk = MappedDir {
         disk: super::disk::FileDisk::open(dir),
     };
@@ -28,17 +70,14 @@ pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<(), LogEr
         });
     };
     let mut failed = None;
-    let (mut records, mut entries, mut newest) = (0u64, None, None);
+    let (mut records, mut entries, mut tail) = (0u64, None, Tail::default());
     let (_, segments) = recover::check(&disk, header.group, header.member, &mut |h, found| {
         records += 1;
-        match &found.record {
-            Record::Entry(e) => {
-                let (first, _) = entries.unwrap_or((e.index, 0));
-                entries = Some((first.min(e.index), e.index));
-            }
-            Record::Checkpoint(c) | Record::Restore(c, _) => newest = Some((c.index, c.gid)),
-            Record::HardState(_) => {}
+        if let Record::Entry(e) = &found.record {
+            let (first, _) = entries.unwrap_or((e.index, 0));
+            entries = Some((first.min(e.index), e.index));
         }
+        tail.take(&found.record);
         if print && failed.is_none() {
             failed = line(out, h, found).err();
         }
@@ -57,7 +96,7 @@ pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<(), LogEr
         if let Some((first, last)) = entries {
             writeln!(out, "entries {first} to {last}")?;
         }
-        if let Some((index, gid)) = newest {
+        if let Some((index, gid)) = tail.checkpoint {
             writeln!(out, "newest checkpoint: entry {index}, GID {gid}")?;
         }
         if let Some(s) = segments.last()
@@ -71,7 +110,8 @@ pub fn inspect(dir: &Path, print: bool, out: &mut dyn Write) -> Result<(), LogEr
         }
         Ok(())
     };
-    summary().map_err(output)
+    summary().map_err(output)?;
+    Ok(tail)
 }
 
 fn first_header(disk: &impl Disk) -> Result<Option<Header>, LogError> {

@@ -1,0 +1,29 @@
+//! `pgr join --from`: a new server for a group on any machines.
+
+mod checks;
+mod configuration;
+mod join;
+mod server;
+mod source;
+
+pub use join::join;
+
+use postgres_r::local_group::LocalGroupError;
+use std::fmt::Display;
+use std::path::PathBuf;
+
+/// What the user has asked for.
+pub struct Request {
+    /// Connection string of a member.
+    pub from: String,
+    pub data: PathBuf,
+    pub listen: String,
+    pub port: Option<u16>,
+    /// More lines for postgresql.conf.
+    pub config: Vec<String>,
+}
+
+/// Makes an error of a step from its cause.
+fn during<E: Display>(step: &str) -> impl Fn(E) -> LocalGroupError {
+    move |cause| LocalGroupError::new(step, cause)
+}

@@ -1,0 +1,54 @@
+//! The status page: plain HTML, without scripts or other resources.
+
+use super::report::Report;
+
+const HEAD: &str = r#"<!DOCTYPE html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="refresh" content="10">
+<style>
+:root { color-scheme: light dark; font-family: sans-serif }
+table { border-collapse: collapse }
+th, td { border-bottom: 1px solid gray; padding: .3em .8em; text-align: left; white-space: nowrap }
+li { color: light-dark(darkred, salmon); font-weight: bold }
+</style>
+"#;
+
+/// The page of a group.
+pub fn of_group(report: &Report) -> String {
+    let mut body = element("p", &report.summary());
+    let problems: String = report.problems().iter().map(|p| element("li", p)).collect();
+    body += &match &*problems {
+        "" => element("p", "All members are sound."),
+        _ => format!("<ul>{problems}</ul>\n"),
+    };
+    body += "<table>\n";
+    for (i, row) in report.table().iter().enumerate() {
+        let tag = if i == 0 { "th" } else { "td" };
+        let cells: String = row.iter().map(|cell| element(tag, cell)).collect();
+        body += &format!("<tr>{cells}</tr>\n");
+    }
+    page(
+        &format!("Postgres-R: {}", report.group),
+        &(body + "</table>\n"),
+    )
+}
+
+/// The page for a member that can't be asked. It goes on reloading itself.
+pub fn of_error(why: &str) -> String {
+    page("Postgres-R", &format!("<ul>{}</ul>\n", element("li", why)))
+}
+
+fn page(title: &str, body: &str) -> String {
+    [HEAD, &element("title", title), &element("h1", title), body].concat()
+}
+
+/// All text gets onto the page through this function, and never into an attribute.
+fn element(tag: &str, text: &str) -> String {
+    let text = text
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;");
+    format!("<{tag}>{text}</{tag}>")
+}

@@ -1,0 +1,175 @@
+//! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
+
+use super::connect::connect;
+use super::json::Json;
+use super::report::{Member, Report};
+use postgres_r::local_group::status::{GroupState, group_state};
+use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server};
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+/// Prints the group as one member knows it.
+pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
+    let report = Report::ask(&mut connect(connection)?);
+    let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
+    let problems = report.problems();
+    if json {
+        let member = |m: &Member| {
+            let fields = [
+                ("member_id", Json::plain(Some(m.id))),
+                ("address", Json::string(&*m.address)),
+                ("connected", Json::plain(Some(m.is_connected))),
+                ("role", Json::string(&*m.role)),
+                ("last_committed_gid", Json::plain(m.last_committed_gid)),
+            ];
+            Json::object(fields)
+        };
+        let group = Json::object([
+            ("group", Json::string(&*report.group)),
+            ("database", Json::string(&*report.database)),
+            ("member_id", Json::plain(Some(report.member_id))),
+            ("state", Json::string(&*report.state)),
+            ("failure", Json::string(report.failure.as_deref())),
+            (
+                "problems",
+                Json::array(problems.iter().map(|p| Json::string(&**p))),
+            ),
+            ("members", Json::array(report.members.iter().map(member))),
+        ]);
+        println!("{group}");
+    } else {
+        println!("{}", report.summary());
+        print_table(&report.table(), &problems);
+    }
+    Ok(ExitCode::from(u8::from(!problems.is_empty())))
+}
+
+/// A server of a local group, with its answers or the state that stands for them.
+struct Local<'a> {
+    server: &'a Server,
+    said: std::result::Result<(Report, GroupState), String>,
+}
+
+impl Local<'_> {
+    const HEADINGS: [&'static str; 11] = [
+        "member",
+        "port",
+        "state",
+        "committed",
+        "ordered",
+        "queue",
+        "voters",
+        "commits",
+        "applied",
+        "conflicts",
+        "errors",
+    ];
+
+    fn ask(server: &Server) -> Local<'_> {
+        let ask = || {
+            let report = Report::ask(&mut server.open("postgres").map_err(|e| e.to_string())?)?;
+            Ok((report, group_state(server).map_err(|e| e.cause)?))
+        };
+        let said = match server.pid() {
+            None => Err("down".into()),
+            Some(_) => ask().map_err(|why: String| format!("unknown: {why}")),
+        };
+        Local { server, said }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let mut cells = vec![self.server.number.to_string(), self.server.port.to_string()];
+        let (_, g) = match &self.said {
+            Ok(said) => said,
+            Err(state) => {
+                cells.extend(state.split(':').next().map(String::from));
+                return cells;
+            }
+        };
+        cells.extend([
+            g.state.clone(),
+            g.last_committed_gid.to_string(),
+            g.last_ordered_gid.to_string(),
+            g.apply_queue.to_string(),
+            format!("{}/{}", g.voters, g.members),
+            g.commits.to_string(),
+            g.applied.to_string(),
+            (g.certification_failures + g.local_victims).to_string(),
+            g.helper_errors.to_string(),
+        ]);
+        cells
+    }
+
+    fn json(&self) -> Json {
+        let state = self
+            .said
+            .as_ref()
+            .map_or_else(|state| state, |(_, g)| &g.state);
+        let mut fields = vec![
+            ("member", Json::plain(Some(self.server.number))),
+            ("port", Json::plain(Some(self.server.port))),
+            ("state", Json::string(&**state)),
+        ];
+        if let Ok((_, g)) = &self.said {
+            let numbers = [
+                ("member_id", g.member.into()),
+                ("last_committed_gid", g.last_committed_gid),
+                ("last_ordered_gid", g.last_ordered_gid),
+                ("apply_queue", g.apply_queue.into()),
+                ("members", g.members.into()),
+                ("voters", g.voters.into()),
+                ("commits", g.commits),
+                ("applied", g.applied),
+                ("certification_failures", g.certification_failures),
+                ("local_victims", g.local_victims),
+                ("helper_errors", g.helper_errors),
+            ];
+            fields.push(("group", Json::string(&*g.group)));
+            fields.push(("database", Json::string(&*g.database)));
+            fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
+            fields.push(("failure", Json::string(g.failure.as_deref())));
+        }
+        Json::object(fields)
+    }
+
+    fn problems(&self) -> Vec<String> {
+        match &self.said {
+            Ok((report, _)) => report.problems(),
+            Err(state) => vec![format!(
+                "not reached: member {} ({state})",
+                self.server.number
+            )],
+        }
+    }
+}
+
+/// Prints what each member of a local group says of itself.
+pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
+    let members: Vec<Local<'_>> = group.servers.iter().map(Local::ask).collect();
+    let problems: BTreeSet<String> = members.iter().flat_map(Local::problems).collect();
+    if json {
+        println!("{}", Json::array(members.iter().map(Local::json)));
+    } else {
+        let mut table = vec![Local::HEADINGS.map(String::from).to_vec()];
+        table.extend(members.iter().map(Local::cells));
+        print_table(&table, &problems);
+    }
+    ExitCode::from(u8::from(!problems.is_empty()))
+}
+
+fn print_table<'a>(rows: &[Vec<String>], problems: impl IntoIterator<Item = &'a String>) {
+    let width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(String::len)
+            .max()
+    };
+    for row in rows {
+        let pad = |(i, cell): (usize, &String)| format!("{cell:0$}", width(i).unwrap_or_default());
+        let cells: Vec<String> = row.iter().enumerate().map(pad).collect();
+        println!("{}", cells.join("  ").trim_end());
+    }
+    for problem in problems {
+        println!("{problem}");
+    }
+}

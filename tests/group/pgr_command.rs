@@ -1,0 +1,159 @@
+//! `pgr` with connection strings, and `pgr log`.
+
+use crate::support::{PATIENCE, TestGroup, bin_dir, group};
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::fs;
+use std::process::Command;
+
+/// Runs `pgr` in the group's folder. Returns whether it succeeded, and all output.
+pub fn pgr(group: &TestGroup, arguments: &[&str], environment: &[(&str, &str)]) -> (bool, String) {
+    let mut command = Command::new(bin_dir().join("pgr"));
+    command.args(arguments).envs(environment.iter().copied());
+    let output = command.current_dir(&group.dir).output().expect("pgr");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.success(), text)
+}
+
+/// Whether a JSON document contains another one, as the server's `@>` has it.
+pub fn contains(group: &TestGroup, document: &str, part: &str) -> bool {
+    let sql = "SELECT $1::text::jsonb @> $2::text::jsonb";
+    let mut client = group.servers[0].connect("postgres").expect("connect");
+    client
+        .query_one(sql, &[&document, &part])
+        .expect(document)
+        .get(0)
+}
+
+#[test]
+fn connection_strings_mean_what_they_mean_to_psql() {
+    let group = group(
+        "pgr-strings",
+        1,
+        "CREATE ROLE ann SUPERUSER LOGIN PASSWORD 'it''s a:secret'",
+    );
+    let (server, port) = (&group.servers[0], group.port);
+    let certificate =
+        rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let service = format!(
+        "[app]\nhost=localhost\nport={port}\nuser=ann\nsslmode=verify-full\nsslrootcert=m1/server.crt\npassfile=passwords\n"
+    );
+    for (name, content) in [
+        ("m1/server.crt", &*certificate.cert.pem()),
+        ("m1/server.key", &certificate.signing_key.serialize_pem()),
+        (
+            "m1/pg_hba.conf",
+            "host all postgres all trust\nhostssl all,replication ann all scram-sha-256\n",
+        ),
+        ("passwords", "*:*:*:ann:it's a\\:secret\n"),
+        ("services", &service),
+    ] {
+        let path = group.dir.join(name);
+        fs::write(&path, content).expect("write");
+        fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+            .expect("chmod");
+        server.account.own(&path).expect("chown");
+    }
+    server.configure("ssl = on\n").expect("configure");
+    server.stop(StopMode::Fast).expect("stop");
+    group.start(1);
+
+    let environment = [("PGSERVICEFILE", "services"), ("PGUSER", "ann")];
+    let nobody = port + 5;
+    let run = |command, connection: &str| pgr(&group, &[command, connection], &environment);
+    for command in ["status", "verify"] {
+        for connection in [
+            "service=app dbname=app",
+            &format!("postgresql://:it's%20a%3Asecret@localhost:{port}/app?sslmode=require"),
+            &format!("host=127.0.0.1,127.0.0.1 port={nobody},{port} passfile=passwords"),
+        ] {
+            let (succeeded, text) = run(command, connection);
+            assert!(succeeded, "{command} {connection}: {text}");
+        }
+        for (connection, cause) in [
+            ("service=app host=127.0.0.1", "does not match host name"),
+            (
+                "service=app password=wrong",
+                "password authentication failed",
+            ),
+            ("hots=localhost", "invalid connection option"),
+        ] {
+            let (succeeded, text) = run(command, connection);
+            assert!(!succeeded && text.contains(cause), "{connection}: {text}");
+        }
+    }
+
+    let (listen, port) = (format!("127.0.0.2:{}", port + 2), (port + 1).to_string());
+    let from = "service=app dbname=app sslpassword=unused";
+    let join = [
+        "join", "--from", from, "-D", "m2", "--listen", &listen, "--port", &port,
+    ];
+    let (succeeded, text) = pgr(&group, &join, &environment);
+    let stopped = server.run(
+        "stopping",
+        "pg_ctl",
+        &["stop", "-D", "m2", "-m", "immediate"],
+    );
+    assert!(succeeded && stopped.is_ok(), "{text}");
+}
+
+#[test]
+fn status_fails_while_a_member_is_away() {
+    let group = group("pgr-status", 2, "");
+    let url = group.servers[0].url("postgres");
+    let status = |arguments: &[&str]| pgr(&group, &[&["status"], arguments].concat(), &[]);
+    wait_for(PATIENCE, || status(&[&url]).0.then_some(())).expect("all are sound");
+    let json = status(&["--json", &url]).1;
+    let part = r#"{"group": "app", "state": "online", "members": [{"member_id": 2, "connected": true, "role": "voter"}]}"#;
+    assert!(contains(&group, &json, part), "{json}");
+    let json = status(&["--json", "-D", "."]).1;
+    assert!(
+        contains(
+            &group,
+            &json,
+            r#"[{"member": 2, "state": "online", "voters": 2}]"#
+        ),
+        "{json}"
+    );
+
+    group.servers[1].kill().expect("kill");
+    let is_told = |(succeeded, text): (bool, String)| {
+        !succeeded
+            && text.contains("member 2 is not connected")
+            && text.contains("member 1 is no_quorum")
+    };
+    wait_for(PATIENCE, || is_told(status(&[&url])).then_some(())).expect("it notices");
+    assert!(is_told(status(&["--json", &url])) && is_told(status(&["-D", "."])));
+}
+
+#[test]
+fn a_log_that_ends_before_its_data_is_noticed() {
+    let group = group("pgr-log", 1, "CREATE TABLE t (id int4 PRIMARY KEY)");
+    let server = &group.servers[0];
+    let (log, earlier) = (server.data.join("pg_group/log"), group.dir.join("earlier"));
+    server.stop(StopMode::Fast).expect("stop");
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&log, &earlier])
+            .status()
+            .expect("cp")
+            .success()
+    );
+    group.start(1);
+    group.execute(1, "INSERT INTO t VALUES (1)");
+    server.stop(StopMode::Fast).expect("stop");
+    let check = |folder| pgr(&group, &["log", "--check", folder], &[]);
+    let folders = ["m1", "m1/pg_group", "m1/pg_group/log/"];
+    for (succeeded, text) in folders.map(check) {
+        assert!(succeeded && text.contains("records in"), "{text}");
+    }
+    fs::remove_dir_all(&log).expect("remove");
+    assert!(check("m1").1.contains("no group log"));
+    fs::rename(&earlier, &log).expect("rename");
+    for (succeeded, text) in folders.map(check) {
+        assert!(
+            !succeeded && text.contains("newest segment is missing"),
+            "{text}"
+        );
+    }
+}
