@@ -76,7 +76,7 @@ on() { # machine, command…
 	local home=$homes/$1
 	# shellcheck disable=SC2016
 	local enter='mount --bind "$HOME/tmp" /tmp && mount -t tmpfs none "$CHECKOUT" && cd "$HOME" && exec setpriv --reuid "$OWNER" --regid "$GROUP" --clear-groups "$@"'
-	ip netns exec "$net$1" unshare --mount env -u PGDATABASE -u PGOPTIONS HOME="$home" LC_ALL=C.UTF-8 PATH="$programs:$PATH" \
+	ip netns exec "$net$1" unshare --mount env -u PGDATABASE -u PGOPTIONS -u PGR_BINDIR HOME="$home" LC_ALL=C.UTF-8 PATH="$programs:$PATH" \
 		CHECKOUT="$top" OWNER="$(account)" GROUP="$(id -g "$(account)")" bash -c "$enter" - "${@:2}"
 }
 
