@@ -82,7 +82,7 @@ impl Local<'_> {
         let (_, g) = match &self.said {
             Ok(said) => said,
             Err(state) => {
-                cells.extend(state.split(':').next().map(String::from));
+                cells.push(state.clone());
                 return cells;
             }
         };
@@ -131,22 +131,21 @@ impl Local<'_> {
         }
         Json::object(fields)
     }
-
-    fn problems(&self) -> Vec<String> {
-        match &self.said {
-            Ok((report, _)) => report.problems(),
-            Err(state) => vec![format!(
-                "not reached: member {} ({state})",
-                self.server.number
-            )],
-        }
-    }
 }
 
 /// Prints what each member of a local group says of itself.
 pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     let members: Vec<Local<'_>> = group.servers.iter().map(Local::ask).collect();
-    let problems: BTreeSet<String> = members.iter().flat_map(Local::problems).collect();
+    let (mut problems, mut unreached) = (BTreeSet::new(), Vec::new());
+    for member in &members {
+        match &member.said {
+            Ok((report, _)) => problems.extend(report.problems()),
+            Err(_) => unreached.push(member.server.number.to_string()),
+        }
+    }
+    if !unreached.is_empty() {
+        problems.insert(format!("not reached: member {}", unreached.join(", ")));
+    }
     if json {
         println!("{}", Json::array(members.iter().map(Local::json)));
     } else {
