@@ -88,7 +88,7 @@ pub fn other_database(replicated: &str) -> &'static str {
     }
 }
 
-/// Waits until the server has this state. An error has the server's reason.
+/// Waits until the server is online. An error has the server's reason.
 pub fn await_state(
     plan: &Plan,
     user: &Conninfo,
