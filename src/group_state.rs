@@ -21,11 +21,15 @@ pub enum GroupState {
     Failed = 5,
     /// The member has left the group in an orderly way.
     Left = 6,
+    /// The member is online, but its disk takes no writes. Only shown, never stored.
+    Stalled = 7,
+    /// The member votes, and has no data.
+    Witness = 8,
 }
 
 impl GroupState {
     /// All states.
-    pub const ALL: [GroupState; 7] = [
+    pub const ALL: [GroupState; 9] = [
         Self::Off,
         Self::Recovering,
         Self::Joining,
@@ -33,6 +37,8 @@ impl GroupState {
         Self::NoQuorum,
         Self::Failed,
         Self::Left,
+        Self::Stalled,
+        Self::Witness,
     ];
 
     /// The state for a word in shared memory.
@@ -52,17 +58,23 @@ impl GroupState {
             Self::NoQuorum => "no_quorum",
             Self::Failed => "failed",
             Self::Left => "left",
+            Self::Stalled => "stalled",
+            Self::Witness => "witness",
         }
     }
 
     /// Whether a transition is allowed.
     #[must_use]
     pub const fn can_become(self, next: GroupState) -> bool {
-        use GroupState::{Failed, Joining, Left, NoQuorum, Off, Online, Recovering};
+        use GroupState::{Failed, Joining, Left, NoQuorum, Off, Online, Recovering, Witness};
         matches!(
             (self, next),
             (Off, Recovering | Joining)
-                | (Recovering | Joining, Online | Failed | Left)
+                | (
+                    Recovering | Joining,
+                    Online | NoQuorum | Witness | Failed | Left
+                )
+                | (Witness, Failed | Left)
                 | (Online, NoQuorum | Failed | Left)
                 | (NoQuorum, Online | Failed | Left)
                 | (Failed | Left, Off)
@@ -78,5 +90,27 @@ impl GroupState {
             "group state {self:?} can't become {next:?}"
         );
         next
+    }
+}
+
+/// What a member is meant to be: `replication_member_role`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[repr(u8)]
+pub enum MemberRole {
+    /// It has the data, and votes.
+    #[default]
+    Voter = 0,
+    /// It has the data, and counts in no majority.
+    NonVoter = 1,
+    /// It votes and keeps the log, but has no data.
+    Witness = 2,
+}
+
+impl MemberRole {
+    /// The role with this number.
+    #[must_use]
+    pub fn from_u8(number: u8) -> Option<MemberRole> {
+        let all = [Self::Voter, Self::NonVoter, Self::Witness];
+        all.into_iter().find(|role| *role as u8 == number)
     }
 }

@@ -48,14 +48,16 @@ const GLOBAL: &str = "global";
 const CONTROL_FILE: &str = "pg_control";
 
 /// What is replaced. The rest of a data directory is configuration, or belongs to the server as it runs.
-const DATA: [&str; 22] = [
+const DATA: [&str; 24] = [
     VERSION,
     GLOBAL,
     "backup_label",
     "base",
     "pg_commit_ts",
     "pg_dynshmem",
+    "pg_group.collations",
     "pg_group.database",
+    "pg_group.no_data",
     "pg_group.state",
     "pg_group.xids",
     "pg_logical",

@@ -220,6 +220,11 @@ pub fn changes_schema() {
     with(|state| state.changes_schema = true);
 }
 
+/// Whether [`changes_schema`] was called.
+pub fn has_changed_schema() -> bool {
+    with(|state| state.changes_schema)
+}
+
 /// Appends a key. The lock that it stands for must be held, because its `lock_gid` is the current GID.
 pub fn key(relation: u32, hash: u64, usage: KeyUse) -> Result<()> {
     key_locked_at(relation, hash, usage, now())

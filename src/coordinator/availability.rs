@@ -58,6 +58,11 @@ impl Availability {
         self.lost_ticks >= self.quorum_ticks
     }
 
+    /// Whether the majority has been missing for so long that a member which has just started opens for reads without it.
+    pub fn is_long_lost(&self) -> bool {
+        self.lost_ticks / 2 >= self.quorum_ticks
+    }
+
     /// Whether the member may open: it has a majority, and has committed everything up to the
     /// target.
     pub fn opens(&self, last_committed: Gid) -> bool {

@@ -1,7 +1,8 @@
 //! Properties that must be equal on all members. Otherwise a changeset, the bytes of a row, or the
 //! hash of a key would have different meanings.
 
-use super::message::VERSION;
+use super::message::{VERSION, feature};
+use crate::gcs::egcs::kind::{self, ByLibrary};
 
 /// Version and patch set of the oldest release that is compatible with this one, in both
 /// directions.
@@ -20,31 +21,44 @@ pub fn fingerprint(libc: &str, icu: &str) -> String {
 
 fn of_format(version: u8, libc: &str, icu: &str) -> String {
     let (release, patches) = COMPATIBLE_SINCE;
-    format!(
-        "postgres_r {release} format {version} patches {patches} {} {}-endian, collations of libc {libc}, ICU {icu}",
+    let rest = format!(
+        "postgres_r {release} format {version} patches {patches} {} {}-endian",
         std::env::consts::ARCH,
         if cfg!(target_endian = "little") {
             "little"
         } else {
             "big"
         },
-    )
+    );
+    kind::join(&rest, [libc, icu])
+}
+
+/// What a member sends in its handshakes, in a group whose members all have these `features`.
+#[must_use]
+pub fn needs(fingerprint: &str, used: ByLibrary<bool>, features: u8) -> u64 {
+    if features >= feature::HEALTH {
+        kind::needs(fingerprint, used)
+    } else {
+        kind::kind(fingerprint)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gcs::egcs::auth::{AuthError, Handshake, Local, NONCE_BYTES, kind};
+    use crate::gcs::egcs::auth::{AuthError, Handshake, Local, NONCE_BYTES};
+    use crate::gcs::egcs::kind::kind;
     use crate::ids::{GroupId, Incarnation, MemberId};
     use crate::limits::SECRET_BYTES;
 
     /// Returns the second member's answer when the first one connects.
     fn meet(first: &str, second: &str) -> Option<AuthError> {
-        let local = |member, fingerprint| Local {
+        let local = |member, fingerprint: &str| Local {
             group: GroupId(1),
             member: MemberId(member),
             incarnation: Incarnation(1),
             kind: kind(fingerprint),
+            fingerprint: fingerprint.to_owned(),
             secrets: vec![[5; SECRET_BYTES]],
         };
         let (_, hello) = Handshake::dial(local(1, first), MemberId(2), [1; NONCE_BYTES]);

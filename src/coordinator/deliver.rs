@@ -48,6 +48,7 @@ impl Coordinator {
             gcs::Event::Restore { seq, gid, state } => self.restore(seq, gid, &state, out),
             gcs::Event::Removed => self.left(out),
             gcs::Event::Abandoned => self.abandoned = true,
+            gcs::Event::LostLog(reason) => self.fail_until(Cure::Rejoin, reason, out),
             gcs::Event::Fatal(reason) => self.fail_until(Cure::Time, reason, out),
         }
     }
@@ -69,16 +70,23 @@ impl Coordinator {
         let capabilities = message::capabilities(&delivery.payload);
         self.heard.delivered(id, capabilities);
         self.role_delivered(id, message::role(&delivery.payload));
+        if id.member == self.config.me && id.incarnation > self.config.incarnation {
+            let reason = format!(
+                "message {id} is of a later incarnation of this member: its files are older than they were"
+            );
+            return self.fail_until(Cure::Rejoin, reason, out);
+        }
         let mut own = None;
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             own = self.in_flight.delivered(id.number);
             let wrong = match &own {
                 Some(own) if own.payload().equals(&delivery.payload) => None,
-                Some(_) => Some("with other content: a copy of this server may be at work"),
+                Some(_) => Some("with other content: a copy of this server has been at work"),
                 None => Some("out of its turn"),
             };
             if let Some(how) = wrong {
-                return self.fail(format!("own message {id} was delivered {how}"), out);
+                let reason = format!("own message {id} was delivered {how}");
+                return self.fail_until(Cure::Rejoin, reason, out);
             }
         }
         match message::parse(&delivery.payload) {

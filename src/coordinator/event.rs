@@ -82,6 +82,8 @@ pub enum Cure {
     Restart,
     /// Its data may be wrong. It needs a new copy.
     NewCopy,
+    /// Its data is right, but it has forgotten votes or entries. It must join under a new number.
+    Rejoin,
 }
 
 /// An event for [`super::Coordinator::step`].
@@ -451,6 +453,8 @@ pub struct Stats {
     pub witness: Option<WitnessStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
+    /// GID of the last schema change that this incarnation has seen.
+    pub last_schema_change: Gid,
     /// Number of changesets in the queue and in helpers.
     pub apply_queue: usize,
     /// Bytes of the changesets that wait in memory.

@@ -7,15 +7,18 @@
 use super::commit_delay::{CommitDelay, Shortage};
 use super::io::backend::{Backend, Completion, Op, Outcome as Done, Token};
 use super::io::cpu_quota::CpuQuota;
+use super::io::delivered::Recorder;
+use super::io::flush_clock::{FlushClock, Flushes};
 use super::io::listeners::Listeners;
 use super::io::log::{LogFailure, LogFiles};
 use super::io::peers::{Notice, Peers};
 use super::io::reread::Reread;
 use super::io::run_queue::RunQueue;
 use super::message::feature;
-use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer};
+use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer, vitals};
+use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
-use crate::gcs::{self, Gcs, Input, Output, TICK_MS, View};
+use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::imsg::admission::Limit;
@@ -84,10 +87,16 @@ pub trait Host {
     fn witness(&mut self, reason: &str) {
         self.failed(reason);
     }
-    /// Handles a frame of a [`transfer`].
-    fn transfer_frame(&mut self, _from: MemberId, _frame: Bytes) {}
-    /// Takes out the frames of transfers for other members. Called in each turn.
-    fn transfer_frames(&mut self) -> Vec<(MemberId, Bytes)> {
+    /// Called at each tick, before [`Host::tick`], and during a hand-over.
+    fn engine(&mut self, _leadership: Leadership, _flushes: Flushes) {}
+    /// The members that should lead in place of this one; none if it should go on. Called on the leader.
+    fn successors(&mut self, _is_stopping: bool) -> Vec<MemberId> {
+        Vec::new()
+    }
+    /// Handles a frame that is not the engine's: of a [`transfer`], or with [`vitals`].
+    fn side_frame(&mut self, _from: MemberId, _frame: Bytes) {}
+    /// Takes out such frames for other members. Called in each turn.
+    fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
         Vec::new()
     }
     /// Reports a connection that was opened, closed or refused.
@@ -96,6 +105,10 @@ pub trait Host {
     fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool);
     /// New secrets and certificates, if they may have changed since the last call.
     fn new_trust(&mut self) -> Option<Trust> {
+        None
+    }
+    /// The collation libraries that the database uses and the features that all members have, if either has changed.
+    fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {
         None
     }
     /// Called at each tick, so that the member can listen elsewhere. Returns its address if it has moved. It must then start
@@ -131,6 +144,8 @@ impl fmt::Display for End {
 /// Maximum number of ticks that a regular end waits for writes of the log and for frames to other
 /// members.
 const LAST_TICKS: u32 = 30;
+/// Longest time for which a leader goes on before a regular end, so that another member takes over.
+const HAND_OVER_TIME: Duration = Duration::from_secs(1);
 
 /// Parts of the loop, as created by [`super::io::start`].
 pub struct Parts<G> {
@@ -146,6 +161,8 @@ pub struct Parts<G> {
     pub log: LogFiles,
     /// Reader of delivered messages in the group log.
     pub reread: Reread,
+    /// Keeps the last delivered entry for the next incarnation.
+    pub recorder: Recorder,
     /// Address at which the others are to reach this member.
     pub address: String,
 }
@@ -159,6 +176,10 @@ pub struct Loop<H, G> {
     peers: Peers,
     log: LogFiles,
     reread: Reread,
+    recorder: Recorder,
+    flush_clock: FlushClock,
+    /// When the host first asked this leader to stop.
+    stopping_since: Option<Instant>,
     address: String,
     wake: Rc<OwnedFd>,
     /// Whether a [`Token::Wake`] operation is pending.
@@ -192,6 +213,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             peers,
             log,
             reread,
+            recorder,
             address,
         } = parts;
         host.state(core.state());
@@ -203,6 +225,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             peers,
             log,
             reread,
+            recorder,
+            flush_clock: FlushClock::default(),
+            stopping_since: None,
             address,
             wake,
             wake_armed: false,
@@ -233,7 +258,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     /// Handles everything that has arrived, then sleeps once. The sleep ends after `sleep_max` or
     /// at the next tick, whichever is earlier.
     pub fn turn(&mut self, sleep_max: Duration) -> Option<End> {
-        if self.end.is_none() && !self.host.go_on() {
+        if self.end.is_none() && !self.host.go_on() && !self.hands_over() {
             self.stop();
             self.end = Some(End::Stopped);
         }
@@ -241,16 +266,30 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.tick();
             self.host.collect(&mut self.events);
             self.settle();
-            for (to, frame) in self.host.transfer_frames() {
+            for (to, frame) in self.host.side_frames() {
                 (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);
             }
             self.peers.drive(&mut *self.backend);
             self.host.flush();
+            self.recorder.note(self.gcs.delivered());
         }
         if self.end.is_none() {
             self.sleep(sleep_max);
         }
         self.end.clone()
+    }
+
+    /// Lets another member lead, because this one stops. Returns whether it must go on for that: its successor may need its vote.
+    fn hands_over(&mut self) -> bool {
+        if !self.gcs.leads() && self.stopping_since.is_none() {
+            return false;
+        }
+        let since = *self.stopping_since.get_or_insert_with(Instant::now);
+        let successors = self.host.successors(true);
+        self.gcs.hand_over(&successors);
+        let is_done = !self.gcs.leads() && self.gcs.leadership().leader.is_some();
+        (self.host).engine(self.gcs.leadership(), self.flush_clock.read(Instant::now()));
+        !is_done && !successors.is_empty() && since.elapsed() < HAND_OVER_TIME
     }
 
     /// The host.
@@ -273,8 +312,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         loop {
             for input in self.inputs.drain(..) {
                 match input {
-                    Input::Frame { from, bytes } if transfer::is_frame(&bytes) => {
-                        self.host.transfer_frame(from, bytes);
+                    Input::Frame { from, bytes }
+                        if transfer::is_frame(&bytes) || vitals::is_frame(&bytes) =>
+                    {
+                        self.host.side_frame(from, bytes);
                     }
                     input => self.gcs.step(input),
                 }
@@ -289,7 +330,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.drain_with(|this| &mut this.outputs, Self::output);
             // All appends of this round become one write.
             match self.log.drive(&mut *self.backend) {
-                Ok(Some(ticket)) => self.inputs.push(Input::Durable { ticket }),
+                Ok(Some(ticket)) => {
+                    self.flush_clock.durable(ticket, Instant::now());
+                    self.inputs.push(Input::Durable { ticket });
+                }
                 Ok(None) => {}
                 Err(e) => self.log_failed(&e),
             }
@@ -310,7 +354,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 self.peers
                     .reply(connection, bytes, &mut *self.backend, &mut self.inputs);
             }
-            Output::Append { ticket, records } => self.log.append(ticket, records),
+            Output::Append { ticket, records } => {
+                self.flush_clock.appended(ticket, Instant::now);
+                self.log.append(ticket, records);
+            }
             Output::Compact { first_index } => self.log.compact(first_index),
             Output::Event(event) => {
                 if let gcs::Event::View(view) = &event {
@@ -421,8 +468,17 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         if let Some(trust) = self.host.new_trust() {
             self.peers.set_trust(trust);
         }
+        if let Some((collations, features)) = self.host.new_needs() {
+            self.peers.set_needs(collations, features);
+            self.gcs
+                .require_collations(collations.map(|used| used || features < feature::HEALTH));
+        }
         let peers = &self.peers;
+        (self.host).engine(self.gcs.leadership(), self.flush_clock.read(now));
         self.host.tick(&stats, &|member| peers.connected(member));
+        if self.gcs.leads() {
+            self.gcs.hand_over(&self.host.successors(false));
+        }
         match self.host.relocate(&mut self.peers.listeners) {
             // The address is the same in the new network, so no view will tell of the move.
             Some(address) if address == self.address => self.peers.dial_again(),

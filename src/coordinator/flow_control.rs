@@ -10,6 +10,7 @@
 use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::Ticket;
 use super::message;
+use super::message::Role;
 use super::step::Coordinator;
 use crate::ids::MemberId;
 use crate::limits::{PACE_FIRST_TICKS, PACE_TICKS};
@@ -58,6 +59,7 @@ impl Coordinator {
     /// Records that `ordered` fragments of a worker's transaction are in the total order.
     pub(super) fn pace(&mut self, first: u64, ticket: Ticket, ordered: u32, out: &mut Vec<Effect>) {
         let others = (self.view.members.iter())
+            .filter(|m| m.voter && self.replicated.role(m.id) == Role::Applies)
             .map(|m| m.id)
             .filter(|id| *id != self.config.me);
         let paced = self.flow_control.0.entry(first).or_insert_with(|| Paced {
@@ -81,7 +83,8 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         if let Some(paced) = self.flow_control.0.get_mut(&first) {
-            if applied == NOT_STREAMED {
+            let votes = self.view.members.iter().any(|m| m.id == member && m.voter);
+            if applied == NOT_STREAMED || !votes {
                 paced.members.remove(&member);
             } else {
                 paced.members.insert(member, (applied, 0));

@@ -100,8 +100,10 @@ pub mod feature {
     pub const OWN_STATE: u8 = 10;
     /// Members that vote without applying, and copy each other over their own connections.
     pub const WITNESSES: u8 = OWN_STATE;
+    /// Members that tell their health, and those without data or without a vote.
+    pub const HEALTH: u8 = 11;
     /// Newest feature of this release.
-    pub const ALL: u8 = OWN_STATE;
+    pub const ALL: u8 = HEALTH;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

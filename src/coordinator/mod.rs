@@ -27,6 +27,7 @@ mod step;
 mod streaming;
 pub mod swap;
 pub mod transfer;
+pub mod vitals;
 mod waiting;
 mod witness;
 

@@ -6,14 +6,14 @@ use super::dispatch::{Applied, Dispatch};
 use super::event::{Config, Cure, Effect, Event, GcsCommand, MemberStats, Outcome, Stats};
 use super::flow_control::FlowControl;
 use super::in_flight::{InFlight, Ticket};
-use super::message::{self, DigestPoint, Message, Report, Sender};
+use super::message::{self, DigestPoint, Message, Report, Role, Sender};
 use super::pressure::Pressure;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
 use super::witness::{Witnessing, concerns_witness};
 use crate::gcs::{MemberInfo, View};
-use crate::group_state::GroupState;
+use crate::group_state::{GroupState, MemberRole};
 use crate::ids::Gid;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 pub struct Coordinator {
     pub(super) config: Config,
     pub(super) state: GroupState,
+    pub(super) member_role: MemberRole,
     pub(super) failure: Option<String>,
     /// State that depends on the total order alone.
     pub(super) replicated: Replicated,
@@ -75,6 +76,7 @@ impl Coordinator {
         };
         Coordinator {
             state: GroupState::Off.to(state),
+            member_role: MemberRole::Voter,
             failure: None,
             replicated: Replicated::genesis(&config.parameters),
             last_index: 0,
@@ -145,6 +147,7 @@ impl Coordinator {
             failure: self.failure.clone(),
             witness: self.witness_stats(),
             last_ordered: self.replicated.last_gid(),
+            last_schema_change: self.schema_gid,
             apply_queue: self.dispatch.len(),
             apply_queue_bytes: self.dispatch.bytes(),
             in_flight: self.in_flight.changesets(),
@@ -308,15 +311,7 @@ impl Coordinator {
             .settle_streams(|first| replicated.by_first_fragment(first).is_some(), out);
         self.pace_settle(out);
         self.dispatch.run(self.progress.committed, out);
-        let voter = self
-            .view
-            .members
-            .iter()
-            .any(|m| m.id == self.config.me && m.voter);
-        if voter && self.state != GroupState::Online && self.may_open() {
-            self.set_state(GroupState::Online, out);
-            self.offer_held(out);
-        }
+        self.open_if_ready(out);
         self.serve_reserving(out);
         self.serve_kept_out(out);
         self.serve_waiting(out);
@@ -335,6 +330,33 @@ impl Coordinator {
                 self.leave(out);
             }
         }
+    }
+
+    fn has_joined(&self) -> bool {
+        let own = self.view.members.iter().find(|m| m.id == self.config.me);
+        own.is_some_and(|m| m.voter || self.member_role == MemberRole::NonVoter)
+    }
+
+    fn open_if_ready(&mut self, out: &mut Vec<Effect>) {
+        if !self.has_joined() || matches!(self.state, GroupState::Online | GroupState::Witness) {
+            return;
+        }
+        if self.member_role == MemberRole::Witness && self.availability.may_send() {
+            self.set_state(GroupState::Witness, out);
+        } else if self.may_open() {
+            self.set_state(GroupState::Online, out);
+            self.offer_held(out);
+        }
+    }
+
+    /// Whether a member that has started and finds no majority has all that it can know to be committed.
+    fn opens_for_reads(&self) -> bool {
+        matches!(self.state, GroupState::Recovering | GroupState::Joining)
+            && self.has_joined()
+            && self.availability.is_long_lost()
+            && self.role() == Role::Applies
+            && !self.is_witness()
+            && self.has_applied_all()
     }
 
     // ---- helpers and positions ----
@@ -400,11 +422,12 @@ impl Coordinator {
             self.say_applied(first, Some(applied), out);
         }
         let members = self.replicated.members().iter();
+        let members = members.filter(|(_, m)| m.voter);
         self.pressure.tick(
             self.replicated.last_gid(),
             members.map(|(id, m)| (*id, m.report.committed)),
         );
-        if self.availability.tick() && self.state == GroupState::Online {
+        if self.availability.tick() && self.state == GroupState::Online || self.opens_for_reads() {
             self.set_state(GroupState::NoQuorum, out);
             self.refuse_held(out);
             self.refuse_readers(out);
@@ -442,7 +465,10 @@ impl Coordinator {
     /// Envelope data of this member's messages.
     pub(super) fn sender(&self) -> Sender {
         Sender {
-            report: self.progress,
+            report: Report {
+                flushed: self.needs_log_after(),
+                ..self.progress
+            },
             capabilities: self.config.capabilities,
             role: self.role(),
         }

@@ -5,12 +5,14 @@
 //! that role in later incarnations until it has caught up. Then it gives the role up, and opens
 //! when it has committed all that was ordered before that message. So a writer that did not wait
 //! for a witness still finds its commit on every open member.
+//!
+//! A member without data ([`MemberRole::Witness`]) has that role from its start, and for good.
 
 use super::dispatch::Dispatch;
 use super::event::{Effect, Event, GcsCommand, WitnessStats};
 use super::message::{Role, feature};
 use super::step::Coordinator;
-use crate::group_state::GroupState;
+use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MessageId};
 
 /// This member's way into the role of a witness, and out of it.
@@ -36,6 +38,24 @@ impl Coordinator {
     /// witness. Must be called before the first event.
     pub fn start_beyond_data(&mut self) {
         self.witnessing.lacks_log = true;
+    }
+
+    /// Declares what this member is meant to be. Must be called before the first event.
+    pub fn start_as(&mut self, role: MemberRole) {
+        self.member_role = role;
+        if role == MemberRole::Witness {
+            self.witnessing.needs = Some(self.config.recovered);
+        }
+    }
+
+    /// The GID that this member reports as flushed, after which the others keep the log for it.
+    pub(super) fn needs_log_after(&self) -> Gid {
+        if self.member_role != MemberRole::Witness {
+            return self.progress.flushed;
+        }
+        let applying = self.replicated.members().iter();
+        let applying = applying.filter(|(id, m)| **id != self.config.me && m.role == Role::Applies);
+        (applying.map(|(_, m)| m.report.flushed).min()).unwrap_or_default()
     }
 
     /// Whether this member votes and applies nothing.

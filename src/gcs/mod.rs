@@ -137,6 +137,8 @@ pub enum Event {
     Removed,
     /// Everything in this member's log is delivered, after [`Gcs::abandon`].
     Abandoned,
+    /// This member has forgotten what it had told the others, so it must never vote under its number again.
+    LostLog(String),
     /// The engine can't continue. This member leaves the group.
     Fatal(String),
 }
@@ -176,6 +178,24 @@ pub struct Backlog {
     pub bytes: usize,
     /// Whether they go to the leader next, and not into the log.
     pub is_forwarded: bool,
+}
+
+/// Who leads, as far as a member knows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Leadership {
+    /// Rises with each election.
+    pub term: u64,
+    /// The leader that a majority follows.
+    pub leader: Option<MemberId>,
+}
+
+/// An entry of the group log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Position {
+    /// Its index.
+    pub index: u64,
+    /// Its term. With the index, it names the same entry on every member.
+    pub term: u64,
 }
 
 /// An engine for group communication.
@@ -220,4 +240,10 @@ pub trait Gcs {
     /// Whether this member is the leader, which does what only one member should do. While members
     /// fail or return, there may be no leader, or two for a moment.
     fn leads(&self) -> bool;
+    /// Sets the collation libraries whose versions must be equal on a server that joins. At first these are both.
+    fn require_collations(&mut self, used: egcs::kind::ByLibrary<bool>);
+    /// The leader and its term.
+    fn leadership(&self) -> Leadership;
+    /// The last entry that was delivered, as long as all of those are committed.
+    fn delivered(&self) -> Position;
 }

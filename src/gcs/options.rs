@@ -39,8 +39,15 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.network.engine())?;
         match &self.network {
-            Network::Tcp { listen, seeds } => {
+            Network::Tcp {
+                listen,
+                advertise,
+                seeds,
+            } => {
                 write!(f, "listen={listen}")?;
+                if let Some(advertise) = advertise {
+                    write!(f, ";advertise={advertise}")?;
+                }
                 if !seeds.is_empty() {
                     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
                     write!(f, ";seeds={}", seeds.join(","))?;
@@ -68,8 +75,10 @@ impl fmt::Display for Options {
 pub enum Network {
     /// By TCP.
     Tcp {
-        /// Address at which this server listens, as the other members reach it.
+        /// Address at which this server listens.
         listen: Address,
+        /// Address at which the other members reach it, if that is another one.
+        advertise: Option<Address>,
         /// Addresses at which to look for members, in the given order.
         seeds: Vec<Address>,
     },
@@ -91,8 +100,24 @@ impl Network {
     #[must_use]
     pub fn is_same_place(&self, other: &Network) -> bool {
         match (self, other) {
-            (Network::Tcp { listen: one, .. }, Network::Tcp { listen: other, .. }) => one == other,
+            (
+                Network::Tcp { listen: one, .. },
+                Network::Tcp {
+                    listen: another, ..
+                },
+            ) => one == another && self.advertised() == other.advertised(),
             _ => self == other,
+        }
+    }
+
+    /// The address at which the other members reach a server by TCP.
+    #[must_use]
+    pub fn advertised(&self) -> Option<&Address> {
+        match self {
+            Network::Tcp {
+                listen, advertise, ..
+            } => Some(advertise.as_ref().unwrap_or(listen)),
+            _ => None,
         }
     }
 
@@ -246,7 +271,7 @@ pub fn parse_for(value: &str, node: u16, secret: &str) -> Result<Option<Options>
     })?;
     let engine = find(&ENGINES, engine).ok_or_else(|| unknown("engine", engine, &ENGINES))?;
     let known: &[&str] = match engine {
-        "egcs" => &["listen", "seeds", "secret"],
+        "egcs" => &["listen", "advertise", "seeds", "secret"],
         "corosync" => &["group", "secret"],
         _ => &["node", "group", "daemon", "secret"],
     };
@@ -278,6 +303,10 @@ pub fn parse_for(value: &str, node: u16, secret: &str) -> Result<Option<Options>
             let seeds = given.get("seeds").into_iter().flat_map(|s| s.split(','));
             Network::Tcp {
                 listen: Address::parse(listen)?,
+                advertise: given
+                    .get("advertise")
+                    .map(|a| Address::parse(a))
+                    .transpose()?,
                 seeds: seeds
                     .map(str::trim)
                     .filter(|seed| !seed.is_empty())
@@ -346,7 +375,7 @@ mod tests {
     fn right_values_are_understood() {
         assert_eq!(parse(" "), Ok(None));
         let tcp = |value: &str| match right(value).network {
-            Network::Tcp { listen, seeds } => {
+            Network::Tcp { listen, seeds, .. } => {
                 let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
                 (listen.to_string(), seeds.join(" "))
             }

@@ -16,6 +16,8 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
     boundary(|| match number as u32 {
         NUMBER => rebuild::main(),
         system_views::NUMBER => system_views::main(),
+        system_views::FOR_POSTGRES => system_views::main_for_postgres(),
+        server::collations::NUMBER => server::collations::main(),
         checker::NUMBER => server::checker::main(),
         copy::NUMBER => server::accepting::copier(),
         healing::SENDER => server::healing::processes::sender(),

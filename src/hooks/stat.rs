@@ -17,6 +17,12 @@ unsafe extern "C" fn pg_stat_get_replication_members(call: sys::FunctionCallInfo
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_health(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::health(call) })
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_open_transactions(
     call: sys::FunctionCallInfo,
 ) -> sys::Datum {

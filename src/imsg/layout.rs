@@ -6,6 +6,7 @@ use super::conflicts::Conflicts;
 use super::copying::Copying;
 use super::dependents::Dependents;
 use super::firing::Firing;
+use super::health::{Disks, HealthTable};
 use super::horizon;
 use super::index_builds::IndexBuilds;
 use super::members::{MemberTable, OpenTable, Text};
@@ -109,9 +110,15 @@ pub struct Control {
     /// Name of the replicated database. Written by the startup process and helper 0.
     pub database_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
-    pub failure: Text,
+    pub failure: Text<64>,
     /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the coordinator.
     pub engine_problem: Text,
+    /// Why this server is still joining; empty if there is no reason yet. Written by the coordinator.
+    pub join_problem: Text,
+    /// Whether this server's disks take writes.
+    pub disks: Disks,
+    /// Health of the members, for the statistics view. Written by the coordinator.
+    pub health: HealthTable,
     /// The statement that changes the engine.
     pub swap: SwapRequest,
     /// Members, for the statistics view. Written by the coordinator.
@@ -313,6 +320,9 @@ impl Control {
             database_name: Text::new(),
             failure: Text::new(),
             engine_problem: Text::new(),
+            join_problem: Text::new(),
+            disks: Disks::default(),
+            health: HealthTable::default(),
             swap: SwapRequest::new(),
             members: MemberTable::new(),
             open_transactions: OpenTable::new(),

@@ -1,6 +1,7 @@
 //! Small tables with one writer that any process can read consistently: a sequence lock over words.
 
 use super::sync::{AtomicU32, AtomicU64, Ordering, fence};
+use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId};
 use crate::limits::{MEMBERS_MAX, OPEN_TRANSACTIONS_MAX};
 
@@ -119,8 +120,10 @@ pub struct MemberRow {
     pub voter: bool,
     /// Whether this member is connected to it. True for this member itself.
     pub connected: bool,
-    /// Whether it only votes, because it could not apply a changeset.
+    /// Whether it applies no changesets.
     pub is_witness: bool,
+    /// What it has last said that it is meant to be.
+    pub role: MemberRole,
     /// Last committed GID that it reported.
     pub last_committed: Gid,
     /// Last flushed GID that it reported.
@@ -134,6 +137,17 @@ impl MemberRow {
     #[must_use]
     pub fn answers(&self) -> bool {
         self.connected && !self.is_witness
+    }
+
+    /// Its role in the statistics view. A learner does not vote yet.
+    #[must_use]
+    pub fn role_name(&self) -> &'static str {
+        match (self.role, self.voter) {
+            (MemberRole::Witness, true) => "witness",
+            (_, true) => "voter",
+            (MemberRole::NonVoter, false) => "non_voter",
+            (_, false) => "learner",
+        }
     }
 }
 
@@ -167,7 +181,8 @@ impl MemberTable {
                 u64::from(row.id.0)
                     | u64::from(row.voter) << 16
                     | u64::from(row.connected) << 17
-                    | u64::from(row.is_witness) << 18,
+                    | u64::from(row.is_witness) << 18
+                    | (row.role as u64) << 24,
             );
             words.push(row.last_committed.0);
             words.push(row.flushed.0);
@@ -197,6 +212,7 @@ impl MemberTable {
                 voter: w[0] & 1 << 16 != 0,
                 connected: w[0] & 1 << 17 != 0,
                 is_witness: w[0] & 1 << 18 != 0,
+                role: MemberRole::from_u8((w[0] >> 24) as u8).unwrap_or_default(),
                 last_committed: Gid(w[1]),
                 flushed: Gid(w[2]),
                 address: unpack(&w[3..]),
@@ -299,6 +315,7 @@ mod tests {
             voter: i.is_multiple_of(2),
             connected: i.is_multiple_of(3),
             is_witness: i.is_multiple_of(5),
+            role: MemberRole::from_u8(i as u8 % 3).unwrap(),
             last_committed: Gid(i.into()),
             flushed: Gid(7),
             address: format!("127.0.0.1:{i}"),

@@ -138,6 +138,11 @@ pub enum ToCoordinator {
     AbandonGroup,
     /// This member has other rows than the group, and has written so to `pg_group/diverged`.
     Diverged,
+    /// Ask for another leader. There is no answer; the health of the members shows when it is done.
+    SetLeader {
+        /// The member that should lead.
+        member: MemberId,
+    },
     /// Ask the group to remove a member. There is no answer; the membership shows when it is done.
     RemoveMember {
         /// The member.
@@ -425,6 +430,7 @@ impl From<ToCoordinator> for Words {
             ToCoordinator::AbandonGroup => words![22],
             ToCoordinator::RemoveMember { member } => words![21, member.0.into()],
             ToCoordinator::Diverged => words![23],
+            ToCoordinator::SetLeader { member } => words![25, member.0.into()],
             ToCoordinator::HelperBlocked { gid, dropped } => {
                 let (first, last) = dropped.unwrap_or_default();
                 words![24, gid.0, first.0, last.0]
@@ -489,6 +495,9 @@ impl TryFrom<Words> for ToCoordinator {
             24 => Self::HelperBlocked {
                 gid: Gid(w[1]),
                 dropped: (w[2] != 0).then_some((Gid(w[2]), Gid(w[3]))),
+            },
+            25 => Self::SetLeader {
+                member: MemberId(w[1] as u16),
             },
             21 => Self::RemoveMember {
                 member: MemberId(w[1] as u16),
@@ -710,6 +719,9 @@ mod tests {
             ToCoordinator::StartGroup,
             ToCoordinator::StopGroup,
             ToCoordinator::AbandonGroup,
+            ToCoordinator::SetLeader {
+                member: MemberId(2),
+            },
             ToCoordinator::RemoveMember {
                 member: MemberId(3),
             },

@@ -7,6 +7,7 @@ pub mod conflicts;
 pub mod copying;
 pub mod dependents;
 pub mod firing;
+pub mod health;
 pub mod horizon;
 pub mod index_builds;
 pub mod layout;

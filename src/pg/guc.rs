@@ -3,6 +3,7 @@
 use super::guard::{self, Result};
 use super::sys;
 use crate::gcs::options;
+use crate::group_state::MemberRole;
 use crate::ids::Gid;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int};
@@ -75,6 +76,18 @@ pub static mut replication_provider: *mut c_char = std::ptr::null_mut();
 /// `replication_check_interval`, in seconds.
 #[unsafe(no_mangle)]
 pub static mut replication_check_interval: c_int = 86_400;
+/// `replication_member_role`, a [`MemberRole`].
+#[unsafe(no_mangle)]
+pub static mut replication_member_role: c_int = 0;
+/// `replication_leader_priority`.
+#[unsafe(no_mangle)]
+pub static mut replication_leader_priority: c_int = 0;
+/// `replication_stall_timeout`, in ms.
+#[unsafe(no_mangle)]
+pub static mut replication_stall_timeout: c_int = 3_000;
+/// `replication_commit_timeout`, in ms.
+#[unsafe(no_mangle)]
+pub static mut replication_commit_timeout: c_int = 10_000;
 /// `replication_retry`.
 #[unsafe(no_mangle)]
 pub static mut replication_retry: c_int = 0;
@@ -227,8 +240,40 @@ pub fn max_apply_delay() -> Option<Duration> {
 #[must_use]
 pub fn trigger_timeout() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    let ms = unsafe { replication_trigger_timeout };
-    (ms > 0).then(|| Duration::from_millis(u64::from(ms.cast_unsigned())))
+    milliseconds(unsafe { replication_trigger_timeout })
+}
+
+/// `replication_stall_timeout`; `None` if disks are not watched.
+#[must_use]
+pub fn stall_timeout() -> Option<Duration> {
+    // SAFETY: as in `gcs`.
+    milliseconds(unsafe { replication_stall_timeout })
+}
+
+/// `replication_commit_timeout`; `None` for no limit.
+#[must_use]
+pub fn commit_timeout() -> Option<Duration> {
+    // SAFETY: as in `gcs`.
+    milliseconds(unsafe { replication_commit_timeout })
+}
+
+fn milliseconds(value: c_int) -> Option<Duration> {
+    (value > 0).then(|| Duration::from_millis(u64::from(value.cast_unsigned())))
+}
+
+/// `replication_member_role`.
+#[must_use]
+pub fn member_role() -> MemberRole {
+    // SAFETY: as in `gcs`.
+    MemberRole::from_u8(unsafe { replication_member_role } as u8).unwrap_or_default()
+}
+
+/// `replication_leader_priority`.
+#[must_use]
+pub fn leader_priority() -> u16 {
+    // SAFETY: as in `gcs`.
+    let priority = unsafe { replication_leader_priority };
+    priority as u16
 }
 
 /// `replication_idle_transaction_log_size` in bytes; `None` for no limit.

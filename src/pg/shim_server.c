@@ -187,6 +187,12 @@ pgr_shim_start_view_maker(uint32 number, bool *started, ErrorData **edata)
 }
 
 int
+pgr_shim_start_survey(uint32 number, bool *started, ErrorData **edata)
+{
+	return start_other("replication collation survey", number, started, edata);
+}
+
+int
 pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata)
 {
 	return start_other("replication comparison", number, started, edata);

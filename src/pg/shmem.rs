@@ -49,6 +49,12 @@ pub struct Server {
     pub lacks_views: AtomicU32,
     /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
     pub lacks_initial_privileges: AtomicU32,
+    /// 1 if the replicated database may lack `pg_stat_replication_health`. That holds up no schema change either.
+    pub lacks_health_view: AtomicU32,
+    /// Collation libraries that the replicated database uses, a bit each; see `server::collations`.
+    pub used_collations: AtomicU32,
+    /// Those of which another member has another version. Written by the coordinator.
+    pub differing_collations: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,
 }

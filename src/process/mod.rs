@@ -13,6 +13,8 @@ pub mod channel;
 #[cfg(feature = "server")]
 pub mod commit_order;
 #[cfg(feature = "server")]
+pub mod disks;
+#[cfg(feature = "server")]
 pub mod left;
 #[cfg(feature = "server")]
 pub mod log_dir;

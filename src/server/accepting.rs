@@ -7,10 +7,10 @@
 //! by its name. Then the server joins the group as any other copy does.
 
 use super::ddl::{self, Claim};
-use super::{coordinator, provider};
+use super::{coordinator, no_data, provider};
 use crate::coordinator::message::feature;
 use crate::group_file::State;
-use crate::group_state::GroupState;
+use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
@@ -240,6 +240,9 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
             .hint("Drop it, and create it with TEMPLATE template0."));
     }
     let remote = connect()?;
+    if guc::member_role() == MemberRole::Witness {
+        return join_as_witness(remote, &group, database);
+    }
     check_alike(&remote, &name)?;
     let begun = begin(&remote, &group, database)?;
     let stream = Stream::open(&begun.snapshot)?;
@@ -258,8 +261,24 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     let held = copy::open_database()?;
     ddl::next_transaction()?;
     ddl::flush_all_wal()?;
+    no_data::set(false)?;
+    super::collations::survey()?;
     coordinator::enter(&begun.state, &begun.invitation)?;
     drop(held);
+    await_group()
+}
+
+/// Joins the group without a copy. The database stays empty, and closed.
+fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
+    let begun = begin(&remote, group, database)?;
+    drop(remote);
+    if begun.state.features < feature::HEALTH.into() {
+        let message = "members of an earlier release can't work with a witness";
+        return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
+    }
+    ddl::flush_all_wal()?;
+    no_data::set(true)?;
+    coordinator::enter(&begun.state, &begun.invitation)?;
     await_group()
 }
 
@@ -293,7 +312,7 @@ fn fill_sequences(begun: &Begun) -> Result<()> {
 fn await_group() -> Result<()> {
     loop {
         match commit::state() {
-            Some(GroupState::Online | GroupState::NoQuorum) => return Ok(()),
+            Some(GroupState::Online | GroupState::NoQuorum | GroupState::Witness) => return Ok(()),
             Some(GroupState::Failed) => {
                 let reason = control().failure.get();
                 let message =

@@ -7,6 +7,7 @@ use crate::imsg::{Control, Shared};
 use crate::new_copy::{self, Adoption};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
+use crate::process::disks;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
 use std::path::Path;
@@ -94,12 +95,12 @@ pub fn gate() -> Result<()> {
         return Ok(());
     }
     check_open(control)?;
-    if !takes_writes(control) {
+    if let Some(why) = obstacle_to_writes() {
         backend::set_default_read_only(true)?;
         set_read_only(true);
         elog::log(
             sys::NOTICE,
-            "the database takes no writes now, because its replication group has no majority",
+            &format!("the database takes no writes now, because {why}"),
         );
     }
     Ok(())
@@ -123,6 +124,10 @@ pub fn early_gate(database: &str) -> Result<()> {
 
 /// Returns an error if the data of this server may be wrong. A base backup would be, too.
 fn check_right(control: &Control) -> Result<()> {
+    if control.state.load(Ordering::SeqCst) == GroupState::Witness as u32 {
+        let message = "this server can't be copied, because it is a witness without data";
+        return Err(PgError::new("57P03", message).hint("Copy another member of the group."));
+    }
     if control.state.load(Ordering::SeqCst) != GroupState::Failed as u32 {
         return Ok(());
     }
@@ -137,7 +142,7 @@ fn check_right(control: &Control) -> Result<()> {
 
 /// Called when a transaction begins in a session that [`gate`] has made read-only.
 pub fn lift_read_only() -> Result<()> {
-    if takes_writes(shmem::shared().control()) {
+    if obstacle_to_writes().is_none() {
         set_read_only(false);
         backend::set_default_read_only(false)?;
     }
@@ -149,9 +154,13 @@ fn set_read_only(on: bool) {
     unsafe { sys::pgr_is_read_only = on };
 }
 
-/// Whether the replicated database, which is open, takes writes now.
-fn takes_writes(control: &Control) -> bool {
-    control.state.load(Ordering::SeqCst) != GroupState::NoQuorum as u32
+/// Why the replicated database, which is open, takes no writes now.
+fn obstacle_to_writes() -> Option<String> {
+    match disks::shown_state() {
+        GroupState::NoQuorum => Some("its replication group has no majority".into()),
+        GroupState::Stalled => Some(disks::problem()),
+        _ => None,
+    }
 }
 
 /// Returns an error if the replicated database is closed to clients.
@@ -179,7 +188,8 @@ fn check_open(control: &Control) -> Result<()> {
     }
     let other = "Connect to another member of the group.";
     match state {
-        GroupState::Online | GroupState::NoQuorum => Ok(()),
+        GroupState::Online | GroupState::NoQuorum | GroupState::Stalled => Ok(()),
+        GroupState::Witness => Err(closed("It has no data, as a witness of", other)),
         GroupState::Off | GroupState::Recovering if guc::gcs().is_none() => Err(closed(
             "\"replication_gcs\" is not set, and the database belongs to",
             "Set \"replication_gcs\" and restart the server.",

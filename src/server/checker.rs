@@ -15,6 +15,7 @@ use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::comparison::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use crate::coordinator::message::feature;
 use crate::diverged;
+use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::imsg::checks::Question;
 use crate::imsg::members::MemberRow;
@@ -230,7 +231,9 @@ impl Checker<'_> {
             return Ok(None);
         };
         let members = control().members.get();
-        let voters = members.iter().filter(|m: &&MemberRow| m.voter);
+        let voters = members
+            .iter()
+            .filter(|m: &&MemberRow| m.voter && m.role != MemberRole::Witness);
         let voters: Vec<(MemberId, bool)> = voters.map(|m| (m.id, m.answers())).collect();
         let finding = judge(own.digest, &control().checks.answers(own.gid), &voters);
         let (name, gid) = (&own.name, own.gid);

@@ -8,21 +8,23 @@
 use super::copying::{self, NoCopy};
 use super::host::{self, PgHost};
 use super::moving::{self, Moving};
-use super::{backup, helpers, prepared, rejoin, subscription, trust};
+use super::renumber::{self, Way};
+use super::{backup, collations, health, helpers, no_data, prepared, rejoin, subscription, trust};
 use crate::coordinator::compatibility;
 use crate::coordinator::event_loop::{End, Loop};
 use crate::coordinator::io::backend::Choice;
 use crate::coordinator::io::places::Place;
-use crate::coordinator::io::start::{self, Site, Started};
-use crate::coordinator::io::{join, systems};
+use crate::coordinator::io::start::{self, Site, StartError, Started};
+use crate::coordinator::io::{self, join, systems};
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::{Cure, GroupParameters, Ticket};
+use crate::gcs::egcs::kind;
 use crate::gcs::egcs::members::TOO_OLD;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::options::{self, Network, Options};
 use crate::group_file::{self, DIR, State};
-use crate::group_state::GroupState;
-use crate::ids::{Gid, GroupId, Oid};
+use crate::group_state::{GroupState, MemberRole};
+use crate::ids::{Gid, GroupId, MemberId, Oid};
 use crate::imsg::layout::{phase, role};
 use crate::imsg::message::{ToCoordinator, ToWorker};
 use crate::imsg::ranges::Ranges;
@@ -80,6 +82,7 @@ pub fn main() -> Result<()> {
     control
         .coordinator_slot
         .store(shmem::my_slot().0 + 1, Ordering::SeqCst);
+    health::watch_disks()?;
     if starting::stage() == Stage::Forming {
         // The previous coordinator ended while it formed a group.
         unform(control)?;
@@ -109,7 +112,7 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
         let state = GroupState::from_u32(control.state.load(Ordering::SeqCst)).unwrap_or_default();
         if matches!(
             state,
-            GroupState::Online | GroupState::NoQuorum | GroupState::Joining
+            GroupState::Online | GroupState::NoQuorum | GroupState::Joining | GroupState::Witness
         ) {
             // The next coordinator begins a new incarnation.
             announce(GroupState::Recovering);
@@ -277,7 +280,8 @@ fn form(control: &Control, session: SlotNo) -> Result<()> {
     }
     let group = GroupId(control.group_id.load(Ordering::Relaxed));
     let database = Oid(starting::database());
-    let formed = site(true).and_then(|site| {
+    let has_data = no_data::set(false).map_err(|e| e.to_string());
+    let formed = has_data.and_then(|()| site(true)).and_then(|site| {
         // Removes remains of an earlier attempt that has not written the state file.
         start::forget(&site.dir).map_err(|e| e.to_string())?;
         forget_failures().map_err(|e| e.to_string())?;
@@ -326,6 +330,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
             };
         }
     }
+    helpers::system_views::serve_postgres()?;
     let mut passed = quiesce()?;
     control.firing.reset();
     let recovered = control.visible.passed();
@@ -377,8 +382,10 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
             left
         }
         Ok(End::Failed(reason, cure)) => {
-            if cure == Cure::NewCopy {
-                needs_copy(&reason);
+            match cure {
+                Cure::NewCopy => needs_copy(&reason),
+                Cure::Rejoin => renounce(control, &reason)?,
+                Cure::Time | Cure::Restart => {}
             }
             fails(control, &reason, cure, waiting)
         }
@@ -400,6 +407,13 @@ fn needs_copy(reason: &str) {
     }
 }
 
+/// Keeps this member from voting again under its number.
+fn renounce(control: &Control, reason: &str) -> Result<()> {
+    let member = MemberId(control.member.load(Ordering::Relaxed) as u16);
+    io::rejoin::renounce(&Path::new(shmem::DATA_DIR).join(DIR), member, reason)
+        .map_err(|e| PgError::new("58030", format!("could not keep this failure: {e}")))
+}
+
 /// Handles a failure of the member. Returns when it may try again.
 fn fails(control: &Control, reason: &str, cure: Cure, waiting: Option<SlotNo>) -> Result<()> {
     failed(control, reason);
@@ -409,7 +423,7 @@ fn fails(control: &Control, reason: &str, cure: Cure, waiting: Option<SlotNo>) -
     if cure == Cure::NewCopy {
         return replace_data(control, reason);
     }
-    rest(control, rejoin::pause().filter(|_| cure == Cure::Time))
+    rest(control, rejoin::pause().filter(|_| cure != Cure::Restart))
 }
 
 /// Waits after the member has ended because its data can't be used any more. If an administrator has named members to
@@ -538,14 +552,28 @@ fn begin_and_run(
         return Ok(End::Stopped);
     };
     let (site, network) = (site(false)?, network()?);
-    let identity = site.identity().map_err(|e| e.to_string())?;
-    let identity = identity.filter(|i| i.member.0 != 0);
+    control.join_problem.set("");
+    let identity = match site.identity() {
+        Err(error) if error.is_loss() => {
+            let Some(()) = come_back(control, &site, group, recovered, &error)? else {
+                return Ok(End::Stopped);
+            };
+            site.identity()
+        }
+        found => found,
+    };
+    let identity = identity
+        .map_err(|e| e.to_string())?
+        .filter(|i| i.member.0 != 0);
     if identity.is_none() {
         announce(GroupState::Joining);
         let Some(()) = join_group(control, &site, group, recovered)? else {
             return Ok(End::Stopped);
         };
-        prepared::copied();
+        // A server that was interrupted while it joined again has its own prepared transactions.
+        if io::rejoin::pending(&site.dir).is_none() {
+            prepared::copied();
+        }
     } else if identity.is_some_and(|i| i.group != group) {
         return Err(format!(
             "folder \"{DIR}\" belongs to another group than file \"{}\"",
@@ -564,11 +592,20 @@ fn begin_and_run(
     copying::discard();
     crashes::collect(data_dir).map_err(|e| format!("could not count crashes of helpers: {e}"))?;
     let record = moving::recover(&site, &network)?;
+    let started = match start::restart(&site, recovered) {
+        Err(error) => {
+            let Some(()) = come_back(control, &site, group, recovered, &error)? else {
+                return Ok(End::Stopped);
+            };
+            start::restart(&site, recovered)
+        }
+        started => started,
+    };
     let Started {
         mut parts,
         identity,
         no_uring,
-    } = start::restart(&site, recovered).map_err(|e| e.to_string())?;
+    } = started.map_err(|e| e.to_string())?;
     parts.core.adopt(passed);
     if let Some(why) = no_uring {
         elog::log(
@@ -590,8 +627,8 @@ fn begin_and_run(
         .store(identity.incarnation.0, Ordering::SeqCst);
     announce(parts.core.state());
     let listen = parts.peers.listeners.main();
-    let moving = Moving::new(identity.member, site, network, listen, record);
-    let host = PgHost::new(recovered, guc::helpers(), waiting.take(), moving);
+    let moving = Moving::new(identity.member, site.clone(), network, listen, record);
+    let host = PgHost::new(&identity, &site, recovered, waiting.take(), moving);
     let mut main_loop = Loop::new(host, parts)
         .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
@@ -625,6 +662,37 @@ fn fetch_secret(control: &Control, group: GroupId) -> std::result::Result<Option
     backup::keep(&options.secret, &secrets).map(Some)
 }
 
+/// Mends what keeps the member from starting, if that is possible. Returns `None` if the process must end.
+fn come_back(
+    control: &Control,
+    site: &Site,
+    group: GroupId,
+    recovered: Gid,
+    error: &StartError,
+) -> std::result::Result<Option<()>, String> {
+    if let Way::Start = renumber::decide(site, group, error)? {
+        return Ok(Some(()));
+    }
+    announce(GroupState::Joining);
+    let former = site.identity().ok().flatten();
+    let member = ask_members(control, |seeds, go_on| {
+        join::again(site, seeds, group, former.as_ref(), recovered, go_on)
+    });
+    let member = member.map_err(|why| match why.contains(TOO_OLD) {
+        true => why,
+        false => format!("{error}; {why}; {}", renumber::WITHOUT_GROUP),
+    });
+    Ok(member?.map(has_joined))
+}
+
+fn has_joined(member: MemberId) {
+    shmem::shared().control().join_problem.set("");
+    elog::log(
+        sys::LOG,
+        &format!("joined the replication group as member {member}"),
+    );
+}
+
 /// Makes a copy a member. Returns `None` if the process must end.
 fn join_group(
     control: &Control,
@@ -635,12 +703,7 @@ fn join_group(
     let member = ask_members(control, |seeds, go_on| {
         join::join(site, seeds, group, recovered, go_on)
     })?;
-    Ok(member.map(|member| {
-        elog::log(
-            sys::LOG,
-            &format!("joined the replication group as member {member}"),
-        );
-    }))
+    Ok(member.map(has_joined))
 }
 
 /// Asks members of the group until one answers. Returns `None` if the process must end.
@@ -651,17 +714,33 @@ fn ask_members<T>(
         &mut dyn FnMut(Option<&str>) -> bool,
     ) -> std::result::Result<T, join::JoinError>,
 ) -> std::result::Result<Option<T>, String> {
-    check_seeds().map_err(|_| "this copy has not joined its group, and knows no server to ask")?;
+    let known = io::rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR)).unwrap_or_default();
+    if known.is_empty() {
+        check_seeds()
+            .map_err(|_| "this copy has not joined its group, and knows no server to ask")?;
+    }
     let options = configured()?;
+    let all_seeds = || {
+        let mut all = seeds(&options);
+        let more = known
+            .iter()
+            .map(|m| m.address.clone())
+            .filter(|a| !all.contains(a));
+        all.extend(more.collect::<Vec<_>>());
+        all
+    };
     let (mut broken, mut is_late, begun) = (None, false, Instant::now());
     let mut last = String::new();
-    let answer = ask(&|| seeds(&options), &mut |news| {
+    let answer = ask(&all_seeds, &mut |news| {
         if let Some(problem) = news.filter(|p| *p != last) {
             elog::log(
                 sys::LOG,
                 &format!("replication group: could not join yet: {problem}"),
             );
             problem.clone_into(&mut last);
+            control
+                .join_problem
+                .set(&format!("could not join yet: {problem}"));
         }
         requests(control);
         if let Err(e) = host::serve_interrupts() {
@@ -788,20 +867,31 @@ pub(super) fn network() -> std::result::Result<Network, String> {
 
 fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String> {
     let Place { address, listen } = Place::find(&options.network)?;
+    let role = no_data::role()?;
+    let fingerprint = match role {
+        MemberRole::Witness => compatibility::fingerprint(kind::ANY, kind::ANY),
+        _ => compatibility::fingerprint(
+            &collation_version('c', c"en_US.UTF-8")?,
+            &collation_version('i', c"und")?,
+        ),
+    };
     Ok(Site {
         dir: Path::new(shmem::DATA_DIR).join(DIR),
         listen,
         address,
         trust,
-        fingerprint: compatibility::fingerprint(
-            &collation_version('c', c"en_US.UTF-8")?,
-            &collation_version('i', c"und")?,
-        ),
+        fingerprint,
+        collations: if role == MemberRole::Witness {
+            [false; 2]
+        } else {
+            collations::stored()
+        },
         log_keep_bytes: guc::log_keep_bytes(),
         helpers: guc::helpers(),
         backend: Choice::from_env(),
         capabilities: capabilities(),
         features: shmem::shared().control().features.load(Ordering::Relaxed) as u8,
+        role,
         parameters: GroupParameters::default(),
     })
 }

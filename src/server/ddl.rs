@@ -30,6 +30,7 @@ pub mod refuse;
 mod reindex;
 mod remove_member;
 mod set_gcs;
+mod set_leader;
 mod suitable;
 pub mod unlogged;
 
@@ -208,23 +209,34 @@ pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
     if guc::gcs().is_none() {
         return leave_unconfigured();
     }
-    if lacks_majority() {
-        if others_are_down() {
-            leave(database, ToCoordinator::AbandonGroup, "stop replication")?;
-            left::allow_writes()?;
-            warn_of_loss();
-            return Ok(());
+    let has_begun = !lacks_majority();
+    if has_begun {
+        match leave(database, ToCoordinator::StopGroup, "stop replication")? {
+            Leaving::Alone => return Ok(()),
+            Leaving::OthersStay => {
+                tell_of_no_writes(name);
+                return Ok(());
+            }
+            Leaving::NoMajority => {}
         }
-        let message = "cannot leave the replication group without a majority of its members";
-        let name = name.to_string_lossy();
-        return Err(PgError::new("55000", message).hint(format!(
-            "Start more members. If they are lost for good, run ALTER DATABASE \"{name}\" ABANDON REPLICATION on the member with the highest last_ordered_gid."
-        )));
     }
-    if leave(database, ToCoordinator::StopGroup, "stop replication")? {
-        tell_of_no_writes(name);
+    if others_are_down() {
+        leave(database, ToCoordinator::AbandonGroup, "stop replication")?;
+        left::allow_writes()?;
+        warn_of_loss();
+        return Ok(());
     }
-    Ok(())
+    let message = "cannot leave the replication group without a majority of its members";
+    let name = name.to_string_lossy();
+    let error = PgError::new("55000", message).hint(format!(
+        "Start more members. If they are lost for good, run ALTER DATABASE \"{name}\" ABANDON REPLICATION on the member with the highest last_ordered_gid."
+    ));
+    Err(match has_begun {
+        true => error.detail(
+            "This member has begun to leave, and goes on with that when a majority is back.",
+        ),
+        false => error,
+    })
 }
 
 /// ALTER DATABASE `name` ABANDON REPLICATION. The majority is lost for good, and this server goes on
@@ -240,7 +252,7 @@ pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
             "Run ALTER DATABASE \"{name}\" STOP REPLICATION to leave it."
         )));
     }
-    if leave(database, ToCoordinator::AbandonGroup, "abandon replication")? {
+    if leave(database, ToCoordinator::AbandonGroup, "abandon replication")? == Leaving::OthersStay {
         tell_of_no_writes(name);
     }
     warn_of_loss();
@@ -304,8 +316,18 @@ fn lacks_majority() -> bool {
     }
 }
 
-/// Returns whether others may go on with the group. Then the database takes no writes.
-fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<bool> {
+/// How an attempt to leave has ended.
+#[derive(PartialEq, Eq)]
+enum Leaving {
+    /// The group has ended with this member.
+    Alone,
+    /// Others may go on with the group, so the database takes no writes.
+    OthersStay,
+    /// The majority that must agree was lost meanwhile.
+    NoMajority,
+}
+
+fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<Leaving> {
     let claim = Claim::take()?;
     let others = !is_alone();
     shmem::server()
@@ -318,13 +340,21 @@ fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<bool> {
         next_transaction()?;
         flush_all_wal()?;
     }
-    claim.request(request, what)?;
-    Ok(others)
+    let needs_majority = matches!(request, ToCoordinator::StopGroup);
+    let is_done = claim.request_unless(request, what, || needs_majority && lacks_majority())?;
+    Ok(match (is_done, others) {
+        (false, _) => Leaving::NoMajority,
+        (true, true) => Leaving::OthersStay,
+        (true, false) => Leaving::Alone,
+    })
 }
 
 /// Checks what a transaction's changes of the schema need from other members, before it is multicast.
 pub fn before_commit() -> Result<()> {
     libraries::check()?;
+    if crate::capture::transaction::has_changed_schema() {
+        super::collations::before_commit()?;
+    }
     unlogged::before_commit()
 }
 
@@ -452,6 +482,16 @@ impl Claim {
 
     /// Sends a request to the coordinator and waits for the answer.
     fn request(&self, message: ToCoordinator, what: &str) -> Result<()> {
+        self.request_unless(message, what, || false).map(drop)
+    }
+
+    /// The same. Returns false as soon as no answer can come.
+    fn request_unless(
+        &self,
+        message: ToCoordinator,
+        what: &str,
+        is_hopeless: impl Fn() -> bool,
+    ) -> Result<bool> {
         let shared = shmem::shared();
         let control = shared.control();
         if control.coordinator_slot.load(Ordering::Acquire) == 0 {
@@ -476,11 +516,14 @@ impl Claim {
         loop {
             if let Some(words) = self.queues().replies_down.pop() {
                 match ToWorker::try_from(words) {
-                    Ok(ToWorker::Done) => return Ok(()),
+                    Ok(ToWorker::Done) => return Ok(true),
                     Ok(ToWorker::Failed) => return Err(failed(control, what)),
                     // These are late answers for transactions that this session has given up.
                     _ => continue,
                 }
+            }
+            if is_hopeless() {
+                return Ok(false);
             }
             if control.coordinator_slot.load(Ordering::Acquire) != started_on {
                 return Err(PgError::new("57P03", format!("could not {what}: the coordinator has ended"))

@@ -1,8 +1,10 @@
 //! The server around the coordinator's event loop: queues of other processes, the pool, helpers and
 //! statistics views.
 
+use super::collations;
 use super::healing::transfers::Transfers;
 use super::healing::{Healer, has_crashed_on};
+use super::health::Health;
 use super::helpers::Helpers;
 use super::index_builder;
 use super::moving::Moving;
@@ -12,15 +14,21 @@ use super::{coordinator, subscription};
 use crate::changeset::decode::Changeset;
 use crate::coordinator::event_loop::Host;
 use crate::coordinator::healing::Step;
+use crate::coordinator::io::flush_clock::Flushes;
 use crate::coordinator::io::listeners::Listeners;
 use crate::coordinator::io::peers::Notice;
+use crate::coordinator::io::rejoin;
+use crate::coordinator::io::start::Site;
 use crate::coordinator::message::Role;
-use crate::coordinator::{Event, Failure, Outcome, Stats};
+use crate::coordinator::{Event, Failure, Outcome, Stats, vitals};
 use crate::crashes::CRASHES_MAX;
 use crate::diverged;
+use crate::gcs::egcs::kind::ByLibrary;
+use crate::gcs::egcs::members::Identity;
 use crate::gcs::egcs::tls::Trust;
-use crate::gcs::{Chunks, View};
-use crate::group_state::GroupState;
+use crate::gcs::{Chunks, Leadership, MemberInfo, View};
+use crate::group_file::DIR;
+use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::imsg::admission::Limit;
 use crate::imsg::loan::Lender;
@@ -34,22 +42,25 @@ use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::admission;
 use crate::process::announce::announce;
-use crate::process::starting;
+use crate::process::{starting, view};
 use crate::replayed;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 unsafe extern "C" {
     fn pgr_shim_postmaster_lives() -> bool;
     fn pgr_shim_exit(code: std::ffi::c_int) -> !;
     fn pgr_shim_shutdown_requested() -> bool;
 }
+
+/// A new member that nobody has reached after this time says so.
+const UNREACHED_TIME: Duration = Duration::from_secs(5);
 
 /// The server as the event loop sees it. Each incarnation of the member has its own.
 pub struct PgHost {
@@ -76,16 +87,31 @@ pub struct PgHost {
     healer: Option<Healer>,
     /// The healer's last step, until the loop has learnt of it.
     step: Option<Step>,
+    health: Health,
+    surveys: collations::Surveys,
+    has_data: bool,
+    /// The number that this server had before it joined again.
+    former: Option<MemberId>,
+    /// The other members as they were stored last.
+    remembered: Option<Vec<MemberInfo>>,
+    /// This member's address and its start, until another member has connected.
+    unreached: Option<(String, Instant)>,
 }
 
 impl PgHost {
     /// Creates a host for a member that has all GIDs up to `recovered` in flushed WAL. The session
     /// `command` waits until the member is online.
     #[must_use]
-    pub fn new(recovered: Gid, helpers: u32, command: Option<SlotNo>, moving: Moving) -> PgHost {
-        let shared = shmem::shared();
-        let mut helpers = Helpers::new(helpers);
-        if shared.control().database.load(Ordering::SeqCst) != 0 {
+    pub fn new(
+        identity: &Identity,
+        site: &Site,
+        recovered: Gid,
+        command: Option<SlotNo>,
+        moving: Moving,
+    ) -> PgHost {
+        let (shared, has_data) = (shmem::shared(), site.role != MemberRole::Witness);
+        let mut helpers = Helpers::new(guc::helpers());
+        if has_data && shared.control().database.load(Ordering::SeqCst) != 0 {
             helpers.begin();
         }
         shared.control().open_transactions.set(&[]);
@@ -107,6 +133,12 @@ impl PgHost {
             transfers: Transfers::default(),
             healer: None,
             step: None,
+            health: Health::new(identity.member, site),
+            surveys: collations::Surveys::new(site.collations),
+            has_data,
+            former: rejoin::pending(&own_dir()).map(|request| request.member),
+            remembered: None,
+            unreached: Some((identity.address.clone(), Instant::now())),
         }
     }
 
@@ -270,6 +302,9 @@ impl PgHost {
             ToCoordinator::HelperFailed { gid, sqlstate } => {
                 if let Some(helper) = self.helpers.number(from) {
                     let code = guard::unpack_sqlstate(sqlstate);
+                    if code == "53100" {
+                        self.health.no_room(gid);
+                    }
                     let (failure, reason) = if has_crashed_on(gid) {
                         (
                             Failure::Fatal,
@@ -307,6 +342,7 @@ impl PgHost {
             ToCoordinator::RemoveMember { member } => {
                 out.push_back(Event::RemoveMember(member));
             }
+            ToCoordinator::SetLeader { member } => self.health.wish(member),
             ToCoordinator::AbandonGroup => {
                 self.command = Some(from);
                 out.push_back(Event::AbandonGroup);
@@ -352,6 +388,49 @@ impl PgHost {
                     &format!("could not end an idle transaction: {error}"),
                 );
             }
+        }
+    }
+
+    /// Tells if the group has accepted this server, and can't connect to it.
+    fn watch_joining(&mut self, stats: &Stats) {
+        let Some((address, since)) = self.unreached.as_ref().filter(|_| stats.members.is_empty())
+        else {
+            return;
+        };
+        let problem = format!(
+            "no member has reached this server at {address}: open that port, or name another address by \"advertise\" in \"replication_gcs\""
+        );
+        let shown = &self.control().join_problem;
+        if guc::join_timeout().is_some_and(|most| since.elapsed() > most) {
+            self.broken = Some(problem);
+        } else if since.elapsed() > UNREACHED_TIME && shown.get().is_empty() {
+            elog::log(sys::WARNING, &format!("replication group: {problem}"));
+            shown.set(&problem);
+        }
+    }
+
+    /// Stores where the others are, in case this member loses its log. Called while it is in step with them.
+    fn remember_members(&mut self, stats: &Stats, me: u32) {
+        let others = stats
+            .members
+            .iter()
+            .map(|m| &m.info)
+            .filter(|m| u32::from(m.id.0) != me);
+        if self
+            .remembered
+            .as_ref()
+            .is_some_and(|known| others.clone().eq(known))
+        {
+            return;
+        }
+        let others = self.remembered.insert(others.cloned().collect());
+        if let Err(e) =
+            rejoin::remember(&own_dir(), others).and_then(|()| rejoin::settle(&own_dir()))
+        {
+            elog::log(
+                sys::WARNING,
+                &format!("could not store the members of the replication group: {e}"),
+            );
         }
     }
 
@@ -481,7 +560,7 @@ impl Host for PgHost {
 
     fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>) {
         if let ToHelper::Apply(request) = &message
-            && u32::from(request.origin.0) == self.control().member.load(Ordering::Relaxed)
+            && (request.origin == view::me() || Some(request.origin) == self.former)
         {
             take_down(request);
         }
@@ -548,6 +627,7 @@ impl Host for PgHost {
                 voter: m.voter,
                 connected: known(m.id).map_or(u32::from(m.id.0) == me, |k| k.connected),
                 is_witness: known(m.id).is_some_and(|k| k.is_witness),
+                role: self.health.role(m.id),
                 last_committed: known(m.id).map_or(Gid::ZERO, |k| k.last_committed),
                 flushed: known(m.id).map_or(Gid::ZERO, |k| k.flushed),
                 address: m.address.clone(),
@@ -604,15 +684,36 @@ impl Host for PgHost {
         elog::log(sys::WARNING, &format!("{news}: {reason}"));
     }
 
-    fn transfer_frame(&mut self, from: MemberId, frame: Bytes) {
-        self.transfers.frame(from, frame);
+    fn engine(&mut self, leadership: Leadership, flushes: Flushes) {
+        self.health.engine(leadership, flushes);
     }
 
-    fn transfer_frames(&mut self) -> Vec<(MemberId, Bytes)> {
-        self.transfers.pump()
+    fn successors(&mut self, is_stopping: bool) -> Vec<MemberId> {
+        // After these, the loop must not go on for a hand-over.
+        if self.broken.is_some() || self.interrupted.is_some() {
+            return Vec::new();
+        }
+        self.health.successors(is_stopping)
+    }
+
+    fn side_frame(&mut self, from: MemberId, frame: Bytes) {
+        if vitals::is_frame(&frame) {
+            self.health.frame(from, frame);
+        } else {
+            self.transfers.frame(from, frame);
+        }
+    }
+
+    fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
+        let mut frames = self.health.take_frames();
+        frames.extend(self.transfers.pump());
+        frames
     }
 
     fn notice(&mut self, notice: &Notice) {
+        if matches!(notice, Notice::Up(_)) && self.unreached.take().is_some() {
+            self.control().join_problem.set("");
+        }
         let text = match notice {
             Notice::Up(m) => format!("connected with member {m}"),
             Notice::Down(m, why) => format!("lost the connection with member {m}: {why}"),
@@ -627,7 +728,11 @@ impl Host for PgHost {
     fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
         self.helpers.tick();
         self.transfers.tick();
+        self.health.tick(stats, connected);
+        self.watch_joining(stats);
+        self.surveys.tick(stats);
         match &mut self.healer {
+            None if !self.has_data => {}
             None => index_builder::start_if_due(),
             // The member is leaving, and its data stays as it is.
             Some(_) if self.command.is_some() => {}
@@ -665,6 +770,9 @@ impl Host for PgHost {
             .replays
             .store(stats.replays, Ordering::Relaxed);
         self.end_idle(stats, me);
+        if matches!(stats.state, GroupState::Online | GroupState::Witness) {
+            self.remember_members(stats, me);
+        }
         let open: Vec<OpenRow> = (stats.open_transactions.iter())
             .map(|t| OpenRow {
                 member: t.member,
@@ -686,6 +794,7 @@ impl Host for PgHost {
                     voter: m.info.voter,
                     connected: is_self || connected(m.info.id),
                     is_witness: m.role != Role::Applies,
+                    role: self.health.role(m.info.id),
                     // For this member the current position is newer than its last report.
                     last_committed: if is_self {
                         control.visible.passed()
@@ -716,6 +825,10 @@ impl Host for PgHost {
         coordinator::new_trust().map_err(keep).ok()
     }
 
+    fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {
+        self.surveys.news()
+    }
+
     fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
         self.moving.tick(listeners)
     }
@@ -723,6 +836,10 @@ impl Host for PgHost {
     fn swap(&mut self, seq: u64, from: MemberId, content: Bytes) {
         self.moving.delivered(seq, from, content);
     }
+}
+
+fn own_dir() -> PathBuf {
+    Path::new(shmem::DATA_DIR).join(DIR)
 }
 
 /// Whether the configuration was read again since the last call.

@@ -1,5 +1,5 @@
 //! Functions of the statistics views: `pg_stat_replication_group`, `pg_stat_replication_members`,
-//! `pg_stat_replication_conflicts` and `pg_stat_replication_open_transactions`.
+//! `pg_stat_replication_health`, `pg_stat_replication_conflicts` and `pg_stat_replication_open_transactions`.
 
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -7,9 +7,11 @@ use crate::imsg::Control;
 use crate::imsg::conflicts::Kind;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
+use crate::process::disks;
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 unsafe extern "C" {
     fn pgr_shim_rows_begin(
@@ -90,13 +92,14 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         return Ok(null());
     };
     let database = c.database.load(Relaxed);
-    let state = GroupState::from_u32(c.state.load(Relaxed)).unwrap_or_default();
-    let failure = if state == GroupState::Failed {
-        &c.failure
-    } else {
-        &c.engine_problem
+    let state = disks::shown_state();
+    let failure = match state {
+        GroupState::Failed => c.failure.get(),
+        GroupState::Stalled => disks::problem(),
+        GroupState::Joining if !c.join_problem.get().is_empty() => c.join_problem.get(),
+        _ => c.engine_problem.get(),
     };
-    let failure = Some(failure.get()).filter(|text| !text.is_empty());
+    let failure = Some(failure).filter(|text| !text.is_empty());
     let members = c.members.get();
     let n = &c.counters;
     // Committed GIDs have been ordered, even if the coordinator has not published that yet.
@@ -142,11 +145,41 @@ pub unsafe fn members(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         rows.add(&[
             some(m.id),
             some(&m.address),
-            some(if m.voter { "voter" } else { "learner" }),
+            some(m.role_name()),
             some(u32::from(m.id.0) == me),
             some(m.connected),
             some(m.last_committed),
             some(m.flushed),
+        ])?;
+    }
+    Ok(null())
+}
+
+/// Returns the health of each member of the group, sorted by number.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn health(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    let seconds = |time: Option<Duration>| time.and_then(|time| some(time.as_secs_f64()));
+    for m in c.members.get() {
+        let row = c.health.of(m.id);
+        // The coordinator may be too stalled to say that it is.
+        let is_self = u32::from(m.id.0) == c.member.load(Relaxed);
+        let state = is_self.then(disks::shown_state).or(row.state);
+        rows.add(&[
+            some(m.id),
+            state.and_then(|state| some(state.name())),
+            some(row.is_leader),
+            row.priority.and_then(some),
+            row.term.and_then(some),
+            row.elections.and_then(some),
+            seconds(row.lag),
+            seconds(row.round_trip),
+            seconds(row.flush),
         ])?;
     }
     Ok(null())

@@ -24,12 +24,12 @@ use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transactio
 use crate::process::admission;
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
-use crate::process::left;
 use crate::process::membership;
 use crate::process::phase::Phase;
 use crate::process::proxy::{self, Plain};
 use crate::process::starting::{self, Stage};
 use crate::process::wait_rule::{self, Answer};
+use crate::process::{disks, left};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -70,6 +70,7 @@ pub fn pre_commit() -> Result<bool> {
         return Ok(true);
     }
     read::check_grouped()?;
+    await_disk()?;
     large::send_schema_change(&mut pending)?;
     pending.add_reads()?;
     let replorigin = replorigin::current()?;
@@ -112,6 +113,38 @@ pub fn pre_commit() -> Result<bool> {
     Ok(commits)
 }
 
+/// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail for certain.
+fn await_disk() -> Result<()> {
+    if !disks::is_stalled() {
+        return Ok(());
+    }
+    let since = Instant::now();
+    while disks::is_stalled() && is_open() {
+        if is_overdue(since) {
+            return Err(closed(Some(GroupState::Stalled)));
+        }
+        latch::sleep_interruptible(
+            Some(GROUP_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_VERDICT,
+        )?;
+    }
+    Ok(())
+}
+
+/// Whether a commit has waited longer than its session allows. At this point PostgreSQL's own statement timer is off.
+fn is_overdue(since: Instant) -> bool {
+    let limits = [guc::statement_timeout(), guc::commit_timeout()];
+    limits
+        .into_iter()
+        .flatten()
+        .any(|most| since.elapsed() >= most)
+}
+
+/// Whether the session wants to wait no longer for a commit that was sent at `since`.
+fn is_impatient(since: Instant) -> bool {
+    backend::is_interrupted() || backend::is_timed_out() || is_overdue(since)
+}
+
 /// Whether the database has a group. If a group is being formed, waits for it. Without a group, the
 /// transaction commits as in an ordinary database, in a phase that START waits for.
 pub fn has_group() -> Result<bool> {
@@ -145,7 +178,7 @@ pub fn replay_wait() -> Result<()> {
     let gid = REPLACED.replace(Gid::ZERO);
     let local_lost = LOCAL_LOST.take();
     while control().visible.passed() < gid {
-        if backend::is_interrupted() || has_left_group() {
+        if backend::is_interrupted() || has_left_group() || disks::is_stalled() {
             let message = "the transaction is committed, but this server may not show it yet";
             elog::log(sys::WARNING, message);
             break;
@@ -398,7 +431,8 @@ fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool) -> bool {
             }
         }
         // If the coordinator ends, its successor adopts the transactions that wait here.
-        if has_left_group() || backend::is_terminated() && !channel::has_coordinator() {
+        let is_stuck = disks::is_stalled() && is_impatient(sent.since);
+        if is_stuck || has_left_group() || backend::is_terminated() && !channel::has_coordinator() {
             replaced(gid, local_effects(), 0);
             return false;
         }
@@ -439,20 +473,14 @@ fn replaced(gid: Gid, local_effects: bool, relation: u32) {
     channel::abandon();
 }
 
-/// Whether to end the wait for a verdict. This is the case if the member has restarted, or if there
-/// is no majority and the session is interrupted or out of time. Without a majority, a worker of a
-/// subscription ends its wait at once. Then it releases the publisher, and another member can
+/// Whether to end the wait for a verdict. This is the case if the member has restarted, or if it
+/// lacks a majority or its disk and the session is interrupted or out of time. A worker of a
+/// subscription then ends its wait at once. Then it releases the publisher, and another member can
 /// receive the same transactions.
 fn may_stop_waiting(sent: &Sent) -> bool {
-    // At this point PostgreSQL's own statement timer is off.
-    let waits_long = || guc::statement_timeout().is_some_and(|most| sent.since.elapsed() >= most);
-    let may_go = || {
-        backend::is_interrupted()
-            || backend::is_timed_out()
-            || waits_long()
-            || replorigin::is_subscriber()
-    };
-    !is_same_incarnation(sent) || state() == Some(GroupState::NoQuorum) && may_go()
+    let is_stuck = state() == Some(GroupState::NoQuorum) || disks::is_stalled();
+    !is_same_incarnation(sent)
+        || is_stuck && (is_impatient(sent.since) || replorigin::is_subscriber())
 }
 
 /// Whether this member still has the incarnation that sent the changeset. A later one doesn't know
@@ -567,6 +595,9 @@ pub fn closed(state: Option<GroupState>) -> PgError {
         Some(GroupState::NoQuorum) => error
             .detail("This member does not reach a majority of the members of its replication group.")
             .hint("Reads work. Writes work again when a majority is back, or on a member that has one."),
+        Some(GroupState::Stalled) => error
+            .detail(format!("{}.", capitalized(&disks::problem())))
+            .hint("The transaction was rolled back. Connect to another member of the group."),
         Some(state) => error
             .detail(format!("The state of the replication group on this member is \"{}\".", state.name()))
             .hint("See pg_stat_replication_group and this server's log."),

@@ -8,6 +8,7 @@ use super::{commit, consistency, detached};
 use crate::capture::message::ROLES;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::message::feature;
+use crate::group_state::MemberRole;
 use crate::ids::{GroupId, MemberId};
 use crate::imsg::members::MemberRow;
 use crate::imsg::ranges::Ranges;
@@ -46,7 +47,7 @@ fn name_of(oid: u32) -> Result<Option<CString>> {
 }
 
 fn can_answer(member: &MemberRow) -> bool {
-    member.answers() && member.voter
+    member.answers() && (member.voter || member.role == MemberRole::NonVoter)
 }
 
 /// Called with the roles in rows that were just captured. May wait, and serves interrupts.
@@ -58,7 +59,7 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
     let minute = || backend::now().cast_unsigned() / MICROSECONDS_PER_MINUTE;
     for role in roles {
         let is_open = |member: &&MemberRow| match cache.get(key(member.id, role)) {
-            _ if member.id == view::me() => false,
+            _ if member.id == view::me() || member.role == MemberRole::Witness => false,
             Agreement::Same => false,
             Agreement::Silent => can_answer(member) && cache.takes_reminder(minute()),
             // The operator may have made the role anew since.

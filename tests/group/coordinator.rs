@@ -130,8 +130,12 @@ fn a_session_keeps_its_own_state_when_its_coordinator_ends_during_commit() {
 #[test]
 fn a_session_whose_member_fails_during_commit_is_told_what_it_lost() {
     let halted = Halted::new("lost-state");
+    halted
+        .group
+        .execute(1, "ALTER SYSTEM SET replication_rejoin_interval = 0");
+    halted.group.execute(1, "SELECT pg_reload_conf()");
     let sessions = halted.committing();
-    // The next coordinator does not find what the group has ordered.
+    // The next coordinator does not find what the group has ordered, and does not join again.
     let log = halted.server().data.join("pg_group/log");
     std::fs::rename(&log, log.with_extension("away")).expect("rename");
     halted.end_coordinator();

@@ -166,6 +166,13 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     let closed = second.connect("app").err().expect("closed").to_string();
     assert!(closed.contains("not open"), "{closed}");
 
+    // This returns when both have told the group that they only vote.
+    group.await_online(1);
+    let mut awaiting = group.client_with(1, "replication_consistency", "after");
+    awaiting
+        .batch_execute("INSERT INTO t VALUES (0); DELETE FROM t WHERE id = 0")
+        .expect("a write");
+
     // After its restart, member 2 alone gives member 1 its majority.
     third.stop(StopMode::Fast).expect("stop");
     second.stop(StopMode::Fast).expect("stop");

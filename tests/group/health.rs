@@ -110,6 +110,7 @@ fn clients_find_a_member_that_they_can_use() {
         "conflicts",
         "open_transactions",
         "indexes_aside",
+        "health",
     ] {
         let sql = format!("TABLE pg_stat_replication_{view}");
         monitor.batch_execute(&sql).expect(&sql);

@@ -88,6 +88,8 @@ impl MemoryGroup {
                 changeset_kb: 0,
             },
             features: u8::MAX,
+            role: Default::default(),
+            collations: [true; 2],
             parameters: GroupParameters {
                 queue_bytes: 20_000,
                 checkpoint_messages: 50,

@@ -112,6 +112,18 @@ fn creates_later_views(group: &TestGroup) {
         group.await_value(server, &format!("SELECT ({oid})::int4::int8"), 1);
         let rows = "SELECT count(*) FROM pg_stat_replication_indexes_aside";
         group.await_value(server, rows, 0);
+        let leaders = "SELECT count(*) FROM pg_stat_replication_health WHERE is_leader";
+        group.await_value(server, leaders, 1);
+        let ask = || {
+            server
+                .execute(
+                    "postgres",
+                    "asking",
+                    "SELECT pg_stat_get_replication_health()",
+                )
+                .ok()
+        };
+        wait_for(PATIENCE, ask).expect("the function in postgres");
     }
 }
 

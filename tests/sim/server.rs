@@ -228,6 +228,7 @@ impl Server {
     /// What this copy asks a member.
     pub fn join_request(&self) -> JoinRequest {
         JoinRequest {
+            replaces: None,
             group: GROUP,
             nonce: self.nonce,
             gid: self.db.committed,

@@ -109,6 +109,7 @@ impl Tunnel {
                 member,
                 incarnation: Incarnation(1),
                 kind: 0,
+                fingerprint: String::new(),
                 secrets: vec![Default::default()],
             },
             streams: Streams::new(site as Node, now as u32),

@@ -2,10 +2,10 @@
 //! good. It has no other work meanwhile, so this code simply waits, one tick at a time.
 
 use super::nonce::Nonces;
-use super::resolve;
 use super::start::{Site, StartError};
+use super::{rejoin, resolve};
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{AuthError, Handshake, Local, Secret, Session, kind};
+use crate::gcs::egcs::auth::{AuthError, Handshake, Local, Secret, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::tls::{Channel, Credentials};
@@ -75,7 +75,7 @@ pub fn join(
     let disk = site.disk()?;
     let mut nonces = Nonces::new().map_err(random)?;
     let known = Identity::load(&disk)?.filter(|i| i.group == group);
-    let mut identity = match known {
+    let identity = match known {
         Some(member) if member.member.0 != 0 => return Ok(member.member),
         // An earlier request for another address is not continued.
         Some(asking) if asking.address == site.address => asking,
@@ -93,19 +93,72 @@ pub fn join(
     };
     // The nonce must be durable before it is sent.
     identity.store(&disk)?;
+    // A new copy may have replaced the data of a member that was about to join again.
+    let former = rejoin::pending(&site.dir).filter(|p| p.group == group);
+    enter(site, seeds, identity, former.map(|p| p.member), gid, go_on)
+}
+
+/// Makes this server, which was the member `former`, a new one; see [`rejoin`]. Otherwise as [`join`].
+pub fn again(
+    site: &Site,
+    seeds: Seeds<'_>,
+    group: GroupId,
+    former: Option<&Identity>,
+    gid: Gid,
+    go_on: &mut dyn FnMut(Option<&str>) -> bool,
+) -> Result<MemberId, JoinError> {
+    let nonce = Nonces::new().and_then(|mut nonces| nonces.number());
+    let fresh = Identity {
+        group,
+        member: former.map_or(MemberId(0), |former| former.member),
+        incarnation: Incarnation(0),
+        nonce: nonce.map_err(|e| StartError::Io("read randomness".into(), e))?,
+        address: site.address.clone(),
+    };
+    // A request whose member has lived must not be repeated: the server would be that member again, with an empty log.
+    let is_same =
+        |p: &Identity| former.is_some() && (p.member, &p.address) == (fresh.member, &fresh.address);
+    let request = rejoin::pending(&site.dir).filter(is_same).unwrap_or(fresh);
+    rejoin::store(&site.dir, &request)?;
+    let moved = former.filter(|former| !former.address.eq_ignore_ascii_case(&site.address));
+    enter(
+        site,
+        seeds,
+        request,
+        moved.map(|former| former.member),
+        gid,
+        go_on,
+    )
+}
+
+/// Asks the group until it accepts `identity`, and stores that with its new number and an empty log.
+fn enter(
+    site: &Site,
+    seeds: Seeds<'_>,
+    mut identity: Identity,
+    replaces: Option<MemberId>,
+    gid: Gid,
+    go_on: &mut dyn FnMut(Option<&str>) -> bool,
+) -> Result<MemberId, JoinError> {
+    let (group, disk) = (identity.group, site.disk()?);
     let request = JoinRequest {
         group,
         nonce: identity.nonce,
         gid,
         address: site.address.clone(),
         fingerprint: site.fingerprint.clone(),
+        replaces,
     };
+    let nonces = Nonces::new().map_err(|e| StartError::Io("read randomness".into(), e))?;
     let mut asking = Asking::new(site, group, nonces, go_on);
     asking.request = request.encode();
     loop {
         for seed in &asking.seeds(seeds)? {
             match asking.ask(seed) {
                 Ok(JoinReply::Accepted { member, .. }) => {
+                    // A former identity must not outlast its log.
+                    identity.member = MemberId(0);
+                    identity.store(&disk)?;
                     recover::create_empty(&site.fresh_log()?, group, member)?;
                     identity.member = member;
                     identity.store(&disk)?;
@@ -215,7 +268,8 @@ impl<'a> Asking<'a> {
                 group,
                 member: MemberId(0),
                 incarnation: Incarnation(0),
-                kind: kind(&site.fingerprint),
+                kind: site.kind(),
+                fingerprint: site.fingerprint.clone(),
                 secrets: site.trust.secrets.clone(),
             },
             credentials: site.trust.credentials.clone(),

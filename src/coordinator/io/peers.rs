@@ -7,8 +7,11 @@ use super::dial::Dials;
 use super::listeners::Listeners;
 use super::net;
 use super::nonce::Nonces;
-use crate::gcs::egcs::auth::{Handshake, Local};
+use crate::coordinator::compatibility;
+use crate::gcs::egcs::auth::{AuthError, Handshake, Local};
+use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
+use crate::gcs::egcs::wire::Frame;
 use crate::gcs::{Chunks, Input, View};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::HALF_OPEN_MAX;
@@ -42,6 +45,8 @@ pub fn now() -> u32 {
 /// Maximum number of notices that are kept. Many unknown clients must not fill the memory or the
 /// server's log.
 const NOTICES_MAX: usize = 16;
+/// Ticks for which an earlier incarnation stays connected, so that it learns what it is.
+const SUPERSEDED_TICKS: u32 = 10;
 
 /// All connections of this member.
 pub struct Peers {
@@ -62,6 +67,8 @@ pub struct Peers {
     half_open: VecDeque<ConnId>,
     /// Connections of servers that ask to join, oldest first.
     joining: VecDeque<ConnId>,
+    /// Connections of earlier incarnations, which are only told so, with the ticks until they are closed.
+    superseded: BTreeMap<ConnId, u32>,
     dials: Dials,
     /// Newest known incarnation of each member. Earlier ones are refused.
     lives: BTreeMap<MemberId, Incarnation>,
@@ -94,6 +101,7 @@ impl Peers {
             up: BTreeMap::new(),
             half_open: VecDeque::new(),
             joining: VecDeque::new(),
+            superseded: BTreeMap::new(),
             lives: BTreeMap::new(),
             notices: Vec::new(),
         })
@@ -124,6 +132,11 @@ impl Peers {
     pub fn set_trust(&mut self, trust: Trust) {
         self.local.secrets = trust.secrets;
         self.credentials = trust.credentials;
+    }
+
+    /// Sets what other members must have, for connections that begin from now on.
+    pub fn set_needs(&mut self, collations: ByLibrary<bool>, features: u8) {
+        self.local.kind = compatibility::needs(&self.local.fingerprint, collations, features);
     }
 
     /// Sets the membership.
@@ -208,10 +221,9 @@ impl Peers {
             }
             (Token::Recv(id), Outcome::Received { buf, result }) => {
                 let mut arrived = SmallVec::new();
-                let lives = &self.lives;
                 let known = |m: MemberId| match m.0 {
                     0 => Incarnation(now()),
-                    _ => lives.get(&m).copied().unwrap_or_default(),
+                    _ => Incarnation(0),
                 };
                 let conn = self.conns.get_mut(&id);
                 let end = conn.map(|c| c.received(buf, result, &known, &mut arrived));
@@ -237,6 +249,12 @@ impl Peers {
                 ended.push((*id, why));
             }
         }
+        for (id, ticks) in &mut self.superseded {
+            *ticks -= 1;
+            if *ticks == 0 {
+                ended.push((*id, Closed::End));
+            }
+        }
         for (id, why) in ended {
             self.close(id, &why, backend, inputs);
         }
@@ -260,6 +278,7 @@ impl Peers {
         self.up.clear();
         self.half_open.clear();
         self.joining.clear();
+        self.superseded.clear();
         self.listeners.keep(&[]);
         self.listeners.drive(backend);
     }
@@ -334,6 +353,7 @@ impl Peers {
         };
         match what {
             Arrived::Authenticated => self.authenticated(id, peer, incarnation, backend, inputs),
+            Arrived::Frame(_) if self.superseded.contains_key(&id) => {}
             Arrived::Frame(bytes) if peer.0 == 0 => inputs.push(Input::Join {
                 connection: id,
                 bytes,
@@ -363,6 +383,23 @@ impl Peers {
                 self.send_on(id, secrets.into(), backend, inputs);
             }
             return;
+        }
+        if self
+            .lives
+            .get(&peer)
+            .is_some_and(|known| *known > incarnation)
+        {
+            let who = self
+                .conns
+                .get(&id)
+                .map(Conn::description)
+                .unwrap_or_default();
+            self.note(Notice::Refused(format!(
+                "{who}: {}",
+                AuthError::Incarnation
+            )));
+            self.superseded.insert(id, SUPERSEDED_TICKS);
+            return self.send_on(id, Frame::Superseded.encode(), backend, inputs);
         }
         if let Some(&old) = self.up.get(&peer) {
             let newer_life = self
@@ -409,6 +446,7 @@ impl Peers {
         };
         self.half_open.retain(|h| *h != id);
         self.joining.retain(|j| *j != id);
+        self.superseded.remove(&id);
         let peer = conn.peer().map(|(peer, _)| peer);
         let was_up = peer.filter(|p| self.up.get(p) == Some(&id));
         if let Some(peer) = was_up {

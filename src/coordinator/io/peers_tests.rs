@@ -25,6 +25,7 @@ fn local(member: u16, incarnation: u32) -> Local {
         member: MemberId(member),
         incarnation: Incarnation(incarnation),
         kind: 1,
+        fingerprint: String::new(),
         secrets: vec![[9; SECRET_BYTES]],
     }
 }
@@ -456,9 +457,15 @@ fn a_new_life_takes_over_and_a_former_one_is_refused() {
         until(&mut ends, "the fourth life is up", |e| e[0].ups(2) == 2);
         let [mut end] = ends;
         assert_eq!((end.downs(2), end.peers.conns.len()), (1, 1));
-        assert!(Stranger::dial(local(2, 3), &mut end).is_err());
-        assert_eq!((end.downs(2), end.peers.conns.len()), (1, 1));
-        drop((third, fourth));
+        let former = Stranger::dial(local(2, 3), &mut end).unwrap();
+        let mut ends = [end];
+        until(&mut ends, "the former life is told", |e| {
+            e[0].peers.superseded.len() == 1
+        });
+        let [mut end] = ends;
+        (0..SUPERSEDED_TICKS).for_each(|_| end.tick());
+        assert_eq!((end.ups(2), end.downs(2), end.peers.conns.len()), (2, 1, 1));
+        drop((third, fourth, former));
     });
 }
 

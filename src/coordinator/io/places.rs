@@ -31,9 +31,9 @@ impl Place {
                 listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             });
         };
-        let address = listen.to_string();
-        let listen = resolve::first(&address)
-            .map_err(|e| format!("could not find address {address}: {e}"))?;
+        let address = network.advertised().unwrap_or(listen).to_string();
+        let listen = resolve::first(&listen.to_string())
+            .map_err(|e| format!("could not find address {listen}: {e}"))?;
         Ok(Place { address, listen })
     }
 }

@@ -5,22 +5,27 @@
 //! Without an identity, the log's directory can only have remains of a failed attempt.
 
 use super::backend::{self, Backend, Choice};
+use super::delivered::{self, Recorder};
 use super::log::LogFiles;
 use super::nonce::Nonces;
 use super::peers::Peers;
+use super::rejoin;
 use super::reread::Reread;
+use crate::coordinator::compatibility;
 use crate::coordinator::event_loop::Parts;
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::swap::message::RECORD_FILE;
 use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters};
-use crate::gcs::egcs::auth::{Local, kind};
+use crate::gcs::egcs::auth::Local;
 use crate::gcs::egcs::disk::{Disk, FileDisk};
+use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::log::Checkpoint;
 use crate::gcs::egcs::members::{Identity, IdentityError};
 use crate::gcs::egcs::reader::DiskReader;
 use crate::gcs::egcs::recover::{self, LogError};
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::egcs::{self, Node};
+use crate::group_state::MemberRole;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use bytes::Bytes;
 use std::fmt;
@@ -44,6 +49,8 @@ pub struct Site {
     pub trust: Trust,
     /// Versions and architecture that must be equal on all members.
     pub fingerprint: String,
+    /// The collation libraries that the database uses.
+    pub collations: ByLibrary<bool>,
     /// Number of bytes of the group log that are kept for members that lag.
     pub log_keep_bytes: u64,
     /// Number of helpers that will report to the core.
@@ -54,6 +61,8 @@ pub struct Site {
     pub capabilities: Capabilities,
     /// Newest feature that all members could read at some time.
     pub features: u8,
+    /// What the member is meant to be.
+    pub role: MemberRole,
     /// Parameters of the core; [`GroupParameters::default`] outside of tests.
     pub parameters: GroupParameters,
 }
@@ -68,6 +77,8 @@ pub enum StartError {
     /// The group reaches this member at another address than the configured one. Either the member
     /// was moved, or this is a copy and the original may still run there.
     Moved(MemberId, String),
+    /// The member has forgotten something, for this reason.
+    Renounced(String),
     /// Its log can't be used.
     Log(LogError),
     /// The engine can't start from the log.
@@ -83,10 +94,9 @@ impl fmt::Display for StartError {
             StartError::Stranger => f.write_str("this server is no member of a group"),
             StartError::Moved(member, known) => write!(
                 f,
-                "member {member} of the group listens at {known}, but another address is configured: \
-                 set it back, and change it while the server runs; or if this is a copy of that \
-                 server's directory, remove it and let a new server join"
+                "member {member} of the group listens at {known}, but another address is configured"
             ),
+            StartError::Renounced(why) => f.write_str(why),
             StartError::Log(e) => e.fmt(f),
             StartError::Engine(e) => e.fmt(f),
             StartError::Io(what, e) => write!(f, "could not {what}: {e}"),
@@ -95,6 +105,20 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
+
+impl StartError {
+    /// Whether the member's own files are lost or damaged, so that the server can only join under a new number.
+    #[must_use]
+    pub fn is_loss(&self) -> bool {
+        match self {
+            StartError::Identity(IdentityError::Damaged)
+            | StartError::Renounced(_)
+            | StartError::Log(LogError::Damaged { .. }) => true,
+            StartError::Log(LogError::Io { error, .. }) => error.kind() == io::ErrorKind::NotFound,
+            _ => false,
+        }
+    }
+}
 
 impl From<IdentityError> for StartError {
     fn from(e: IdentityError) -> StartError {
@@ -120,6 +144,11 @@ impl Site {
     /// Whether members may be of an earlier release, which does not encrypt.
     pub(super) fn takes_plain(&self) -> bool {
         self.features < feature::ENCRYPTION
+    }
+
+    /// What this server needs of the members that it connects to.
+    pub(super) fn kind(&self) -> u64 {
+        compatibility::needs(&self.fingerprint, self.collations, self.features)
     }
 
     /// Opens the directory of the member, and creates it if necessary.
@@ -196,7 +225,10 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
     let identity = Identity::load(&disk)?.filter(|i| i.member.0 != 0);
     let mut identity = identity.ok_or(StartError::Stranger)?;
     let (group, me) = (identity.group, identity.member);
-    if identity.address != site.address {
+    if let Some(why) = rejoin::renounced(&site.dir, me)? {
+        return Err(StartError::Renounced(why));
+    }
+    if !identity.address.eq_ignore_ascii_case(&site.address) {
         return Err(StartError::Moved(me, identity.address));
     }
     let log_dir = site.log_dir();
@@ -220,8 +252,15 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         seed: seed as u64,
     };
     let reader = DiskReader::new(FileDisk::open(&log_dir), group, me);
-    let joining = !voted(&reader, &found, me);
-    let gcs = Node::new(config, found, Box::new(reader)).map_err(StartError::Engine)?;
+    let abstains = site.role == MemberRole::NonVoter;
+    let joining = !(voted(&reader, &found, me) || abstains && !found.marks.is_empty());
+    let mut gcs = Node::new(config, found, Box::new(reader)).map_err(StartError::Engine)?;
+    if abstains {
+        gcs.abstain();
+    }
+    if let Some(position) = delivered::read(&site.dir) {
+        gcs.recall(position);
+    }
 
     let mut core = Coordinator::new(CoreConfig {
         me,
@@ -234,6 +273,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         features: site.features,
         parameters: site.parameters,
     });
+    core.start_as(site.role);
     if is_beyond_data {
         core.start_beyond_data();
     }
@@ -242,7 +282,8 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         group,
         member: me,
         incarnation: identity.incarnation,
-        kind: kind(&site.fingerprint),
+        kind: site.kind(),
+        fingerprint: site.fingerprint.clone(),
         secrets: site.trust.secrets.clone(),
     };
     let parts = Parts {
@@ -252,6 +293,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         backend,
         log: LogFiles::open(&log_dir, writer).map_err(io("open the group log's directory"))?,
         reread: Reread::new(&log_dir, group, me),
+        recorder: Recorder::start(&site.dir).map_err(io("start a thread"))?,
         address: site.address.clone(),
     };
     Ok(Started {
@@ -292,12 +334,10 @@ pub fn settle(dir: &Path, address: &str) -> Result<(), StartError> {
 pub fn forget(dir: &Path) -> Result<(), StartError> {
     let disk = open(dir)?;
     let failed = |e| StartError::Io("remove the identity".into(), e);
-    if Identity::load(&disk)?.is_some() {
-        disk.remove(egcs::members::IDENTITY_FILE).map_err(failed)?;
-        disk.sync_dir().map_err(failed)?;
-    }
-    if dir.join(RECORD_FILE).exists() {
-        disk.remove(RECORD_FILE).map_err(failed)?;
-    }
+    rejoin::remove(dir, &[egcs::members::IDENTITY_FILE]).map_err(failed)?;
+    disk.sync_dir().map_err(failed)?;
+    rejoin::remove(dir, &[RECORD_FILE, delivered::NAME]).map_err(failed)?;
+    rejoin::remove(dir, &rejoin::FILES).map_err(failed)?;
+    disk.sync_dir().map_err(failed)?;
     empty_log(&dir.join(LOG_DIR)).map(drop)
 }

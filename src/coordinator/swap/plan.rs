@@ -54,7 +54,7 @@ pub fn settings(values: &[Value], members: &[MemberId]) -> Result<Settings, Wron
                     "Give all members the same engine and the same group.",
                 );
             }
-            if matches!(own, Network::Tcp { .. }) && own.is_same_place(network) {
+            if own.advertised().is_some() && own.advertised() == network.advertised() {
                 let message = format!("members {other} and {member} would have the same address");
                 return wrong(message, FOR_MEMBER);
             }
@@ -97,9 +97,7 @@ pub fn network(settings: &Settings, me: MemberId) -> Result<Network, String> {
         && seeds.is_empty()
     {
         for &other in settings.keys().filter(|member| **member != me) {
-            if let Network::Tcp { listen, .. } = of(other)? {
-                seeds.push(listen);
-            }
+            seeds.extend(of(other)?.advertised().cloned());
         }
     }
     Ok(network)

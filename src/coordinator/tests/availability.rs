@@ -39,6 +39,22 @@ fn a_joiner_opens_as_a_voter() {
 }
 
 #[test]
+fn a_member_that_starts_without_a_majority_opens_for_reads_when_it_shows_all_that_it_has() {
+    let mut b = Bench::new(config(0));
+    b.step(Event::HelperReady { helper: 1 });
+    b.gcs(gcs::Event::View(two_voters(0)));
+    b.deliver_other(0, 100);
+    b.ticks(2 * PARAMETERS.quorum_ticks);
+    assert_eq!(b.state(), GroupState::Recovering);
+    b.committed(1);
+    b.ticks(1);
+    assert_eq!(b.state(), GroupState::NoQuorum);
+    b.gcs(gcs::Event::Primary(true));
+    b.gcs(gcs::Event::CaughtUp);
+    assert_eq!(b.state(), GroupState::Online);
+}
+
+#[test]
 fn a_change_of_leader_only_takes_longer() {
     let mut b = Bench::online();
     b.gcs(gcs::Event::Primary(false));

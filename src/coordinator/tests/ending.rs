@@ -75,5 +75,5 @@ fn states_follow_their_table() {
             assert_eq!(end.can_become(next), next == Off, "{end:?} to {next:?}");
         }
     }
-    assert!(std::panic::catch_unwind(|| Recovering.to(NoQuorum)).is_err());
+    assert!(std::panic::catch_unwind(|| Witness.to(Online)).is_err());
 }

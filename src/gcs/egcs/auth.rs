@@ -44,18 +44,12 @@ pub struct Local {
     pub member: MemberId,
     /// This member's incarnation. For a server that has an invitation, when that ends, in seconds since 1970.
     pub incarnation: Incarnation,
-    /// [`super::Config::fingerprint`], hashed by [`kind`].
+    /// What the other end must have; see [`super::kind`].
     pub kind: u64,
+    /// [`super::Config::fingerprint`].
+    pub fingerprint: String,
     /// The group's secret. While the group changes it, others are accepted, too.
     pub secrets: Vec<Secret>,
-}
-
-/// Hash of a fingerprint, which is part of each handshake.
-#[must_use]
-pub fn kind(fingerprint: &str) -> u64 {
-    let hash = blake3::hash(fingerprint.as_bytes());
-    let (first, _) = hash.as_bytes().split_first_chunk().expect("32 bytes");
-    u64::from_le_bytes(*first)
 }
 
 /// Reason why a connection ends.
@@ -96,7 +90,7 @@ impl fmt::Display for AuthError {
             Self::Incarnation => "the other end is a former life of its member",
             Self::Kind => {
                 "the other member is not of this server's kind: all members need the same build of \
-                 the server and the same versions of the collation libraries"
+                 the server and the same versions of the collation libraries that the database uses"
             }
             Self::Secret => "the other end does not know the group's secret",
             Self::Refused => "the other end has another secret",
@@ -362,7 +356,10 @@ impl Handshake {
         // A server that asks to join is not refused here. The reply to its request says what
         // differs.
         let members = hello.from.0 != 0 && me.0 != 0;
-        if members && hello.kind != self.local.kind {
+        if members
+            && hello.kind != self.local.kind
+            && !super::kind::satisfies(&self.local.fingerprint, hello.kind)
+        {
             return Err(AuthError::Kind);
         }
         Ok(())
@@ -529,6 +526,7 @@ fn frame_mac(key: &[u8; 32], header: &FrameHeader, payload: &[impl AsRef<[u8]>])
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gcs::egcs::kind::kind;
 
     fn local(member: u16, incarnation: u32) -> Local {
         Local {
@@ -536,6 +534,7 @@ mod tests {
             member: MemberId(member),
             incarnation: Incarnation(incarnation),
             kind: kind("a build"),
+            fingerprint: String::new(),
             secrets: vec![[3; SECRET_BYTES]],
         }
     }

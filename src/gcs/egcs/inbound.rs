@@ -17,6 +17,9 @@ impl Node {
             up: true,
             ..Peer::default()
         };
+        if self.abstains {
+            self.send(id, &Frame::Abstain);
+        }
         if self.order.is_gone(id) {
             self.send(id, &Frame::Gone);
         } else if self.other_leader() == Some(id) {
@@ -83,6 +86,10 @@ impl Node {
                 }
             }
             Frame::Gone => self.removed(),
+            Frame::Abstain => peer.abstains = true,
+            Frame::Superseded => self.lose_log(format!(
+                "member {from} has met a later incarnation of this member: its files are older than they were"
+            )),
             Frame::Move(address) => {
                 if self.is_leader() {
                     self.move_member(from, address);
@@ -136,7 +143,7 @@ impl Node {
     /// Stops the member. The leader knows that this member had the entry on stable storage.
     fn lost(&mut self, index: u64) {
         let last = self.raft.raft.raft_log.last_index();
-        self.fail(format!(
+        self.lose_log(format!(
             "the group log here ends at entry {last}, but had entry {index} before: it lost \
              entries that it had acknowledged"
         ));

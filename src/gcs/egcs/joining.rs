@@ -1,6 +1,7 @@
 //! Membership changes: servers that join, learners that become voters, and members that are
 //! removed. The log has at most one uncommitted change at a time.
 
+use super::kind;
 use super::log::Member;
 use super::members::{JoinReply, JoinRequest, TOO_OLD};
 use super::node::{Node, RETRY_TICKS};
@@ -118,7 +119,11 @@ impl Node {
         if request.group != self.config.group {
             return refuse("the copy belongs to another group".into());
         }
-        if request.fingerprint != self.config.fingerprint {
+        if !kind::may_join(
+            &self.config.fingerprint,
+            &request.fingerprint,
+            self.collations,
+        ) {
             return refuse(format!(
                 "the server is not of the members' kind: it is \"{}\", they are \"{}\"",
                 request.fingerprint, self.config.fingerprint
@@ -136,13 +141,16 @@ impl Node {
                 request.gid
             ));
         }
-        if let Some(old) = members.values().find(|m| m.address == request.address) {
+        let is_old = |m: &&Member| {
+            m.address.eq_ignore_ascii_case(&request.address) || Some(m.id) == request.replaces
+        };
+        if let Some(old) = members.values().find(is_old) {
             let id = old.id;
             let alive = id == self.config.me || self.peers.get(&id).is_some_and(|p| p.up);
             if alive {
                 return refuse(format!(
                     "member {id} is connected and has the address \"{}\"",
-                    request.address
+                    old.address
                 ));
             }
             // That server lost its identity, and returns as a new member.
@@ -203,6 +211,7 @@ impl Node {
             let progress = self.raft.raft.prs().get(u64::from(m.id.0));
             !m.voter
                 && !self.removals.contains(&m.id)
+                && !self.wants_no_vote(m.id)
                 && progress.is_some_and(|p| {
                     p.state == ProgressState::Replicate
                         && p.matched > 0
@@ -211,6 +220,33 @@ impl Node {
         });
         if let Some(id) = in_step.map(|m| m.id) {
             self.propose_change(&Change::Promote(id));
+        }
+    }
+
+    fn wants_no_vote(&self, id: MemberId) -> bool {
+        self.abstains && id == self.config.me || self.peers.get(&id).is_some_and(|p| p.abstains)
+    }
+
+    /// Takes the vote from a member that wants none, if the voters that remain have a majority here.
+    pub(super) fn demote(&mut self) {
+        if !self.is_leader() {
+            return;
+        }
+        let voters = self.order.members().values().filter(|m| m.voter);
+        let voters: Vec<MemberId> = voters.map(|m| m.id).collect();
+        let Some(&id) = voters.iter().find(|id| self.wants_no_vote(**id)) else {
+            return;
+        };
+        let me = self.config.me;
+        let willing = voters.iter().copied().filter(|id| !self.wants_no_vote(*id));
+        if self.abstains {
+            return self.transfer_to(&willing.collect::<Vec<_>>());
+        }
+        let is_present = |other: &&MemberId| {
+            **other != id && (**other == me || self.peers.get(other).is_some_and(|p| p.up))
+        };
+        if voters.iter().filter(is_present).count() >= raft::majority(voters.len() - 1) {
+            self.propose_change(&Change::Demote(id));
         }
     }
 
@@ -251,7 +287,9 @@ impl Node {
         let raft = &self.raft.raft;
         let in_step = members.iter().filter_map(|id| {
             let progress = raft.prs().get(id.0.into())?;
-            let follows = progress.recent_active && self.peers.get(id)?.up;
+            // `recent_active` is false for a moment after each check of the quorum. Then it must owe no answer.
+            let follows = progress.state == ProgressState::Replicate && self.peers.get(id)?.up;
+            let follows = follows && (progress.recent_active || progress.ins.count() == 0);
             let is_close = progress.matched + IN_STEP_ENTRIES_MAX >= raft.raft_log.committed;
             (follows && is_close).then_some((progress.matched, *id))
         });

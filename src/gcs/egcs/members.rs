@@ -140,6 +140,8 @@ pub struct JoinRequest {
     pub address: String,
     /// Versions and architecture, which must be equal on all members.
     pub fingerprint: String,
+    /// The member that this server was at another address. Earlier releases refuse a request that has one.
+    pub replaces: Option<MemberId>,
 }
 
 /// Part of a refusal's text that says that another copy can join. Release 0.1.0 has the same words.
@@ -170,6 +172,9 @@ impl JoinRequest {
         out.extend_from_slice(&self.gid.0.to_le_bytes());
         put_bytes(&mut out, self.address.as_bytes());
         put_bytes(&mut out, self.fingerprint.as_bytes());
+        if let Some(member) = self.replaces {
+            out.extend_from_slice(&member.0.to_le_bytes());
+        }
         out.into()
     }
 
@@ -182,6 +187,7 @@ impl JoinRequest {
             gid: Gid(f.u64()?),
             address: f.string(ADDRESS_BYTES_MAX)?,
             fingerprint: f.string(TEXT_BYTES_MAX)?,
+            replaces: (f.left() > 0).then(|| f.u16().map(MemberId)).transpose()?,
         };
         f.end()?;
         Ok(request)

@@ -8,6 +8,7 @@ mod inbound;
 mod inspect;
 pub mod invitation;
 mod joining;
+pub mod kind;
 pub mod log;
 pub mod mem_disk;
 pub mod members;

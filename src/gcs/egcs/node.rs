@@ -5,6 +5,7 @@
 
 use super::Config;
 use super::barrier::Barrier;
+use super::kind::ByLibrary;
 use super::log::{Checkpoint, HardState, Record};
 use super::order::Order;
 use super::outbox::{Outbox, Proposals};
@@ -12,7 +13,9 @@ use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use super::store::Store;
 use super::wire::{self, Assembly, Frame};
-use crate::gcs::{Backlog, Chunks, Event, Gcs, Input, MemberInfo, Output, Refused, View};
+use crate::gcs::{
+    Backlog, Chunks, Event, Gcs, Input, Leadership, MemberInfo, Output, Position, Refused, View,
+};
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
     CHANGESET_BYTES_MAX, ELECTION_TICKS, FRAME_PART_BYTES, HEARTBEAT_TICKS, LOG_RECORD_BYTES_MAX,
@@ -101,6 +104,8 @@ pub(super) struct Peer {
     pub told: bool,
     /// Ticks since it was removed from the group.
     pub gone_ticks: usize,
+    /// Whether it wants no vote. It says so before anything else on a connection.
+    pub abstains: bool,
 }
 
 /// One member's engine.
@@ -145,6 +150,10 @@ pub struct Node {
     pub(super) barrier: Option<Barrier>,
     /// Whether this member goes on alone.
     pub(super) abandons: bool,
+    /// Whether this member wants no vote.
+    pub(super) abstains: bool,
+    /// See [`Gcs::require_collations`].
+    pub(super) collations: ByLibrary<bool>,
     /// Ticks since the start.
     pub(super) ticks: usize,
     /// Ticks since the last message of the leader.
@@ -246,6 +255,8 @@ impl Node {
             catching_up: CatchUp::Asking(None),
             barrier: None,
             abandons: false,
+            abstains: false,
+            collations: [true; 2],
             ticks: 0,
             silence: ELECTION_TICKS,
             stalled: 0,
@@ -264,6 +275,19 @@ impl Node {
             node.raft.campaign().map_err(StartError::Raft)?;
         }
         Ok(node)
+    }
+
+    /// Makes this a member without a vote. Must be called before the first input.
+    pub fn abstain(&mut self) {
+        self.abstains = true;
+    }
+
+    /// Tells that an earlier incarnation has delivered this entry. The log alone may not show that it is committed.
+    pub fn recall(&mut self, delivered: Position) {
+        let log = &mut self.raft.raft.raft_log;
+        if delivered.term != 0 && log.match_term(delivered.index, delivered.term) {
+            log.commit_to(delivered.index);
+        }
     }
 
     /// Restarts the coordinator's state from this checkpoint. `order` is at the same position.
@@ -291,6 +315,13 @@ impl Node {
         if self.life == Life::Running {
             self.life = Life::Failed;
             self.emit(Event::Fatal(why.into()));
+        }
+    }
+
+    pub(super) fn lose_log(&mut self, why: String) {
+        if self.life == Life::Running {
+            self.life = Life::Failed;
+            self.emit(Event::LostLog(why));
         }
     }
 
@@ -549,5 +580,27 @@ impl Gcs for Node {
 
     fn leads(&self) -> bool {
         self.is_leader() && self.is_primary()
+    }
+
+    fn require_collations(&mut self, used: ByLibrary<bool>) {
+        self.collations = used;
+    }
+
+    fn leadership(&self) -> Leadership {
+        let leader = self.other_leader().unwrap_or(self.config.me);
+        Leadership {
+            term: self.raft.raft.term,
+            leader: self.is_primary().then_some(leader),
+        }
+    }
+
+    fn delivered(&self) -> Position {
+        if self.abandons {
+            // What is delivered now may never be committed.
+            return Position::default();
+        }
+        let index = self.order.index();
+        let term = self.raft.raft.raft_log.term(index).unwrap_or(0);
+        Position { index, term }
     }
 }

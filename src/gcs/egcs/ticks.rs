@@ -40,6 +40,10 @@ impl Node {
             self.retry_removals();
         }
         self.promote();
+        self.demote();
+        if !self.is_leader() {
+            self.next_transfer = 0;
+        }
     }
 
     /// Tells removed members that they were removed. Most hear it when they send something. But a

@@ -62,6 +62,10 @@ pub enum Frame {
     Gone,
     /// Sent to the leader: the sender is reached at this address from now on.
     Move(String),
+    /// The sender wants no vote.
+    Abstain,
+    /// Sent to a server whose member has had a later incarnation.
+    Superseded,
 }
 
 impl Frame {
@@ -122,6 +126,8 @@ impl Frame {
                 out.extend_from_slice(&member.0.to_le_bytes());
             }
             Self::Gone => out.push(7),
+            Self::Abstain => out.push(9),
+            Self::Superseded => out.push(10),
             Self::Move(address) => {
                 out.push(8);
                 put_bytes(out, address.as_bytes());
@@ -160,6 +166,8 @@ impl Frame {
             6 => Self::Remove(MemberId(f.u16()?)),
             7 => Self::Gone,
             8 => Self::Move(f.string(ADDRESS_BYTES_MAX)?),
+            9 => Self::Abstain,
+            10 => Self::Superseded,
             _ => return Err(CodecError::Value),
         };
         f.end()?;

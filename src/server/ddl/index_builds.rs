@@ -9,6 +9,7 @@
 
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
+use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::imsg::index_builds::BuildError;
 use crate::imsg::members::MemberRow;
@@ -24,10 +25,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A connection that is lost for a shorter time is made again.
 const AWAY: Duration = Duration::from_secs(5);
 
+/// The other members that have data.
 pub(super) fn others() -> Vec<MemberRow> {
     let me = MemberId(control().member.load(Ordering::Relaxed) as u16);
     let mut members = control().members.get();
-    members.retain(|m| m.id != me);
+    members.retain(|m| m.id != me && m.role != MemberRole::Witness);
     members
 }
 

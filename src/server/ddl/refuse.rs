@@ -10,7 +10,7 @@ pub mod server_wide;
 
 pub use explain::is_explained_only;
 
-use super::{index_builds, libraries, maintenance, reindex, remove_member};
+use super::{index_builds, libraries, maintenance, reindex, remove_member, set_leader};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::transaction;
@@ -163,8 +163,11 @@ fn utility(
     if let Some(database) = is_option(statement, c"abandon", c"replication") {
         return super::abandon(database, top_level).map(|()| None);
     }
-    if let Some((database, number)) = removes_member(statement) {
+    if let Some((database, number)) = names_member(statement, c"remove", c"member") {
         return remove_member::remove(database, number, top_level).map(|()| None);
+    }
+    if let Some((database, number)) = names_member(statement, c"set", c"leader") {
+        return set_leader::set(database, number, top_level).map(|()| None);
     }
     if let Some((database, values)) = sets_gcs(statement) {
         return super::set_gcs::set(database, &values, top_level).map(|()| None);
@@ -349,12 +352,16 @@ fn sets_gcs<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, Vec<Value>)> {
     Some((database, values))
 }
 
-/// Returns the database and the number of ALTER DATABASE ... REMOVE MEMBER NUMBER n, which PostgreSQL
-/// parses as two options.
-fn removes_member<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, i32)> {
+/// Returns the database and the number of ALTER DATABASE ... REMOVE MEMBER NUMBER n or SET LEADER NUMBER n,
+/// which are parsed as two options.
+fn names_member<'a>(
+    statement: *mut sys::Node,
+    verb: &CStr,
+    noun: &CStr,
+) -> Option<(&'a CStr, i32)> {
     let alter = altered_database(statement)?;
     let mut options = nodes(alter.options);
-    if !reads(options.next()?, c"remove", c"member") {
+    if !reads(options.next()?, verb, noun) {
         return None;
     }
     // SAFETY: see `reads`; the statement names a database.

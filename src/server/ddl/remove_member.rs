@@ -21,16 +21,23 @@ fn member(number: i32) -> Option<MemberRow> {
     members.find(|m| i32::from(m.id.0) == number)
 }
 
+/// The member that a statement names.
+pub(super) fn named(number: i32) -> Result<MemberRow> {
+    member(number).ok_or_else(|| {
+        PgError::new(
+            "42704",
+            format!("the replication group has no member {number}"),
+        )
+        .hint("pg_stat_replication_members lists the members.")
+    })
+}
+
 /// Removes a member, and returns when the group has done it.
 pub fn remove(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     privileged("remove a member from")?;
     not_in_block(top_level, c"ALTER DATABASE ... REMOVE MEMBER")?;
     replicated(name)?;
-    let Some(found) = member(number) else {
-        let message = format!("the replication group has no member {number}");
-        let hint = "pg_stat_replication_members lists the members.";
-        return Err(PgError::new("42704", message).hint(hint));
-    };
+    let found = named(number)?;
     if found.connected {
         let message = format!("member {number} is running");
         let hint = "Run ALTER DATABASE ... STOP REPLICATION on that member.";

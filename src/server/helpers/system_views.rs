@@ -7,11 +7,12 @@
 use crate::capture::message;
 use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
-use crate::pg::guard::{self, Result};
+use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
 use std::ffi::{CStr, CString, c_char, c_int};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 type Edata = *mut *mut sys::ErrorData;
@@ -28,10 +29,18 @@ unsafe extern "C" {
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 1;
+/// The same for the process of [`serve_postgres`].
+pub const FOR_POSTGRES: u32 = u32::MAX - 6;
+/// OID of database `postgres`, which initdb and pg_upgrade keep.
+const POSTGRES: u32 = 5;
 
 /// Ticks before the process is started again, because it may have failed. They double each time.
 const PAUSE_TICKS: u32 = 50;
 const PAUSE_TICKS_MAX: u32 = 36_000;
+
+/// These are created only when all members have the function's code. Until then they hold up no schema change.
+const HEALTH_VIEW: &CStr = c"pg_stat_replication_health";
+const HEALTH_FUNCTION: &str = "pg_stat_get_replication_health";
 
 /// A view in `pg_catalog`.
 struct View {
@@ -40,7 +49,11 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 5] = [
+const VIEWS: [View; 6] = [
+    View {
+        name: HEALTH_VIEW,
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_health AS SELECT * FROM pg_catalog.pg_stat_get_replication_health()",
+    },
     View {
         name: c"pg_stat_replication_group",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_group AS SELECT * FROM pg_catalog.pg_stat_get_replication_group()",
@@ -70,7 +83,12 @@ struct Function {
     rest: &'static str,
 }
 
-const FUNCTIONS: [Function; 6] = [
+const FUNCTIONS: [Function; 7] = [
+    Function {
+        name: HEALTH_FUNCTION,
+        arguments: "",
+        rest: "RETURNS TABLE (member_id int4, state text, is_leader bool, leader_priority int4, term int8, elections int8, lag_seconds float8, round_trip_seconds float8, flush_seconds float8) STABLE PARALLEL RESTRICTED ROWS 3",
+    },
     Function {
         name: "pg_stat_get_replication_group",
         arguments: "",
@@ -104,9 +122,12 @@ const FUNCTIONS: [Function; 6] = [
 ];
 
 /// The functions that the database of this session lacks.
-fn missing_functions() -> Result<Vec<&'static Function>> {
+fn missing_functions(with_health: bool) -> Result<Vec<&'static Function>> {
     let mut missing = Vec::new();
-    for function in &FUNCTIONS {
+    for function in FUNCTIONS
+        .iter()
+        .filter(|f| with_health || f.name != HEALTH_FUNCTION)
+    {
         let found = format!("SELECT to_regproc('pg_catalog.{}')::text", function.name);
         if query::first(&found)?.is_none() {
             missing.push(function);
@@ -117,11 +138,15 @@ fn missing_functions() -> Result<Vec<&'static Function>> {
 
 /// Creates the functions that the database of this session lacks.
 pub fn create_functions() -> Result<()> {
+    add_functions(true)
+}
+
+fn add_functions(with_health: bool) -> Result<()> {
     for Function {
         name,
         arguments,
         rest,
-    } in missing_functions()?
+    } in missing_functions(with_health)?
     {
         let create = format!(
             "CREATE FUNCTION pg_catalog.{name}({arguments}) {rest} LANGUAGE internal AS '{name}'"
@@ -218,10 +243,12 @@ impl View {
 
 /// Creates missing functions and views, and lets everybody read all of these views, in one transaction. Before that, other members
 /// get the OIDs of indexes, because an index there may have the OID of a new view.
-fn create(missing: &[(&View, bool)]) -> Result<()> {
+fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
     transaction::begin()?;
-    tell_index_oids()?;
-    create_functions()?;
+    if shmem::server().lacks_views.load(Ordering::SeqCst) == 1 {
+        tell_index_oids()?;
+    }
+    add_functions(with_health)?;
     for (view, exists) in missing {
         if !exists {
             query::system(view.create)?;
@@ -234,9 +261,12 @@ fn create(missing: &[(&View, bool)]) -> Result<()> {
 
 /// The views that the database of this process lacks, or that not everybody can read, each with whether it exists.
 /// Must be called outside of transactions.
-fn missing() -> Result<Vec<(&'static View, bool)>> {
+fn missing(with_health: bool) -> Result<Vec<(&'static View, bool)>> {
     let mut missing = Vec::new();
-    for view in &VIEWS {
+    for view in VIEWS
+        .iter()
+        .filter(|view| with_health || view.name != HEALTH_VIEW)
+    {
         let (exists, is_readable) = view.found()?;
         if !is_readable {
             missing.push((view, exists));
@@ -246,9 +276,9 @@ fn missing() -> Result<Vec<(&'static View, bool)>> {
 }
 
 /// Must be called outside of transactions.
-fn lacks_functions() -> Result<bool> {
+fn lacks_functions(with_health: bool) -> Result<bool> {
     transaction::begin()?;
-    let missing = missing_functions()?;
+    let missing = missing_functions(with_health)?;
     transaction::commit()?;
     Ok(!missing.is_empty())
 }
@@ -260,9 +290,13 @@ pub fn settled() {
 
 /// Looks for missing views. Called by the first helper when it begins.
 pub fn look() -> Result<()> {
-    let lacks = !missing()?.is_empty() || lacks_functions()?;
+    let lacks = |with_health| {
+        Ok::<_, PgError>(!missing(with_health)?.is_empty() || lacks_functions(with_health)?)
+    };
     let flag = &shmem::server().lacks_views;
-    flag.store(lacks.into(), Ordering::SeqCst);
+    flag.store(lacks(false)?.into(), Ordering::SeqCst);
+    let flag = &shmem::server().lacks_health_view;
+    flag.store(lacks(true)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_initial_privileges;
     flag.store(lacks_privileges()?.into(), Ordering::SeqCst);
     Ok(())
@@ -283,11 +317,7 @@ impl Maker {
         if self.wait > 0 || !is_due() {
             return;
         }
-        // SAFETY: the coordinator may register workers.
-        let started = guard::call(false, |out, e| unsafe {
-            pgr_shim_start_view_maker(NUMBER, out, e)
-        });
-        match started {
+        match start(NUMBER) {
             Ok(true) => {
                 self.pause = (self.pause * 2).clamp(PAUSE_TICKS, PAUSE_TICKS_MAX);
                 self.wait = self.pause;
@@ -303,12 +333,44 @@ impl Maker {
     }
 }
 
+/// Starts a process. Returns false if no slot is free.
+fn start(number: u32) -> Result<bool> {
+    // SAFETY: the coordinator may register workers.
+    guard::call(false, |out, e| unsafe {
+        pgr_shim_start_view_maker(number, out, e)
+    })
+}
+
+/// Gives database `postgres` the functions, in the background. Administrators ask there while the replicated one is closed.
+/// A server that initdb of this release has made has them.
+pub fn serve_postgres() -> Result<()> {
+    let folder = Path::new(shmem::DATA_DIR).join(format!("base/{POSTGRES}"));
+    if control().database.load(Ordering::SeqCst) != POSTGRES && folder.exists() {
+        start(FOR_POSTGRES)?;
+    }
+    Ok(())
+}
+
+/// Main function of that process.
+pub fn main_for_postgres() -> Result<()> {
+    guard::install_panic_hook();
+    rebuild::connect(POSTGRES)?;
+    transaction::begin()?;
+    create_functions()?;
+    transaction::commit()
+}
+
 fn is_due() -> bool {
     let (control, server) = (control(), shmem::server());
     (server.lacks_views.load(Ordering::SeqCst) == 1
-        || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1)
+        || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
+        || server.lacks_health_view.load(Ordering::SeqCst) == 1 && all_have_health())
         && control.runs_subscriptions.load(Ordering::SeqCst) == 1
         && control.features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
+}
+
+fn all_have_health() -> bool {
+    control().features.load(Ordering::Relaxed) >= u32::from(feature::HEALTH)
 }
 
 /// Main function of the process.
@@ -321,13 +383,16 @@ pub fn main() -> Result<()> {
     }
     rebuild::connect(database)?;
     scope::complete_upgrade();
+    let with_health = all_have_health();
     loop {
         // Another member can have created them, even while this one tries.
-        let missing = missing()?;
-        if missing.is_empty() && !lacks_functions()? {
+        let missing = missing(with_health)?;
+        if missing.is_empty() && !lacks_functions(with_health)? {
             break;
         }
-        let Err(error) = create(&missing) else { break };
+        let Err(error) = create(&missing, with_health) else {
+            break;
+        };
         // Any other error is reported, and the coordinator starts this process again.
         if !error.sqlstate().starts_with("40") {
             return Err(error);
@@ -335,6 +400,9 @@ pub fn main() -> Result<()> {
         transaction::abort()?;
     }
     settled();
+    if with_health {
+        shmem::server().lacks_health_view.store(0, Ordering::SeqCst);
+    }
     if lacks_privileges()? {
         transaction::begin()?;
         query::system(&record_privileges())?;

@@ -102,7 +102,7 @@ impl MemoryGroup {
             }
             Event::Removed => app.removed = true,
             Event::Abandoned => app.abandoned = true,
-            Event::Fatal(why) => app.fatal = Some(why),
+            Event::Fatal(why) | Event::LostLog(why) => app.fatal = Some(why),
         }
     }
 }

@@ -130,6 +130,7 @@ fn ask_to_join(c: &mut MemoryGroup, at: MemberId, nonce: u64) {
     use crate::gcs::egcs::members::JoinRequest;
     let gid = c.servers[&at].app.seq;
     let bytes = JoinRequest {
+        replaces: None,
         group: super::memory_group::GROUP,
         nonce: nonce.into(),
         gid: Gid(gid),

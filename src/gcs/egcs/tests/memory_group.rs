@@ -449,6 +449,7 @@ impl MemoryGroup {
         gid: Gid,
     ) -> Result<MemberId, JoinReply> {
         let request = JoinRequest {
+            replaces: None,
             group: GROUP,
             nonce,
             gid,

@@ -166,7 +166,7 @@ proptest! {
 
     #[test]
     fn joins_come_back(m in member(), text in ".{0,100}") {
-        let request = JoinRequest { group: GroupId(1), nonce: m.nonce, gid: m.gid, address: m.address.clone(), fingerprint: text.clone() };
+        let request = JoinRequest { replaces: None, group: GroupId(1), nonce: m.nonce, gid: m.gid, address: m.address.clone(), fingerprint: text.clone() };
         prop_assert_eq!(JoinRequest::decode(request.encode()), Ok(request));
         for reply in [
             JoinReply::Accepted { member: m.id, members: vec![m.clone()] },

@@ -1,0 +1,358 @@
+//! What members tell each other of their health, and who should lead.
+//!
+//! These frames go beside the total order, so that a member is heard whose disk or majority is gone. Nothing that
+//! members must agree on depends on them. Earlier releases drop them.
+//!
+//! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later releases may append more.
+
+mod lag;
+#[cfg(test)]
+mod tests;
+
+use crate::gcs::Leadership;
+use crate::gcs::egcs::kind::ByLibrary;
+use crate::group_state::{GroupState, MemberRole};
+use crate::ids::{Gid, MemberId};
+use bytes::{Buf, BufMut, Bytes};
+use lag::History;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// No frame of an engine or of a transfer begins with this byte.
+const FIRST_BYTE: u8 = 0xC1;
+/// Time between two frames to a member, unless there is news.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// What a member has said counts for so long.
+const VALIDITY: Duration = Duration::from_secs(3);
+/// A member that is further behind gets no leadership for its priority.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// A time of this member's monotonic clock.
+pub type Time = Duration;
+
+/// Whether a frame of a connection has vitals.
+#[must_use]
+pub fn is_frame(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&FIRST_BYTE)
+}
+
+/// What a member says of itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Vitals {
+    /// Its state, as its clients see it.
+    pub state: GroupState,
+    /// What it is meant to be.
+    pub role: MemberRole,
+    /// Its `replication_leader_priority`.
+    pub priority: u16,
+    /// The term of its engine.
+    pub term: u64,
+    /// New leaders that it has seen in this incarnation.
+    pub elections: u64,
+    /// Last GID that it has got.
+    pub ordered: Gid,
+    /// Last GID that it shows.
+    pub committed: Gid,
+    /// Time that a flush of its group log takes.
+    pub flush: Option<Duration>,
+    /// Its [versions](crate::gcs::egcs::kind::versions) of the collation libraries.
+    pub collations: ByLibrary<u16>,
+}
+
+impl Vitals {
+    /// Whether the member can do all that a leader does.
+    fn is_fit(&self) -> bool {
+        self.state == GroupState::Online && self.role == MemberRole::Voter
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Frame {
+    vitals: Vitals,
+    /// The member that an administrator wants as the leader after this term.
+    wish: Option<MemberId>,
+    /// The sender's clock.
+    sent: Time,
+    /// `sent` of the receiver's last frame, plus the time for which the sender has had that.
+    echo: Option<Time>,
+}
+
+impl Frame {
+    fn encode(&self) -> Bytes {
+        let v = &self.vitals;
+        let micros = |time: Option<Duration>| time.map_or(u64::MAX, |time| time.as_micros() as u64);
+        let mut out = vec![FIRST_BYTE, v.state as u8, v.role as u8];
+        out.put_u16_le(v.priority);
+        for word in [
+            v.term,
+            v.elections,
+            v.ordered.0,
+            v.committed.0,
+            micros(v.flush),
+        ] {
+            out.put_u64_le(word);
+        }
+        v.collations
+            .into_iter()
+            .for_each(|version| out.put_u16_le(version));
+        out.put_u16_le(self.wish.map_or(0, |member| member.0));
+        out.put_u64_le(micros(Some(self.sent)));
+        out.put_u64_le(micros(self.echo));
+        out.into()
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<Frame> {
+        let time = |micros| (micros != u64::MAX).then(|| Duration::from_micros(micros));
+        bytes.try_get_u8().ok()?;
+        Some(Frame {
+            vitals: Vitals {
+                state: GroupState::from_u32(bytes.try_get_u8().ok()?.into())?,
+                role: MemberRole::from_u8(bytes.try_get_u8().ok()?)?,
+                priority: bytes.try_get_u16_le().ok()?,
+                term: bytes.try_get_u64_le().ok()?,
+                elections: bytes.try_get_u64_le().ok()?,
+                ordered: Gid(bytes.try_get_u64_le().ok()?),
+                committed: Gid(bytes.try_get_u64_le().ok()?),
+                flush: time(bytes.try_get_u64_le().ok()?),
+                collations: [bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?],
+            },
+            wish: Some(MemberId(bytes.try_get_u16_le().ok()?)).filter(|member| member.0 != 0),
+            sent: time(bytes.try_get_u64_le().ok()?)?,
+            echo: time(bytes.try_get_u64_le().ok()?),
+        })
+    }
+}
+
+/// The last frame of another member.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    frame: Frame,
+    at: Time,
+    round_trip: Option<Duration>,
+    lag: Duration,
+}
+
+/// The health of a member, as this one knows it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Health {
+    /// `None` if it is silent, or of an earlier release.
+    pub vitals: Option<Vitals>,
+    /// The age of the oldest transaction that it does not show. `None` for a member without data.
+    pub lag: Option<Duration>,
+    /// The time of a frame to it and back.
+    pub round_trip: Option<Duration>,
+}
+
+/// This member's knowledge of the health of all.
+#[derive(Debug)]
+pub struct Monitor {
+    me: MemberId,
+    own: Vitals,
+    /// The last leader, with its term.
+    led: Option<Leadership>,
+    wish: Option<(MemberId, Time)>,
+    heard: BTreeMap<MemberId, Heard>,
+    told: BTreeMap<MemberId, Time>,
+    history: History,
+}
+
+impl Monitor {
+    /// Begins an incarnation.
+    #[must_use]
+    pub fn new(me: MemberId) -> Monitor {
+        Monitor {
+            me,
+            own: Vitals::default(),
+            led: None,
+            wish: None,
+            heard: BTreeMap::new(),
+            told: BTreeMap::new(),
+            history: History::default(),
+        }
+    }
+
+    /// Records who leads. Returns the leader if it is a new one.
+    pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
+        if leadership.term != self.own.term {
+            (self.own.term, self.wish) = (leadership.term, None);
+        }
+        let leader = leadership.leader.filter(|_| self.led != Some(leadership))?;
+        self.own.elections += u64::from(self.led.replace(leadership).is_some());
+        Some(leader)
+    }
+
+    /// Asks for another leader, for a while.
+    pub fn wish(&mut self, leader: MemberId, now: Time) {
+        self.wish = Some((leader, now));
+        self.told.clear();
+    }
+
+    /// Records this member's vitals, except for term and elections. Returns the frames that are due for the `connected` members.
+    pub fn tick(
+        &mut self,
+        own: Vitals,
+        connected: &[MemberId],
+        now: Time,
+    ) -> Vec<(MemberId, Bytes)> {
+        if (own.state, own.priority) != (self.own.state, self.own.priority) {
+            self.told.clear();
+        }
+        self.own = Vitals {
+            term: self.own.term,
+            elections: self.own.elections,
+            ..own
+        };
+        self.history.ordered(own.ordered, now);
+        self.wish.take_if(|(_, since)| now - *since > VALIDITY);
+        self.told
+            .retain(|id, at| connected.contains(id) && now - *at < INTERVAL);
+        let due = connected.iter().filter(|id| !self.told.contains_key(id));
+        let frames: Vec<_> = due
+            .map(|id| (*id, self.frame_for(*id, now).encode()))
+            .collect();
+        self.told.extend(frames.iter().map(|(id, _)| (*id, now)));
+        frames
+    }
+
+    fn frame_for(&self, id: MemberId, now: Time) -> Frame {
+        Frame {
+            vitals: self.own,
+            wish: self.wish.map(|(leader, _)| leader),
+            sent: now,
+            echo: self
+                .recent(id, now)
+                .map(|heard| heard.frame.sent + (now - heard.at)),
+        }
+    }
+
+    /// Handles a frame of another member. One that can't be read is dropped.
+    pub fn frame(&mut self, from: MemberId, bytes: Bytes, now: Time) {
+        let Some(frame) = Frame::decode(bytes) else {
+            return;
+        };
+        self.history.ordered(frame.vitals.ordered, now);
+        // The echo may be of another life of this machine, with another clock.
+        let round_trip = frame.echo.and_then(|echo| now.checked_sub(echo));
+        let heard = Heard {
+            frame,
+            at: now,
+            round_trip: round_trip.filter(|time| *time < VALIDITY * 10),
+            lag: self.history.lag(frame.vitals.committed, now),
+        };
+        self.heard.insert(from, heard);
+    }
+
+    /// Forgets the servers that are no members.
+    pub fn retain(&mut self, is_member: impl Fn(MemberId) -> bool) {
+        self.heard.retain(|id, _| is_member(*id));
+    }
+
+    fn recent(&self, id: MemberId, now: Time) -> Option<&Heard> {
+        self.heard
+            .get(&id)
+            .filter(|heard| now - heard.at < VALIDITY)
+    }
+
+    /// What a member has last said that it is meant to be.
+    #[must_use]
+    pub fn role(&self, id: MemberId) -> MemberRole {
+        match self.heard.get(&id) {
+            Some(heard) => heard.frame.vitals.role,
+            None if id == self.me => self.own.role,
+            None => MemberRole::Voter,
+        }
+    }
+
+    /// The collation libraries of which a member with data has last had another version than this one.
+    #[must_use]
+    pub fn differing_collations(&self) -> ByLibrary<bool> {
+        [0, 1].map(|i| {
+            let mut versions = self
+                .heard
+                .values()
+                .map(|heard| heard.frame.vitals.collations[i]);
+            versions.any(|version| version != 0 && version != self.own.collations[i])
+        })
+    }
+
+    /// The health of a member that has `reported` this GID in the total order.
+    #[must_use]
+    pub fn health(&self, id: MemberId, reported: Gid, is_connected: bool, now: Time) -> Health {
+        let said = self
+            .heard
+            .get(&id)
+            .map(|heard| heard.frame.vitals.committed);
+        let (vitals, lag, round_trip) = match self.recent(id, now).filter(|_| is_connected) {
+            _ if id == self.me => (
+                Some(self.own),
+                self.history.lag(self.own.committed, now),
+                None,
+            ),
+            Some(heard) => (Some(heard.frame.vitals), heard.lag, heard.round_trip),
+            None => (
+                None,
+                self.history
+                    .lag(reported.max(said.unwrap_or_default()), now),
+                None,
+            ),
+        };
+        let lag = (self.role(id) != MemberRole::Witness).then_some(lag);
+        Health {
+            vitals,
+            lag,
+            round_trip,
+        }
+    }
+
+    /// Those of the connected `voters` that should lead in place of this member; none if it should go on.
+    #[must_use]
+    pub fn successors(&self, voters: &[MemberId], is_stopping: bool, now: Time) -> Vec<MemberId> {
+        let heard = voters
+            .iter()
+            .filter_map(|id| Some((*id, self.recent(*id, now)?)));
+        let mut fit: Vec<_> = heard
+            .filter(|(_, heard)| heard.frame.vitals.is_fit())
+            .collect();
+        // A leader that is only catching up will be fit soon.
+        let is_unfit = matches!(
+            self.own.state,
+            GroupState::Stalled | GroupState::Failed | GroupState::Witness
+        );
+        if !is_stopping && !is_unfit {
+            let wished = self
+                .wishes(now)
+                .find(|wish| fit.iter().any(|(id, _)| id == wish));
+            if let Some(wished) = wished {
+                return vec![wished];
+            }
+            fit.retain(|(_, heard)| {
+                heard.frame.vitals.priority > self.own.priority && heard.lag < LAG_MAX
+            });
+        }
+        let Some(best) = fit
+            .iter()
+            .map(|(_, heard)| heard.frame.vitals.priority)
+            .max()
+        else {
+            return if is_stopping {
+                voters.to_vec()
+            } else {
+                Vec::new()
+            };
+        };
+        fit.retain(|(_, heard)| heard.frame.vitals.priority == best);
+        fit.into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// The leaders that administrators have asked for in this term.
+    fn wishes(&self, now: Time) -> impl Iterator<Item = MemberId> {
+        let others = self
+            .heard
+            .keys()
+            .filter_map(move |id| self.recent(*id, now));
+        let others = others.filter(|heard| heard.frame.vitals.term == self.own.term);
+        let own = self.wish.map(|(leader, _)| leader);
+        own.into_iter()
+            .chain(others.filter_map(|heard| heard.frame.wish))
+    }
+}

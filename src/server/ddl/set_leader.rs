@@ -1,0 +1,79 @@
+//! `ALTER DATABASE ... SET LEADER NUMBER n`: the leader hands over to that member.
+
+use super::{not_in_block, privileged, remove_member, replicated};
+use crate::group_state::GroupState;
+use crate::imsg::members::MemberRow;
+use crate::imsg::message::ToCoordinator;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{latch, sys};
+use crate::process::channel::{self, control};
+use std::ffi::CStr;
+use std::time::{Duration, Instant};
+
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait for the member to be in step and elected.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Longest wait for its vitals, which follow a change of its state or settings by a moment.
+const NEWS_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Why a member can't lead, or would not stay the leader.
+fn obstacle(member: &MemberRow) -> Option<PgError> {
+    let cannot = |detail: String| {
+        PgError::new(
+            "55000",
+            format!("member {} can't lead its replication group", member.id),
+        )
+        .detail(detail)
+    };
+    if member.role_name() != "voter" {
+        return Some(cannot(format!("Its role is \"{}\".", member.role_name())));
+    }
+    let health = &control().health;
+    let own = health.of(member.id);
+    match own.state {
+        Some(GroupState::Online) => {}
+        Some(state) => return Some(cannot(format!("Its state is \"{}\".", state.name()))),
+        None => {
+            return Some(cannot(
+                "It is not connected, or of an earlier release.".into(),
+            ));
+        }
+    }
+    let members = control().members.get();
+    let voters = members.iter().filter(|m| m.voter).map(|m| health.of(m.id));
+    let preferred = voters
+        .filter(|m| m.state == Some(GroupState::Online))
+        .find(|m| m.priority > own.priority)?;
+    let error = cannot(format!("Member {} has a higher priority.", preferred.id));
+    Some(error.hint("Change \"replication_leader_priority\" on one of the two."))
+}
+
+/// Returns when the member leads.
+pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
+    privileged("move the leader of")?;
+    not_in_block(top_level, c"ALTER DATABASE ... SET LEADER")?;
+    replicated(name)?;
+    channel::attach(false);
+    let begun = Instant::now();
+    loop {
+        let member = remove_member::named(number)?;
+        match obstacle(&member) {
+            Some(error) if begun.elapsed() > NEWS_PATIENCE => return Err(error),
+            Some(_) => {}
+            None if control().health.of(member.id).is_leader => return Ok(()),
+            None => drop(channel::request(ToCoordinator::SetLeader {
+                member: member.id,
+            })),
+        }
+        if begun.elapsed() > PATIENCE {
+            let message = format!("member {number} has not become the leader in time");
+            let hint =
+                "pg_stat_replication_health shows the leader, and how far each member is behind.";
+            return Err(PgError::new("55000", message).hint(hint));
+        }
+        latch::sleep_interruptible(
+            Some(RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+        )?;
+    }
+}
