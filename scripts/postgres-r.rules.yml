@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} does not answer, or belongs to no group"}
       - alert: PostgresRNoWrites
-        expr: postgres_r_state{state=~"no_quorum|failed"} == 1
+        expr: postgres_r_state{state=~"no_quorum|stalled|failed"} == 1
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} takes no writes: it is {{ $labels.state }}"}
@@ -27,6 +27,20 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not reach member {{ $labels.member_id }}"}
+      - alert: PostgresRLag
+        expr: postgres_r_member_lag_seconds > 60 and postgres_r_member_is_self == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} is more than a minute behind"}
+      - alert: PostgresRElections
+        expr: increase(postgres_r_member_elections_total[10m]) > 5 and postgres_r_member_is_self == 1
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has seen more than 5 elections in 10 minutes"}
+      - alert: PostgresRSlowDisk
+        expr: postgres_r_member_flush_seconds > 0.1 and postgres_r_member_is_self == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} takes more than 100 ms to flush the group log"}
       - alert: PostgresRTriggerErrors
         expr: increase(postgres_r_trigger_errors_total[10m]) > 0
         labels: {severity: warning}

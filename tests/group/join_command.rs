@@ -1,13 +1,13 @@
-//! `pgr join --from` makes a member, or says what is wrong, and early.
+//! `pgr join --from` and `pgr witness` make a member, or say what is wrong, and early.
 
-use crate::pgr_command::pgr;
-use crate::support::{TestGroup, group};
+use crate::pgr_command::{contains, pgr};
+use crate::support::{PATIENCE, TestGroup, group};
 use postgres_r::local_group::Server;
-use postgres_r::local_group::server::StopMode;
+use postgres_r::local_group::server::{StopMode, wait_for};
 use std::fs;
 
-/// Makes the group's next server from member 1. The group stops that server at its end.
-fn add(group: &mut TestGroup, more: &[&str]) -> (bool, String) {
+/// Runs a command that makes the group's next server from member 1. The group stops that server at its end.
+pub fn add(group: &mut TestGroup, command: &str, more: &[&str]) -> (bool, String) {
     let (source, number) = (group.servers[0].clone(), group.servers.len() + 1);
     let name = format!("m{number}");
     let server = Server {
@@ -22,7 +22,7 @@ fn add(group: &mut TestGroup, more: &[&str]) -> (bool, String) {
         group.group_address(&server),
         server.port.to_string(),
     );
-    let mut arguments = vec!["join", "--from", &from];
+    let mut arguments = vec![command, "--from", &from];
     for usual in [["-D", &name], ["--listen", &listen], ["--port", &port]] {
         if !more.contains(&usual[0]) {
             arguments.extend(usual);
@@ -44,21 +44,22 @@ fn a_join_ends_with_the_cause() {
         (["--listen", &format!("127.0.0.1:{port}")], "in use"),
         (
             ["--listen", &format!("0.0.0.0:{}", port + 5)],
-            "an address that they reach",
+            "--advertise",
         ),
+        (["--advertise", "db-b"], "has no port"),
         (["--port", &port.to_string()], "--port"),
         (["-D", "m1"], "not empty"),
     ] {
-        let (succeeded, text) = add(&mut group, &arguments);
+        let (succeeded, text) = add(&mut group, "join", &arguments);
         assert!(
             !succeeded && text.contains(cause) && !text.contains("copying"),
             "{arguments:?}: {text}"
         );
     }
-    let (succeeded, text) = add(&mut group, &["-c", "shared_buffers = plenty"]);
+    let (succeeded, text) = add(&mut group, "join", &["-c", "shared_buffers = plenty"]);
     assert!(!succeeded && text.contains("plenty"), "{text}");
     fs::write(group.dir.join("secret"), "short").expect("write");
-    let (succeeded, text) = add(&mut group, &[]);
+    let (succeeded, text) = add(&mut group, "join", &[]);
     assert!(!succeeded && text.contains("secret"), "{text}");
 }
 
@@ -84,7 +85,7 @@ fn a_source_may_keep_its_configuration_elsewhere() {
     source.run("starting", "pg_ctl", &start).expect("start");
     group.await_online(1);
 
-    let (succeeded, text) = add(&mut group, &[]);
+    let (succeeded, text) = add(&mut group, "join", &[]);
     assert!(
         succeeded && text.contains("drift apart: other") && text.contains("(100%)"),
         "{text}"
@@ -103,4 +104,54 @@ fn a_source_may_keep_its_configuration_elsewhere() {
     let log = fs::read_to_string(&copy.log).expect("a log");
     assert!(!log.contains("FATAL"), "{log}");
     group.assert_identical();
+}
+
+#[test]
+fn a_witness_votes_and_a_far_member_does_not() {
+    let mut group = group("join-roles", 2, "CREATE TABLE t (id int4 PRIMARY KEY)");
+    let (succeeded, text) = add(&mut group, "witness", &[]);
+    assert!(succeeded, "{text}");
+    group.execute(1, "ALTER SYSTEM SET replication_leader_priority = 7");
+    let [listen, advertise] =
+        ["0.0.0.0", "127.0.0.4"].map(|host| format!("{host}:{}", group.port + 5));
+    let (succeeded, text) = add(
+        &mut group,
+        "join",
+        &["--no-vote", "--listen", &listen, "--advertise", &advertise],
+    );
+    assert!(succeeded, "{text}");
+    let is_default = "SELECT (setting = boot_val)::int4::int8 FROM pg_settings WHERE name = 'replication_leader_priority'";
+    group.await_value(&group.servers[3], is_default, 1);
+
+    let url = group.servers[0].url("app");
+    let (succeeded, text) = pgr(&group, &["leader", &url, "2"], &[]);
+    assert!(succeeded, "{text}");
+    let wanted = format!(
+        r#"{{"leader": 2, "members": [{{"member_id": 3, "role": "witness", "state": "witness"}}, {{"role": "non_voter", "address": "{advertise}"}}]}}"#
+    );
+    let status = || pgr(&group, &["status", "--json", &url], &[]);
+    let is_shown =
+        |(succeeded, json): (bool, String)| succeeded && contains(&group, &json, &wanted);
+    wait_for(PATIENCE, || is_shown(status()).then_some(()))
+        .unwrap_or_else(|| panic!("{}", status().1));
+    let all = format!(
+        "host=127.0.0.1,127.0.0.1,127.0.0.1 port={},{},{} user=postgres",
+        group.port,
+        group.port + 1,
+        group.port + 3
+    );
+    let (succeeded, text) = pgr(&group, &["verify", &all], &[]);
+    assert!(succeeded && text.contains("3 members"), "{text}");
+
+    group.servers[1].kill().expect("kill");
+    let write = || {
+        group.servers[0]
+            .execute(
+                "app",
+                "writing",
+                "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING",
+            )
+            .ok()
+    };
+    wait_for(PATIENCE, write).expect("the witness makes a majority");
 }

@@ -60,10 +60,19 @@ pub fn run(command: Command) -> Result<ExitCode> {
             from,
             listen,
             server,
+            no_vote,
         } => match from.zip(listen) {
-            Some((from, listen)) => new_member::join(&request(from, dir.dir, listen, server))?,
+            Some((from, listen)) => {
+                new_member::join(&request(from, dir.dir, listen, server), !no_vote)?
+            }
             None => drop(LocalGroup::open(&dir.dir)?.join(&mut progress())?),
         },
+        Command::Witness {
+            dir,
+            from,
+            listen,
+            server,
+        } => new_member::witness(&request(from, dir, listen, server))?,
         Command::Status {
             dir,
             connection,
@@ -80,6 +89,9 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Leave { connection } => alter(&connection, "STOP REPLICATION")?,
         Command::Remove { connection, member } => {
             alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
+        }
+        Command::Leader { connection, member } => {
+            alter(&connection, &format!("SET LEADER NUMBER {member}"))?;
         }
         Command::Verify {
             dir,
@@ -160,6 +172,7 @@ fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Re
         from,
         data,
         listen,
+        advertise: server.advertise,
         port: server.port,
         config: server.config,
     }

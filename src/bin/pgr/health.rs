@@ -89,7 +89,9 @@ impl Member {
     fn ask(&mut self, path: &str) -> libpq::Result<Option<Response>> {
         Ok(match path {
             "/" | "/writable" => self.is("state = 'online'")?,
-            "/readable" => self.is("state IN ('online', 'read_only', 'no_quorum', 'standby')")?,
+            "/readable" => {
+                self.is("state IN ('online', 'read_only', 'no_quorum', 'stalled', 'standby')")?
+            }
             "/in-step" => self.is(&format!(
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
             ))?,

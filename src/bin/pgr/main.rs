@@ -66,6 +66,23 @@ enum Command {
         listen: Option<String>,
         #[command(flatten)]
         server: NewServer,
+        /// The new member has no vote, and never slows a commit
+        #[arg(long, requires = "from")]
+        no_vote: bool,
+    },
+    /// Start a member that votes and keeps the group's log, but has no data
+    Witness {
+        /// Data directory of the new server
+        #[arg(short = 'D')]
+        dir: PathBuf,
+        /// Connection to a member, as a superuser
+        #[arg(long)]
+        from: String,
+        /// Address of the new server for other members, as HOST:PORT
+        #[arg(long)]
+        listen: String,
+        #[command(flatten)]
+        server: NewServer,
     },
     /// Show the state of every member; exit 1 if one is stuck or can't be reached
     Status {
@@ -87,6 +104,13 @@ enum Command {
     /// Remove a member that won't come back
     Remove {
         /// Connection to another member
+        connection: String,
+        /// Number of the member, as `pgr status` shows it
+        member: u16,
+    },
+    /// Make a member the leader
+    Leader {
+        /// Connection to any member
         connection: String,
         /// Number of the member, as `pgr status` shows it
         member: u16,
@@ -163,6 +187,9 @@ struct Dir {
 
 #[derive(clap::Args)]
 struct NewServer {
+    /// Address at which other members reach the new server, as HOST:PORT, if it is not that of --listen
+    #[arg(long, requires = "from")]
+    advertise: Option<String>,
     /// Port of the new server for clients; by default that of the member at --from
     #[arg(long, requires = "from")]
     port: Option<u16>,

@@ -24,7 +24,7 @@ pub fn reach(connection: &str) -> Result<Members> {
     let group = group
         .ok_or_else(|| LocalGroupError::new("looking for the members", failures.join("; ")))?;
     let mut members = Members::default();
-    for member in &group.members {
+    for member in group.members.iter().filter(|m| m.role != "witness") {
         let server = (found.remove(&member.id)).map_or_else(|| look(&named[0], member), Ok);
         let client = server.and_then(|server| {
             Connection::open(&server.with("dbname", &group.database)).map_err(|e| e.to_string())

@@ -1,5 +1,6 @@
 //! The statistics of a member in the text format of Prometheus.
 
+use super::report::members_source;
 use postgres_r::group_state::GroupState;
 use postgres_r::local_group::libpq::{Connection, Result};
 use std::fmt::Write as _;
@@ -34,6 +35,13 @@ const MEMBER: &[Metric] = &[
     ("connected", "connected", "Whether the member is connected."),
     ("last_committed_gid", "last_committed_gid", "The position up to which the member shows all transactions."),
     ("flushed_gid", "flushed_gid", "The position up to which the member's WAL is on disk."),
+    ("is_leader", "is_leader", "Whether the member leads."),
+    ("leader_priority", "leader_priority", "The member's replication_leader_priority."),
+    ("term", "term", "The term of the leader that the member knows."),
+    ("elections_total", "elections", "Elections that the member has seen."),
+    ("lag_seconds", "lag_seconds", "How far the member is behind."),
+    ("round_trip_seconds", "round_trip_seconds", "Time of a message to the member and back."),
+    ("flush_seconds", "flush_seconds", "Time that the member takes to flush the group log."),
 ];
 
 #[rustfmt::skip]
@@ -55,10 +63,7 @@ const ROLE: Metric = ("role", "1", "The member's role.");
 /// All metrics, or `None` for a server without a group. They come from functions, because the views are in the
 /// replicated database, which may be closed.
 pub fn collect(server: &mut Connection) -> Result<Option<String>> {
-    let (group, members) = (
-        "pg_stat_get_replication_group()",
-        "pg_stat_get_replication_members()",
-    );
+    let (group, members) = ("pg_stat_get_replication_group()", members_source(server)?);
     let states = format!(
         "unnest('{{{}}}'::text[]) possible",
         GroupState::ALL.map(GroupState::name).join(",")
@@ -80,13 +85,20 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
         &[STATE],
     )?;
     let prefix = "postgres_r_member";
-    text += &family(server, prefix, members, &[id, address], MEMBER)?;
+    text += &family(server, prefix, &members, &[id, address], MEMBER)?;
     text += &family(
         server,
         prefix,
-        members,
+        &members,
         &[id, address, ("role", "role")],
         &[ROLE],
+    )?;
+    text += &family(
+        server,
+        prefix,
+        &format!("{members}, {states}"),
+        &[id, address, state],
+        &[STATE],
     )?;
     let (conflicts, relation) = (
         "pg_stat_get_replication_conflicts()",

@@ -3,6 +3,9 @@
 use super::connect::NO_GROUP;
 use postgres_r::local_group::libpq::{self, Connection, Row};
 
+/// A member counts as stuck if it is further behind than this.
+const LAG_SECONDS_MAX: f64 = 60.0;
+
 /// A group, as one member knows it.
 pub struct Report {
     pub group: String,
@@ -21,10 +24,33 @@ pub struct Member {
     pub role: String,
     pub is_connected: bool,
     pub last_committed_gid: Option<u64>,
+    pub state: Option<String>,
+    pub is_leader: Option<bool>,
+    pub leader_priority: Option<i32>,
+    pub term: Option<u64>,
+    pub elections: Option<u64>,
+    pub lag_seconds: Option<f64>,
+    pub round_trip_seconds: Option<f64>,
+    pub flush_seconds: Option<f64>,
+}
+
+/// Text after FROM with a row for each member. With a server of an earlier release, the columns of health are NULL.
+pub fn members_source(server: &mut Connection) -> libpq::Result<String> {
+    let exists = "SELECT to_regproc('pg_stat_get_replication_health') IS NOT NULL";
+    let health = if server.query_one(exists)?.is_true(0) {
+        "pg_stat_get_replication_health() h"
+    } else {
+        "jsonb_to_recordset('[]') h(member_id int4, state text, is_leader bool, leader_priority int4, term int8, elections int8,
+            lag_seconds float8, round_trip_seconds float8, flush_seconds float8)"
+    };
+    Ok(format!(
+        "pg_stat_get_replication_members() m LEFT JOIN {health} USING (member_id)"
+    ))
 }
 
 impl Member {
-    const COLUMNS: &str = "member_id, address, role, connected, last_committed_gid";
+    const COLUMNS: &str = "member_id, address, role, connected, last_committed_gid, state, is_leader, leader_priority, term,
+        elections, lag_seconds, round_trip_seconds, flush_seconds";
 
     fn of(row: &Row) -> Member {
         Member {
@@ -33,15 +59,35 @@ impl Member {
             role: row.text(2).into(),
             is_connected: row.is_true(3),
             last_committed_gid: row.number(4),
+            state: row.get(5).map(Into::into),
+            is_leader: row.get(6).map(|_| row.is_true(6)),
+            leader_priority: row.number(7),
+            term: row.number(8),
+            elections: row.number(9),
+            lag_seconds: row.number(10),
+            round_trip_seconds: row.number(11),
+            flush_seconds: row.number(12),
         }
     }
 
-    fn problem(&self) -> Option<&'static str> {
+    fn problem(&self) -> Option<String> {
         if !self.is_connected {
-            return Some("is not connected");
+            return Some("is not connected".into());
         }
-        (self.role == "learner").then_some("has not finished joining")
+        // A member that is online may be known as `recovering` for a moment more. A long recovery shows as lag.
+        if let Some(state @ ("stalled" | "failed" | "no_quorum")) = self.state.as_deref() {
+            return Some(format!("is {state}"));
+        }
+        if self.role == "learner" {
+            return Some("has not finished joining".into());
+        }
+        let lag = self.lag_seconds.filter(|lag| *lag > LAG_SECONDS_MAX)?;
+        Some(format!("is {lag:.0} s behind"))
     }
+}
+
+fn is_sound(state: &str) -> bool {
+    matches!(state, "online" | "witness")
 }
 
 impl Report {
@@ -57,10 +103,8 @@ impl Report {
         let Some(row) = server.query_opt(sql)? else {
             return Ok(None);
         };
-        let columns = Member::COLUMNS;
-        let members = server.query(&format!(
-            "SELECT {columns} FROM pg_stat_get_replication_members() ORDER BY 1"
-        ))?;
+        let (columns, source) = (Member::COLUMNS, members_source(server)?);
+        let members = server.query(&format!("SELECT {columns} FROM {source} ORDER BY 1"))?;
         Ok(Some(Report {
             group: row.text(0).into(),
             database: row.text(1).into(),
@@ -71,12 +115,21 @@ impl Report {
         }))
     }
 
+    /// The row of the member that was asked.
+    pub fn own(&self) -> Option<&Member> {
+        self.members.iter().find(|m| m.id == self.member_id)
+    }
+
+    pub fn leader(&self) -> Option<&Member> {
+        self.members.iter().find(|m| m.is_leader == Some(true))
+    }
+
     /// What needs attention, in a sentence each.
     pub fn problems(&self) -> Vec<String> {
         let (me, state) = (self.member_id, &self.state);
         let own = match &self.failure {
             Some(failure) => Some(format!("member {me} is {state}: {failure}")),
-            None => (state != "online").then(|| format!("member {me} is {state}")),
+            None => (!is_sound(state)).then(|| format!("member {me} is {state}")),
         };
         let is_told = own.is_some();
         let others = (self.members.iter())
@@ -87,8 +140,11 @@ impl Report {
 
     /// One sentence about the group.
     pub fn summary(&self) -> String {
+        let leader = (self.leader()).map_or("no leader is known".into(), |m| {
+            format!("the leader is member {}", m.id)
+        });
         format!(
-            "group {}, database {}, as member {} knows it",
+            "group {}, database {}, as member {} knows it: {leader}",
             self.group, self.database, self.member_id
         )
     }
@@ -101,7 +157,14 @@ impl Report {
             "role",
             "connected",
             "state",
+            "leader",
+            "priority",
+            "term",
+            "elections",
             "committed",
+            "lag",
+            "round trip",
+            "flush",
         ];
         let row = |m: &Member| {
             let own_state = (m.id == self.member_id).then_some(&self.state);
@@ -110,8 +173,15 @@ impl Report {
                 m.address.clone(),
                 m.role.clone(),
                 cell(Some(yes_or_no(m.is_connected))),
-                cell(own_state),
+                cell(own_state.or(m.state.as_ref())),
+                cell(m.is_leader.map(yes_or_no)),
+                cell(m.leader_priority),
+                cell(m.term),
+                cell(m.elections),
                 cell(m.last_committed_gid),
+                time_cell(m.lag_seconds),
+                time_cell(m.round_trip_seconds),
+                time_cell(m.flush_seconds),
             ]
         };
         let rows = self.members.iter().map(row);
@@ -122,11 +192,18 @@ impl Report {
     }
 }
 
-fn yes_or_no(value: bool) -> &'static str {
+pub fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
 /// A value in a table, or a dash for an unknown one.
-fn cell(value: Option<impl ToString>) -> String {
+pub fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
+pub fn time_cell(seconds: Option<f64>) -> String {
+    cell(seconds.map(|seconds| match seconds {
+        ..1.0 => format!("{:.1} ms", seconds * 1000.0),
+        _ => format!("{seconds:.1} s"),
+    }))
 }

@@ -2,7 +2,7 @@
 
 use super::connect::connect;
 use super::json::Json;
-use super::report::{Member, Report};
+use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use postgres_r::local_group::status::{GroupState, group_state};
 use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server};
 use std::collections::BTreeSet;
@@ -19,10 +19,11 @@ pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
                 ("member_id", Json::plain(Some(m.id))),
                 ("address", Json::string(&*m.address)),
                 ("connected", Json::plain(Some(m.is_connected))),
-                ("role", Json::string(&*m.role)),
+                ("state", Json::string(m.state.as_deref())),
                 ("last_committed_gid", Json::plain(m.last_committed_gid)),
+                ("round_trip_seconds", Json::plain(m.round_trip_seconds)),
             ];
-            Json::object(fields)
+            Json::object(fields.into_iter().chain(health_fields(m)))
         };
         let group = Json::object([
             ("group", Json::string(&*report.group)),
@@ -30,6 +31,7 @@ pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
             ("member_id", Json::plain(Some(report.member_id))),
             ("state", Json::string(&*report.state)),
             ("failure", Json::string(report.failure.as_deref())),
+            ("leader", Json::plain(report.leader().map(|m| m.id))),
             (
                 "problems",
                 Json::array(problems.iter().map(|p| Json::string(&**p))),
@@ -44,6 +46,18 @@ pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!problems.is_empty())))
 }
 
+fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
+    [
+        ("role", Json::string(&*m.role)),
+        ("is_leader", Json::plain(m.is_leader)),
+        ("leader_priority", Json::plain(m.leader_priority)),
+        ("term", Json::plain(m.term)),
+        ("elections", Json::plain(m.elections)),
+        ("lag_seconds", Json::plain(m.lag_seconds)),
+        ("flush_seconds", Json::plain(m.flush_seconds)),
+    ]
+}
+
 /// A server of a local group, with its answers or the state that stands for them.
 struct Local<'a> {
     server: &'a Server,
@@ -51,7 +65,7 @@ struct Local<'a> {
 }
 
 impl Local<'_> {
-    const HEADINGS: [&'static str; 11] = [
+    const HEADINGS: [&'static str; 16] = [
         "member",
         "port",
         "state",
@@ -63,6 +77,11 @@ impl Local<'_> {
         "applied",
         "conflicts",
         "errors",
+        "leader",
+        "elections",
+        "lag",
+        "round trip",
+        "flush",
     ];
 
     fn ask(server: &Server) -> Local<'_> {
@@ -77,15 +96,21 @@ impl Local<'_> {
         Local { server, said }
     }
 
+    /// The longest round trip to another member.
+    fn round_trip(report: &Report) -> Option<f64> {
+        (report.members.iter().filter_map(|m| m.round_trip_seconds)).reduce(f64::max)
+    }
+
     fn cells(&self) -> Vec<String> {
         let mut cells = vec![self.server.number.to_string(), self.server.port.to_string()];
-        let (_, g) = match &self.said {
+        let (report, g) = match &self.said {
             Ok(said) => said,
             Err(state) => {
                 cells.push(state.clone());
                 return cells;
             }
         };
+        let own = report.own();
         cells.extend([
             g.state.clone(),
             g.last_committed_gid.to_string(),
@@ -96,6 +121,11 @@ impl Local<'_> {
             g.applied.to_string(),
             (g.certification_failures + g.local_victims).to_string(),
             g.helper_errors.to_string(),
+            cell(own.and_then(|m| m.is_leader).map(yes_or_no)),
+            cell(own.and_then(|m| m.elections)),
+            time_cell(own.and_then(|m| m.lag_seconds)),
+            time_cell(Self::round_trip(report)),
+            time_cell(own.and_then(|m| m.flush_seconds)),
         ]);
         cells
     }
@@ -110,7 +140,7 @@ impl Local<'_> {
             ("port", Json::plain(Some(self.server.port))),
             ("state", Json::string(&**state)),
         ];
-        if let Ok((_, g)) = &self.said {
+        if let Ok((report, g)) = &self.said {
             let numbers = [
                 ("member_id", g.member.into()),
                 ("last_committed_gid", g.last_committed_gid),
@@ -128,6 +158,8 @@ impl Local<'_> {
             fields.push(("database", Json::string(&*g.database)));
             fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
             fields.push(("failure", Json::string(g.failure.as_deref())));
+            fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
+            fields.extend(report.own().into_iter().flat_map(health_fields));
         }
         Json::object(fields)
     }

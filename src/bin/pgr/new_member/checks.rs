@@ -33,6 +33,13 @@ impl Plan {
         let listen = Address::parse(request.listen.trim()).map_err(during(&step))?;
         // It stays bound, so that a port for clients that is the same is noticed.
         let _bound = TcpListener::bind(listen.to_string()).map_err(during(&step))?;
+        let advertise = request
+            .advertise
+            .as_deref()
+            .map(|text| Address::parse(text.trim()));
+        let advertise = advertise
+            .transpose()
+            .map_err(during("checking --advertise"))?;
         let mut source = Source::connect(&request.from)?;
         let seeds: Vec<String> = source
             .report
@@ -40,7 +47,7 @@ impl Plan {
             .iter()
             .map(|m| m.address.clone())
             .collect();
-        check_announced(&listen, &seeds)?;
+        check_announced(advertise.as_ref().unwrap_or(&listen), &seeds)?;
 
         let port = match request.port {
             Some(0) => {
@@ -70,13 +77,15 @@ impl Plan {
                 ));
             }
         }
+        let advertise =
+            advertise.map_or_else(String::new, |address| format!(";advertise={address}"));
         let plan = Plan {
             log: check_folder(&data)?,
             data,
             port,
             client_hosts,
             gcs: format!(
-                "egcs:listen={listen};seeds={};secret={}",
+                "egcs:listen={listen}{advertise};seeds={};secret={}",
                 seeds.join(","),
                 source.secret
             ),
@@ -116,7 +125,7 @@ fn check_announced(address: &Address, seeds: &[String]) -> Result<()> {
         .is_ok_and(|ip: IpAddr| ip.is_loopback())
         || address.host == "localhost";
     if is_wildcard(&address.host) || is_own_only && seeds.all(|seed| !is_loopback(&seed.host)) {
-        let why = "other members can't reach this machine there; give --listen an address that they reach";
+        let why = "other members can't reach this machine there; name its address with --advertise HOST:PORT";
         return Err(LocalGroupError::new(format!("checking {address}"), why));
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! A new member that begins as a base backup.
 
 use super::checks::Plan;
-use super::configuration;
+use super::configuration::{self, Setting};
 use super::{Request, during, server};
 use crate::commands::progress;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -12,14 +12,27 @@ use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
+/// Settings that say what one member is to its group, with their defaults.
+const OWN_SETTINGS: &str = "SELECT name, boot_val FROM pg_settings WHERE name IN ('replication_member_role', 'replication_leader_priority')";
+
 const OTHER_DATABASES: &str = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database, pg_stat_get_replication_group()
     WHERE NOT datistemplate AND datname NOT IN ('postgres', database)";
 
 /// Copies a member, configures and starts the copy, and waits until it is in step.
-pub fn join(request: &Request) -> Result<()> {
+pub fn join(request: &Request, votes: bool) -> Result<()> {
     let (plan, mut source) = Plan::make(request)?;
     let mut say = progress();
     let outside_files = configuration::outside_files(&mut source)?;
+    let mut settings = plan.settings();
+    let defaults = source.query(OWN_SETTINGS)?;
+    settings.extend(
+        defaults
+            .iter()
+            .map(|row| Setting::new(row.text(0), row.text(1))),
+    );
+    if !votes {
+        settings.push(Setting::new("replication_member_role", "non_voter"));
+    }
     let others = source.value(OTHER_DATABASES)?;
     if !others.is_empty() {
         say(&format!(
@@ -35,7 +48,7 @@ pub fn join(request: &Request) -> Result<()> {
         ));
         configuration::write(&plan.data, name, content)?;
     }
-    configuration::configure(&plan.data, &plan.settings(), &request.config)?;
+    configuration::configure(&plan.data, &settings, &request.config)?;
     say(&format!(
         "starting the server, with listen_addresses = '{}' and port {}",
         plan.client_hosts.join(","),
@@ -43,7 +56,13 @@ pub fn join(request: &Request) -> Result<()> {
     ));
     server::control(&plan, "start")?;
     say("joining the group");
-    server::await_state(&plan, &source.conninfo, &source.report.database, &mut say)?;
+    server::await_state(
+        &plan,
+        &source.conninfo,
+        &source.report.database,
+        "online",
+        &mut say,
+    )?;
     say(&format!(
         "the new member is in step; its log is {}",
         plan.log.display()

@@ -1,12 +1,14 @@
-//! `pgr join --from`: a new server for a group on any machines.
+//! `pgr join --from` and `pgr witness`: a new server for a group on any machines.
 
 mod checks;
 mod configuration;
 mod join;
 mod server;
 mod source;
+mod witness;
 
 pub use join::join;
+pub use witness::witness;
 
 use postgres_r::local_group::LocalGroupError;
 use std::fmt::Display;
@@ -18,6 +20,7 @@ pub struct Request {
     pub from: String,
     pub data: PathBuf,
     pub listen: String,
+    pub advertise: Option<String>,
     pub port: Option<u16>,
     /// More lines for postgresql.conf.
     pub config: Vec<String>,

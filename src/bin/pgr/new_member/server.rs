@@ -93,6 +93,7 @@ pub fn await_state(
     plan: &Plan,
     user: &Conninfo,
     database: &str,
+    wanted: &str,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
     let entrances = entrances(plan, user)?;
@@ -102,7 +103,7 @@ pub fn await_state(
         session.execute(STATE).ok().map(|()| session)
     };
     let outcome = match (entrances.iter().find_map(open), entrances.first()) {
-        (Some(mut session), _) => watch(&mut session, say),
+        (Some(mut session), _) => watch(&mut session, wanted, say),
         (None, Some(entrance)) => knock(&entrance.clone().with("dbname", database)),
         (None, None) => Err("the server listens for no clients".into()),
     };
@@ -117,7 +118,11 @@ pub fn await_state(
 
 const STATE: &str = "SELECT state, failure, last_committed_gid, last_ordered_gid FROM pg_stat_get_replication_group()";
 
-fn watch(session: &mut Connection, say: &mut dyn FnMut(&str)) -> std::result::Result<(), String> {
+fn watch(
+    session: &mut Connection,
+    wanted: &str,
+    say: &mut dyn FnMut(&str),
+) -> std::result::Result<(), String> {
     let (mut said, mut said_at) = (String::new(), Instant::now());
     loop {
         let row = session.query_opt(STATE).map_err(|e| e.to_string())?;
@@ -126,7 +131,7 @@ fn watch(session: &mut Connection, say: &mut dyn FnMut(&str)) -> std::result::Re
             .get(1)
             .map_or_else(String::new, |failure| format!(": {failure}"));
         let now = match row.text(0) {
-            "online" => return Ok(()),
+            state if state == wanted => return Ok(()),
             "failed" => return Err(format!("the server has failed{failure}")),
             state => format!(
                 "the server is {state}, at GID {} of {}{failure}",
