@@ -1,20 +1,10 @@
 //! A member that can't take part says so, and comes back by itself when the cause is gone.
 
-use crate::support::{PATIENCE, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::status::{self, GroupState};
+use crate::support::{PATIENCE, await_state, group};
+use postgres_r::local_group::server::StopMode;
 use std::net::TcpListener;
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
-
-fn await_state(server: &Server, wanted: &str) -> GroupState {
-    let state = wait_for(PATIENCE, || {
-        let state = status::group_state(server).ok()?;
-        (state.state == wanted).then_some(state)
-    });
-    state.unwrap_or_else(|| panic!("member {} is not {wanted}", server.number))
-}
 
 #[test]
 fn a_member_that_has_failed_tries_again() {
@@ -47,5 +37,29 @@ fn a_copy_says_that_nobody_takes_it_in_and_goes_on_asking() {
     );
     first.start(PATIENCE).expect("start");
     await_state(&copy, "online");
+    group.assert_identical();
+}
+
+#[test]
+fn a_copy_that_nobody_reaches_says_so_and_joins_with_another_address() {
+    let mut group = group("undialled", 1, TABLE);
+    let copy = group.prepare_join(&mut |_| {}).expect("a base backup");
+    let port = group.port + 7;
+    let advertise = format!("advertise=127.0.0.9:{port};");
+    group.edit_gcs(&copy, "listen=", &format!("{advertise}listen="));
+    copy.configure("replication_join_timeout = 1s\n")
+        .expect("configure");
+    copy.start(PATIENCE).expect("start");
+    let failure = await_state(&copy, "failed").failure.expect("a reason");
+    assert!(
+        failure.starts_with(&format!(
+            "no member has reached this server at 127.0.0.9:{port}"
+        )),
+        "{failure}"
+    );
+    copy.stop(StopMode::Fast).expect("stop");
+    group.edit_gcs(&copy, &advertise, "");
+    copy.start(PATIENCE).expect("start");
+    assert_eq!(await_state(&copy, "online").members, 2);
     group.assert_identical();
 }

@@ -296,6 +296,23 @@ impl TestGroup {
     }
 }
 
+/// Waits until a server has this state.
+#[allow(dead_code)] // Not every suite uses it.
+pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
+    let state = postgres_r::local_group::server::wait_for(PATIENCE, || {
+        status::group_state(server)
+            .ok()
+            .filter(|state| state.state == wanted)
+    });
+    state.unwrap_or_else(|| {
+        panic!(
+            "member {} is not {wanted}:\n{}",
+            server.number,
+            server.log_tail(30)
+        )
+    })
+}
+
 /// Checks all B-trees of tables in `public`, entry for entry against the heap and from the root; how many.
 /// The database has amcheck.
 pub fn check_trees(server: &Server) -> i64 {
@@ -395,6 +412,20 @@ impl TestGroup {
         std::fs::rename(&aside, &state).expect("rename");
         std::fs::write(&configuration, configured).expect("write");
         self.start(number);
+    }
+
+    /// Changes the `replication_gcs` of a server for its next start.
+    #[allow(dead_code)] // Not every suite uses it.
+    pub fn edit_gcs(&self, server: &Server, from: &str, to: &str) {
+        let text = std::fs::read_to_string(server.data.join("postgresql.conf")).expect("read");
+        let line = text
+            .lines()
+            .rfind(|line| line.starts_with("replication_gcs"))
+            .expect("a setting");
+        assert!(line.contains(from), "{line}");
+        server
+            .configure(&format!("{}\n", line.replacen(from, to, 1)))
+            .expect("configure");
     }
 
     /// Starts a member and waits only until the server accepts connections.

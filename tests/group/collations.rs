@@ -1,0 +1,80 @@
+//! Another version of a collation library keeps a member out only while the database uses that library.
+
+use crate::support::{PATIENCE, TestGroup, assert_refused, await_state, group};
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::process::Command;
+
+/// Stands in for the libraries of a later operating system.
+const NEWER: &str = r#"#include <string.h>
+#include <unicode/ucol.h>
+const char *gnu_get_libc_version(void) { return "9.99"; }
+void ucol_getVersion(const UCollator *collator, UVersionInfo version) { memset(version, 99, sizeof(UVersionInfo)); }
+"#;
+
+fn restart_with_newer_libraries(group: &TestGroup, number: usize) {
+    let (source, library) = (group.dir.join("newer.c"), group.dir.join("newer.so"));
+    std::fs::write(&source, NEWER).expect("write");
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o"])
+        .args([&library, &source])
+        .status();
+    assert!(compiled.expect("cc").success());
+    let server = group.member(number).expect("member");
+    server.stop(StopMode::Fast).expect("stop");
+    let mut start = server.program("pg_ctl");
+    start
+        .env("LD_PRELOAD", library)
+        .args(["start", "-s", "-D"])
+        .arg(&server.data)
+        .arg("-l")
+        .arg(&server.log);
+    assert!(start.status().expect("pg_ctl").success());
+}
+
+fn await_survey(group: &TestGroup, numbers: &[usize], providers: &str) {
+    for number in numbers {
+        let file = group.servers[number - 1].data.join("pg_group.collations");
+        let is_done = || {
+            std::fs::read_to_string(&file)
+                .ok()
+                .filter(|text| text == providers)
+        };
+        wait_for(PATIENCE, is_done).expect("a survey");
+    }
+}
+
+#[test]
+fn only_a_library_in_use_must_have_the_same_version() {
+    let group = group(
+        "collations",
+        3,
+        "CREATE TABLE t (id int4 PRIMARY KEY, v text)",
+    );
+    await_survey(&group, &[1, 2, 3], "");
+    restart_with_newer_libraries(&group, 3);
+    group.await_online(3);
+    group.execute(3, "INSERT INTO t VALUES (1, 'a')");
+    let heard = "SELECT count(*) FROM pg_stat_replication_health WHERE state = 'online'";
+    group.await_value(&group.servers[0], heard, 3);
+    for sql in [
+        r#"CREATE INDEX ON t (v COLLATE "en-x-icu")"#,
+        "ALTER TABLE t ADD w text COLLATE unicode",
+        r#"ALTER TABLE t ADD CHECK (v COLLATE "de-x-icu" < 'z')"#,
+    ] {
+        assert_refused(&mut group.client(1), sql);
+    }
+    group.execute(1, "CREATE INDEX ON t (v COLLATE pg_c_utf8)");
+
+    group.servers[2].stop(StopMode::Fast).expect("stop");
+    group.start(3);
+    let sql = r#"CREATE INDEX sorted ON t (v COLLATE "en-x-icu")"#;
+    wait_for(PATIENCE, || group.client(1).batch_execute(sql).ok()).expect("equal versions");
+    await_survey(&group, &[1, 2, 3], "i");
+    restart_with_newer_libraries(&group, 3);
+    await_state(&group.servers[2], "no_quorum");
+    assert!(
+        group.servers[2].log_tail(50).contains("collation"),
+        "{}",
+        group.servers[2].log_tail(50)
+    );
+}

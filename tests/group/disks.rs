@@ -1,0 +1,107 @@
+//! A member whose disk is full or stands still says so, ends its commits, and goes on afterwards.
+
+use crate::health::Health;
+use crate::support::{TestGroup, await_state, group};
+use postgres::error::SqlState;
+use postgres_r::local_group::server::StopMode;
+use std::process::Command;
+
+const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
+
+/// A file system of its own under the data directory of member 1, which leads.
+struct Disk<'a>(&'a TestGroup);
+
+impl<'a> Disk<'a> {
+    fn run(&self, script: &str) -> bool {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", script])
+            .env("DATA", &self.0.servers[0].data);
+        shell
+            .current_dir(&self.0.dir)
+            .output()
+            .is_ok_and(|output| output.status.success())
+    }
+
+    fn mount(group: &'a TestGroup) -> Option<Disk<'a>> {
+        let disk = Disk(group);
+        if !disk.run(
+            "mkdir disk; truncate -s 300M image; mkfs.ext4 -q -m 0 image; mount -o loop image disk",
+        ) {
+            eprintln!("skipped: no loop device");
+            return None;
+        }
+        group.servers[0].stop(StopMode::Fast).expect("stop");
+        assert!(disk.run(r#"cp -a "$DATA" disk/data; mount --bind disk/data "$DATA""#));
+        group.start(1);
+        group.execute(1, "ALTER DATABASE app SET LEADER NUMBER 1");
+        Some(disk)
+    }
+}
+
+impl Drop for Disk<'_> {
+    fn drop(&mut self) {
+        self.run("mountpoint -q disk; fsfreeze -u disk");
+        let _ = self.0.servers[0].kill();
+        self.run(r#"mountpoint -q disk; umount -l "$DATA" || true; umount -l disk"#);
+    }
+}
+
+fn assert_is_survived(name: &str, fault: &str, repair: &str) {
+    let group = group(name, 3, TABLES);
+    let Some(disk) = Disk::mount(&group) else {
+        return;
+    };
+    let health = Health::of(&group, 1);
+    let mut client = group.client_with(1, "replication_commit_timeout", "'200ms'");
+    // The next row then needs no new page.
+    client
+        .batch_execute("INSERT INTO t VALUES (1)")
+        .expect("insert");
+    assert_eq!(health.get("/writable").0, 200);
+    assert!(disk.run(fault));
+
+    let failure = await_state(&group.servers[0], "stalled").failure;
+    assert!(failure.expect("a reason").contains("disk"));
+    assert_eq!(
+        (health.get("/writable").0, health.get("/readable").0),
+        (503, 200)
+    );
+    let setting = group.client(1).query_one("SHOW transaction_read_only", &[]);
+    assert_eq!(setting.expect("show").get::<_, &str>(0), "on");
+    let error = client
+        .batch_execute("INSERT INTO t VALUES (2)")
+        .expect_err("no disk");
+    assert_eq!(
+        error.code(),
+        Some(&SqlState::READ_ONLY_SQL_TRANSACTION),
+        "{error:?}"
+    );
+    let has_stepped_down =
+        "SELECT count(*) FROM pg_stat_replication_health WHERE member_id <> 1 AND is_leader";
+    group.await_value(&group.servers[1], has_stepped_down, 1);
+    group.execute(2, "INSERT INTO t VALUES (3)");
+
+    assert!(disk.run(repair));
+    await_state(&group.servers[0], "online");
+    client
+        .batch_execute("INSERT INTO t VALUES (4)")
+        .expect("insert");
+    for server in &group.servers {
+        group.await_value(server, "SELECT sum(id) FROM t", 1 + 3 + 4);
+    }
+}
+
+#[test]
+fn a_full_disk() {
+    assert_is_survived(
+        "full-disk",
+        "cat /dev/zero >disk/fill || sync -f disk",
+        "rm disk/fill",
+    );
+}
+
+#[test]
+fn a_disk_that_stands_still() {
+    assert_is_survived("frozen-disk", "fsfreeze -f disk", "fsfreeze -u disk");
+}
