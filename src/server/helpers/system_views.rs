@@ -245,9 +245,7 @@ impl View {
 /// get the OIDs of indexes, because an index there may have the OID of a new view.
 fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
     transaction::begin()?;
-    if shmem::server().lacks_views.load(Ordering::SeqCst) == 1 {
-        tell_index_oids()?;
-    }
+    tell_index_oids()?;
     add_functions(with_health)?;
     for (view, exists) in missing {
         if !exists {
