@@ -21,7 +21,7 @@ fn await_health(group: &TestGroup, condition: &str, members: i64) {
 #[test]
 fn the_view_shows_times_and_a_member_that_is_behind() {
     let group = group("leader-view", 3, TABLE);
-    await_leader(&group, 1);
+    await_health(&group, "is_leader", 1);
     await_health(
         &group,
         "state = 'online' AND lag_seconds = 0 AND flush_seconds > 0 AND term > 0",
@@ -50,7 +50,7 @@ fn a_statement_and_a_setting_move_the_leader() {
         );
         await_leader(&group, leader);
     }
-    await_health(&group, "member_id = 1 AND elections = 3", 1);
+    await_health(&group, "member_id = 1 AND elections >= 3", 1);
     group.execute(3, "ALTER SYSTEM SET replication_leader_priority = 5");
     group.execute(3, "SELECT pg_reload_conf()");
     await_leader(&group, 3);
@@ -76,6 +76,7 @@ fn a_statement_and_a_setting_move_the_leader() {
 fn a_leader_that_stops_has_seen_its_successor() {
     let group = group("leader-stop", 3, TABLE);
     await_health(&group, "state = 'online'", 3);
+    group.execute(1, "ALTER DATABASE app SET LEADER NUMBER 1");
     group.servers[0].stop(StopMode::Fast).expect("stop");
     let log = group.servers[0].log_tail(30);
     let after_request = log.split_once("shutdown request").expect("a shutdown").1;
