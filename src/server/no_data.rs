@@ -4,10 +4,10 @@
 
 use crate::group_file::replace;
 use crate::group_state::MemberRole;
+use crate::new_copy::files::found;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 
 const NAME: &str = "pg_group.no_data";
@@ -17,15 +17,9 @@ pub fn set(has_no_data: bool) -> Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
     let done = match has_no_data {
         true => replace(data_dir, NAME, &[]),
-        false => fs::remove_file(data_dir.join(NAME)),
+        false => found(fs::remove_file(data_dir.join(NAME))).map(drop),
     };
-    match done {
-        Err(e) if has_no_data || e.kind() != ErrorKind::NotFound => Err(PgError::new(
-            "58030",
-            format!("could not change file \"{NAME}\": {e}"),
-        )),
-        _ => Ok(()),
-    }
+    done.map_err(|e| PgError::new("58030", format!("could not change file \"{NAME}\": {e}")))
 }
 
 /// What this member is.

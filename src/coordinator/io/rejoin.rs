@@ -14,6 +14,7 @@ use crate::gcs::MemberInfo;
 use crate::gcs::egcs::members::Identity;
 use crate::group_file::replace;
 use crate::ids::MemberId;
+use crate::new_copy::files::found;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -31,11 +32,9 @@ pub fn renounce(dir: &Path, member: MemberId, reason: &str) -> io::Result<()> {
 
 /// The reason why this member has renounced its number, if it has.
 pub(super) fn renounced(dir: &Path, member: MemberId) -> Result<Option<String>, StartError> {
-    match fs::read_to_string(dir.join(LOST)) {
-        Ok(text) => Ok(text.strip_prefix(&format!("{member} ")).map(str::to_owned)),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(StartError::Io(format!("read file \"{LOST}\""), e)),
-    }
+    let text = found(fs::read_to_string(dir.join(LOST)))
+        .map_err(|e| StartError::Io(format!("read file \"{LOST}\""), e))?;
+    Ok(text.and_then(|text| text.strip_prefix(&format!("{member} ")).map(str::to_owned)))
 }
 
 /// The request with which this server has begun to join again.
@@ -57,10 +56,7 @@ pub fn settle(dir: &Path) -> io::Result<()> {
 pub(super) fn remove(dir: &Path, names: &[&str]) -> io::Result<()> {
     names
         .iter()
-        .try_for_each(|name| match fs::remove_file(dir.join(name)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
-        })
+        .try_for_each(|name| found(fs::remove_file(dir.join(name))).map(drop))
 }
 
 /// Another member, as this one last knew it.
