@@ -19,10 +19,12 @@ die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 # shellcheck source=../pg-patches/UPSTREAM
 . "$top/pg-patches/UPSTREAM"
 
-# Identifies series and release; a server links only a library with the same.
+# Identifies the release and all that is added to its tree; a server links only a library with the same.
 patchset() {
-	(cd "$top/pg-patches" && { cat UPSTREAM series; while read -r p; do cat "$p"; done <series; }) |
-		sha256sum | cut -c1-16
+	(
+		cd "$top/pg-patches" && cat UPSTREAM series && xargs cat <series
+		cd "$top" && LC_ALL=C && cat src/pg/include/replication/*.h src/pg/settings.dat scripts/generate-settings
+	) | sha256sum | cut -c1-16
 }
 
 # PostgreSQL refuses to run as root: who runs it then.

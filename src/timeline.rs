@@ -21,7 +21,7 @@ use std::path::Path;
 /// A file in `pg_group` with which an administrator asks for a new timeline.
 const REQUEST: &str = "new_timeline";
 /// So many numbers after a timeline are left to restores and promotions.
-const GAP: u32 = 1024;
+pub const GAP: u32 = 1024;
 /// Programs and SQL functions read a timeline as a signed number.
 const LAST: u32 = i32::MAX as u32;
 /// A switch chooses from this part of the remaining numbers, so that copies of copies don't use them up.
@@ -88,12 +88,6 @@ pub fn choose(
 pub fn settle(data_dir: &Path) -> io::Result<()> {
     let own = data_dir.join(DIR);
     found(fs::remove_file(own.join(REQUEST)))?.map_or(Ok(()), |()| sync(&own))
-}
-
-/// Whether a switch of this module lies between two timelines. Most numbers between them are then no timelines.
-#[must_use]
-pub fn are_apart(earlier: Timeline, later: Timeline) -> bool {
-    later.0.saturating_sub(earlier.0) >= GAP
 }
 
 fn after(highest: Timeline, random: u64) -> Option<Timeline> {
@@ -209,7 +203,7 @@ mod tests {
             let choices = (LAST - timeline.0 - GAP) / SHARE;
             assert!(choices > 100_000, "generation {generation}");
             let highest = after(timeline, choices.into()).unwrap();
-            assert!(are_apart(timeline, after(timeline, 0).unwrap()));
+            assert_eq!(after(timeline, 0), Some(Timeline(timeline.0 + GAP)));
             assert_eq!(highest.0, timeline.0 + GAP + choices);
             timeline = highest;
         }

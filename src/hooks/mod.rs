@@ -1,5 +1,5 @@
-//! Every function that the patched server calls. `src/include/replication/postgres_r.h` in the
-//! patched tree declares them. Each is a thin wrapper:
+//! Every function that the patched server calls. `src/pg/include/replication/postgres_r.h`
+//! declares them. Each is a thin wrapper:
 //! [`guard::boundary`](crate::pg::guard::boundary) around one call of the layer that does the work.
 #![allow(clippy::missing_safety_doc)] // That header states the contracts.
 

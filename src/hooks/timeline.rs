@@ -8,6 +8,8 @@ use std::ffi::{CStr, c_char};
 use std::io;
 use std::path::Path;
 
+const _: () = assert!(timeline::GAP == sys::PGR_TIMELINE_GAP);
+
 fn failed(error: io::Error) -> PgError {
     PgError::new("58030", format!("could not begin a new timeline: {error}"))
 }
@@ -44,9 +46,4 @@ extern "C" fn pgr_timeline_begun(timeline: u32) {
         elog::log(sys::LOG, &news);
         Ok(())
     });
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_timelines_are_apart(earlier: u32, later: u32) -> bool {
-    timeline::are_apart(Timeline(earlier), Timeline(later))
 }

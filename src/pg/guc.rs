@@ -1,4 +1,4 @@
-//! Settings. PostgreSQL's GUC tables point to the variables in this file.
+//! Settings. Their variables are generated from `settings.dat`.
 
 use super::guard::{self, Result};
 use super::sys;
@@ -9,96 +9,9 @@ use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::time::Duration;
 
-/// `replication_gcs`.
-#[unsafe(no_mangle)]
-pub static mut replication_gcs: *mut c_char = std::ptr::null_mut();
 /// Whether `replication_gcs` was set when the server started.
 #[unsafe(no_mangle)]
 pub static mut pgr_takes_part: bool = false;
-/// `replication_helpers`.
-#[unsafe(no_mangle)]
-pub static mut replication_helpers: c_int = 4;
-/// `replication_commit_delay`, in milliseconds.
-#[unsafe(no_mangle)]
-pub static mut replication_commit_delay: c_int = 10;
-/// `replication_imessage_buffers`, in blocks.
-#[unsafe(no_mangle)]
-pub static mut replication_imessage_buffers: c_int = 8192;
-/// `replication_log_keep_size`, in MB.
-#[unsafe(no_mangle)]
-pub static mut replication_log_keep_size: c_int = 1024;
-/// `replication_insecure_network`.
-#[unsafe(no_mangle)]
-pub static mut replication_insecure_network: bool = false;
-/// `replication_secret_in_backups`.
-#[unsafe(no_mangle)]
-pub static mut replication_secret_in_backups: bool = false;
-/// `replication_ssl_ca_file`.
-#[unsafe(no_mangle)]
-pub static mut replication_ssl_ca_file: *mut c_char = std::ptr::null_mut();
-/// `replication_ssl_cert_file`.
-#[unsafe(no_mangle)]
-pub static mut replication_ssl_cert_file: *mut c_char = std::ptr::null_mut();
-/// `replication_ssl_key_file`.
-#[unsafe(no_mangle)]
-pub static mut replication_ssl_key_file: *mut c_char = std::ptr::null_mut();
-/// `replication_read_after`.
-#[unsafe(no_mangle)]
-pub static mut replication_read_after: *mut c_char = std::ptr::null_mut();
-/// `replication_last_gid`, whose value is always computed.
-#[unsafe(no_mangle)]
-pub static mut replication_last_gid: *mut c_char = std::ptr::null_mut();
-
-/// `replication_max_apply_delay`, in ms.
-#[unsafe(no_mangle)]
-pub static mut replication_max_apply_delay: c_int = 30_000;
-/// `replication_changeset_memory`, in kB.
-#[unsafe(no_mangle)]
-pub static mut replication_changeset_memory: c_int = 16 << 10;
-/// `replication_compression`: 1 for lz4, 0 for off.
-#[unsafe(no_mangle)]
-pub static mut replication_compression: c_int = 1;
-/// `replication_trigger_timeout`, in ms.
-#[unsafe(no_mangle)]
-pub static mut replication_trigger_timeout: c_int = 5_000;
-/// `replication_idle_transaction_log_size`, in MB.
-#[unsafe(no_mangle)]
-pub static mut replication_idle_transaction_log_size: c_int = 4096;
-/// `replication_join_timeout`, in seconds.
-#[unsafe(no_mangle)]
-pub static mut replication_join_timeout: c_int = 300;
-/// `replication_rejoin_interval`, in seconds.
-#[unsafe(no_mangle)]
-pub static mut replication_rejoin_interval: c_int = 300;
-/// `replication_provider`.
-#[unsafe(no_mangle)]
-pub static mut replication_provider: *mut c_char = std::ptr::null_mut();
-/// `replication_check_interval`, in seconds.
-#[unsafe(no_mangle)]
-pub static mut replication_check_interval: c_int = 86_400;
-/// `replication_member_role`, a [`MemberRole`].
-#[unsafe(no_mangle)]
-pub static mut replication_member_role: c_int = 0;
-/// `replication_leader_priority`.
-#[unsafe(no_mangle)]
-pub static mut replication_leader_priority: c_int = 0;
-/// `replication_stall_timeout`, in ms.
-#[unsafe(no_mangle)]
-pub static mut replication_stall_timeout: c_int = 3_000;
-/// `replication_commit_timeout`, in ms.
-#[unsafe(no_mangle)]
-pub static mut replication_commit_timeout: c_int = 10_000;
-/// `replication_retry`.
-#[unsafe(no_mangle)]
-pub static mut replication_retry: c_int = 0;
-
-/// `replication_sequence_range`.
-#[unsafe(no_mangle)]
-pub static mut replication_sequence_range: c_int = 32;
-
-/// `replication_consistency`: bit 1 for before, bit 2 for after.
-#[unsafe(no_mangle)]
-pub static mut replication_consistency: c_int = 0;
 
 unsafe extern "C" {
     fn pgr_shim_allows_alter_system() -> bool;
@@ -135,7 +48,7 @@ unsafe fn text(value: *const c_char) -> String {
 #[must_use]
 pub fn gcs() -> Option<String> {
     // SAFETY: each process of the server has one thread that reads and writes settings.
-    unsafe { pgr_takes_part.then(|| text(replication_gcs)) }
+    unsafe { pgr_takes_part.then(|| text(sys::replication_gcs)) }
 }
 
 /// Called when `replication_gcs` gets a value. A server that has started keeps what it has for groups, or has nothing.
@@ -157,9 +70,9 @@ pub fn ssl_files() -> [String; 3] {
     // SAFETY: as in `gcs`.
     unsafe {
         [
-            text(replication_ssl_ca_file),
-            text(replication_ssl_cert_file),
-            text(replication_ssl_key_file),
+            text(sys::replication_ssl_ca_file),
+            text(sys::replication_ssl_cert_file),
+            text(sys::replication_ssl_key_file),
         ]
     }
 }
@@ -168,7 +81,7 @@ pub fn ssl_files() -> [String; 3] {
 #[must_use]
 pub fn read_after() -> Option<Gid> {
     // SAFETY: as in `gcs`.
-    parse_gid(&unsafe { text(replication_read_after) }).flatten()
+    parse_gid(&unsafe { text(sys::replication_read_after) }).flatten()
 }
 
 /// A GID as a user writes it; nothing for an empty text. `None` if it is no GID.
@@ -195,14 +108,14 @@ pub fn check_read_after(value: &str) -> bool {
 #[must_use]
 pub fn helpers() -> u32 {
     // SAFETY: as in `gcs`.
-    unsafe { replication_helpers }.cast_unsigned()
+    unsafe { sys::replication_helpers }.cast_unsigned()
 }
 
 /// `replication_imessage_buffers` in bytes.
 #[must_use]
 pub fn pool_bytes() -> usize {
     // SAFETY: as in `gcs`.
-    let blocks = unsafe { replication_imessage_buffers };
+    let blocks = unsafe { sys::replication_imessage_buffers };
     blocks as usize * sys::BLCKSZ as usize
 }
 
@@ -210,7 +123,7 @@ pub fn pool_bytes() -> usize {
 #[must_use]
 pub fn log_keep_bytes() -> u64 {
     // SAFETY: as in `gcs`.
-    let megabytes = unsafe { replication_log_keep_size };
+    let megabytes = unsafe { sys::replication_log_keep_size };
     u64::from(megabytes.cast_unsigned()) << 20
 }
 
@@ -218,21 +131,21 @@ pub fn log_keep_bytes() -> u64 {
 #[must_use]
 pub fn secret_in_backups() -> bool {
     // SAFETY: as in `gcs`.
-    unsafe { replication_secret_in_backups }
+    unsafe { sys::replication_secret_in_backups }
 }
 
 /// `replication_insecure_network`.
 #[must_use]
 pub fn insecure_network() -> bool {
     // SAFETY: as in `gcs`.
-    unsafe { replication_insecure_network }
+    unsafe { sys::replication_insecure_network }
 }
 
 /// `replication_max_apply_delay`; `None` for no limit.
 #[must_use]
 pub fn max_apply_delay() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    let ms = unsafe { replication_max_apply_delay };
+    let ms = unsafe { sys::replication_max_apply_delay };
     u64::try_from(ms).ok().map(Duration::from_millis)
 }
 
@@ -240,21 +153,21 @@ pub fn max_apply_delay() -> Option<Duration> {
 #[must_use]
 pub fn trigger_timeout() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    milliseconds(unsafe { replication_trigger_timeout })
+    milliseconds(unsafe { sys::replication_trigger_timeout })
 }
 
 /// `replication_stall_timeout`; `None` if disks are not watched.
 #[must_use]
 pub fn stall_timeout() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    milliseconds(unsafe { replication_stall_timeout })
+    milliseconds(unsafe { sys::replication_stall_timeout })
 }
 
 /// `replication_commit_timeout`; `None` for no limit.
 #[must_use]
 pub fn commit_timeout() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    milliseconds(unsafe { replication_commit_timeout })
+    milliseconds(unsafe { sys::replication_commit_timeout })
 }
 
 fn milliseconds(value: c_int) -> Option<Duration> {
@@ -265,14 +178,14 @@ fn milliseconds(value: c_int) -> Option<Duration> {
 #[must_use]
 pub fn member_role() -> MemberRole {
     // SAFETY: as in `gcs`.
-    MemberRole::from_u8(unsafe { replication_member_role } as u8).unwrap_or_default()
+    MemberRole::from_u8(unsafe { sys::replication_member_role } as u8).unwrap_or_default()
 }
 
 /// `replication_leader_priority`.
 #[must_use]
 pub fn leader_priority() -> u16 {
     // SAFETY: as in `gcs`.
-    let priority = unsafe { replication_leader_priority };
+    let priority = unsafe { sys::replication_leader_priority };
     priority as u16
 }
 
@@ -280,7 +193,7 @@ pub fn leader_priority() -> u16 {
 #[must_use]
 pub fn idle_transaction_log_bytes() -> Option<u64> {
     // SAFETY: as in `gcs`.
-    let megabytes = unsafe { replication_idle_transaction_log_size };
+    let megabytes = unsafe { sys::replication_idle_transaction_log_size };
     u64::try_from(megabytes).ok().map(|mb| mb << 20)
 }
 
@@ -288,21 +201,21 @@ pub fn idle_transaction_log_bytes() -> Option<u64> {
 #[must_use]
 pub fn check_interval() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    seconds(unsafe { replication_check_interval })
+    seconds(unsafe { sys::replication_check_interval })
 }
 
 /// `replication_join_timeout`; `None` for no limit.
 #[must_use]
 pub fn join_timeout() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    seconds(unsafe { replication_join_timeout })
+    seconds(unsafe { sys::replication_join_timeout })
 }
 
 /// `replication_provider`; `None` if it is empty.
 #[must_use]
 pub fn provider() -> Option<String> {
     // SAFETY: see `gcs`.
-    let text = unsafe { text(replication_provider) };
+    let text = unsafe { text(sys::replication_provider) };
     (!text.trim().is_empty()).then_some(text)
 }
 
@@ -310,7 +223,7 @@ pub fn provider() -> Option<String> {
 #[must_use]
 pub fn rejoin_interval() -> Option<Duration> {
     // SAFETY: as in `gcs`.
-    seconds(unsafe { replication_rejoin_interval })
+    seconds(unsafe { sys::replication_rejoin_interval })
 }
 
 /// A setting in seconds, which 0 turns off.
@@ -322,21 +235,21 @@ fn seconds(value: c_int) -> Option<Duration> {
 #[must_use]
 pub fn retries() -> u32 {
     // SAFETY: as in `gcs`.
-    unsafe { replication_retry }.cast_unsigned()
+    unsafe { sys::replication_retry }.cast_unsigned()
 }
 
 /// `replication_sequence_range`, at least 1.
 #[must_use]
 pub fn sequence_range() -> u32 {
     // SAFETY: as in `gcs`.
-    unsafe { replication_sequence_range }.cast_unsigned()
+    unsafe { sys::replication_sequence_range }.cast_unsigned()
 }
 
 /// `replication_changeset_memory` in bytes.
 #[must_use]
 pub fn changeset_memory() -> usize {
     // SAFETY: as in `gcs`.
-    let kilobytes = unsafe { replication_changeset_memory };
+    let kilobytes = unsafe { sys::replication_changeset_memory };
     (kilobytes.cast_unsigned() as usize) << 10
 }
 
@@ -344,7 +257,7 @@ pub fn changeset_memory() -> usize {
 #[must_use]
 pub fn compresses() -> bool {
     // SAFETY: as in `gcs`.
-    unsafe { replication_compression != 0 }
+    unsafe { sys::replication_compression }.cast_unsigned() != sys::PGR_COMPRESSION_OFF
 }
 
 /// Reads the configuration again if the postmaster asked for it (SIGHUP).
@@ -368,7 +281,11 @@ pub fn reloads() -> u32 {
 #[must_use]
 pub fn commit_delay() -> Duration {
     // SAFETY: as in `gcs`.
-    Duration::from_millis(unsafe { replication_commit_delay }.unsigned_abs().into())
+    Duration::from_millis(
+        unsafe { sys::replication_commit_delay }
+            .unsigned_abs()
+            .into(),
+    )
 }
 
 /// Fails if ALTER SYSTEM could not change `replication_gcs`.
@@ -401,14 +318,14 @@ pub fn alter_system(write: impl FnOnce() -> std::io::Result<()>) -> std::io::Res
 #[must_use]
 pub fn consistent_before() -> bool {
     // SAFETY: as in `gcs`.
-    unsafe { replication_consistency & 1 != 0 }
+    unsafe { sys::replication_consistency }.cast_unsigned() & sys::PGR_CONSISTENCY_BEFORE != 0
 }
 
 /// Whether a COMMIT of this session waits until all members show its changes.
 #[must_use]
 pub fn consistent_after() -> bool {
     // SAFETY: as in `gcs`.
-    unsafe { replication_consistency & 2 != 0 }
+    unsafe { sys::replication_consistency }.cast_unsigned() & sys::PGR_CONSISTENCY_AFTER != 0
 }
 
 /// Whether `value` is valid for `replication_gcs`. If not, the user is told why.

@@ -21,17 +21,26 @@ commit -m "Say more in HISTORY"
 check "a patch without its reasons is not written back" refused "no line that starts with" "$scripts/patches" refresh
 check "and the series stays as it was" logged diff -r "$top/pg-patches" "$series"
 
-commit --amend -m "Say more in HISTORY, in a subject longer than any file's name should be
-
-What: a line.
+reasons="What: a line.
 
 Why no existing hook serves: this is a test.
 
 How to get rid of it: at once."
+commit --amend -m "Say more in HISTORY" -m "$reasons"
+check "nor is one without a topic" refused "begins with its topic" "$scripts/patches" refresh
+commit --amend -m "capture: Say more in HISTORY" -m "$reasons"
+check "nor a second one for a topic" refused "has a patch already" "$scripts/patches" refresh
+
+commit --amend -m "history: Say more" -m "$reasons"
 before=$(. "$scripts/lib.sh" && patchset)
-check "one with them is" logged "$scripts/patches" refresh
-check "as the last" test "$(tail -n 1 "$series/series")" = say-more-in-history-in-a-subject-longer-than-any.patch
+check "one with a new topic and its reasons is" logged "$scripts/patches" refresh
+check "as the last" test "$(tail -n 1 "$series/series")" = "$(wc -l <"$series/series")-history.patch"
 check "and makes another patch set" test "$before" != "$(. "$scripts/lib.sh" && patchset)"
+for file in include/replication/postgres_r.h settings.dat; do
+	before=$(. "$scripts/lib.sh" && patchset)
+	echo >>"$work/checkout/src/pg/$file"
+	check "so does a change of $file" test "$before" != "$(. "$scripts/lib.sh" && patchset)"
+done
 check "a round trip of it changes nothing" logged "$scripts/patches" check
 
 echo "trailing" >>"$series/$(tail -n 1 "$series/series")"

@@ -40,6 +40,7 @@ refused() { # expression, command…
 
 # A copy of what the scripts need, to be changed.
 checkout() { # folder
-	mkdir -p "$1"
+	mkdir -p "$1/src/pg"
 	cp -r "$top/scripts" "$top/pg-patches" "$1"
+	cp -r "$top/src/pg/include" "$top/src/pg/settings.dat" "$1/src/pg"
 }

@@ -1,0 +1,1173 @@
+/*-------------------------------------------------------------------------
+ *
+ * postgres_r.h
+ *	  What the server calls in the Postgres-R library, and what the library
+ *	  needs of the server.
+ *
+ * The library is written in Rust (see its README) and linked into the server.
+ * The server contains calls and no logic: every function below whose body is
+ * not shown here is implemented there.  While a server takes no part in
+ * replication, a call costs one test of a variable of the process.
+ *
+ * Unless said otherwise a call may raise an error, as any other function of
+ * the server.
+ *
+ * The build copies this file from the sources of Postgres-R into the tree.
+ *
+ * src/include/replication/postgres_r.h
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef POSTGRES_R_H
+#define POSTGRES_R_H
+
+#include <signal.h>
+
+#include "access/htup.h"
+#include "access/skey.h"
+#include "access/xact.h"
+#include "access/xlogdefs.h"
+#include "catalog/pg_class.h"
+#include "executor/tuptable.h"
+#include "lib/stringinfo.h"
+#include "libpq/protocol.h"
+#include "nodes/lockoptions.h"
+#include "postmaster/bgworker.h"
+#include "replication/postgres_r_settings.h"
+#include "storage/lock.h"
+#include "storage/relfilelocator.h"
+#include "utils/errcodes.h"
+#include "utils/guc.h"
+#include "utils/relcache.h"
+#include "utils/snapshot.h"
+
+/*
+ * This process is connected to a replicated database and its changes are
+ * captured.  Changes only where the current transaction has no XID yet.
+ */
+extern PGDLLIMPORT bool pgr_enabled;
+
+/* This process applies the changes of other members. */
+extern PGDLLIMPORT bool pgr_is_helper;
+
+/*
+ * Counts what happens to the server's membership.  pgr_epoch points into
+ * shared memory (or to a constant, when there is none); pgr_epoch_seen is what
+ * pgr_enabled was derived from.
+ */
+extern PGDLLIMPORT volatile const uint32 *pgr_epoch;
+extern PGDLLIMPORT uint32 pgr_epoch_seen;
+
+/* Derives pgr_enabled anew; leaves it alone in a transaction that has an XID. */
+extern void pgr_refresh(void);
+
+/* Does this process work in a replicated database? */
+static inline bool
+pgr_replicated(void)
+{
+	if (unlikely(*pgr_epoch != pgr_epoch_seen))
+		pgr_refresh();
+	return unlikely(pgr_enabled);
+}
+
+/*
+ * The current transaction was just given its XID, and is in the ProcArray with
+ * it: from here on it is either captured as a whole or not at all.
+ */
+extern void pgr_do_xid_assigned(void);
+
+static inline void
+pgr_xid_assigned(void)
+{
+	if (unlikely(*pgr_epoch != pgr_epoch_seen))
+		pgr_do_xid_assigned();
+}
+
+/* ---------------- configuration ---------------- */
+
+/* Values of replication_consistency: bits. */
+#define PGR_CONSISTENCY_EVENTUAL	0
+#define PGR_CONSISTENCY_BEFORE		1
+#define PGR_CONSISTENCY_AFTER		2
+
+/* Values of replication_compression. */
+#define PGR_COMPRESSION_OFF		0
+#define PGR_COMPRESSION_LZ4		1
+
+/* Values of replication_member_role. */
+#define PGR_ROLE_VOTER		0
+#define PGR_ROLE_NON_VOTER	1
+#define PGR_ROLE_WITNESS	2
+
+extern bool pgr_check_gcs(char **newval, void **extra, GucSource source);
+extern void pgr_assign_gcs(const char *newval, void *extra);
+
+/* Was replication_gcs set when the server started? */
+extern PGDLLIMPORT bool pgr_takes_part;
+extern bool pgr_check_read_after(char **newval, void **extra, GucSource source);
+extern void pgr_assign_read_after(const char *newval, void *extra);
+extern const char *pgr_show_last_gid(void);
+
+/* The client does not know the latest value of replication_last_gid. */
+extern PGDLLIMPORT bool pgr_gid_unreported;
+
+/* ---------------- server start ---------------- */
+
+/*
+ * In the postmaster, before it reads the control file, while no other process
+ * runs: replaces the data by a new copy, if this server has taken one.
+ */
+extern void pgr_adopt_copy(void);
+
+/* In the postmaster, before shared_preload_libraries: registers the coordinator. */
+extern void pgr_postmaster_start(void);
+
+extern Size pgr_shmem_size(void);
+extern void pgr_shmem_init(void);
+
+/*
+ * Worker slots that are kept for helpers, one more than the setting, and for the
+ * processes that rebuild indexes and compare rows.
+ */
+static inline int
+pgr_helper_slots(void)
+{
+	return pgr_takes_part ? replication_helpers + 3 : 0;
+}
+
+/* Worker slots beside max_worker_processes: helpers and the coordinator. */
+static inline int
+pgr_worker_slots(void)
+{
+	return pgr_helper_slots() > 0 ? pgr_helper_slots() + 1 : 0;
+}
+
+/* Is this a helper or the coordinator? */
+static inline bool
+pgr_owns_worker(const BackgroundWorker *worker)
+{
+	return pgr_helper_slots() > 0 &&
+		strcmp(worker->bgw_library_name, "postgres") == 0 &&
+		strncmp(worker->bgw_function_name, "Pgr", 3) == 0;
+}
+
+/* Main functions of background workers. */
+extern void PgrCoordinatorMain(Datum main_arg);
+extern void PgrHelperMain(Datum main_arg);
+
+/*
+ * In every backend once it knows its database and user.  Raises FATAL when
+ * clients can't be let into the database now.
+ */
+extern void pgr_backend_gate(void);
+
+/*
+ * Likewise, before the client is authenticated, as far as this can be told by the
+ * name of the database.  Clients then go on to the next of their hosts.  This
+ * process can't use locks yet.
+ */
+extern void pgr_do_client_gate(const char *database);
+
+static inline void
+pgr_client_gate(const char *database)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_client_gate(database);
+}
+
+/*
+ * default_transaction_read_only is on for the session, because its database took
+ * no writes when it began.  A transaction begins: turns it off if it does now.
+ */
+extern PGDLLIMPORT bool pgr_is_read_only;
+extern void pgr_do_lift_read_only(void);
+
+static inline void
+pgr_lift_read_only(void)
+{
+	if (unlikely(pgr_is_read_only))
+		pgr_do_lift_read_only();
+}
+
+/* ---------------- state over checkpoints ---------------- */
+
+/* Before redo starts, beside StartupReplicationOrigin(). */
+extern void pgr_startup(void);
+
+/* In CheckPointGuts(). */
+extern void pgr_checkpoint(void);
+
+/* At the end of archive recovery, while its signal files still exist. */
+extern void pgr_archive_recovery_ends(void);
+
+/* Redo of a commit record that carries a GID and ends at "end". */
+extern void pgr_redo_commit(uint64 group_id, uint64 gid, XLogRecPtr end);
+
+/* ---------------- capture ---------------- */
+
+/*
+ * Each is called where the change has just reached the heap: outside critical
+ * sections, with no buffer lock held.  Old tuples lie in a pinned buffer; new
+ * ones come as they went to the heap ("stored") and as the caller passed them,
+ * not yet TOASTed ("original").  A finished speculative insertion has only the
+ * first, in a pinned buffer.  Any may hold out-of-line datums.
+ */
+extern void pgr_do_capture_insert(Relation rel, HeapTuple stored,
+								  HeapTuple original);
+extern void pgr_do_capture_multi_insert(Relation rel, TupleTableSlot **slots,
+										HeapTuple *tuples, int ntuples);
+extern void pgr_do_capture_update(Relation rel, HeapTuple oldtup,
+								  HeapTuple stored, HeapTuple original,
+								  bool key_intact);
+extern void pgr_do_capture_delete(Relation rel, HeapTuple oldtup, bool moved);
+extern void pgr_do_capture_lock(Relation rel, HeapTuple tup, LockTupleMode mode);
+
+static inline void
+pgr_capture_insert(Relation rel, HeapTuple stored, HeapTuple original)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_insert(rel, stored, original);
+}
+
+/* "tuples" are the slots' tuples as they went to the heap (TOASTed). */
+static inline void
+pgr_capture_multi_insert(Relation rel, TupleTableSlot **slots,
+						 HeapTuple *tuples, int ntuples)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_multi_insert(rel, slots, tuples, ntuples);
+}
+
+/* "key_intact": no column that a foreign key could refer to has changed. */
+static inline void
+pgr_capture_update(Relation rel, HeapTuple oldtup, HeapTuple stored,
+				   HeapTuple original, bool key_intact)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_update(rel, oldtup, stored, original, key_intact);
+}
+
+/* "moved": the row goes to another partition. */
+static inline void
+pgr_capture_delete(Relation rel, HeapTuple oldtup, bool moved)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_delete(rel, oldtup, moved);
+}
+
+/* A row lock was newly taken. */
+static inline void
+pgr_capture_lock(Relation rel, HeapTuple tup, LockTupleMode mode)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_lock(rel, tup, mode);
+}
+
+/* A message for logical decoding that counts if its transaction commits. */
+extern void pgr_do_capture_message(const char *prefix, const char *message,
+								   Size size);
+
+static inline void
+pgr_capture_message(const char *prefix, const char *message, Size size)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_message(prefix, message, size);
+}
+
+/* LOCK TABLE has just locked this table or view; "children": and will those below it. */
+extern void pgr_do_table_locked(Oid relid, LOCKMODE mode, bool children);
+
+static inline void
+pgr_table_locked(Oid relid, LOCKMODE mode, bool children)
+{
+	if (pgr_replicated())
+		pgr_do_table_locked(relid, mode, children);
+}
+
+/* The transaction was just given a lock that it did not have. */
+extern void pgr_do_relation_locked(Oid relid, LOCKMODE mode);
+
+static inline void
+pgr_relation_locked(Oid relid, LOCKMODE mode)
+{
+	/* What changes or locks rows takes one of these first, TRUNCATE the last. */
+	if ((mode == RowExclusiveLock || mode == RowShareLock ||
+		 mode == AccessExclusiveLock) && pgr_replicated())
+		pgr_do_relation_locked(relid, mode);
+}
+
+/* ---------------- reads of SERIALIZABLE transactions ---------------- */
+
+/* What the current transaction reads is taken down, and certified. */
+extern PGDLLIMPORT bool pgr_reads;
+
+/*
+ * A foreign key is being checked by a query of this table, whose reads don't
+ * count: locks on rows of the parent certify what it finds.  Unless it ends in
+ * an error, see pgr_read_violation().
+ */
+extern PGDLLIMPORT Oid pgr_unread;
+
+extern bool pgr_do_serializable(bool imported);
+extern void pgr_do_read_table(Relation rel);
+extern void pgr_do_read_row(Relation rel, HeapTuple tup);
+extern bool pgr_do_reads_rows(Relation rel);
+extern void pgr_do_read_index(Relation index, ScanKey keys, int nkeys);
+extern void pgr_do_read_duplicate(Relation rel, Relation index,
+								  const ItemPointerData *tid,
+								  const Datum *values, const bool *isnull);
+
+/*
+ * A SERIALIZABLE transaction is about to take its snapshot, or to use another
+ * transaction's.  Is it the group that makes it serializable?
+ */
+static inline bool
+pgr_serializable(bool imported)
+{
+	return pgr_replicated() && pgr_do_serializable(imported);
+}
+
+/* Like PredicateLock...(): not with special snapshots. */
+static inline bool
+pgr_reads_with(Snapshot snapshot)
+{
+	return unlikely(pgr_reads) && snapshot != NULL &&
+		snapshot->snapshot_type == SNAPSHOT_MVCC;
+}
+
+/* A table, or a part of it that its places in the heap tell, is to be read. */
+static inline void
+pgr_read_table(Relation rel, Snapshot snapshot)
+{
+	if (pgr_reads_with(snapshot))
+		pgr_do_read_table(rel);
+}
+
+/* A visible row was fetched; it lies in a pinned, unlocked buffer. */
+static inline void
+pgr_read_row(Relation rel, HeapTuple tup, Snapshot snapshot)
+{
+	if (pgr_reads_with(snapshot))
+		pgr_do_read_row(rel, tup);
+}
+
+/* The same, in a slot. */
+static inline void
+pgr_read_slot(Relation rel, TupleTableSlot *slot, Snapshot snapshot)
+{
+	if (pgr_reads_with(snapshot))
+		pgr_do_read_row(rel, ExecFetchSlotHeapTuple(slot, false, NULL));
+}
+
+/* Must rows be fetched that an index alone could answer for? */
+static inline bool
+pgr_reads_rows(Relation rel, Snapshot snapshot)
+{
+	return pgr_reads_with(snapshot) && pgr_do_reads_rows(rel);
+}
+
+/* An index is to be searched for what matches these keys. */
+static inline void
+pgr_read_index(Relation index, ScanKey keys, int nkeys, Snapshot snapshot)
+{
+	if (pgr_reads_with(snapshot))
+		pgr_do_read_index(index, keys, nkeys);
+}
+
+/* A foreign key between these tables was found to be violated. */
+static inline void
+pgr_read_violation(Relation pk_rel, Relation fk_rel)
+{
+	if (unlikely(pgr_reads))
+	{
+		pgr_do_read_table(pk_rel);
+		pgr_do_read_table(fk_rel);
+	}
+}
+
+/*
+ * A row was found that conflicts with a new entry of an index; no buffer is
+ * locked.  "tid" is where the index has it, NULL where that is not known.
+ */
+static inline void
+pgr_read_duplicate(Relation rel, Relation index, const ItemPointerData *tid,
+				   const Datum *values, const bool *isnull)
+{
+	if (unlikely(pgr_reads))
+		pgr_do_read_duplicate(rel, index, tid, values, isnull);
+}
+
+/* ---------------- commit ---------------- */
+
+/*
+ * Place of the current transaction in a group's total order, for its commit
+ * record; gid 0 if it has none.
+ */
+extern PGDLLIMPORT xl_xact_repl_gid pgr_commit_gid;
+
+/*
+ * Last step that may fail: multicasts the changeset, waits for the verdict and
+ * for the transaction's turn to write its commit record, and sets
+ * pgr_commit_gid.  Returns false if the local work has to be rolled back
+ * although the transaction is committed, because a helper applies its
+ * changeset; the caller then calls pgr_replay_wait() after the rollback.
+ */
+extern bool pgr_do_pre_commit(void);
+extern void pgr_replay_wait(void);
+
+/*
+ * What pg_xact_status() says of a transaction of this server that was rolled back
+ * here; a static string.
+ */
+extern const char *pgr_aborted_status(uint64 xid);
+
+/* What is rolled back is committed all the same, between these two calls. */
+extern PGDLLIMPORT bool pgr_replayed;
+
+static inline bool
+pgr_pre_commit(void)
+{
+	if (unlikely(pgr_enabled || pgr_is_helper || pgr_reads))
+		return pgr_do_pre_commit();
+	return true;
+}
+
+/* The commit record was inserted and ends at "end".  Critical section. */
+extern void pgr_do_commit_logged(XLogRecPtr end);
+
+static inline void
+pgr_commit_logged(XLogRecPtr end)
+{
+	if (unlikely(pgr_commit_gid.gid != 0))
+		pgr_do_commit_logged(end);
+}
+
+/*
+ * Around the moment at which the commit becomes visible.  Must not fail;
+ * interrupts are held.  pgr_commit_visible_done() resets pgr_commit_gid.
+ */
+extern void pgr_do_commit_visible_wait(void);
+extern void pgr_do_commit_visible_done(void);
+
+static inline void
+pgr_commit_visible_wait(void)
+{
+	if (unlikely(pgr_commit_gid.gid != 0))
+		pgr_do_commit_visible_wait();
+}
+
+static inline void
+pgr_commit_visible_done(void)
+{
+	if (unlikely(pgr_commit_gid.gid != 0))
+		pgr_do_commit_visible_done();
+}
+
+/* What it takes to commit the transaction of another backend. */
+extern PGDLLIMPORT bool forceSyncCommit;
+extern PGDLLIMPORT bool xactCommittedByProxy;
+extern FullTransactionId SwapCurrentFullTransactionId(FullTransactionId xid);
+extern void ProcArrayEndTransactionsOf(const ProcNumber *procs, int n);
+
+/* ---------------- victims ---------------- */
+
+/* The current, failed transaction lost against one of another member. */
+extern PGDLLIMPORT bool pgr_victim;
+
+/* An abort was asked for by PROCSIG_PGR_ABORT. */
+extern PGDLLIMPORT volatile sig_atomic_t pgr_abort_pending;
+
+/* Signal handler. */
+extern void pgr_handle_abort_interrupt(void);
+
+/* In ProcessInterrupts(). */
+extern void pgr_process_abort_interrupt(void);
+
+/*
+ * COPY FROM STDIN awaits its client's next message, and nothing of that has
+ * been read.
+ */
+extern PGDLLIMPORT bool pgr_between_messages;
+
+extern void pgr_do_copy_read_interrupt(bool blocked);
+
+/* In ProcessClientReadInterrupt(), outside of the main loop. */
+static inline void
+pgr_copy_read_interrupt(bool blocked)
+{
+	if (unlikely(pgr_abort_pending) && pgr_between_messages)
+		pgr_do_copy_read_interrupt(blocked);
+}
+
+/* DETAIL for a victim: which relation, which member; a static string. */
+extern const char *pgr_victim_detail(void);
+
+/* COMMIT or ROLLBACK TO of a transaction that was aborted behind its session's back. */
+pg_noreturn extern void pgr_victim_raise(void);
+
+/*
+ * The message that is awaited goes on with a batch: the client has sent others
+ * since the last ReadyForQuery, and none of them was answered with an error.
+ */
+extern PGDLLIMPORT bool pgr_in_batch;
+
+/*
+ * The transaction lost against one of another member while a message was
+ * awaited, and that message is the first that can be answered with the error.
+ */
+extern PGDLLIMPORT bool pgr_victim_untold;
+
+/* The query, or the batch of messages so far, may be run again if it fails. */
+extern PGDLLIMPORT bool pgr_may_retry;
+
+/* The last error was not reported, for what failed is run again. */
+extern PGDLLIMPORT bool pgr_retrying;
+
+/* Messages that were read before are read again, before any other. */
+extern PGDLLIMPORT bool pgr_repeats;
+
+extern void pgr_do_keep_message(int type, const char *body, int length);
+extern void pgr_do_begin_query(const RawStmt *stmt);
+extern bool pgr_do_retry(void);
+
+/* A message was read from the client. */
+static inline void
+pgr_keep_message(int type, const StringInfoData *body)
+{
+	if (unlikely(replication_retry > 0) && pgr_replicated())
+		pgr_do_keep_message(type, body->data, body->len);
+}
+
+/*
+ * The statement of a simple query, NULL if that has not exactly one, or of a
+ * Bind message is about to run.
+ */
+static inline void
+pgr_begin_query(const RawStmt *stmt)
+{
+	if (unlikely(replication_retry > 0) && pgr_replicated())
+		pgr_do_begin_query(stmt);
+}
+
+/*
+ * The main loop has caught an error, and interrupts are held: is what failed to
+ * be run again instead of reporting it?  Raises nothing.
+ */
+static inline bool
+pgr_retry(void)
+{
+	pgr_retrying = unlikely(pgr_may_retry) && pgr_do_retry();
+	return pgr_retrying;
+}
+
+/* Type and body of the next message to be read again. */
+extern int	pgr_repeated_type(void);
+extern void pgr_repeat_message(StringInfo body);
+
+/*
+ * What is at work ends the transaction (COMMIT, ROLLBACK), or it is not known yet
+ * whether it does: an abort has to wait, for after either there is no transaction.
+ */
+extern PGDLLIMPORT bool pgr_ending;
+
+/* Since a Parse message with a name, the batch has only prepared statements. */
+extern PGDLLIMPORT bool pgr_preparing;
+
+extern void pgr_do_before_message(int type, const char *body, int length);
+extern void pgr_do_after_preparing(void);
+
+/* A message is about to be read. */
+static inline void
+pgr_await_message(bool in_batch)
+{
+	pgr_in_batch = in_batch;
+	if (unlikely(pgr_preparing))
+		pgr_do_after_preparing();
+	if (!in_batch)
+	{
+		pgr_ending = false;
+		pgr_may_retry = false;
+		/* The client was told of another error. */
+		pgr_victim_untold = false;
+	}
+}
+
+/* A message of this type was read: raises, unless it takes no answer. */
+extern void pgr_tell_victim(int type);
+
+static inline void
+pgr_got_message(int type, const StringInfoData *body)
+{
+	if (unlikely(pgr_preparing) || (type == PqMsg_Parse && pgr_replicated()))
+		pgr_do_before_message(type, body->data, body->len);
+	if (unlikely(pgr_victim_untold))
+		pgr_tell_victim(type);
+	if (unlikely(pgr_enabled))
+		pgr_ending = type == PqMsg_Query || type == PqMsg_Parse ||
+			type == PqMsg_Bind || type == PqMsg_Execute ||
+			(pgr_ending && type != PqMsg_FunctionCall);
+}
+
+/* The same for who has said nothing that needs an answer yet. */
+extern void pgr_tell_statement(bool ends);
+
+/* The statement that a message is about is known by now; does it end the transaction? */
+static inline void
+pgr_statement_known(bool ends)
+{
+	if (unlikely(pgr_victim_untold))
+		pgr_tell_statement(ends);
+	if (unlikely(pgr_enabled))
+		pgr_ending = ends;
+}
+
+/* SQLSTATE for commands in a failed transaction block. */
+static inline int
+pgr_failed_xact_errcode(void)
+{
+	return unlikely(pgr_victim) ? ERRCODE_T_R_SERIALIZATION_FAILURE :
+		ERRCODE_IN_FAILED_SQL_TRANSACTION;
+}
+
+/*
+ * A helper is about to sleep until a heavyweight lock is free (again after each
+ * wake-up): tells those in its way to abort.
+ */
+extern void pgr_do_blocked(const LOCKTAG *tag, LOCKMODE mode);
+
+static inline void
+pgr_blocked(const LOCKTAG *tag, LOCKMODE mode)
+{
+	if (unlikely(pgr_is_helper))
+		pgr_do_blocked(tag, mode);
+}
+
+/* postgres.c */
+extern PGDLLIMPORT bool DoingCommandRead;
+
+/* ---------------- large objects ---------------- */
+
+extern bool pgr_do_may_choose(Oid oid);
+
+/* Is this OID one that only this member takes for a large object by itself? */
+static inline bool
+pgr_may_choose(Oid oid)
+{
+	return !pgr_replicated() || pgr_do_may_choose(oid);
+}
+
+/* ---------------- notifications ---------------- */
+
+/*
+ * Are the transaction's notifications queued at its place in the order of a
+ * group?  It has an XID.  pgr_pre_commit() then calls AsyncQueuePendingNotifies().
+ */
+static inline bool
+pgr_orders_notifies(void)
+{
+	return unlikely(pgr_enabled || pgr_is_helper);
+}
+
+/* One of them; in their order, when there will be no more. */
+extern void pgr_do_capture_notify(const char *channel, const char *payload);
+
+static inline void
+pgr_capture_notify(const char *channel, const char *payload)
+{
+	if (pgr_enabled)
+		pgr_do_capture_notify(channel, payload);
+}
+
+/*
+ * The queue is full because of the session with this PID (InvalidPid: of none),
+ * and what is queued now can't be refused.  Raises nothing.
+ */
+extern void pgr_notify_queue_full(int32 pid);
+
+/* ---------------- consistency ---------------- */
+
+/* The transaction waits until all members show it. */
+extern PGDLLIMPORT bool pgr_awaits_shown;
+
+/*
+ * The session lost several times in a row: before its next transaction has a
+ * snapshot it asks for the relations on which it did.
+ */
+extern PGDLLIMPORT bool pgr_reserves;
+
+/* The transaction that begins is to see what an earlier try lost against. */
+extern PGDLLIMPORT bool pgr_awaits_winner;
+
+/* Transactions are to see the GID in replication_read_after. */
+extern PGDLLIMPORT bool pgr_reads_after;
+
+extern void pgr_do_before_snapshot(void);
+extern void pgr_do_committed(void);
+
+/*
+ * A transaction is about to take its first snapshot: waits until it contains
+ * what the group has acknowledged or a certain GID, if the session asks for
+ * that, what was ordered before its reservation, or what an earlier try lost
+ * against.
+ */
+static inline void
+pgr_before_snapshot(void)
+{
+	if (unlikely((replication_consistency & PGR_CONSISTENCY_BEFORE) ||
+				 pgr_reserves || pgr_awaits_winner || pgr_reads_after) &&
+		pgr_replicated())
+		pgr_do_before_snapshot();
+}
+
+/* The client's current statement has waited for the group already. */
+extern PGDLLIMPORT bool pgr_statement_waited;
+
+extern void pgr_do_before_later_snapshot(void);
+
+/* A statement has ended, or more of the client's commands have been read. */
+static inline void
+pgr_next_statement(void)
+{
+	pgr_statement_waited = false;
+}
+
+/* A READ COMMITTED transaction is about to take another snapshot. */
+static inline void
+pgr_before_later_snapshot(void)
+{
+	if (unlikely((replication_consistency & PGR_CONSISTENCY_BEFORE) || pgr_reads_after) &&
+		pgr_replicated())
+		pgr_do_before_later_snapshot();
+}
+
+/*
+ * A transaction is committed, and nothing of it is left here: waits until all
+ * members show it, if the session asks for that.  Raises nothing.
+ */
+static inline void
+pgr_committed(void)
+{
+	if (unlikely(pgr_awaits_shown))
+		pgr_do_committed();
+}
+
+/* ---------------- sequences ---------------- */
+
+/*
+ * Do the values of sequences of this persistence come from the group?  A helper
+ * has none to give.
+ */
+static inline bool
+pgr_from_group(char relpersistence)
+{
+	return relpersistence == RELPERSISTENCE_PERMANENT &&
+		(pgr_replicated() || unlikely(pgr_is_helper));
+}
+
+/* The next value of such a sequence. */
+extern int64 pgr_do_nextval(Relation seqrel);
+
+/* Sets such a sequence, to a value within its limits. */
+extern void pgr_do_setval(Relation seqrel, int64 last_value, bool is_called);
+
+/* The transaction gave a sequence new storage, with what it is to go on from. */
+extern void pgr_do_sequence_replaced(Relation seqrel);
+
+static inline void
+pgr_sequence_replaced(Relation seqrel)
+{
+	if (pgr_replicated())
+		pgr_do_sequence_replaced(seqrel);
+}
+
+/* ---------------- SQL ---------------- */
+
+/* ALTER DATABASE ... START REPLICATION IN GROUP group [USING gcs] */
+extern void pgr_start_replication(const char *dbname, const char *group,
+								  const char *gcs, bool isTopLevel);
+
+/* ALTER DATABASE ... ACCEPT REPLICATION FROM GROUP group */
+extern void pgr_accept_replication(const char *dbname, const char *group,
+								   bool isTopLevel);
+
+/* ALTER DATABASE ... STOP REPLICATION */
+extern void pgr_stop_replication(const char *dbname, bool isTopLevel);
+
+/* DROP DATABASE: refused while the database is replicated. */
+extern void pgr_refuse_database(Oid dbid, const char *dbname);
+
+/* What cannot be replicated is refused before it changes anything. */
+extern void pgr_do_refuse_catalog(Relation rel);
+extern void pgr_do_refuse_foreign(Relation rel);
+
+/* A statement is about to modify rows of this relation: no catalog. */
+static inline void
+pgr_refuse_catalog(Relation rel)
+{
+	if (pgr_replicated())
+		pgr_do_refuse_catalog(rel);
+}
+
+/* A foreign table is about to be modified. */
+static inline void
+pgr_refuse_foreign(Relation rel)
+{
+	if (pgr_replicated())
+		pgr_do_refuse_foreign(rel);
+}
+
+/* ---------------- schema changes ---------------- */
+
+/*
+ * The schema is being changed, so locks and invalidations are captured.  Changes
+ * of catalogs and files are always reported.
+ */
+extern PGDLLIMPORT bool pgr_captures_schema;
+
+/*
+ * May this member take this OID for a new row of a catalog?  Rows that come from
+ * other members have OIDs that only those take.
+ */
+extern bool pgr_do_may_take_oid(Relation rel, Oid oid);
+
+static inline bool
+pgr_may_take_oid(Relation rel, Oid oid)
+{
+	return pgr_helper_slots() == 0 || pgr_do_may_take_oid(rel, oid);
+}
+
+/* A lock is held on a relation (class pg_class), or on another object. */
+extern void pgr_do_object_locked(Oid classid, Oid objid, LOCKMODE mode);
+
+static inline void
+pgr_object_locked(Oid classid, Oid objid, LOCKMODE mode)
+{
+	if (unlikely(pgr_captures_schema))
+		pgr_do_object_locked(classid, objid, mode);
+}
+
+/* A file was created; it goes if the transaction is rolled back. */
+extern void pgr_do_storage_created(const RelFileLocator *locator,
+								   char relpersistence);
+
+static inline void
+pgr_storage_created(const RelFileLocator *locator, char relpersistence)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_storage_created(locator, relpersistence);
+}
+
+/* The file of a relation goes when the transaction commits. */
+extern void pgr_do_storage_dropped(Relation rel);
+
+static inline void
+pgr_storage_dropped(Relation rel)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_storage_dropped(rel);
+}
+
+/* This file stays after all when the transaction commits. */
+extern void pgr_do_storage_preserved(const RelFileLocator *locator);
+
+static inline void
+pgr_storage_preserved(const RelFileLocator *locator)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_storage_preserved(locator);
+}
+
+/* The new file of a relation has got the content of the old one. */
+extern void pgr_do_storage_copied(Relation rel, const RelFileLocator *locator);
+
+static inline void
+pgr_storage_copied(Relation rel, const RelFileLocator *locator)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_storage_copied(rel, locator);
+}
+
+/* What happens to catalogs and files between two calls belongs to this server. */
+extern void pgr_do_local_work(bool begins);
+
+static inline void
+pgr_local_work(bool begins)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_local_work(begins);
+}
+
+/* The rows of a table are about to change, and no call will report them. */
+extern void pgr_do_raw_write(Relation rel);
+
+static inline void
+pgr_raw_write(Relation rel)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_raw_write(rel);
+}
+
+/* The rows of a table are about to be checked against a new constraint. */
+extern void pgr_do_check_rows(Relation rel, bool is_foreign_key);
+
+static inline void
+pgr_check_rows(Relation rel, bool is_foreign_key)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_check_rows(rel, is_foreign_key);
+}
+
+/*
+ * ALTER TABLE is about to read the rows of a table, which have the layout
+ * "olddesc": to write them into a new heap, or without one to check them.
+ */
+extern void pgr_do_begin_rewrite(Relation oldrel, TupleDesc olddesc, Relation newrel);
+
+static inline void
+pgr_begin_rewrite(Relation oldrel, TupleDesc olddesc, Relation newrel)
+{
+	if (newrel == NULL)
+		pgr_check_rows(oldrel, false);
+	else if (unlikely(pgr_enabled))
+		pgr_do_begin_rewrite(oldrel, olddesc, newrel);
+}
+
+extern void pgr_do_end_rewrite(Relation oldrel, Relation newrel);
+
+static inline void
+pgr_end_rewrite(Relation oldrel, Relation newrel)
+{
+	if (newrel != NULL && unlikely(pgr_enabled))
+		pgr_do_end_rewrite(oldrel, newrel);
+}
+
+/* Must an index stay invalid when it is rebuilt, because only this member has it? */
+extern bool pgr_do_stays_invalid(Oid indexid);
+
+static inline bool
+pgr_stays_invalid(Oid indexid)
+{
+	return unlikely(pgr_enabled || pgr_is_helper) && pgr_do_stays_invalid(indexid);
+}
+
+/* An index is about to be built. */
+extern void pgr_do_index_built(Relation table, Relation index, bool isreindex);
+
+static inline void
+pgr_index_built(Relation table, Relation index, bool isreindex)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_index_built(table, index, isreindex);
+}
+
+/* The empty file of a sequence is about to get this tuple. */
+extern void pgr_do_sequence_filled(Relation seqrel, HeapTuple tuple);
+
+static inline void
+pgr_sequence_filled(Relation seqrel, HeapTuple tuple)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_sequence_filled(seqrel, tuple);
+}
+
+/* sequence.c */
+extern void fill_seq_with_data(Relation rel, HeapTuple tuple);
+
+/*
+ * All rows of a table are about to have all columns, so the values for columns
+ * that a row lacks go.
+ */
+extern void pgr_do_missing_cleared(Oid relid);
+
+static inline void
+pgr_missing_cleared(Oid relid)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_missing_cleared(relid);
+}
+
+/* What sessions know of a relation (0: of any) is void from this command on. */
+extern void pgr_do_relcache_invalidated(Oid relid);
+
+static inline void
+pgr_relcache_invalidated(Oid relid)
+{
+	if (unlikely(pgr_captures_schema))
+		pgr_do_relcache_invalidated(relid);
+}
+
+/* ---------------- maintenance ---------------- */
+
+/*
+ * REINDEX CONCURRENTLY has built the index *newid, which is to take the place of
+ * *oldid.  All members know an index by the same OID.  So in a replicated
+ * database the two swap their files instead, and these variables their values.
+ */
+extern bool pgr_do_swap_index_files(Oid *newid, Oid *oldid);
+
+static inline bool
+pgr_swap_index_files(Oid *newid, Oid *oldid)
+{
+	return pgr_helper_slots() != 0 && pgr_do_swap_index_files(newid, oldid);
+}
+
+/*
+ * Does a table that VACUUM FULL or CLUSTER writes anew keep this TOAST table
+ * although it no longer needs one?  Other members have it as well.
+ */
+extern bool pgr_do_keeps_toast_table(void);
+
+static inline bool
+pgr_keeps_toast_table(Oid toastid)
+{
+	return OidIsValid(toastid) && !pgr_captures_schema &&
+		pgr_helper_slots() != 0 && pgr_do_keeps_toast_table();
+}
+
+/*
+ * CREATE INDEX CONCURRENTLY is about to build the index, or to mark it valid
+ * ("built").  The other members build it from their own rows.
+ */
+extern void pgr_do_await_index(Oid indexid, bool built);
+
+static inline void
+pgr_await_index(Oid indexid, bool built)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_await_index(indexid, built);
+}
+
+/* ---------------- TRUNCATE ---------------- */
+
+/* This relation is locked, and is about to be truncated. */
+extern void pgr_do_truncates(Relation rel);
+
+static inline void
+pgr_truncates(Relation rel)
+{
+	if (pgr_replicated())
+		pgr_do_truncates(rel);
+}
+
+/* These relations have just been truncated; AFTER triggers have not run yet. */
+extern void pgr_do_capture_truncate(List *rels, bool cascade, bool restart_seqs);
+
+static inline void
+pgr_capture_truncate(List *rels, bool cascade, bool restart_seqs)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_capture_truncate(rels, cascade, restart_seqs);
+}
+
+/* ---------------- triggers ---------------- */
+
+struct TriggerData;
+
+/*
+ * Around the function of a trigger.  pgr_end_trigger() also after an error; it
+ * gets what pgr_begin_trigger() returned, and raises nothing.
+ */
+extern bool pgr_do_begin_trigger(const struct TriggerData *data);
+extern void pgr_do_end_trigger(bool outer);
+
+static inline bool
+pgr_begin_trigger(const struct TriggerData *data)
+{
+	return unlikely(pgr_enabled) && pgr_do_begin_trigger(data);
+}
+
+static inline void
+pgr_end_trigger(bool outer)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_end_trigger(outer);
+}
+
+/*
+ * Does this process fire triggers now?  A helper calls those of replicated
+ * tables by itself; meanwhile pgr_enabled is set there, and what they do fires
+ * others.
+ */
+static inline bool
+pgr_fires_triggers(void)
+{
+	return likely(!pgr_is_helper) || pgr_enabled;
+}
+
+/* NOTIFY in a helper: in a trigger it is refused. */
+extern void pgr_do_refuse_notify(void);
+
+static inline void
+pgr_refuse_notify(void)
+{
+	if (unlikely(pgr_is_helper && pgr_enabled))
+		pgr_do_refuse_notify();
+}
+
+/* ---------------- subscriptions ---------------- */
+
+/*
+ * Does this server run the subscriptions of this database now?  Of a database
+ * that is replicated one member of its group does.  Raises nothing.
+ */
+extern bool pgr_runs_subscriptions(Oid dbid);
+
+/*
+ * The apply worker of a subscription begins: drops the slots with which tables
+ * have caught up.  The member that had copied them was lost before it did so.
+ */
+struct WalReceiverConn;
+extern void pgr_drop_left_slots(struct WalReceiverConn *publisher, Oid subscription);
+
+/*
+ * Is the error that a worker of a subscription has caught about the group?  Then
+ * the worker is started again, and the subscription is not disabled.
+ */
+static inline bool
+pgr_subscription_recovers(void)
+{
+	int			code = geterrcode();
+
+	return pgr_replicated() &&
+		(code == ERRCODE_T_R_SERIALIZATION_FAILURE ||
+		 code == ERRCODE_READ_ONLY_SQL_TRANSACTION ||
+		 ERRCODE_TO_CATEGORY(code) == MAKE_SQLSTATE('P', 'R', '0', '0', '0'));
+}
+
+extern void pgr_do_subscription_begins(XLogRecPtr start);
+
+/*
+ * The apply worker of a subscription begins: waits until this member has all
+ * that another one may have told the publisher of.  If that is beyond "start",
+ * where the publisher was asked to begin, it is an error.
+ */
+static inline void
+pgr_subscription_begins(XLogRecPtr start)
+{
+	if (pgr_replicated())
+		pgr_do_subscription_begins(start);
+}
+
+/* ---------------- base backups ---------------- */
+
+/* A base backup has this in place of the secret of this server's group. */
+#define PGR_INVITATION_FILE "pg_group.invitation"
+
+/* The text of that file; NULL if the backup leaves nothing out. */
+extern const char *pgr_do_invitation(void);
+extern bool pgr_do_leaves_out(const char *path);
+
+static inline const char *
+pgr_invitation(void)
+{
+	return pgr_helper_slots() != 0 ? pgr_do_invitation() : NULL;
+}
+
+/* Is a base backup made without this file of the data directory? */
+static inline bool
+pgr_leaves_out(const char *path)
+{
+	return pgr_helper_slots() != 0 && pgr_do_leaves_out(path);
+}
+
+#endif							/* POSTGRES_R_H */
