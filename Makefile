@@ -11,7 +11,8 @@ export JOBS CARGO
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-demo: pg ## three members under pgbench, verified to be identical
+demo: setup ## three members under pgbench, verified to be identical
+	scripts/build-pg pgsql demo
 	build/pgsql/bin/pgr demo
 
 test: pg-check ## every test: pure, simulation, PostgreSQL's suites, real groups
