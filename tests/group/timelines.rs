@@ -121,3 +121,40 @@ fn each_new_copy_has_a_later_timeline() {
     assert_apart(&group);
     group.assert_identical();
 }
+
+#[test]
+fn pg_rewind_refuses_another_member_and_takes_the_same_one() {
+    let group = archiving_group("timeline-rewind", 3);
+    let rewind = |target: &Server, source: &Server| {
+        let (data, source) = (target.data.to_string_lossy(), source.url("postgres"));
+        let arguments = ["-D", &data, "--source-server", &source];
+        target.run("rewinding", "pg_rewind", &arguments)
+    };
+    for (target, source) in [(1, 2), (2, 1), (2, 3)] {
+        let server = &group.servers[target - 1];
+        group.execute(source, "CHECKPOINT");
+        server.stop(StopMode::Fast).expect("stop");
+        let refusal = rewind(server, &group.servers[source - 1]).expect_err("another member");
+        let refusal = refusal.to_string();
+        assert!(refusal.contains("from different members"), "{refusal}");
+        group.start(target);
+    }
+    group.assert_identical();
+
+    let member = &group.servers[1];
+    base_backup(member, "standby", &[]).expect("a backup");
+    let primary = format!("primary_conninfo = '{}'", member.url("postgres"));
+    let standby = Restored::start(member, "standby", "standby.signal", &primary);
+    group.await_value(&standby.0, "SELECT count(*) FROM t", 0);
+    (standby
+        .0
+        .execute("postgres", "promoting", "SELECT pg_promote()"))
+    .expect("a promotion");
+    standby.0.stop(StopMode::Fast).expect("stop");
+    assert!(!standby.0.data.join("backup_label").exists());
+    rewind(&standby.0, member).expect("its own primary");
+    assert!(
+        standby.0.data.join("backup_label").exists(),
+        "it is rewound"
+    );
+}
