@@ -7,34 +7,26 @@ compile_error!(
     "`server` is the library inside PostgreSQL and `cli` the command outside: build them apart"
 );
 
-pub mod auto_conf;
 pub mod capture;
 pub mod certifier;
 pub mod changeset;
 pub mod coordinator;
-pub mod crashes;
-pub mod diverged;
+pub mod datadir;
 pub mod gcs;
-pub mod group_file;
 pub mod group_state;
 pub mod ids;
 #[expect(unsafe_code, reason = "shared memory")]
 pub mod imsg;
-pub mod left_group;
 pub mod limits;
 #[cfg(feature = "cli")]
 pub mod local_group;
-pub mod new_copy;
 #[cfg_attr(
     feature = "server",
     expect(unsafe_code, reason = "variables of the server")
 )]
 pub mod process;
-#[cfg(any(feature = "server", test))]
-pub mod replayed;
 pub mod row;
 pub mod sequence;
-pub mod timeline;
 pub mod worker;
 pub mod writeset;
 

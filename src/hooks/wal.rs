@@ -1,10 +1,10 @@
 //! Keeps the group's state and the last GID over checkpoints and crashes.
 
-use crate::group_file::{self, State};
+use crate::datadir::group_file::{self, State};
+use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Oid};
 use crate::imsg::Control;
-use crate::left_group::{self, Left};
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::{self, lost_xids};

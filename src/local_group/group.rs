@@ -2,7 +2,7 @@
 
 use super::server::{StopMode, wait_for};
 use super::{Account, LocalGroupError, Result, Server, db_error, status};
-use crate::auto_conf;
+use crate::datadir::auto_conf;
 use std::fmt::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};

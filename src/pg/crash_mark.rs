@@ -1,8 +1,8 @@
-//! A helper's mark of its work, which outlives only a crash of that helper; see [`crate::crashes`].
+//! A helper's mark of its work, which outlives only a crash of that helper; see [`crate::datadir::crashes`].
 
 use super::guard::{self, PgError, Result};
 use super::{shmem, sys};
-use crate::crashes::{self, MARK_BYTES, Mark};
+use crate::datadir::crashes::{self, MARK_BYTES, Mark};
 use crate::ids::Gid;
 use memmap2::MmapRaw;
 use nix::libc;

@@ -1,9 +1,9 @@
 //! A database whose server has left its group while other members continued. It accepts no writes.
 
 use super::announce::{announce, tell_all};
-use crate::group_file;
+use crate::datadir::group_file;
+use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
-use crate::left_group::{self, Left};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
 use std::io;

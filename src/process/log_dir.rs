@@ -1,6 +1,6 @@
 //! The disk that has the group log, for any process of the server.
 
-use crate::group_file::DIR;
+use crate::datadir::group_file::DIR;
 use crate::pg::{latch, shmem};
 use nix::sys::statvfs::statvfs;
 use std::path::Path;

@@ -9,7 +9,7 @@
 use super::ddl::{self, Claim};
 use super::{coordinator, no_data, provider};
 use crate::coordinator::message::feature;
-use crate::group_file::State;
+use crate::datadir::group_file::State;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::copy::{self, Remote};

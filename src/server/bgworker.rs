@@ -1,10 +1,10 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::{ddl, errors};
-use crate::diverged;
+use crate::datadir::diverged;
+use crate::datadir::new_copy::{self, Adoption};
 use crate::group_state::GroupState;
 use crate::imsg::{Control, Shared};
-use crate::new_copy::{self, Adoption};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
 use crate::process::disks;

@@ -14,7 +14,7 @@ use crate::capture::message::CHECKS;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::comparison::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use crate::coordinator::message::feature;
-use crate::diverged;
+use crate::datadir::diverged;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::imsg::checks::Question;

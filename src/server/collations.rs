@@ -4,8 +4,8 @@
 //! for each provider, because members connect before the database opens. Without the file, both libraries count.
 
 use crate::coordinator::Stats;
+use crate::datadir::group_file::replace;
 use crate::gcs::egcs::kind::{ByLibrary, LIBRARIES};
-use crate::group_file::replace;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};

@@ -1,8 +1,8 @@
 //! Takes a new copy of the data from another member, because this server's own can't be used any more.
 
 use crate::coordinator::io::quiet_thread;
-use crate::group_file::DIR;
-use crate::new_copy::{self, Terms, conninfo};
+use crate::datadir::group_file::DIR;
+use crate::datadir::new_copy::{self, Terms, conninfo};
 use crate::pg::{elog, shmem, sys};
 use nix::libc;
 use nix::sys::prctl::set_pdeathsig;

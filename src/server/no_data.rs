@@ -2,9 +2,9 @@
 //!
 //! The file decides, not the setting. So no change of the configuration opens the empty database.
 
-use crate::group_file::replace;
+use crate::datadir::group_file::replace;
+use crate::datadir::new_copy::files::found;
 use crate::group_state::MemberRole;
-use crate::new_copy::files::found;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use std::fs;

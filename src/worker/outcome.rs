@@ -2,12 +2,12 @@
 
 use super::commit::state;
 use super::consistency;
+use crate::datadir::replayed;
 use crate::group_state::GroupState;
 use crate::imsg::message::ToCoordinator;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
 use crate::process::channel::control;
-use crate::replayed;
 use std::ffi::CStr;
 use std::path::Path;
 use std::sync::atomic::Ordering;

@@ -114,7 +114,7 @@ fn each_new_copy_has_a_later_timeline() {
 
     group.name_providers();
     server.stop(StopMode::Fast).expect("stop");
-    postgres_r::diverged::write(&server.data, "a test says so").expect("write");
+    postgres_r::datadir::diverged::write(&server.data, "a test says so").expect("write");
     group.start_quietly(3);
     group.await_new_copy(server, 4);
     assert!(first < second && second < timeline(server));

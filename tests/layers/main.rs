@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom up. What stands on one line does not use each other either, but for files of the crate itself.
-const LAYERS: [&str; 25] = [
+const LAYERS: &[&str] = &[
     "ids",
     "limits",
     "group_state",
@@ -12,14 +12,7 @@ const LAYERS: [&str; 25] = [
     "row",
     "changeset",
     "gcs",
-    "group_file",
-    "left_group",
-    "diverged",
-    "crashes",
-    "new_copy",
-    "timeline",
-    "auto_conf",
-    "replayed",
+    "datadir",
     "imsg",
     "certifier",
     "coordinator",

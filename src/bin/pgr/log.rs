@@ -1,8 +1,8 @@
 //! `pgr log`: finds a group log, and holds it against the data beside it.
 
 use postgres_r::coordinator::message::{self, Message};
+use postgres_r::datadir::group_file::{self, State};
 use postgres_r::gcs::egcs::log::inspect;
-use postgres_r::group_file::{self, State};
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::fmt::Display;
 use std::path::Path;

@@ -10,11 +10,11 @@
 //! | `members` | a line for each other member: `voter` or `learner`, and its address |
 
 use super::start::StartError;
+use crate::datadir::group_file::replace;
+use crate::datadir::new_copy::files::found;
 use crate::gcs::MemberInfo;
 use crate::gcs::egcs::members::Identity;
-use crate::group_file::replace;
 use crate::ids::MemberId;
-use crate::new_copy::files::found;
 use std::fs;
 use std::io;
 use std::path::Path;

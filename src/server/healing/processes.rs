@@ -2,8 +2,8 @@
 
 use super::socket::ToCoordinator;
 use crate::coordinator::transfer::CHUNK_BYTES;
-use crate::new_copy::archive::{self, Packer, Tablespaces};
-use crate::new_copy::{self, TABLESPACES};
+use crate::datadir::new_copy::archive::{self, Packer, Tablespaces};
+use crate::datadir::new_copy::{self, TABLESPACES};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::healing::{self, RECEIVER, SENDER};
 use crate::pg::{backend, latch, query, shmem, transaction};

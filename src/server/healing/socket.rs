@@ -2,7 +2,7 @@
 //! The coordinator never waits on it. Each end learns from it that the other one has ended.
 
 use crate::coordinator::transfer::CHUNK_BYTES;
-use crate::group_file::DIR;
+use crate::datadir::group_file::DIR;
 use crate::imsg::wake;
 use crate::pg::healing::{self, SENDER};
 use crate::pg::shmem;

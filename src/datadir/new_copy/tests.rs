@@ -174,7 +174,7 @@ fn what_came_during_the_copy_is_kept() {
         servers.copy(SAME_MEMBER);
         match file {
             Some(file) => servers.write("old", file),
-            None => crate::group_file::remove(&servers.own()).unwrap(),
+            None => crate::datadir::group_file::remove(&servers.own()).unwrap(),
         }
         let adoption = adopt(&servers.own()).unwrap();
         assert!(

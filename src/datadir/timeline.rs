@@ -10,10 +10,10 @@
 //! Invariant: the reason for a switch lasts until the control file has the new timeline. After a crash in between,
 //! the next start takes yet another one.
 
+use super::group_file::{self, DIR};
+use super::new_copy::files::{found, list, name, sync};
+use super::new_copy::{HISTORY, WAL};
 use crate::gcs::egcs::members::IDENTITY_FILE;
-use crate::group_file::{self, DIR};
-use crate::new_copy::files::{found, list, name, sync};
-use crate::new_copy::{HISTORY, WAL};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;

@@ -14,7 +14,7 @@ pub fn set_gcs(data_dir: &Path, value: &str) -> io::Result<()> {
         read => read?,
     };
     let content = [without_gcs(&content), gcs_line(value).into()].concat();
-    crate::group_file::replace(data_dir, NAME, &content)
+    super::group_file::replace(data_dir, NAME, &content)
 }
 
 /// Takes the value of the original out of a copy that does not run yet.

@@ -4,7 +4,7 @@
 //! It clears the mark when it is done, and when it is told to end. So a mark that is left belongs to a
 //! helper that has crashed or was killed. The next coordinator moves it to `pg_group/crashes`.
 
-use crate::group_file::{DIR, replace};
+use super::group_file::{DIR, replace};
 use crate::ids::Gid;
 use crate::limits::HELPERS_MAX;
 use std::fs::{self, File};

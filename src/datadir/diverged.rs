@@ -1,7 +1,7 @@
 //! `pg_group/diverged`: why this copy of the data can't be used any more. A new copy lacks the file, because base
 //! backups leave out the folder.
 
-use crate::group_file::{DIR, replace};
+use super::group_file::{DIR, replace};
 use std::fs;
 use std::io;
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! The formerly replicated database refuses writes until its owner declares it independent. Clients
 //! that still connect here take it for a member, and their commits would exist nowhere else.
 
-use crate::group_file::replace;
+use super::group_file::replace;
 use crate::ids::{GroupId, Oid};
 use std::fmt::Write as _;
 use std::fs::{self, File};

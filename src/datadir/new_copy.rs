@@ -17,7 +17,7 @@ pub mod archive;
 pub mod conninfo;
 pub(crate) mod files;
 
-use crate::group_file::{DIR, State, replace};
+use super::group_file::{DIR, State, replace};
 use crate::ids::Oid;
 use files::{Step, empty, found, list, merge, name, remove, sync};
 use std::fs::{self, File};
@@ -261,8 +261,8 @@ fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
         let slots = list(&data_dir.join("pg_replslot"))?;
         lost_slots.extend(slots.iter().map(|slot| name(slot).to_owned()));
         if terms_of(&copied)?.keeps_member {
-            crate::crashes::forget(data_dir)?;
-            crate::diverged::remove(data_dir)?;
+            super::crashes::forget(data_dir)?;
+            super::diverged::remove(data_dir)?;
             replace(&own, FRESH, &[])?;
         } else {
             empty(&own, &[COPIED], step)?;

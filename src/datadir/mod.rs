@@ -1,0 +1,11 @@
+//! Files of Postgres-R in the data directory. See `README.md`.
+
+pub mod auto_conf;
+pub mod crashes;
+pub mod diverged;
+pub mod group_file;
+pub mod left_group;
+pub mod new_copy;
+#[cfg(any(feature = "server", test))]
+pub mod replayed;
+pub mod timeline;
