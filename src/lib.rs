@@ -26,7 +26,9 @@ pub mod local_group;
 )]
 pub mod process;
 pub mod row;
+pub mod runtime;
 pub mod sequence;
+pub mod transport;
 pub mod worker;
 pub mod writeset;
 

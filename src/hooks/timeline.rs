@@ -1,9 +1,9 @@
 //! Gives a copy a timeline of its own when its recovery ends. `postgres_r_timeline.h` declares these functions.
 
-use crate::coordinator::io::secret;
 use crate::datadir::timeline::{self, Start, Timeline};
 use crate::pg::guard::{PgError, boundary};
 use crate::pg::{elog, shmem, sys};
+use crate::runtime::secret;
 use std::ffi::{CStr, c_char};
 use std::io;
 use std::path::Path;

@@ -2,8 +2,6 @@
 //! for long. So they have an invitation in its place. With that a copy asks a member for the secret when it joins.
 
 use super::trust;
-use crate::coordinator::io::peers::now;
-use crate::coordinator::io::secret;
 use crate::coordinator::message::feature;
 use crate::datadir::group_file::{self, INVITATION};
 use crate::gcs::egcs::auth::Secret;
@@ -14,6 +12,8 @@ use crate::imsg::Control;
 use crate::limits::INVITATION_SECONDS;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
+use crate::runtime::peers::now;
+use crate::runtime::secret;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};

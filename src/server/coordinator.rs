@@ -11,11 +11,6 @@ use super::moving::{self, Moving};
 use super::renumber::{self, Way};
 use super::{backup, collations, health, helpers, no_data, prepared, rejoin, subscription, trust};
 use crate::coordinator::compatibility;
-use crate::coordinator::event_loop::{End, Loop};
-use crate::coordinator::io::backend::Choice;
-use crate::coordinator::io::places::Place;
-use crate::coordinator::io::start::{self, Site, StartError, Started};
-use crate::coordinator::io::{self, join, systems};
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::{Cure, GroupParameters, Ticket};
 use crate::datadir::group_file::{self, DIR, State};
@@ -38,6 +33,12 @@ use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::left;
 use crate::process::starting::{self, Stage};
+use crate::runtime::backend::Choice;
+use crate::runtime::event_loop::{End, Loop};
+use crate::runtime::places::Place;
+use crate::runtime::start::{self, Site, StartError, Started};
+use crate::runtime::{self, join};
+use crate::transport;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -358,7 +359,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     });
     subscription::run(false);
     helpers::stop_all();
-    systems::keep(&[]);
+    transport::keep(&[]);
     if starting::stage() == Stage::Forming {
         unform(control)?;
         if let (Some(session), Ok(End::Failed(reason, _)) | Err(reason)) = (command, &end) {
@@ -410,7 +411,7 @@ fn needs_copy(reason: &str) {
 /// Keeps this member from voting again under its number.
 fn renounce(control: &Control, reason: &str) -> Result<()> {
     let member = MemberId(control.member.load(Ordering::Relaxed) as u16);
-    io::rejoin::renounce(&Path::new(shmem::DATA_DIR).join(DIR), member, reason)
+    runtime::rejoin::renounce(&Path::new(shmem::DATA_DIR).join(DIR), member, reason)
         .map_err(|e| PgError::new("58030", format!("could not keep this failure: {e}")))
 }
 
@@ -571,7 +572,7 @@ fn begin_and_run(
             return Ok(End::Stopped);
         };
         // A server that was interrupted while it joined again has its own prepared transactions.
-        if io::rejoin::pending(&site.dir).is_none() {
+        if runtime::rejoin::pending(&site.dir).is_none() {
             prepared::copied();
         }
     } else if identity.is_some_and(|i| i.group != group) {
@@ -714,7 +715,7 @@ fn ask_members<T>(
         &mut dyn FnMut(Option<&str>) -> bool,
     ) -> std::result::Result<T, join::JoinError>,
 ) -> std::result::Result<Option<T>, String> {
-    let known = io::rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR)).unwrap_or_default();
+    let known = runtime::rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR)).unwrap_or_default();
     if known.is_empty() {
         check_seeds()
             .map_err(|_| "this copy has not joined its group, and knows no server to ask")?;
@@ -773,7 +774,7 @@ pub fn answers_elsewhere(name: &str) -> Option<String> {
     let mut places = left.members.into_iter().chain(seeds(&options));
     let found = places.find(|place| join::answers(&site, place, left.group));
     // The coordinator needs this server's name in the system.
-    systems::keep(&[]);
+    transport::keep(&[]);
     found
 }
 
@@ -834,7 +835,7 @@ fn seeds(options: &Options) -> Vec<String> {
     match &options.network {
         Network::Tcp { seeds, .. } => seeds.iter().map(ToString::to_string).collect(),
         // The coordinator has joined the group.
-        system => systems::others(system),
+        system => transport::others(system),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Takes a new copy of the data from another member, because this server's own can't be used any more.
 
-use crate::coordinator::io::quiet_thread;
 use crate::datadir::group_file::DIR;
 use crate::datadir::new_copy::{self, Terms, conninfo};
 use crate::pg::{elog, shmem, sys};
+use crate::transport::quiet_thread;
 use nix::libc;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;

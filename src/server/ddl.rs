@@ -2,7 +2,6 @@
 
 use super::helpers::system_views;
 use super::{coordinator, subscription};
-use crate::coordinator::io::resolve;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId};
 use crate::imsg::message::{ToCoordinator, ToWorker};
@@ -16,6 +15,7 @@ use crate::pg::{elog, guc, latch, query, shmem, sys};
 use crate::process::channel;
 use crate::process::left;
 use crate::process::starting::{self, Stage, Starting};
+use crate::runtime::resolve;
 use crate::worker::commit;
 use std::ffi::{CStr, c_char, c_int};
 use std::io;

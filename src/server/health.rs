@@ -2,10 +2,6 @@
 
 use super::collations;
 use crate::coordinator::Stats;
-use crate::coordinator::io::disk_probe::DiskProbe;
-use crate::coordinator::io::flush_clock::Flushes;
-use crate::coordinator::io::quiet_thread;
-use crate::coordinator::io::start::Site;
 use crate::coordinator::vitals::{Monitor, Time, Vitals};
 use crate::gcs::Leadership;
 use crate::gcs::egcs::kind::{self, ByLibrary};
@@ -17,6 +13,10 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::channel::control;
 use crate::process::disks;
+use crate::runtime::disk_probe::DiskProbe;
+use crate::runtime::flush_clock::Flushes;
+use crate::runtime::start::Site;
+use crate::transport::quiet_thread;
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;

@@ -5,10 +5,6 @@ mod trial;
 
 use super::coordinator;
 use super::host::is_reloaded;
-use crate::coordinator::io::listeners::Listeners;
-use crate::coordinator::io::places::{Place, Places};
-use crate::coordinator::io::start::{self, Site};
-use crate::coordinator::io::systems;
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::message::{Message, RECORD_FILE, Record};
 use crate::coordinator::swap::{Progress, Server as _, Swap, plan};
@@ -19,6 +15,10 @@ use crate::ids::MemberId;
 use crate::imsg::swap::Stage;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::channel::control;
+use crate::runtime::listeners::Listeners;
+use crate::runtime::places::{Place, Places};
+use crate::runtime::start::{self, Site};
+use crate::transport;
 use crate::worker::commit;
 use bytes::Bytes;
 use std::io::ErrorKind;
@@ -116,7 +116,7 @@ impl Moving {
         let own = self.member.places.own();
         let obstacle = self.obstacle.clone().filter(|_| self.swap.record.is_due);
         show_problem(
-            &systems::problem(own)
+            &transport::problem(own)
                 .or(obstacle)
                 .or(unstored)
                 .unwrap_or_default(),
@@ -205,7 +205,7 @@ impl Moving {
                 return false;
             };
             let is_there = |address: &str| {
-                systems::Server::at(address).is_some_and(|s| s.engine == network.engine())
+                transport::Server::at(address).is_some_and(|s| s.engine == network.engine())
             };
             let has_members = network.engine() != member.places.own().engine()
                 && control().members.get().iter().any(|m| is_there(&m.address));

@@ -1,9 +1,9 @@
 //! Decides what becomes of a member that can't start as it was; see [`rejoin`].
 
-use crate::coordinator::io::start::{self, Site, StartError};
-use crate::coordinator::io::{join, rejoin, resolve};
 use crate::ids::GroupId;
 use crate::pg::{elog, guc, sys};
+use crate::runtime::start::{self, Site, StartError};
+use crate::runtime::{join, rejoin, resolve};
 
 /// What lets a server that can't join again go on.
 pub const WITHOUT_GROUP: &str =

@@ -2,7 +2,7 @@
 
 use crate::daemons::Daemons;
 use crate::server::{PATIENCE, SHORT, Server, refusal, run_until};
-use postgres_r::coordinator::io::systems::carrier::MESSAGE_BYTES_MAX;
+use postgres_r::transport::carrier::MESSAGE_BYTES_MAX;
 
 const GROUP: &str = "app";
 /// Messages of each server that are more than the sockets hold.

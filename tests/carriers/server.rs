@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use nix::poll::{PollFd, PollFlags, poll};
-use postgres_r::coordinator::io::systems::carrier::{self, Arrival, Carrier};
 use postgres_r::gcs::options;
+use postgres_r::transport::carrier::{self, Arrival, Carrier};
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};

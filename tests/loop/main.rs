@@ -7,16 +7,14 @@ mod server;
 
 use memory_group::{GROUP, MemoryGroup};
 use postgres_r::coordinator::Outcome;
-use postgres_r::coordinator::event_loop::End;
-use postgres_r::coordinator::io::backend::{
-    Backend, Choice, Completion, Op, Outcome as Done, Token, open,
-};
-use postgres_r::coordinator::io::join::JoinError;
-use postgres_r::coordinator::io::places::Place;
-use postgres_r::coordinator::io::start::{StartError, bootstrap, forget, restart};
 use postgres_r::gcs::egcs::tls::Trust;
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, MemberId};
+use postgres_r::runtime::backend::{Backend, Choice, Completion, Op, Outcome as Done, Token, open};
+use postgres_r::runtime::event_loop::End;
+use postgres_r::runtime::join::JoinError;
+use postgres_r::runtime::places::Place;
+use postgres_r::runtime::start::{StartError, bootstrap, forget, restart};
 use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;

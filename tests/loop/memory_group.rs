@@ -1,17 +1,17 @@
 //! Several members in one thread, over loopback sockets and temporary directories.
 
 use super::server::{HELPERS, Row, Server, Shared};
-use postgres_r::coordinator::event_loop::{End, Loop, Parts};
-use postgres_r::coordinator::io::backend::Choice;
-use postgres_r::coordinator::io::join::{JoinError, join};
-use postgres_r::coordinator::io::places::Place;
-use postgres_r::coordinator::io::start::{Site, bootstrap, restart, settle};
 use postgres_r::coordinator::message::{Capabilities, feature};
 use postgres_r::coordinator::{GroupParameters, Stats};
 use postgres_r::gcs::egcs::Node;
 use postgres_r::gcs::egcs::tls::Trust;
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, GroupId, MemberId};
+use postgres_r::runtime::backend::Choice;
+use postgres_r::runtime::event_loop::{End, Loop, Parts};
+use postgres_r::runtime::join::{JoinError, join};
+use postgres_r::runtime::places::Place;
+use postgres_r::runtime::start::{Site, bootstrap, restart, settle};
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -6,13 +6,13 @@ use crate::scenario::Plant;
 use crate::system::Client;
 use crate::world::{Context, Happening, World};
 use bytes::{Bytes, BytesMut};
-use postgres_r::coordinator::io::systems::carrier::Arrival;
 use postgres_r::gcs::egcs::auth::{AuthError, Handshake, Local, Session};
 use postgres_r::gcs::egcs::wire::{self, Assembly, Frame};
 use postgres_r::gcs::streams::{Event, Node, StreamId, Streams};
 use postgres_r::gcs::{Input, TICK_MS};
 use postgres_r::ids::{Incarnation, MemberId};
 use postgres_r::limits::{KEEPALIVE_TICKS, SILENCE_TICKS};
+use postgres_r::transport::carrier::Arrival;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 

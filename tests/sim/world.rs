@@ -9,7 +9,6 @@ use crate::scenario::{Plant, Scenario, Transport};
 use crate::server::Server;
 use crate::tunnel::Tunnel;
 use bytes::Bytes;
-use postgres_r::coordinator::io::systems::carrier::Arrival;
 use postgres_r::coordinator::{Event, Outcome};
 use postgres_r::gcs::egcs::log::{Checkpoint, Member};
 use postgres_r::gcs::egcs::members::JoinReply;
@@ -17,6 +16,7 @@ use postgres_r::gcs::egcs::recover;
 use postgres_r::gcs::{Gcs, Input, TICK_MS};
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, MemberId};
+use postgres_r::transport::carrier::Arrival;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 

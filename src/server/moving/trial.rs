@@ -1,9 +1,5 @@
 //! Tries a network before a member moves there.
 
-use crate::coordinator::io::places::Places;
-use crate::coordinator::io::quiet_thread::Task;
-use crate::coordinator::io::start::Site;
-use crate::coordinator::io::{join, resolve, systems};
 use crate::coordinator::swap::message::{Settings, SwapId};
 use crate::coordinator::swap::{Attempt, Server, plan};
 use crate::gcs::TICK_MS;
@@ -12,7 +8,12 @@ use crate::ids::{GroupId, MemberId};
 use crate::limits::SWAP_TICKS;
 use crate::pg::guc;
 use crate::process::channel::control;
+use crate::runtime::places::Places;
+use crate::runtime::start::Site;
+use crate::runtime::{join, resolve};
 use crate::server::coordinator;
+use crate::transport;
+use crate::transport::quiet_thread::Task;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
@@ -110,7 +111,7 @@ fn probe(
 ) -> Result<(), String> {
     let deadline = Instant::now() + TICK * SWAP_TICKS / 2;
     for (member, address) in others {
-        let find = || match systems::Server::at(&address) {
+        let find = || match transport::Server::at(&address) {
             Some(server) => server.reach(Some(network)),
             None => resolve::first(&address),
         };

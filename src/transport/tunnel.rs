@@ -5,7 +5,7 @@
 //! thread has all signals blocked and uses nothing of the server.
 
 use super::carrier::{Arrival, Carrier};
-use crate::coordinator::io::{net, quiet_thread};
+use super::{net, quiet_thread};
 use crate::gcs::streams::{CHUNK_BYTES, Event, Node, StreamId, Streams};
 use bytes::{Buf, Bytes};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};

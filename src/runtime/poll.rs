@@ -4,8 +4,8 @@
 //! fdatasync. Appends that arrive meanwhile become the next group commit.
 
 use super::backend::{Backend, Completion, Flush, Op, Outcome, Token};
-use super::gather::Gather;
-use super::net::send_some;
+use crate::transport::gather::Gather;
+use crate::transport::net::send_some;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::socket::{SockaddrStorage, connect};

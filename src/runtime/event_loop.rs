@@ -4,18 +4,20 @@
 //! effects. Then it sleeps, which it does in one place only. PostgreSQL is behind the trait
 //! [`Host`].
 
+use super::backend::{Backend, Completion, Op, Outcome as Done, Token};
 use super::commit_delay::{CommitDelay, Shortage};
-use super::io::backend::{Backend, Completion, Op, Outcome as Done, Token};
-use super::io::cpu_quota::CpuQuota;
-use super::io::delivered::Recorder;
-use super::io::flush_clock::{FlushClock, Flushes};
-use super::io::listeners::Listeners;
-use super::io::log::{LogFailure, LogFiles};
-use super::io::peers::{Notice, Peers};
-use super::io::reread::Reread;
-use super::io::run_queue::RunQueue;
-use super::message::feature;
-use super::{Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer, vitals};
+use super::cpu_quota::CpuQuota;
+use super::delivered::Recorder;
+use super::flush_clock::{FlushClock, Flushes};
+use super::listeners::Listeners;
+use super::log::{LogFailure, LogFiles};
+use super::peers::{Notice, Peers};
+use super::reread::Reread;
+use super::run_queue::RunQueue;
+use crate::coordinator::message::feature;
+use crate::coordinator::{
+    Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer, vitals,
+};
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
@@ -147,7 +149,7 @@ const LAST_TICKS: u32 = 30;
 /// Longest time for which a leader goes on before a regular end, so that another member takes over.
 const HAND_OVER_TIME: Duration = Duration::from_secs(1);
 
-/// Parts of the loop, as created by [`super::io::start`].
+/// Parts of the loop, as created by [`super::start`].
 pub struct Parts<G> {
     /// The group communication engine.
     pub gcs: G,

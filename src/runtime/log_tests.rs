@@ -1,12 +1,12 @@
 //! Tests of the log with real files, on both backends.
 
 use super::*;
-use crate::coordinator::io::backend::{Choice, Completion, open};
 use crate::gcs::egcs::disk::FileDisk;
 use crate::gcs::egcs::log::{Checkpoint, Entry, EntryKind};
 use crate::gcs::egcs::recover;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::LOG_SEGMENT_BYTES;
+use crate::runtime::backend::{Choice, Completion, open};
 use std::time::Duration;
 
 const GROUP: GroupId = GroupId(7);

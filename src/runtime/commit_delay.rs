@@ -4,7 +4,7 @@
 //! for a processor anyway, it is quicker for all to let more sessions reach their COMMIT first. With processor time to spare, or
 //! with few sessions, a delay would only add latency, so there is none.
 
-use super::event::Contention;
+use crate::coordinator::event::Contention;
 use crate::gcs::Backlog;
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,24 +1,23 @@
 //! I/O of the coordinator: sockets, files of the group log, and the wake-up. See `README.md`.
 
 pub mod backend;
+mod commit_delay;
 mod conn;
 pub mod cpu_quota;
 pub mod delivered;
 mod dial;
 mod direct;
 pub mod disk_probe;
+pub mod event_loop;
 pub mod flush_clock;
-mod gather;
 pub mod join;
 pub mod listeners;
 pub mod log;
-pub mod net;
 pub mod nonce;
 mod open_segment;
 pub mod peers;
 pub mod places;
 mod poll;
-pub mod quiet_thread;
 pub mod rejoin;
 pub mod reread;
 pub mod resolve;
@@ -26,7 +25,6 @@ pub mod run_queue;
 pub mod secret;
 mod segments;
 pub mod start;
-pub mod systems;
 #[expect(
     unsafe_code,
     reason = "memory and descriptors that the kernel works on"

@@ -11,7 +11,7 @@
 //! the ring is dropped, it waits for all slots, or leaks them.
 
 use super::backend::{Backend, Completion, Flush, Op, Outcome, Token};
-use super::gather::{Gather, PIECES_MAX};
+use crate::transport::gather::{Gather, PIECES_MAX};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, opcode};

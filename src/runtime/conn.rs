@@ -5,13 +5,13 @@
 //! frame. [`SEND_QUEUE_BYTES_MAX`] limits the data that waits to be sent.
 
 use super::backend::{Backend, ConnId, Op, Token};
-use super::gather::{Gather, PIECES_MAX};
-use super::net::{self, NoWait};
 use crate::gcs::Chunks;
 use crate::gcs::egcs::auth::{AuthError, FRAME_HEADER_BYTES, Handshake, Session};
 use crate::gcs::egcs::tls::{self, Channel, Credentials};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::{HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS};
+use crate::transport::gather::{Gather, PIECES_MAX};
+use crate::transport::net::{self, NoWait};
 use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 use std::collections::VecDeque;

@@ -6,13 +6,13 @@
 
 use super::backend::{self, Backend, Choice};
 use super::delivered::{self, Recorder};
+use super::event_loop::Parts;
 use super::log::LogFiles;
 use super::nonce::Nonces;
 use super::peers::Peers;
 use super::rejoin;
 use super::reread::Reread;
 use crate::coordinator::compatibility;
-use crate::coordinator::event_loop::Parts;
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::swap::message::RECORD_FILE;
 use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters};
@@ -210,7 +210,7 @@ pub fn bootstrap(site: &Site, group: GroupId, gid: Gid) -> Result<(), StartError
 
 /// A member that is ready for its event loop.
 pub struct Started {
-    /// Parts for [`crate::coordinator::event_loop::Loop::new`].
+    /// Parts for [`super::event_loop::Loop::new`].
     pub parts: Parts<Node>,
     /// Identity of the member, with its new incarnation.
     pub identity: Identity,

@@ -4,8 +4,8 @@
 //! name server is unreachable. In this time the member could lose its leadership. So a separate
 //! thread looks up each name. Members that use a system such as Corosync have an address of their own kind there.
 
-use super::quiet_thread::Task;
-use super::systems::Server;
+use crate::transport::Server;
+use crate::transport::quiet_thread::Task;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::task::Poll;

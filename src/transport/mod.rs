@@ -1,7 +1,10 @@
-//! Group communication systems that carry the connections of members: those that this process has joined, and the
+//! Sockets, and the group communication systems that carry connections: those that this process has joined, and the
 //! addresses of servers in them.
 
 pub mod carrier;
+pub(crate) mod gather;
+pub mod net;
+pub mod quiet_thread;
 mod tunnel;
 
 use crate::gcs::options::{ENGINES, Network};

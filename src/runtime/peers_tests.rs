@@ -2,12 +2,12 @@
 //! tick passes.
 
 use super::*;
-use crate::coordinator::io::backend::{Choice, Completion, open};
 use crate::gcs::MemberInfo;
 use crate::gcs::egcs::auth::{FRAME_HEADER_BYTES, NONCE_BYTES, Session};
 use crate::gcs::egcs::tls;
 use crate::ids::GroupId;
 use crate::limits::{HANDSHAKE_TICKS, SECRET_BYTES, SILENCE_TICKS};
+use crate::runtime::backend::{Choice, Completion, open};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

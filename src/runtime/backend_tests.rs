@@ -1,7 +1,7 @@
 //! Tests that run on both backends.
 
 use super::*;
-use crate::coordinator::io::net;
+use crate::transport::net;
 use std::io::Read;
 use std::time::Instant;
 

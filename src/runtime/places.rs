@@ -1,10 +1,11 @@
 //! The networks in which a member can be reached: its own, and while members move also the next and former ones.
 
 use super::listeners::Listeners;
-use super::quiet_thread::Task;
-use super::{resolve, systems};
+use super::resolve;
 use crate::coordinator::swap::Attempt;
 use crate::gcs::options::Network;
+use crate::transport;
+use crate::transport::quiet_thread::Task;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::task::Poll;
 
@@ -27,7 +28,7 @@ impl Place {
     pub fn find(network: &Network) -> Result<Place, String> {
         let Network::Tcp { listen, .. } = network else {
             return Ok(Place {
-                address: systems::join(network).map_err(|e| e.to_string())?,
+                address: transport::join(network).map_err(|e| e.to_string())?,
                 listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             });
         };
@@ -59,7 +60,7 @@ impl Places {
     /// Begins with the network in which the member listens already.
     #[must_use]
     pub fn new(network: Network, place: Place) -> Places {
-        systems::listens_at(&network, place.listen);
+        transport::listens_at(&network, place.listen);
         Places(vec![Presence {
             network,
             state: State::There(place),
@@ -115,7 +116,7 @@ impl Places {
             _ => None,
         });
         listeners.keep(&sockets.collect::<Vec<_>>());
-        systems::keep(&self.0.iter().map(|p| &p.network).collect::<Vec<_>>());
+        transport::keep(&self.0.iter().map(|p| &p.network).collect::<Vec<_>>());
     }
 }
 
@@ -132,7 +133,7 @@ impl Presence {
             Poll::Ready(Err(why)) => State::Failed(why, 0),
             Poll::Ready(Ok(Place { address, listen })) => match listeners.add(listen) {
                 Ok(listen) => {
-                    systems::listens_at(&self.network, listen);
+                    transport::listens_at(&self.network, listen);
                     State::There(Place { address, listen })
                 }
                 Err(e) => State::Failed(format!("could not listen on {listen}: {e}"), 0),

@@ -5,8 +5,8 @@
 //!
 //! The file has the index u64, the term u64 and their CRC32; little endian.
 
-use super::quiet_thread;
 use crate::gcs::Position;
+use crate::transport::quiet_thread;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;

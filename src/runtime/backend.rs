@@ -5,9 +5,9 @@
 //! There are two backends: io_uring ([`super::uring`]) and poll(2) ([`super::poll`]). Both run the
 //! same tests. [`open`] selects one.
 
-use super::gather::Gather;
 use super::poll::Poll;
 use super::uring::Uring;
+use crate::transport::gather::Gather;
 use bytes::Bytes;
 use std::fs::File;
 use std::io;

@@ -3,8 +3,8 @@
 //! No write waits: Ensemble's daemon reads nothing from a client that has not read its messages.
 
 use super::deadline::Deadline;
-use crate::coordinator::io::net;
 use crate::gcs::options::Address;
+use crate::transport::net;
 use bytes::{Buf, BytesMut};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use std::io::{self, ErrorKind, Read, Write};

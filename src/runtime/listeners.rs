@@ -1,7 +1,7 @@
 //! The listening sockets of a member: one, and more while members move.
 
 use super::backend::{Backend, Op, Token};
-use super::net;
+use crate::transport::net;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
