@@ -15,8 +15,6 @@ pub mod datadir;
 pub mod gcs;
 pub mod group_state;
 pub mod ids;
-#[expect(unsafe_code, reason = "shared memory")]
-pub mod imsg;
 pub mod limits;
 #[cfg(feature = "cli")]
 pub mod local_group;
@@ -28,6 +26,8 @@ pub mod process;
 pub mod row;
 pub mod runtime;
 pub mod sequence;
+#[expect(unsafe_code, reason = "shared memory")]
+pub mod shmem;
 pub mod transport;
 pub mod worker;
 pub mod writeset;

@@ -2,13 +2,13 @@
 
 use super::{changeset, mailbox, streaming};
 use crate::ids::Gid;
-use crate::imsg::layout::role;
-use crate::imsg::{ProcSlot, SlotNo};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::{self, Autovacuum, Cause, Local};
 use crate::pg::{backend, guc, shmem, sys};
 use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
+use crate::shmem::layout::role;
+use crate::shmem::{ProcSlot, SlotNo};
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

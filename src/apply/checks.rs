@@ -4,12 +4,12 @@ use super::sequences::is_ours;
 use crate::changeset::header::Header;
 use crate::coordinator::comparison::Content;
 use crate::ids::Gid;
-use crate::imsg::SlotNo;
-use crate::imsg::checks::Question;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
 use crate::process::channel::control;
 use crate::server::checker;
+use crate::shmem::SlotNo;
+use crate::shmem::checks::Question;
 use std::time::{Duration, Instant};
 
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs much less.

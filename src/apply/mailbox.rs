@@ -1,13 +1,14 @@
 //! A helper's messages from and to the coordinator.
 
 use crate::ids::Gid;
-use crate::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
-use crate::imsg::queue::QueueFull;
-use crate::imsg::{Chain, Class, run, wake};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::internal;
 use crate::pg::{elog, latch, shmem, sys};
 use crate::process::channel::{self, control, slot};
+use crate::shmem::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
+use crate::shmem::imsg::queue::QueueFull;
+use crate::shmem::imsg::{run, wake};
+use crate::shmem::{Chain, Class};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::VecDeque;

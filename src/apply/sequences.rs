@@ -7,8 +7,6 @@ use super::blocked;
 use crate::changeset::entry::SequenceChange;
 use crate::changeset::header::{FLAG_DETACHED, Header};
 use crate::ids::{Gid, Oid};
-use crate::imsg::SlotNo;
-use crate::imsg::ranges::Answer;
 use crate::pg::guard::Result;
 use crate::pg::heap::internal;
 use crate::pg::relation::{self, Handle};
@@ -17,6 +15,8 @@ use crate::pg::{backend, latch, locks, shmem, sys, victim};
 use crate::process::channel::control;
 use crate::process::wait_rule::{self, Action};
 use crate::sequence::{State, advance};
+use crate::shmem::SlotNo;
+use crate::shmem::ranges::Answer;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

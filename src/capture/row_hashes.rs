@@ -1,13 +1,13 @@
-//! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums (`imsg/row_hashes.rs`).
+//! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums (`shmem/row_hashes.rs`).
 
 use super::relation::FIRST_NORMAL_OID;
-use crate::imsg::row_hashes::{GROUPS, Sums, group_of};
 use crate::pg::guard::Result;
 use crate::pg::tuple::Row;
 use crate::pg::{guc, heap};
 use crate::process::channel::control;
 use crate::row::hash::{self, MULTIPLIER};
 use crate::row::layout::Attrs;
+use crate::shmem::row_hashes::{GROUPS, Sums, group_of};
 use std::cell::Cell;
 
 thread_local! {

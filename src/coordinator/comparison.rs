@@ -1,7 +1,7 @@
 //! Comparisons of a table's rows: what members tell each other, and what it means.
 
 use crate::ids::{Gid, MemberId, Oid};
-use crate::imsg::row_hashes::Sums;
+use crate::shmem::row_hashes::Sums;
 
 /// Digest of a member that can't compare the table now.
 pub const UNKNOWN: u64 = 0;

@@ -26,12 +26,12 @@ use super::streaming::StreamedApplies;
 use crate::changeset::outline::Outline;
 use crate::gcs::Delivery;
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::imsg::message::{ApplyRequest, ToHelper};
-use crate::imsg::run;
 use crate::limits::{
     HELPER_ATTEMPTS_MAX, HELPER_RUN_BYTES, HELPER_RUN_MAX, HELPERS_MAX, PAUSE_DOUBLINGS,
     POOL_BLOCK_BYTES,
 };
+use crate::shmem::imsg::message::{ApplyRequest, ToHelper};
+use crate::shmem::imsg::run;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -20,8 +20,8 @@ use super::event::{Effect, GcsCommand};
 use super::open_transactions::{Fragments, Place};
 use crate::changeset::fragment::{Counted, begins_schema_change};
 use crate::ids::{Gid, MemberId};
-use crate::imsg::message::ToHelper;
 use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
+use crate::shmem::imsg::message::ToHelper;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 

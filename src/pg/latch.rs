@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::imsg::SlotNo;
+use crate::shmem::SlotNo;
 use std::ffi::{CStr, c_char, c_int, c_long};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::imsg::SlotNo;
+use crate::shmem::SlotNo;
 use std::ffi::c_int;
 
 unsafe extern "C" {

@@ -3,8 +3,8 @@
 use super::guard::{self, Result};
 use super::relation::{self, Handle};
 use super::{shmem, sys};
-use crate::imsg::ranges::Ranges;
 use crate::sequence::{Rule, State};
+use crate::shmem::ranges::Ranges;
 use std::ffi::c_int;
 
 /// `PgrSequence` of shim_sequence.h.

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::{guc, sys};
 use crate::datadir::group_file;
-use crate::imsg::{Shape, Shared, SlotNo};
+use crate::shmem::{Shape, Shared, SlotNo};
 use std::ffi::{c_char, c_int, c_void};
 use std::path::Path;
 use std::ptr;

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::sys;
 use crate::ids::{Gid, MemberId};
-use crate::imsg::ProcSlot;
+use crate::shmem::ProcSlot;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! The parts of sessions, proxies and the coordinator in admission control ([`crate::imsg::admission`]).
+//! The parts of sessions, proxies and the coordinator in admission control ([`crate::shmem::admission`]).
 //! Without a limit, each call costs one load.
 
 use super::cpu_share::CpuShare;
-use crate::imsg::SlotNo;
-use crate::imsg::admission::{Admission, Limit};
-use crate::imsg::clock::{cpu_us, now_us};
 use crate::pg::{latch, shmem};
+use crate::shmem::SlotNo;
+use crate::shmem::admission::{Admission, Limit};
+use crate::shmem::clock::{cpu_us, now_us};
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Announces changes of the server's membership to all its processes.
 
 use crate::group_state::GroupState;
-use crate::imsg::SlotNo;
-use crate::imsg::layout::role;
 use crate::pg::{latch, shmem};
+use crate::shmem::SlotNo;
+use crate::shmem::layout::role;
 use std::sync::atomic::Ordering;
 
 /// Publishes the state of the group on this server, and wakes the processes that may wait for it.

@@ -2,11 +2,12 @@
 
 use super::phase::Phase;
 use crate::ids::Gid;
-use crate::imsg::layout::role;
-use crate::imsg::message::{HelperWork, ToCoordinator, ToWorker};
-use crate::imsg::queue::QueueFull;
-use crate::imsg::{Control, ProcSlot, horizon, wake};
 use crate::pg::{commit_gid, latch, shmem, sys};
+use crate::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
+use crate::shmem::imsg::queue::QueueFull;
+use crate::shmem::imsg::wake;
+use crate::shmem::layout::role;
+use crate::shmem::{Control, ProcSlot, horizon};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! How much of a processor a session needs between two commits. It waits for its client in the rest of the time.
 
-use crate::imsg::admission::Share;
+use crate::shmem::admission::Share;
 
 /// The quantile rises by seven steps after a higher sample, and falls by one after a lower one. So one sample in eight is
 /// above it. The lower ones include waits for a processor, which a session that runs alone would not have.

@@ -2,8 +2,8 @@
 
 use super::channel::control;
 use crate::group_state::GroupState;
-use crate::imsg::clock;
 use crate::pg::guc;
+use crate::shmem::clock;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

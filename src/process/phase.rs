@@ -1,6 +1,6 @@
 //! Phases of a worker's transaction between its first change and its end.
 
-use crate::imsg::layout::phase;
+use crate::shmem::layout::phase;
 
 /// The phases, in the order in which a transaction passes through them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,7 +20,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// The value for other processes ([`crate::imsg::ProcSlot::phase`]).
+    /// The value for other processes ([`crate::shmem::ProcSlot::phase`]).
     #[must_use]
     pub const fn shared(self) -> u32 {
         match self {

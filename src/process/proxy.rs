@@ -7,11 +7,11 @@
 use super::admission;
 use super::channel::{self, control, slot};
 use crate::ids::Gid;
-use crate::imsg::SlotNo;
-use crate::imsg::offer::Withdrawal;
-use crate::imsg::row_hashes::Sums;
 use crate::limits::PROXY_RUN_MAX;
 use crate::pg::{commit_gid, latch, proxy, shmem, sys};
+use crate::shmem::SlotNo;
+use crate::shmem::offer::Withdrawal;
+use crate::shmem::row_hashes::Sums;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

@@ -8,9 +8,9 @@
 //! of these finish and the group is formed.
 
 use super::announce::tell_all;
-use crate::imsg::layout::phase;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys, transaction};
+use crate::shmem::layout::phase;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;

@@ -2,7 +2,7 @@
 
 use super::channel::control;
 use crate::ids::MemberId;
-use crate::imsg::members::MemberRow;
+use crate::shmem::members::MemberRow;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;

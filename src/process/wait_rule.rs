@@ -1,8 +1,8 @@
 //! The rule for all waits of processes that have a GID.
 
 use crate::ids::Gid;
-use crate::imsg::ProcSlot;
-use crate::imsg::layout::phase;
+use crate::shmem::ProcSlot;
+use crate::shmem::layout::phase;
 use std::sync::atomic::Ordering;
 
 /// How to treat a transaction that blocks another one.
@@ -91,8 +91,8 @@ pub const fn answer(gave_back: bool, is_firm: bool, local_effects: bool) -> Answ
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
-    use crate::imsg::SlotNo;
-    use crate::imsg::layout::tests::Region;
+    use crate::shmem::SlotNo;
+    use crate::shmem::layout::tests::Region;
 
     fn decide(stage: u32, gid: u64, ticket: u64) -> Action {
         passed_decide((0, 0), stage, gid, ticket)

@@ -1,7 +1,7 @@
 //! The CPU quota of this process's control group, as containers have one. The files are those of the kernel's
 //! `admin-guide/cgroup-v2` and `scheduler/sched-bwc`.
 
-use crate::imsg::admission::Share;
+use crate::shmem::admission::Share;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@
 //! other. A question and its answers are changesets that helpers apply on every member (`apply/checks.rs`). Each member
 //! reads the table as of the question's GID, in a process of its own, which ends when no questions come.
 //!
-//! More often, the members compare what they have added to the hashes of their tables (`imsg/row_hashes.rs`). This shows
+//! More often, the members compare what they have added to the hashes of their tables (`shmem/row_hashes.rs`). This shows
 //! at once that a transaction has met other rows on some member. All members then read the tables that may differ.
 //!
 //! A member that a majority contradicts takes no part any more, and says so again after a restart. What a majority
@@ -17,16 +17,16 @@ use crate::coordinator::message::feature;
 use crate::datadir::diverged;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
-use crate::imsg::checks::Question;
-use crate::imsg::members::MemberRow;
-use crate::imsg::message::ToCoordinator;
-use crate::imsg::ranges::Ranges;
-use crate::imsg::row_hashes::{GROUPS, Sums};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{checker, elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::{self, control};
 use crate::row::text::{self, Columns};
+use crate::shmem::checks::Question;
+use crate::shmem::imsg::message::ToCoordinator;
+use crate::shmem::members::MemberRow;
+use crate::shmem::ranges::Ranges;
+use crate::shmem::row_hashes::{GROUPS, Sums};
 use crate::worker::commit;
 use crate::worker::detached::{self, Sent};
 use std::mem::ManuallyDrop;

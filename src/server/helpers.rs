@@ -3,8 +3,8 @@
 pub mod system_views;
 
 use super::checker;
-use crate::imsg::SlotNo;
 use crate::pg::{elog, guard, sys};
+use crate::shmem::SlotNo;
 use std::ffi::c_int;
 
 unsafe extern "C" {

@@ -1,10 +1,10 @@
 //! Starts the process that builds indexes in the background (`apply/rebuild.rs`). There is one at a
 //! time.
 
-use crate::imsg::SlotNo;
 use crate::pg::guard::Result;
 use crate::pg::{elog, latch, rebuild, shmem, sys};
 use crate::process::channel::control;
+use crate::shmem::SlotNo;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 

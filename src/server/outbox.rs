@@ -4,12 +4,13 @@
 use super::helpers::Helpers;
 use crate::changeset::sink::{Full, Sink};
 use crate::ids::Gid;
-use crate::imsg::layout::RING;
-use crate::imsg::message::{HelperWork, ToHelper, ToWorker};
-use crate::imsg::turn::Wait;
-use crate::imsg::{Chain, ChainWriter, Class, Shared, SlotNo, run};
 use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::latch;
+use crate::shmem::imsg::message::{HelperWork, ToHelper, ToWorker};
+use crate::shmem::imsg::run;
+use crate::shmem::layout::RING;
+use crate::shmem::turn::Wait;
+use crate::shmem::{Chain, ChainWriter, Class, Shared, SlotNo};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;

@@ -3,8 +3,8 @@
 
 use crate::coordinator::Event;
 use crate::ids::Gid;
-use crate::imsg::{Shared, horizon};
 use crate::pg::shmem;
+use crate::shmem::{Shared, horizon};
 use std::sync::atomic::Ordering;
 
 unsafe extern "C" {

@@ -3,11 +3,11 @@
 
 use crate::group_state::GroupState;
 use crate::ids::Gid;
-use crate::imsg::Control;
-use crate::imsg::conflicts::Kind;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
 use crate::process::disks;
+use crate::shmem::Control;
+use crate::shmem::conflicts::Kind;
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;

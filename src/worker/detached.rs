@@ -7,13 +7,13 @@ use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
-use crate::imsg::message::{ToCoordinator, ToWorker};
-use crate::imsg::ranges::Ranges;
-use crate::imsg::{ChainWriter, Class};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, shmem, sys};
 use crate::process::channel;
+use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use crate::shmem::ranges::Ranges;
+use crate::shmem::{ChainWriter, Class};
 
 /// A changeset that was sent.
 pub struct Sent {

@@ -5,11 +5,11 @@
 use super::{consistency, fragments};
 use crate::capture::table_lock;
 use crate::ids::Gid;
-use crate::imsg::message::ToCoordinator;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
 use crate::pg::{backend, transaction};
 use crate::process::channel;
+use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

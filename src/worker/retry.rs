@@ -12,12 +12,12 @@
 use super::consistency;
 use super::retry_buffer::{Batch, Kept};
 use crate::ids::Gid;
-use crate::imsg::conflicts::Kind;
-use crate::imsg::message::ToCoordinator;
 use crate::pg::guard::Result;
 use crate::pg::query::{self, Mark, Message};
 use crate::pg::{backend, guc, transaction};
 use crate::process::channel::control;
+use crate::shmem::conflicts::Kind;
+use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 

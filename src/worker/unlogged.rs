@@ -10,12 +10,12 @@ use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::schema::SchemaStep;
 use crate::group_state::GroupState;
 use crate::ids::Oid;
-use crate::imsg::ranges::Ranges;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{backend, latch, sys};
 use crate::process::channel::{self, control};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::shmem::ranges::Ranges;
 use crate::writeset::key::KEY_BLIND;
 
 /// Sends the report.

@@ -14,7 +14,7 @@ const LAYERS: &[&str] = &[
     "gcs",
     "datadir",
     "transport",
-    "imsg",
+    "shmem",
     "certifier",
     "coordinator",
     "runtime",

@@ -5,8 +5,8 @@ use crate::model::{self, Change};
 use bytes::Bytes;
 use postgres_r::changeset::fragment::{Counted, fragment_head};
 use postgres_r::ids::Gid;
-use postgres_r::imsg::message::{self, ToHelper};
 use postgres_r::limits::HELPER_RUN_MAX;
+use postgres_r::shmem::imsg::message::{self, ToHelper};
 use std::collections::VecDeque;
 
 /// A helper process.

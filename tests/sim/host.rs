@@ -13,7 +13,7 @@ use postgres_r::gcs::egcs::{recover, segment};
 use postgres_r::gcs::{self, Gcs, Input, Output};
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::Gid;
-use postgres_r::imsg::message::ToHelper;
+use postgres_r::shmem::imsg::message::ToHelper;
 use postgres_r::writeset::read_set::Detail;
 use std::collections::VecDeque;
 

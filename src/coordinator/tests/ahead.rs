@@ -13,9 +13,9 @@ use crate::coordinator::{Effect, Event, GcsCommand, Outcome};
 use crate::gcs::Refused;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MemberId, MessageId, Oid};
-use crate::imsg::message::ToHelper;
 use crate::limits::PACE_FIRST_TICKS;
 use crate::row::tuple::TupleBytes;
+use crate::shmem::imsg::message::ToHelper;
 use bytes::Bytes;
 
 pub const OF: FragmentsOf = FragmentsOf {

@@ -8,7 +8,7 @@ use crate::coordinator::{
 use crate::gcs::{self, Delivery, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
-use crate::imsg::message::ToHelper;
+use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::key::{Key, LockMode};
 use bytes::Bytes;
 use std::collections::VecDeque;

@@ -10,9 +10,9 @@ use crate::coordinator::{Effect, Event};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MemberId, MessageId, Oid};
-use crate::imsg::message::ToHelper;
 use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
 use crate::row::tuple::TupleBytes;
+use crate::shmem::imsg::message::ToHelper;
 
 const LIFE_OF_OTHER: Incarnation = Incarnation(1);
 

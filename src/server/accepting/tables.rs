@@ -1,7 +1,6 @@
 //! Copies the rows of all tables. Several processes take one table after the other.
 
 use super::{RECHECK_INTERVAL, Stream, damaged};
-use crate::imsg::copying::Incomplete;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context, Slot, internal};
 use crate::pg::tuple::{TupleBuffer, check, has_varwidth};
@@ -9,6 +8,7 @@ use crate::pg::{copy, guc, latch, query, rebuild, relation, sys, transaction};
 use crate::process::channel::control;
 use crate::row::layout::{Attrs, Span};
 use crate::row::packed::Rows;
+use crate::shmem::copying::Incomplete;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;

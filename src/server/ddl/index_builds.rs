@@ -11,12 +11,12 @@ use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
-use crate::imsg::index_builds::BuildError;
-use crate::imsg::members::MemberRow;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{latch, rebuild, relation, sys};
 use crate::process::channel::control;
 use crate::process::membership;
+use crate::shmem::index_builds::BuildError;
+use crate::shmem::members::MemberRow;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -2,11 +2,11 @@
 
 use super::{not_in_block, privileged, remove_member, replicated};
 use crate::group_state::GroupState;
-use crate::imsg::members::MemberRow;
-use crate::imsg::message::ToCoordinator;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, sys};
 use crate::process::channel::{self, control};
+use crate::shmem::imsg::message::ToCoordinator;
+use crate::shmem::members::MemberRow;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 

@@ -85,9 +85,9 @@ impl Lender {
 mod tests {
     use super::*;
     use crate::changeset::sink::Sink;
-    use crate::imsg::layout::tests::Region;
-    use crate::imsg::{ChainWriter, SlotNo};
     use crate::limits::POOL_BLOCK_BYTES;
+    use crate::shmem::layout::tests::Region;
+    use crate::shmem::{ChainWriter, SlotNo};
 
     /// A chain of so many blocks, and its bytes.
     fn chain(pool: Pool, blocks: usize) -> (Chain, Vec<u8>) {

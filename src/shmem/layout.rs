@@ -8,12 +8,12 @@ use super::dependents::Dependents;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
 use super::horizon;
+use super::imsg::pool::{BlockMeta, FreeLists, Pool};
+use super::imsg::queue::Ring;
 use super::index_builds::IndexBuilds;
 use super::members::{MemberTable, OpenTable, Text};
 use super::offer::Offer;
 use super::patience::Patience;
-use super::pool::{BlockMeta, FreeLists, Pool};
-use super::queue::Ring;
 use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
 use super::role_oids::RoleOids;
@@ -640,7 +640,7 @@ pub(crate) mod tests {
 
     #[test]
     fn news_reaches_a_coordinator_that_is_about_to_sleep() {
-        use crate::imsg::wake;
+        use crate::shmem::imsg::wake;
         let region = Region::new(130, 16);
         let shared = region.shared();
         assert!(wake::prepare_sleep(shared, false, 1));
@@ -655,14 +655,14 @@ pub(crate) mod tests {
 
     #[test]
     fn the_last_awaited_commit_wakes_the_coordinator_and_so_does_other_news() {
-        use crate::imsg::wake;
+        use crate::shmem::imsg::wake;
         let region = Region::new(4, 16);
         let shared = region.shared();
         let sleeps = || {
             shared
                 .control()
                 .coordinator_sleeping
-                .load(crate::imsg::sync::Ordering::SeqCst)
+                .load(crate::shmem::sync::Ordering::SeqCst)
                 != 0
         };
         for (awaited, last) in [(2, wake::notify_commit as fn(_, _)), (9, wake::notify)] {

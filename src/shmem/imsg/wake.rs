@@ -1,8 +1,8 @@
 //! Wakes the coordinator, which sleeps in its event loop and not on a latch.
 
-use super::clock::now_us;
-use super::layout::{Control, Shared, SlotNo};
-use super::sync::Ordering;
+use crate::shmem::clock::now_us;
+use crate::shmem::layout::{Control, Shared, SlotNo};
+use crate::shmem::sync::Ordering;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 

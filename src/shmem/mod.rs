@@ -1,4 +1,4 @@
-//! Messages between the processes of one server, in shared memory. See `README.md`.
+//! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
 pub mod admission;
 pub mod checks;
@@ -9,26 +9,21 @@ pub mod dependents;
 pub mod firing;
 pub mod health;
 pub mod horizon;
+pub mod imsg;
 pub mod index_builds;
 pub mod layout;
-pub mod loan;
 pub mod members;
-pub mod message;
 pub mod offer;
 pub mod patience;
-pub mod pool;
-pub mod queue;
 pub mod ranges;
 pub mod readers;
 pub mod role_oids;
 pub mod row_hashes;
-pub mod run;
 pub mod search_hints;
 pub mod swap;
 mod sync;
 pub mod turn;
 pub mod unlogged;
-pub mod wake;
 
+pub use imsg::pool::{Chain, ChainWriter, Class, Pool};
 pub use layout::{Control, ProcSlot, Shape, Shared, SlotNo};
-pub use pool::{Chain, ChainWriter, Class, Pool};

@@ -5,10 +5,10 @@
 //! takes it out of the queue gets the chain. Each sending has its own number. A message that is
 //! read too late therefore can't name blocks that belong to others by now.
 
-use super::layout::{Shared, SlotNo};
-use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::changeset::sink::{Full, Sink};
 use crate::limits::POOL_BLOCK_BYTES;
+use crate::shmem::layout::{Shared, SlotNo};
+use crate::shmem::sync::{AtomicU32, AtomicU64, Ordering};
 use smallvec::SmallVec;
 use std::marker::PhantomData;
 
@@ -108,7 +108,7 @@ pub struct FreeLists {
 }
 
 impl FreeLists {
-    pub(super) fn new() -> Self {
+    pub(in crate::shmem) fn new() -> Self {
         Self {
             heads: [AtomicU64::new(NIL.into()), AtomicU64::new(NIL.into())],
             free: [AtomicU32::new(0), AtomicU32::new(0)],
@@ -173,7 +173,11 @@ pub struct Pool<'a> {
 impl<'a> Pool<'a> {
     /// # Safety
     /// `data` has [`POOL_BLOCK_BYTES`] for each of `meta`, and lives as long as `'a`.
-    pub(super) unsafe fn new(meta: &'a [BlockMeta], lists: &'a FreeLists, data: *mut u8) -> Self {
+    pub(in crate::shmem) unsafe fn new(
+        meta: &'a [BlockMeta],
+        lists: &'a FreeLists,
+        data: *mut u8,
+    ) -> Self {
         Self {
             meta,
             lists,
@@ -183,7 +187,7 @@ impl<'a> Pool<'a> {
     }
 
     /// Metadata of a block in a fresh pool. The first `apply` blocks are in class `Apply`.
-    pub(super) fn fresh_meta(block: u32, apply: u32) -> BlockMeta {
+    pub(in crate::shmem) fn fresh_meta(block: u32, apply: u32) -> BlockMeta {
         BlockMeta::new(if block < apply {
             Class::Apply
         } else {
@@ -191,7 +195,7 @@ impl<'a> Pool<'a> {
         })
     }
 
-    pub(super) fn fill_lists(&self) {
+    pub(in crate::shmem) fn fill_lists(&self) {
         for block in (0..self.meta.len() as u32).rev() {
             self.lists.push(self.class(block), self.meta, block);
         }
@@ -525,7 +529,7 @@ impl Shared {
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
-    use crate::imsg::layout::tests::Region;
+    use crate::shmem::layout::tests::Region;
 
     fn bytes(count: usize, seed: u8) -> Vec<u8> {
         (0..count)

@@ -1,6 +1,6 @@
 //! A bounded queue in shared memory, from one process to another.
 
-use super::sync::{AtomicU32, Ordering, UnsafeCell, cell_read, cell_write};
+use crate::shmem::sync::{AtomicU32, Ordering, UnsafeCell, cell_read, cell_write};
 
 /// A message as it is stored in a queue. `message.rs` defines the meaning of the words.
 pub type Words = [u64; 7];
