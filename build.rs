@@ -15,6 +15,8 @@ mod server {
     use std::{env, fs};
 
     const DIR: &str = "src/pg";
+    /// The folders with C code. The first has the headers that all share.
+    const C_DIRS: [&str; 2] = ["src/pg/shim", "src/pg/storage"];
 
     pub fn build() {
         for name in ["PG_BUILD", "PG_SRC"] {
@@ -24,11 +26,15 @@ mod server {
         let source = env::var("PG_SRC").unwrap_or_else(|_| build.clone());
         let out = PathBuf::from(env::var("OUT_DIR").expect("OUT_DIR is set by cargo"));
         let includes: Vec<String> = vec![
-            DIR.to_owned(),
+            C_DIRS[0].to_owned(),
             format!("{build}/src/include"),
             format!("{source}/src/include"),
         ];
-        println!("cargo:rerun-if-changed={DIR}");
+        println!("cargo:rerun-if-changed={DIR}/allowlist.txt");
+        println!("cargo:rerun-if-changed={DIR}/wrapper.h");
+        for dir in C_DIRS {
+            println!("cargo:rerun-if-changed={dir}");
+        }
         // Struct layouts follow the headers of the tree.
         for header in ["pg_config.h", "replication/postgres_r.h"] {
             for include in &includes[1..] {
@@ -101,8 +107,9 @@ mod server {
 
     fn shim(includes: &[String]) {
         let mut cc = cc::Build::new();
-        let mut files: Vec<PathBuf> = fs::read_dir(DIR)
-            .expect("src/pg")
+        let mut files: Vec<PathBuf> = C_DIRS
+            .iter()
+            .flat_map(|dir| fs::read_dir(dir).expect(dir))
             .flatten()
             .map(|f| f.path())
             .filter(|f| f.extension().is_some_and(|e| e == "c"))

@@ -11,6 +11,9 @@
  * Everything that is not simple is left to nbtree: full leaves, unique keys
  * that another row may hold, posting lists, and index versions before 4.  So
  * nothing here splits, deduplicates or waits.
+ *
+ * Portions Copyright (c) 1996-2026, PostgreSQL Global Development Group
+ * Portions Copyright (c) 1994, Regents of the University of California
  */
 #include "shim.h"
 

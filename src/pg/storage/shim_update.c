@@ -13,6 +13,9 @@
  * anybody.
  *
  * Redo of such images doesn't update the free space map, which is only a hint.
+ *
+ * Portions Copyright (c) 1996-2026, PostgreSQL Global Development Group
+ * Portions Copyright (c) 1994, Regents of the University of California
  */
 #include "shim.h"
 

@@ -2,6 +2,9 @@
  * Commits the transaction of another backend of the same database, which
  * sleeps meanwhile.  These are the steps of RecordTransactionCommit() and
  * ProcArrayEndTransaction() for a commit record that has nothing but its GID.
+ *
+ * Portions Copyright (c) 1996-2026, PostgreSQL Global Development Group
+ * Portions Copyright (c) 1994, Regents of the University of California
  */
 #include "shim.h"
 

@@ -5,6 +5,9 @@
  * timestamps and UUIDs are compared in line.  Text is compared by its bytes,
  * which is only a guess at the collation's order: the collation then checks
  * the two neighbours of the place that was found.
+ *
+ * Portions Copyright (c) 1996-2026, PostgreSQL Global Development Group
+ * Portions Copyright (c) 1994, Regents of the University of California
  */
 #include "shim.h"
 

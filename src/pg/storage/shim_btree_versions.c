@@ -9,6 +9,9 @@
  * pages are in shared buffers.
  *
  * It only chooses candidates.  _bt_delitems_delete_check() removes them.
+ *
+ * Portions Copyright (c) 1996-2026, PostgreSQL Global Development Group
+ * Portions Copyright (c) 1994, Regents of the University of California
  */
 #include "shim.h"
 
