@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-long history bench bench-galera bench-apply bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb help demo test test-quick test-long history bench bench-galera bench-apply bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -17,6 +17,9 @@ demo: setup ## three members under pgbench, verified to be identical
 
 test: pg-check ## every test: pure, simulation, PostgreSQL's suites, real groups
 	scripts/test
+
+test-quick: pg-check ## unit tests, and a choice of those with real groups
+	scripts/test --quick
 
 test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
 	scripts/test --long
