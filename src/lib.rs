@@ -35,11 +35,17 @@ pub mod writeset;
 #[cfg(feature = "server")]
 pub mod apply;
 #[cfg(feature = "server")]
+#[expect(unsafe_code, reason = "what calls PostgreSQL")]
+pub mod commands;
+#[cfg(feature = "server")]
 #[expect(unsafe_code, reason = "what PostgreSQL calls")]
 pub mod hooks;
+#[cfg(feature = "server")]
+#[expect(unsafe_code, reason = "what calls PostgreSQL")]
+pub mod member;
 #[cfg(feature = "server")]
 #[expect(unsafe_code, reason = "what calls PostgreSQL")]
 pub mod pg;
 #[cfg(feature = "server")]
 #[expect(unsafe_code, reason = "what calls PostgreSQL")]
-pub mod server;
+pub mod utility;

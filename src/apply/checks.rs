@@ -1,13 +1,13 @@
-//! Questions about the rows of a table, and the answers of all members (`server/checker.rs`).
+//! Questions about the rows of a table, and the answers of all members (`member/checker.rs`).
 
 use super::sequences::is_ours;
 use crate::changeset::header::Header;
 use crate::coordinator::comparison::Content;
 use crate::ids::Gid;
+use crate::member::checker;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
 use crate::process::channel::control;
-use crate::server::checker;
 use crate::shmem::SlotNo;
 use crate::shmem::checks::Question;
 use std::time::{Duration, Instant};

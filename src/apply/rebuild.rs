@@ -12,11 +12,12 @@ use super::helper::shown;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::ids::{Gid, Oid};
+use crate::member::index_builder;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::Unfinished;
 use crate::pg::{elog, guc, heap, latch, rebuild, sys, transaction};
 use crate::process::channel::control;
-use crate::server::{ddl, index_builder};
+use crate::utility::maintenance;
 use crate::worker::commit;
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -255,8 +256,8 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
 
 /// Rebuilds an index. Like REINDEX, this may delay other changes for a limited time.
 fn rebuild_as_maintenance(index: u32) -> Result<()> {
-    ddl::begin_maintenance()?;
+    maintenance::begin()?;
     let rebuilt = rebuild::rebuild(index);
-    ddl::end_maintenance();
+    maintenance::end();
     rebuilt
 }

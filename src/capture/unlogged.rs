@@ -1,5 +1,5 @@
 //! What the transaction knows of the rows that other members have in unlogged tables.
-//! `server/ddl/unlogged.rs` has the rules.
+//! `utility/unlogged.rs` has the rules.
 
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, MemberId};

@@ -6,7 +6,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, latch, sys};
 use crate::process::commit_order;
-use crate::server::ddl;
+use crate::utility;
 use crate::worker::{commit, outcome};
 use std::ffi::c_char;
 
@@ -27,7 +27,7 @@ extern "C" fn pgr_do_pre_commit() -> bool {
         let commits = if backend::is_helper() {
             helper::pre_commit()
         } else {
-            ddl::before_commit().and_then(|()| commit::pre_commit())
+            utility::before_commit().and_then(|()| commit::pre_commit())
         }?;
         if commit_gid::get() != Gid::ZERO {
             // An error between here and the commit record must not end in a rollback.

@@ -1,10 +1,11 @@
 //! START and STOP REPLICATION, and refused statements.
 
+use crate::commands::{accepting, start_stop};
 use crate::pg::guard::boundary;
 use crate::pg::relation::{self, Handle};
 use crate::pg::sys;
 use crate::process::refused;
-use crate::server::{accepting, ddl};
+use crate::utility::classify;
 use std::ffi::{CStr, c_char};
 
 #[unsafe(no_mangle)]
@@ -19,10 +20,10 @@ unsafe extern "C" fn pgr_start_replication(
         (
             CStr::from_ptr(name),
             CStr::from_ptr(group),
-            ddl::optional(gcs),
+            start_stop::optional(gcs),
         )
     };
-    boundary(|| ddl::start(name, group, gcs, top_level));
+    boundary(|| start_stop::start(name, group, gcs, top_level));
 }
 
 #[unsafe(no_mangle)]
@@ -40,20 +41,20 @@ unsafe extern "C" fn pgr_accept_replication(
 unsafe extern "C" fn pgr_stop_replication(name: *const c_char, top_level: bool) {
     // SAFETY: PostgreSQL passes a C string.
     let name = unsafe { CStr::from_ptr(name) };
-    boundary(|| ddl::stop(name, top_level));
+    boundary(|| start_stop::stop(name, top_level));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_refuse_database(oid: u32, name: *const c_char) {
     // SAFETY: PostgreSQL passes a C string.
     let name = unsafe { CStr::from_ptr(name) };
-    boundary(|| ddl::database(oid, name));
+    boundary(|| classify::database(oid, name));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_refuse_foreign(rel: sys::Relation) {
     boundary(|| {
-        if ddl::is_explained_only() {
+        if classify::is_explained_only() {
             return Ok(());
         }
         // SAFETY: PostgreSQL passes an open relation.
@@ -66,5 +67,5 @@ unsafe extern "C" fn pgr_do_refuse_foreign(rel: sys::Relation) {
 unsafe extern "C" fn pgr_do_refuse_catalog(rel: sys::Relation) {
     // SAFETY: PostgreSQL passes an open relation.
     let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| ddl::catalog(rel));
+    boundary(|| classify::catalog(rel));
 }

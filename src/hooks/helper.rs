@@ -1,11 +1,12 @@
 //! Main functions of helpers, and of the processes that rebuild indexes and create views.
 
 use crate::apply::{helper, rebuild};
+use crate::commands::accepting;
+use crate::member;
+use crate::member::helpers::system_views;
 use crate::pg::guard::boundary;
 use crate::pg::rebuild::NUMBER;
 use crate::pg::{checker, copy, healing, sys};
-use crate::server;
-use crate::server::helpers::system_views;
 
 /// This process applies changes of other members.
 #[unsafe(no_mangle)]
@@ -17,11 +18,11 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         NUMBER => rebuild::main(),
         system_views::NUMBER => system_views::main(),
         system_views::FOR_POSTGRES => system_views::main_for_postgres(),
-        server::collations::NUMBER => server::collations::main(),
-        checker::NUMBER => server::checker::main(),
-        copy::NUMBER => server::accepting::copier(),
-        healing::SENDER => server::healing::processes::sender(),
-        healing::RECEIVER => server::healing::processes::receiver(),
+        member::collations::NUMBER => member::collations::main(),
+        checker::NUMBER => member::checker::main(),
+        copy::NUMBER => accepting::copier(),
+        healing::SENDER => member::healing::processes::sender(),
+        healing::RECEIVER => member::healing::processes::receiver(),
         number => helper::main(number),
     });
 }

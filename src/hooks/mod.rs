@@ -3,10 +3,12 @@
 //! [`guard::boundary`](crate::pg::guard::boundary) around one call of the layer that does the work.
 #![allow(clippy::missing_safety_doc)] // That header states the contracts.
 
+mod bgworker;
 mod capture;
 mod commit;
 mod consistency;
 mod ddl;
+mod errors;
 mod helper;
 mod notify;
 mod read;

@@ -8,7 +8,7 @@ use crate::pg::schema::Object;
 use crate::pg::unlogged::Heap;
 use crate::pg::{maintenance, shmem, sys};
 use crate::process::membership;
-use crate::server::ddl;
+use crate::utility::{index_builds, reindex, unlogged};
 use crate::worker::{large, sequence};
 use std::ffi::{c_char, c_int};
 
@@ -70,7 +70,7 @@ unsafe extern "C" fn pgr_do_index_built(table: sys::Relation, index: sys::Relati
     boundary(|| {
         let form = relation::index_form(index);
         if !again && (form.indisunique || form.indisexclusion) {
-            ddl::unlogged::before_check(table, false)?;
+            unlogged::before_check(table, false)?;
         }
         if schema::index_built(table, index, again)? {
             large::send_ahead()?;
@@ -105,7 +105,7 @@ extern "C" fn pgr_do_relcache_invalidated(relation: u32) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_await_index(index: u32, built: bool) {
-    boundary(|| ddl::await_index(index, built));
+    boundary(|| index_builds::await_members(index, built));
 }
 
 /// See postgres_r.h.
@@ -131,7 +131,7 @@ extern "C" fn pgr_do_keeps_toast_table() -> bool {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_stays_invalid(index: u32) -> bool {
-    boundary(|| ddl::stays_invalid(index))
+    boundary(|| reindex::stays_invalid(index))
 }
 
 #[unsafe(no_mangle)]
@@ -156,7 +156,7 @@ unsafe extern "C" fn pgr_do_raw_write(rel: sys::Relation) {
 unsafe extern "C" fn pgr_do_check_rows(rel: sys::Relation, is_foreign_key: bool) {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| ddl::unlogged::before_check(rel, is_foreign_key));
+    boundary(|| unlogged::before_check(rel, is_foreign_key));
 }
 
 #[unsafe(no_mangle)]
@@ -172,12 +172,12 @@ unsafe extern "C" fn pgr_do_begin_rewrite(
             Handle::from_raw(new),
         )
     };
-    boundary(|| ddl::unlogged::before_rewrite(old, new));
+    boundary(|| unlogged::before_rewrite(old, new));
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_end_rewrite(old: sys::Relation, new: sys::Relation) {
     // SAFETY: both are open during this call.
     let (old, new) = unsafe { (Handle::from_raw(old), Handle::from_raw(new)) };
-    boundary(|| ddl::unlogged::after_rewrite(old, new));
+    boundary(|| unlogged::after_rewrite(old, new));
 }

@@ -1,9 +1,10 @@
 //! Start of the server and its processes, settings, and the check before a session begins.
 
+use super::bgworker;
+use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{guc, shmem, sys};
 use crate::process::membership;
-use crate::server::{backup, bgworker, coordinator};
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 

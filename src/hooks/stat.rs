@@ -1,8 +1,8 @@
 //! The functions behind the statistics views, and those that give a copy of the database.
 
+use crate::commands::{provider, stat};
 use crate::pg::guard::boundary;
 use crate::pg::sys;
-use crate::server::{provider, stat};
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_group(call: sys::FunctionCallInfo) -> sys::Datum {

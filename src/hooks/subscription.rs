@@ -1,7 +1,7 @@
 //! Workers of subscriptions.
 
+use crate::member::subscription;
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::server::subscription;
 use crate::worker::consistency;
 
 #[unsafe(no_mangle)]

@@ -6,7 +6,7 @@ use crate::capture::{prepare, read, schema, scope, unlogged};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::{channel, membership, proxy};
-use crate::server::ddl::refuse::server_wide;
+use crate::utility::classify::server_wide;
 use crate::worker::{self, consistency, fragments, victim};
 use std::ffi::{c_int, c_void};
 

@@ -51,7 +51,7 @@ pub struct Server {
     pub lacks_initial_privileges: AtomicU32,
     /// 1 if the replicated database may lack `pg_stat_replication_health`. That holds up no schema change either.
     pub lacks_health_view: AtomicU32,
-    /// Collation libraries that the replicated database uses, a bit each; see `server::collations`.
+    /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.
     pub differing_collations: AtomicU32,

@@ -132,7 +132,7 @@ pub struct Control {
     /// What SERIALIZABLE transactions search for, as a hint for writers.
     pub search_hints: SearchHints,
     /// 0 if no process builds indexes in the background. Otherwise how far it is; see
-    /// `server/index_builder.rs`.
+    /// `member/index_builder.rs`.
     pub rebuilding: AtomicU32,
     /// What members have said about new indexes.
     pub index_builds: IndexBuilds,

@@ -22,7 +22,9 @@ const LAYERS: &[&str] = &[
     "process",
     "capture",
     "worker",
-    "server",
+    "member",
+    "commands",
+    "utility",
     "apply",
 ];
 /// What PostgreSQL calls, and the command, stand on top of all.

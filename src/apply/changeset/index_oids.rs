@@ -2,13 +2,13 @@
 //!
 //! A schema change names an index by its OID. Releases without schema changes gave an index another
 //! OID on the member that ran REINDEX CONCURRENTLY. So the group settles the OIDs once, when all
-//! members have been upgraded (`server/helpers/system_views.rs`).
+//! members have been upgraded (`member/helpers/system_views.rs`).
 
+use crate::member::helpers::system_views;
 use crate::pg::guard::Result;
 use crate::pg::heap::internal;
 use crate::pg::schema::{self, Object};
 use crate::pg::{elog, query, sys};
-use crate::server::helpers::system_views;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt::Write;

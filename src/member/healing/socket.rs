@@ -3,9 +3,9 @@
 
 use crate::coordinator::transfer::CHUNK_BYTES;
 use crate::datadir::group_file::DIR;
+use crate::member::host::serve_interrupts;
 use crate::pg::healing::{self, SENDER};
 use crate::pg::shmem;
-use crate::server::host::serve_interrupts;
 use crate::shmem::imsg::wake;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;

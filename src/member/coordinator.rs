@@ -5,9 +5,9 @@
 //! adopts them. So the last visible GID is exact then, and the group's log contains what follows
 //! it.
 
-use super::copying::{self, NoCopy};
 use super::host::{self, PgHost};
 use super::moving::{self, Moving};
+use super::reclone::{self, NoCopy};
 use super::renumber::{self, Way};
 use super::{backup, collations, health, helpers, no_data, prepared, rejoin, subscription, trust};
 use crate::coordinator::compatibility;
@@ -221,7 +221,7 @@ fn rest(control: &Control, pause: Option<Duration>) -> Result<()> {
 }
 
 /// Sets the group that this server is about to belong to, and the position of its data.
-pub(super) fn begin_at(group: GroupId, name: &str, gid: Gid) {
+pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
     let control = shmem::shared().control();
     control.group_id.store(group.0, Ordering::Relaxed);
     control.group_name.set(name);
@@ -236,7 +236,7 @@ pub(super) fn begin_at(group: GroupId, name: &str, gid: Gid) {
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The coordinator goes on from
 /// there.
-pub(super) fn enter(state: &State, invitation: &str) -> Result<()> {
+pub fn enter(state: &State, invitation: &str) -> Result<()> {
     let control = shmem::shared().control();
     let data_dir = Path::new(shmem::DATA_DIR);
     let entered = configured().and_then(|options| {
@@ -448,7 +448,7 @@ fn replace_data(control: &Control, reason: &str) -> Result<()> {
 /// Tries once to take a copy. If that succeeds, the server restarts.
 fn take_copy(control: &Control, reason: &str, provider: &str) -> Result<()> {
     let (mut broken, mut shown) = (None, None);
-    let taken = copying::take(provider, &mut |percent| {
+    let taken = reclone::take(provider, &mut |percent| {
         if shown != Some(percent) {
             shown = Some(percent);
             let news = format!("{reason}; {percent} % of a new copy is here");
@@ -460,7 +460,7 @@ fn take_copy(control: &Control, reason: &str, provider: &str) -> Result<()> {
         broken.is_none() && !ending() && control.database.load(Ordering::SeqCst) != 0
     });
     match taken {
-        Ok(()) => copying::restart_server(),
+        Ok(()) => reclone::restart_server(),
         Err(NoCopy::Stopped) => broken.map_or(Ok(()), Err),
         Err(NoCopy::Failed(why)) => {
             let news = format!("could not take a new copy of the data: {why}");
@@ -591,7 +591,7 @@ fn begin_and_run(
         prepared::copied();
     }
     // This incarnation may get beyond a copy that an earlier one has taken.
-    copying::discard();
+    reclone::discard();
     crashes::collect(data_dir).map_err(|e| format!("could not count crashes of helpers: {e}"))?;
     let record = moving::recover(&site, &network)?;
     let started = match start::restart(&site, recovered) {
@@ -809,7 +809,7 @@ fn abandon_membership(control: &Control) -> Result<()> {
     left::leave(others.as_ref()).map_err(|e| failed(&e))?;
     // The subscriptions that remain now belong to this server alone.
     subscription::wake_launcher();
-    copying::discard();
+    reclone::discard();
     control.members.set(&[]);
     control.open_transactions.set(&[]);
     start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;
@@ -827,7 +827,7 @@ fn configured() -> std::result::Result<Options, String> {
 }
 
 /// The file with the group's secret.
-pub(super) fn secret_file() -> std::result::Result<String, String> {
+pub fn secret_file() -> std::result::Result<String, String> {
     configured().map(|options| options.secret)
 }
 
@@ -841,7 +841,7 @@ fn seeds(options: &Options) -> Vec<String> {
 }
 
 /// Fails if this server would not know whom to ask for a group.
-pub(super) fn check_seeds() -> std::result::Result<(), String> {
+pub fn check_seeds() -> std::result::Result<(), String> {
     match configured()?.network {
         Network::Tcp { seeds, .. } if seeds.is_empty() => {
             Err("\"replication_gcs\" has no seeds to ask".into())

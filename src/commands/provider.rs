@@ -4,9 +4,9 @@
 //! GID until the snapshot is there. Other sessions then read tables with it, piece by piece.
 
 use super::stat::{Rows, null, some};
-use super::{backup, checker, coordinator};
 use crate::coordinator::comparison::Content;
 use crate::ids::Gid;
+use crate::member::{backup, checker, coordinator};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
@@ -33,7 +33,7 @@ const RELATIONS: &str = "SELECT string_agg(oid::text, ' ') FROM pg_class
     WHERE relkind IN ('r', 'm', 'S') AND relpersistence <> 't' AND oid >= 12000";
 
 fn check_superuser() -> Result<()> {
-    if super::ddl::is_superuser() {
+    if super::start_stop::is_superuser() {
         return Ok(());
     }
     let message = "permission denied to copy a replicated database";

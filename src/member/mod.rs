@@ -1,27 +1,21 @@
-//! Processes and commands of a server in a group. See `README.md`.
+//! The processes that make a server a member of its group. See `README.md`.
 
-pub mod accepting;
 pub mod backup;
-pub mod bgworker;
 pub mod checker;
 pub mod collations;
 pub mod coordinator;
-mod copying;
-pub mod ddl;
-pub mod errors;
 pub mod healing;
 mod health;
 pub mod helpers;
 pub mod host;
 pub mod index_builder;
 mod moving;
-mod no_data;
+pub mod no_data;
 pub mod outbox;
 pub mod positions;
 pub mod prepared;
-pub mod provider;
+mod reclone;
 mod rejoin;
 mod renumber;
-pub mod stat;
 pub mod subscription;
 mod trust;

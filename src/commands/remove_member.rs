@@ -1,7 +1,7 @@
 //! `ALTER DATABASE ... REMOVE MEMBER NUMBER n`: the group goes on without a member that won't come back,
 //! and no longer counts its vote.
 
-use super::{not_in_block, privileged, replicated};
+use super::start_stop::{not_in_block, privileged, replicated};
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, sys};

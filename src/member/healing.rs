@@ -5,7 +5,7 @@ pub mod processes;
 mod socket;
 pub(super) mod transfers;
 
-use super::{copying, rejoin};
+use super::{reclone, rejoin};
 use crate::coordinator::healing::{CopyStage, Situation, Step, Turn};
 use crate::coordinator::{Stats, backoff};
 use crate::datadir::crashes::Crashes;
@@ -109,7 +109,7 @@ impl Healer {
                     self.copy_failed(why);
                 }
             }
-            Step::Restart => copying::restart_server(),
+            Step::Restart => reclone::restart_server(),
         }
         Some(step)
     }
@@ -124,7 +124,7 @@ impl Healer {
         if let Some(obstacle) = &self.obstacle.0 {
             transfers.end_taking(Err(obstacle.clone()));
             if std::mem::take(&mut self.is_whole) || outcome == Some(Ok(())) {
-                copying::discard();
+                reclone::discard();
             }
             return CopyStage::Barred;
         }

@@ -1,10 +1,10 @@
-//! START and STOP REPLICATION, and statements that a replicated database refuses.
+//! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
-use super::helpers::system_views;
-use super::{coordinator, subscription};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId};
 use crate::limits::GROUP_NAME_BYTES_MAX;
+use crate::member::helpers::system_views;
+use crate::member::{coordinator, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation;
@@ -24,21 +24,7 @@ use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-mod index_builds;
-mod libraries;
-mod maintenance;
-pub mod refuse;
-mod reindex;
-mod remove_member;
-mod set_gcs;
-mod set_leader;
 mod suitable;
-pub mod unlogged;
-
-pub use index_builds::await_members as await_index;
-pub use maintenance::{begin as begin_maintenance, end as end_maintenance};
-pub use refuse::{catalog, database, install as install_refusals, is_explained_only};
-pub use reindex::stays_invalid;
 
 type Edata = *mut *mut sys::ErrorData;
 
@@ -170,13 +156,13 @@ pub(super) fn check_no_group() -> Result<()> {
 }
 
 /// Commits the transaction of a statement that can't run in a transaction block, and begins another.
-pub(super) fn next_transaction() -> Result<()> {
+pub fn next_transaction() -> Result<()> {
     // SAFETY: not in a transaction block; nothing of the transaction is used any more.
     guard::call0(|e| unsafe { pgr_shim_next_transaction(e) })
 }
 
 /// Flushes everything committed so far to disk.
-pub(super) fn flush_all_wal() -> Result<()> {
+pub fn flush_all_wal() -> Result<()> {
     // SAFETY: writes WAL.
     guard::call0(|e| unsafe { pgr_shim_flush_all_wal(e) })
 }
@@ -350,15 +336,6 @@ fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<Leaving> {
     })
 }
 
-/// Checks what a transaction's changes of the schema need from other members, before it is multicast.
-pub fn before_commit() -> Result<()> {
-    libraries::check()?;
-    if crate::capture::transaction::has_changed_schema() {
-        super::collations::before_commit()?;
-    }
-    unlogged::before_commit()
-}
-
 fn database_oid(name: &CStr) -> Result<u32> {
     // SAFETY: a C string and a place for the answer.
     guard::call(0, |out, e| unsafe {
@@ -367,7 +344,7 @@ fn database_oid(name: &CStr) -> Result<u32> {
 }
 
 /// OID of the database `name`, which must be the replicated one.
-fn replicated(name: &CStr) -> Result<u32> {
+pub(super) fn replicated(name: &CStr) -> Result<u32> {
     let database = database_oid(name)?;
     let replicated = shmem::try_shared().map_or(0, |s| s.control().database.load(Ordering::SeqCst));
     if replicated == 0 || replicated != database {

@@ -6,12 +6,13 @@
 //! While it is made, nobody can connect to the database. What belongs to the whole server, such as roles, is taken over
 //! by its name. Then the server joins the group as any other copy does.
 
-use super::ddl::{self, Claim};
-use super::{coordinator, no_data, provider};
+use super::provider;
+use super::start_stop::{self, Claim};
 use crate::coordinator::message::feature;
 use crate::datadir::group_file::State;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, GroupId, Oid};
+use crate::member::{collations, coordinator, no_data};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;
@@ -221,17 +222,17 @@ fn check_alike(remote: &Remote, name: &str) -> Result<()> {
 
 /// ALTER DATABASE `name` ACCEPT REPLICATION FROM GROUP `group`.
 pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
-    ddl::privileged("accept")?;
-    ddl::not_in_block(top_level, c"ALTER DATABASE ... ACCEPT REPLICATION")?;
-    let database = ddl::current_database(name, "is accepted")?;
-    ddl::configured()?;
-    ddl::check_wal_level()?;
+    start_stop::privileged("accept")?;
+    start_stop::not_in_block(top_level, c"ALTER DATABASE ... ACCEPT REPLICATION")?;
+    let database = start_stop::current_database(name, "is accepted")?;
+    start_stop::configured()?;
+    start_stop::check_wal_level()?;
     coordinator::check_seeds().map_err(|why| {
         PgError::new("55000", why)
             .hint("Name a member, as in 'egcs:listen=10.0.0.4:7501;seeds=10.0.0.1:7501'.")
     })?;
     let _claim = Claim::take()?;
-    ddl::check_no_group()?;
+    start_stop::check_no_group()?;
     let (name, group) = (name.to_string_lossy(), group.to_string_lossy());
     if let Some(content) = query::first(CONTENT)? {
         let message = format!("database \"{name}\" is not empty");
@@ -251,7 +252,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     catalogs::replace(&stream)?;
     fill_sequences(&begun)?;
     drop(stream);
-    ddl::next_transaction()?;
+    start_stop::next_transaction()?;
     copy_rows(&begun, remote).inspect_err(|_| {
         let warning = format!(
             "database \"{name}\" is an incomplete copy, and allows no connections: drop it before you try again"
@@ -259,10 +260,10 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
         elog::log(sys::WARNING, &warning);
     })?;
     let held = copy::open_database()?;
-    ddl::next_transaction()?;
-    ddl::flush_all_wal()?;
+    start_stop::next_transaction()?;
+    start_stop::flush_all_wal()?;
     no_data::set(false)?;
-    super::collations::survey()?;
+    collations::survey()?;
     coordinator::enter(&begun.state, &begun.invitation)?;
     drop(held);
     await_group()
@@ -276,7 +277,7 @@ fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
         let message = "members of an earlier release can't work with a witness";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
-    ddl::flush_all_wal()?;
+    start_stop::flush_all_wal()?;
     no_data::set(true)?;
     coordinator::enter(&begun.state, &begun.invitation)?;
     await_group()

@@ -1,6 +1,7 @@
 //! `ALTER DATABASE ... SET LEADER NUMBER n`: the leader hands over to that member.
 
-use super::{not_in_block, privileged, remove_member, replicated};
+use super::remove_member;
+use super::start_stop::{not_in_block, privileged, replicated};
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, sys};

@@ -309,7 +309,7 @@ pub fn compare_changes(member: MemberId, between: (Gid, Gid), sums: &Sums) {
 }
 
 /// Sends a message to all members, this one included. They handle it in the order of commits.
-pub(super) fn send(content: Content) -> Result<Sent> {
+pub fn send(content: Content) -> Result<Sent> {
     // These are about earlier messages.
     while channel::receive().is_some() {}
     let (ticket, text) = (with_ranges(Ranges::ticket), content.encode());
@@ -329,7 +329,7 @@ fn say(content: Content) -> Result<()> {
 }
 
 /// Lets the helper go on that waits for a snapshot. Returns false if it did not wait any more.
-pub(super) fn release(question: &Question, gid: Gid) -> bool {
+pub fn release(question: &Question, gid: Gid) -> bool {
     let in_time = question.close(gid);
     if let Some(helper) = question.helper() {
         latch::wake(helper);

@@ -10,18 +10,20 @@ pub mod server_wide;
 
 pub use explain::is_explained_only;
 
-use super::{index_builds, libraries, maintenance, reindex, remove_member, set_leader};
+use super::{index_builds, libraries, maintenance, reindex};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::transaction;
+use crate::commands::start_stop;
+use crate::commands::{remove_member, set_gcs, set_leader};
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::Value;
+use crate::member::subscription;
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::relation::Handle;
 use crate::pg::{backend, extensions, local, query, relation, shmem, sys};
 use crate::process::left;
 use crate::process::membership;
-use crate::server::subscription;
 use crate::worker::{consistency, fairness};
 use std::ffi::{CStr, c_char, c_int};
 use std::sync::atomic::{Ordering, fence};
@@ -150,7 +152,7 @@ fn utility(
     membership::refresh_if_new();
     explain::reset();
     if let Some(database) = is_option(statement, c"allow", c"writes") {
-        return super::allow_writes(database).map(|()| None);
+        return start_stop::allow_writes(database).map(|()| None);
     }
     let top_level = context == sys::PROCESS_UTILITY_TOPLEVEL;
     if top_level {
@@ -158,10 +160,10 @@ fn utility(
     }
     // A session without a majority is read-only, where ALTER DATABASE fails.
     if let Some(database) = is_option(statement, c"stop", c"replication") {
-        return super::stop(database, top_level).map(|()| None);
+        return start_stop::stop(database, top_level).map(|()| None);
     }
     if let Some(database) = is_option(statement, c"abandon", c"replication") {
-        return super::abandon(database, top_level).map(|()| None);
+        return start_stop::abandon(database, top_level).map(|()| None);
     }
     if let Some((database, number)) = names_member(statement, c"remove", c"member") {
         return remove_member::remove(database, number, top_level).map(|()| None);
@@ -170,7 +172,7 @@ fn utility(
         return set_leader::set(database, number, top_level).map(|()| None);
     }
     if let Some((database, values)) = sets_gcs(statement) {
-        return super::set_gcs::set(database, &values, top_level).map(|()| None);
+        return set_gcs::set(database, &values, top_level).map(|()| None);
     }
     if !membership::enabled() {
         server_wide::begin(statement, context)?;
@@ -191,8 +193,7 @@ fn utility(
             if is_vacuum(statement) {
                 // Commits do not wait for WAL. But VACUUM marks only rows as visible to all whose
                 // commit is in WAL on disk.
-                // SAFETY: writes WAL.
-                guard::call0(|e| unsafe { super::pgr_shim_flush_all_wal(e) })?;
+                start_stop::flush_all_wal()?;
             }
             reindex::begin()?;
             maintenance::begin()?;

@@ -6,12 +6,12 @@
 
 use super::index_builds::{Stage, await_answers, check_present, uniqueness};
 use super::maintenance;
-use super::pgr_shim_next_transaction;
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
+use crate::commands::start_stop::next_transaction;
 use crate::pg::catalog::{self, Row};
-use crate::pg::guard::{self, PgError, Result};
+use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
 use crate::pg::schema::Object;
 use crate::pg::{elog, local, relation, sys};
@@ -110,9 +110,4 @@ fn complete(index: u32, settles: bool) -> Result<()> {
         format!("index \"{name}\" could not take a row that another member changed meanwhile"),
     )
     .hint("REINDEX it again."))
-}
-
-fn next_transaction() -> Result<()> {
-    // SAFETY: the statement runs by itself, and nothing of the transaction is used any more.
-    guard::call0(|e| unsafe { pgr_shim_next_transaction(e) })
 }

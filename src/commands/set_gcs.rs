@@ -1,6 +1,6 @@
 //! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap (`src/coordinator/swap`).
 
-use super::{Claim, not_in_block, privileged, replicated};
+use super::start_stop::{Claim, not_in_block, privileged, replicated};
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::{self, Value};
 use crate::group_state::GroupState;

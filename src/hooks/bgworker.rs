@@ -1,6 +1,6 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
-use super::{ddl, errors};
+use super::errors;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
 use crate::group_state::GroupState;
@@ -8,6 +8,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
 use crate::process::disks;
 use crate::shmem::{Control, Shared};
+use crate::utility::classify;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
 use std::path::Path;
@@ -71,7 +72,7 @@ pub fn postmaster_start() -> Result<()> {
     .map_err(|e| PgError::new("58000", format!("could not create an eventfd: {e}")))?;
     // Every process of the server inherits the descriptor, and it is never closed.
     shmem::set_wake_fd(std::os::fd::OwnedFd::from(wake).into_raw_fd());
-    ddl::install_refusals();
+    classify::install();
     errors::install();
     // SAFETY: in the postmaster, where static workers are registered.
     guard::call0(|e| unsafe { pgr_shim_register_coordinator(COORDINATOR_RESTART_SECONDS, e) })

@@ -30,7 +30,7 @@ pub fn begin() -> Result<()> {
 
 /// CLUSTER marks the index that it uses, which all members must know. So this is done before, in a
 /// transaction of its own: one that holds a strong lock can't wait for its turn in the group.
-pub fn mark_clustered(statement: *mut sys::Node) -> Result<()> {
+pub(super) fn mark_clustered(statement: *mut sys::Node) -> Result<()> {
     // SAFETY: a node begins with its tag.
     let clusters = unsafe { (*statement).type_ } == sys::T_ClusterStmt;
     if clusters && mark(statement)? {
@@ -40,7 +40,7 @@ pub fn mark_clustered(statement: *mut sys::Node) -> Result<()> {
 }
 
 /// Marks the index that a CLUSTER uses, for all members. Returns false if that changes nothing.
-pub fn mark(cluster: *mut sys::Node) -> Result<bool> {
+pub(super) fn mark(cluster: *mut sys::Node) -> Result<bool> {
     scope::begin(Scope::Schema);
     // SAFETY: a CLUSTER statement, by the callers.
     let marks = unsafe { maintenance::mark_clustered(cluster.cast()) }?;
