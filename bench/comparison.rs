@@ -24,3 +24,14 @@ pub fn median(values: impl Iterator<Item = f64>) -> f64 {
         (values[(n - 1) / 2] + values[n / 2]) / 2.0
     }
 }
+
+/// The median, and the range in parentheses.
+#[allow(dead_code, reason = "a benchmark without rounds has no range")]
+pub fn spread(values: impl Iterator<Item = f64>) -> String {
+    let values = sorted(values);
+    let (Some(least), Some(most)) = (values.first(), values.last()) else {
+        return "–".to_owned();
+    };
+    let median = median(values.iter().copied());
+    format!("{median:.2} ({least:.2}–{most:.2})")
+}

@@ -7,8 +7,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Short, so that a server whose share is used up does not stand still for long.
-const PERIOD_US: u32 = 10_000;
+/// The default of Linux and of Kubernetes.
+const PERIOD_US: u32 = 100_000;
 
 /// The control groups of a benchmark, one for each server.
 pub struct CpuQuotas {

@@ -1,7 +1,7 @@
 //! Medians, ranges and ratios as a table, JSON and a plot.
 
 use crate::capture::Capture;
-use crate::comparison::{median, sorted};
+use crate::comparison::{median, sorted, spread};
 use crate::curves;
 use crate::instructions::Instructions;
 use crate::measure::{Run, Script};
@@ -30,6 +30,8 @@ pub struct Row<'a> {
     /// Median of the rounds' ratios against stock and against the standbys with `on`.
     pub against_stock: f64,
     against_standby: f64,
+    /// Of each round.
+    ratios_to_standby: Vec<f64>,
 }
 
 /// Interval of the mean of the logarithms of ratios, two standard errors wide to each side.
@@ -56,7 +58,8 @@ fn rows<'a>(setups: &'a Setups, runs: &[Run]) -> Vec<Row<'a>> {
                 .filter(|r| r.script == script && r.clients == clients && r.setup == name)
                 .collect::<Vec<_>>()
         };
-        let ratio = |a: &[&Run], b: &[&Run]| median(a.iter().zip(b).map(|(a, b)| a.tps / b.tps));
+        let ratios = |a: &[&Run], b: &[&Run]| sorted(a.iter().zip(b).map(|(a, b)| a.tps / b.tps));
+        let ratio = |a: &[&Run], b: &[&Run]| median(ratios(a, b).into_iter());
         for setup in &setups.all {
             let runs = of(setup.name);
             let tps = sorted(runs.iter().map(|r| r.tps));
@@ -73,6 +76,7 @@ fn rows<'a>(setups: &'a Setups, runs: &[Run]) -> Vec<Row<'a>> {
                 changesets: median(runs.iter().map(|r| r.changeset_bytes)),
                 against_stock: ratio(&runs, &of("stock")),
                 against_standby: ratio(&runs, &of("standby on")),
+                ratios_to_standby: ratios(&runs, &of("standby on")),
             });
         }
     }
@@ -103,7 +107,7 @@ pub fn write(
     }
     let _ = writeln!(
         text,
-        "\n{:<12} {:>7} {:<14} {:>8} {:>17} {:>9} {:>9} {:>11} {:>8} {:>8} {:>8} {:>8} {:>10}",
+        "\n{:<12} {:>7} {:<14} {:>8} {:>17} {:>9} {:>9} {:>11} {:>8} {:>8} {:>8} {:>8} {:>17}",
         "script",
         "clients",
         "set-up",
@@ -129,7 +133,7 @@ pub fn write(
     for r in &rows {
         let _ = writeln!(
             text,
-            "{:<12} {:>7} {:<14} {:>8.0} {:>17} {:>9.2} {:>9.4} {:>11.0} {:>8.0} {:>8.0} {:>8.0} {:>8} {:>10}",
+            "{:<12} {:>7} {:<14} {:>8.0} {:>17} {:>9.2} {:>9.4} {:>11.0} {:>8.0} {:>8.0} {:>8.0} {:>8} {:>17}",
             r.script.name(),
             r.clients,
             r.setup,
@@ -142,7 +146,7 @@ pub fn write(
             r.wal,
             r.changesets,
             ratio(r.against_stock),
-            ratio(r.against_standby)
+            spread(r.ratios_to_standby.iter().copied())
         );
     }
     text.push_str(&work_table(&rows));

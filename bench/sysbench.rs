@@ -1,0 +1,78 @@
+//! sysbench's `oltp_write_only`, on several servers at once.
+
+use postgres_r::local_group::Server;
+use std::process::{Child, Command, Stdio};
+
+/// How sysbench reaches one server.
+pub struct Target {
+    pub arguments: Vec<String>,
+}
+
+impl Target {
+    pub fn postgres(server: &Server) -> Target {
+        Target {
+            arguments: vec![
+                "--db-driver=pgsql".into(),
+                "--pgsql-host=127.0.0.1".into(),
+                format!("--pgsql-port={}", server.port),
+                "--pgsql-user=postgres".into(),
+                "--pgsql-db=app".into(),
+            ],
+        }
+    }
+
+    /// Makes and fills the tables.
+    pub fn prepare(&self) {
+        let filled = self.command("prepare", &[]).stdout(Stdio::null()).status();
+        assert!(filled.expect("sysbench").success(), "the tables are filled");
+    }
+
+    fn command(&self, command: &str, more: &[String]) -> Command {
+        let mut sysbench = Command::new("sysbench");
+        sysbench
+            .arg("oltp_write_only")
+            .args(["--tables=4", "--table-size=50000", "--rand-type=uniform"])
+            .args(&self.arguments)
+            .args(more)
+            .arg(command)
+            .stdin(Stdio::null());
+        sysbench
+    }
+}
+
+/// What a run gave, over all servers.
+#[derive(Default)]
+pub struct Outcome {
+    pub tps: f64,
+    /// Attempts that failed, a second.
+    #[allow(dead_code, reason = "not all benchmarks report it")]
+    pub errors: f64,
+    /// The highest of the servers' 99th percentiles.
+    pub p99_ms: f64,
+}
+
+/// Runs `threads` clients on each server.
+pub fn run(targets: &[Target], threads: u32, seconds: u32) -> Outcome {
+    let more = [
+        format!("--threads={threads}"),
+        format!("--time={seconds}"),
+        "--percentile=99".to_owned(),
+    ];
+    let begin = |target: &Target| target.command("run", &more).stdout(Stdio::piped()).spawn();
+    let running: Vec<_> = targets.iter().map(begin).collect();
+    let mut outcome = Outcome::default();
+    for child in running {
+        let output = child.and_then(Child::wait_with_output).expect("sysbench");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let number = |line: &str, after: char| {
+            let rest = text.lines().find(|l| l.contains(line));
+            let word = rest.and_then(|l| l.split_once(after)?.1.split_whitespace().next());
+            (word.and_then(|word| word.parse::<f64>().ok()))
+                .unwrap_or_else(|| panic!("sysbench says:\n{text}"))
+        };
+        outcome.tps += number("transactions:", '(');
+        outcome.errors += number("ignored errors:", '(');
+        outcome.p99_ms = outcome.p99_ms.max(number("99th percentile:", ':'));
+    }
+    outcome
+}
