@@ -6,6 +6,7 @@ use super::sorted_entries::SortedEntries;
 use super::tables::{Computations, Index, Table};
 use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::Result;
+use crate::pg::guc;
 use crate::pg::heap::{Indexes, PerRow, Slot};
 use crate::pg::index::{Computed, Target, UniqueCheck};
 use crate::pg::relation;
@@ -100,7 +101,9 @@ fn insert(
         check,
         unchanged,
     };
-    if index.is_sorted {
+    if !guc::enable_btree_paths() {
+        target.insert(slots, computed)
+    } else if index.is_sorted {
         sorted.add(target, slots, computed)
     } else if index.is_btree && check != UniqueCheck::Later {
         let mut entries = PerRow::new();

@@ -9,6 +9,7 @@ use super::sorted_entries::SortedEntries;
 use crate::capture::relation::takes_rows;
 use crate::pg::extensions;
 use crate::pg::guard::Result;
+use crate::pg::guc;
 use crate::pg::heap::{self, Context, Slot, Snapshot, internal};
 use crate::pg::index::{self, Computer, Info, RowValues};
 use crate::pg::owner::Owner;
@@ -276,7 +277,8 @@ impl Tables {
             return Err(internal("search in a table that is not open"));
         };
         let found = table.found;
-        if let Some(finger) = &mut table.finger
+        if guc::enable_btree_paths()
+            && let Some(finger) = &mut table.finger
             && let Some(answer) = finger.find(values, snapshot, found)?
         {
             return Ok(answer);

@@ -351,3 +351,17 @@ pub fn statement_timeout() -> Option<Duration> {
     let milliseconds = unsafe { sys::StatementTimeout };
     (milliseconds > 0).then(|| Duration::from_millis(milliseconds as u64))
 }
+
+/// Whether helpers use the B-tree code of `storage/`.
+#[must_use]
+pub fn enable_btree_paths() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_enable_btree_paths }
+}
+
+/// Whether a session offers its transaction to a proxy.
+#[must_use]
+pub fn enable_proxy_commit() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_enable_proxy_commit }
+}

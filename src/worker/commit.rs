@@ -257,7 +257,7 @@ fn multicast(
     }
     let (incarnation, xid) = (header.incarnation.0, header.xid);
     let has_more_to_do = pending.changes_schema || pending.notifies || sequence::has_restarted();
-    let offer = (!has_more_to_do && is_plain()?).then(|| Plain {
+    let offer = (guc::enable_proxy_commit() && !has_more_to_do && is_plain()?).then(|| Plain {
         xid,
         sums: row_hashes::sums(),
     });
