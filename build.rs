@@ -68,12 +68,38 @@ mod server {
         })
     }
 
+    /// The structs of the shim that hold only integers are plain values in Rust.
+    #[derive(Debug)]
+    struct Derives;
+
+    impl bindgen::callbacks::ParseCallbacks for Derives {
+        fn add_derives(&self, info: &bindgen::callbacks::DeriveInfo<'_>) -> Vec<String> {
+            const PLAIN: [&str; 8] = [
+                "PgrAttribute",
+                "PgrFile",
+                "PgrNewIndex",
+                "PgrRange",
+                "PgrRelationLock",
+                "PgrSequence",
+                "PgrSequenceRule",
+                "PgrUser",
+            ];
+            let derives = ["Debug", "Default", "PartialEq", "Eq"].map(str::to_owned);
+            if PLAIN.contains(&info.name) {
+                derives.to_vec()
+            } else {
+                Vec::new()
+            }
+        }
+    }
+
     fn bindings(includes: &[String], out: &Path) {
         let mut builder = bindgen::Builder::default()
             .header(format!("{DIR}/wrapper.h"))
             .clang_args(includes.iter().map(|i| format!("-I{i}")))
             .clang_args(["-D_GNU_SOURCE", "-Wno-ignored-attributes"])
             .parse_callbacks(Box::new(bindgen::CargoCallbacks::new()))
+            .parse_callbacks(Box::new(Derives))
             .wrap_unsafe_ops(true)
             .derive_debug(false)
             .derive_default(false)
@@ -126,6 +152,9 @@ mod server {
                 "-fexcess-precision=standard",
                 "-Wall",
                 "-Wno-unused-parameter",
+                // A function that shim_api.h lacks, or declares otherwise, does not compile.
+                "-Werror=missing-prototypes",
+                "-Werror=implicit-function-declaration",
             ])
             .warnings(false)
             .compile("pgr_shim");

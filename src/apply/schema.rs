@@ -17,12 +17,13 @@ use crate::capture::relation::FIRST_UNPINNED_OID;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, MemberId};
 use crate::limits::INDEX_BUILD_PAGES_MAX;
+use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::schema::{self, File, Object, ServerObject};
+use crate::pg::schema::{self, File, Object};
 use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{local, rebuild, replorigin, sys};
 use crate::process::channel::control;
@@ -198,7 +199,7 @@ impl Applier<'_> {
             }
             applier.schema.local.before_insert(&row)?;
             let file = applier.schema.file_of(&row, &row)?;
-            schema::insert(catalog, tuple, file, &applier.schema.server_objects)
+            remote_catalogs::insert(catalog, tuple, file, &applier.schema.server_objects)
         })?;
         if oid == sys::IndexRelationId {
             // The index may be a new one that all members build.
@@ -224,7 +225,8 @@ impl Applier<'_> {
             applier.schema.local.before_update(&row, &changed)?;
             let file = applier.schema.file_of(&row, &Row::of(catalog, values)?)?;
             let known = &applier.schema.server_objects;
-            let found = schema::update(catalog, identity, (values, &changed), file, known)?;
+            let found =
+                remote_catalogs::update(catalog, identity, (values, &changed), file, known)?;
             Ok(found || may_differ(catalog))
         })?;
         check_found(oid, found)?;
@@ -279,7 +281,7 @@ impl Applier<'_> {
             } else if !relation::form(catalog).relisshared {
                 change.local.before_delete(&row)?;
             }
-            let found = schema::delete(catalog, identity, &change.server_objects)?;
+            let found = remote_catalogs::delete(catalog, identity, &change.server_objects)?;
             // The comment of a large object has gone with the entry that dropped the object.
             let is_of_large_object = row.owners().any(|o| o.class == sys::LargeObjectRelationId);
             Ok(found || may_differ(catalog) || is_of_large_object)

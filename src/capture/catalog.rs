@@ -5,11 +5,12 @@
 
 use super::locality::{self, Locality};
 use super::scope::{self, Scope};
+use super::server_objects;
 use super::{obstacles, read, schema, subscription, unlogged};
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{extensions, replorigin, schema as pg_schema, sys};
+use crate::pg::{extensions, replorigin, sys};
 
 /// The change of a row.
 #[derive(Clone, Copy)]
@@ -60,7 +61,7 @@ pub(super) fn is_sent(
     // The entry for a large object stands for its references to roles, and for what is dropped with it.
     let is_of_large_object = row.owners().any(|o| o.class == sys::LargeObjectRelationId);
     if is_of_large_object && (catalog == sys::SharedDependRelationId || is_deleted && !is_announced)
-        || !pg_schema::is_replicated(rel, tuple)?
+        || !server_objects::is_replicated(&row)
     {
         return Ok(false);
     }

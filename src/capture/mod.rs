@@ -39,6 +39,8 @@ pub mod scope;
 #[cfg(feature = "server")]
 pub mod search;
 #[cfg(feature = "server")]
+pub mod server_objects;
+#[cfg(feature = "server")]
 pub mod subscription;
 #[cfg(feature = "server")]
 pub mod table_lock;

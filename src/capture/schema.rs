@@ -4,6 +4,7 @@
 use super::locality::{self, Locality};
 use super::relation::{FIRST_NORMAL_OID, Relation};
 use super::scope::{self, Scope};
+use super::server_objects;
 use super::transaction::{self, KeyUse, keeps};
 use super::{savepoints, subscription, table_lock};
 use crate::changeset::LockMode;
@@ -406,7 +407,7 @@ pub(super) fn takes(
             name_server_object(own)?;
         }
     }
-    let roles = schema::server_objects(rel, row)?;
+    let roles = server_objects::of_row(rel, row)?;
     name_row(relation.oid, row, &roles, mode)?;
     roles.into_iter().try_for_each(name_server_object)?;
     if new
@@ -421,7 +422,7 @@ pub(super) fn takes(
 
 /// Names the roles and tablespaces in the old version of a row, by which other members may find it.
 pub(super) fn replaces(rel: Handle, old: Tuple) -> Result<()> {
-    let objects = schema::server_objects(rel, old)?;
+    let objects = server_objects::of_row(rel, old)?;
     objects.into_iter().try_for_each(name_server_object)
 }
 

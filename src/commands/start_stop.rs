@@ -26,20 +26,6 @@ use std::time::Duration;
 
 mod suitable;
 
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_is_superuser() -> bool;
-    fn pgr_shim_wal_is_minimal() -> bool;
-    fn pgr_shim_not_in_block(top_level: bool, statement: *const c_char, edata: Edata) -> c_int;
-    fn pgr_shim_database_oid(name: *const c_char, out: *mut u32, edata: Edata) -> c_int;
-    fn pgr_shim_next_transaction(edata: Edata) -> c_int;
-    fn pgr_shim_wait_for_transactions(edata: Edata) -> c_int;
-    fn pgr_shim_flush_all_wal(edata: Edata) -> c_int;
-    fn pgr_shim_strong_random(out: *mut u64) -> bool;
-    fn pgr_shim_process_lives(pid: c_int) -> bool;
-}
-
 /// How long to wait for an answer of another member's host.
 const HOST_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -88,7 +74,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
     }
     let mut id = 0;
     // SAFETY: a place for eight bytes.
-    if !unsafe { pgr_shim_strong_random(&raw mut id) } || id == 0 {
+    if !unsafe { sys::pgr_shim_strong_random(&raw mut id) } || id == 0 {
         return Err(PgError::new(
             "58000",
             "could not get random bytes for the group's id",
@@ -108,7 +94,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
     let starting = Starting::begin(database)?;
     // This also waits for transactions that have been prepared by now.
     // SAFETY: the transaction holds no lock that another one could wait for.
-    guard::call0(|e| unsafe { pgr_shim_wait_for_transactions(e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_wait_for_transactions(e) })?;
     suitable::check()?;
     settle_sequences()?;
     starting.close()?;
@@ -129,7 +115,7 @@ pub(super) fn configured() -> Result<String> {
 
 pub(super) fn check_wal_level() -> Result<()> {
     // SAFETY: reads a setting.
-    if unsafe { pgr_shim_wal_is_minimal() } {
+    if unsafe { sys::pgr_shim_wal_is_minimal() } {
         return Err(PgError::new(
             "55000",
             "replication needs \"wal_level\" to be \"replica\" or \"logical\"",
@@ -158,13 +144,13 @@ pub(super) fn check_no_group() -> Result<()> {
 /// Commits the transaction of a statement that can't run in a transaction block, and begins another.
 pub fn next_transaction() -> Result<()> {
     // SAFETY: not in a transaction block; nothing of the transaction is used any more.
-    guard::call0(|e| unsafe { pgr_shim_next_transaction(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_next_transaction(e) })
 }
 
 /// Flushes everything committed so far to disk.
 pub fn flush_all_wal() -> Result<()> {
     // SAFETY: writes WAL.
-    guard::call0(|e| unsafe { pgr_shim_flush_all_wal(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_flush_all_wal(e) })
 }
 
 /// Makes the tuple of each sequence exact, also after a crash and in a copy of this server. No
@@ -339,7 +325,7 @@ fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<Leaving> {
 fn database_oid(name: &CStr) -> Result<u32> {
     // SAFETY: a C string and a place for the answer.
     guard::call(0, |out, e| unsafe {
-        pgr_shim_database_oid(name.as_ptr(), out, e)
+        sys::pgr_shim_database_oid(name.as_ptr(), out, e)
     })
 }
 
@@ -385,7 +371,7 @@ fn is_alone() -> bool {
 
 pub(super) fn is_superuser() -> bool {
     // SAFETY: reads the state of this session.
-    unsafe { pgr_shim_is_superuser() }
+    unsafe { sys::pgr_shim_is_superuser() }
 }
 
 pub(super) fn privileged(verb: &str) -> Result<()> {
@@ -400,7 +386,7 @@ pub(super) fn privileged(verb: &str) -> Result<()> {
 
 pub(super) fn not_in_block(top_level: bool, statement: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_not_in_block(top_level, statement.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_not_in_block(top_level, statement.as_ptr(), e) })
 }
 
 /// Returns the OID of the database `name`, which must be that of the session.
@@ -441,7 +427,7 @@ impl Claim {
             owner.compare_exchange(held_by, me, Ordering::SeqCst, Ordering::SeqCst)
         {
             // SAFETY: asks the kernel about a PID.
-            if other != 0 && unsafe { pgr_shim_process_lives(other.cast_signed()) } {
+            if other != 0 && unsafe { sys::pgr_shim_process_lives(other.cast_signed()) } {
                 return Err(PgError::new(
                     "55006",
                     "another session is starting or stopping replication, or changes its engine",

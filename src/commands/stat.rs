@@ -8,24 +8,10 @@ use crate::pg::{backend, shmem, sys, text};
 use crate::process::disks;
 use crate::shmem::Control;
 use crate::shmem::conflicts::Kind;
-use std::ffi::{CString, c_char, c_int, c_void};
+use std::ffi::{CString, c_char, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-
-unsafe extern "C" {
-    fn pgr_shim_rows_begin(
-        call: sys::FunctionCallInfo,
-        out: *mut *mut c_void,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_rows_add(
-        call: sys::FunctionCallInfo,
-        state: *mut c_void,
-        values: *const *const c_char,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 /// Result of a set-returning function, built row by row from the text of its columns.
 pub(super) struct Rows {
@@ -39,7 +25,7 @@ impl Rows {
     pub(super) unsafe fn begin(call: sys::FunctionCallInfo) -> Result<Rows> {
         // SAFETY: by the caller.
         let state = guard::call(ptr::null_mut(), |out, e| unsafe {
-            pgr_shim_rows_begin(call, out, e)
+            sys::pgr_shim_rows_begin(call, out, e)
         })?;
         Ok(Rows { call, state })
     }
@@ -57,7 +43,9 @@ impl Rows {
             .map(|t| t.as_ref().map_or(ptr::null(), |t| t.as_ptr()))
             .collect();
         // SAFETY: one C string or null for each column of the function, alive during the call.
-        guard::call0(|e| unsafe { pgr_shim_rows_add(self.call, self.state, values.as_ptr(), e) })
+        guard::call0(|e| unsafe {
+            sys::pgr_shim_rows_add(self.call, self.state, values.as_ptr(), e)
+        })
     }
 }
 

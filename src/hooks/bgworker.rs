@@ -14,15 +14,6 @@ use std::os::fd::IntoRawFd;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-unsafe extern "C" {
-    fn pgr_shim_register_coordinator(
-        restart_seconds: c_int,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_is_client() -> bool;
-    fn pgr_shim_in_recovery() -> bool;
-}
-
 /// Seconds after which the postmaster restarts a coordinator that ended with an error.
 const COORDINATOR_RESTART_SECONDS: c_int = 2;
 
@@ -75,7 +66,7 @@ pub fn postmaster_start() -> Result<()> {
     classify::install();
     errors::install();
     // SAFETY: in the postmaster, where static workers are registered.
-    guard::call0(|e| unsafe { pgr_shim_register_coordinator(COORDINATOR_RESTART_SECONDS, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_register_coordinator(COORDINATOR_RESTART_SECONDS, e) })
 }
 
 /// Lets this process into its database, or returns the reason why it can't enter.
@@ -88,8 +79,8 @@ pub fn gate() -> Result<()> {
     let (mine, client, standby) = unsafe {
         (
             sys::MyDatabaseId,
-            pgr_shim_is_client(),
-            pgr_shim_in_recovery(),
+            sys::pgr_shim_is_client(),
+            sys::pgr_shim_in_recovery(),
         )
     };
     if mine == 0 || control.database.load(Ordering::SeqCst) != mine || !client || standby {
@@ -117,7 +108,7 @@ pub fn early_gate(database: &str) -> Result<()> {
         return check_right(control);
     }
     // SAFETY: reads the state of the server.
-    if control.database_name.get() != database || unsafe { pgr_shim_in_recovery() } {
+    if control.database_name.get() != database || unsafe { sys::pgr_shim_in_recovery() } {
         return Ok(());
     }
     check_open(control)

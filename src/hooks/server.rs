@@ -6,11 +6,7 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{guc, shmem, sys};
 use crate::process::membership;
 use std::cell::RefCell;
-use std::ffi::{CStr, CString, c_char, c_int, c_void};
-
-unsafe extern "C" {
-    fn pgr_shim_exit(code: c_int) -> !;
-}
+use std::ffi::{CStr, CString, c_char, c_void};
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_refresh() {
@@ -58,7 +54,7 @@ extern "C" fn PgrCoordinatorMain(_argument: sys::Datum) {
     boundary(coordinator::main);
     // With exit code 1, the postmaster starts the coordinator again, unless it shuts down itself.
     // SAFETY: nothing of Rust is alive here. The before_shmem_exit callbacks run.
-    unsafe { pgr_shim_exit(1) }
+    unsafe { sys::pgr_shim_exit(1) }
 }
 
 #[unsafe(no_mangle)]

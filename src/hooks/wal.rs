@@ -8,13 +8,8 @@ use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::{self, lost_xids};
 use crate::shmem::Control;
-use std::ffi::c_int;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-
-unsafe extern "C" {
-    fn pgr_shim_wal_flush(upto: u64, edata: *mut *mut sys::ErrorData) -> c_int;
-}
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_startup() {
@@ -172,7 +167,7 @@ fn checkpoint() -> Result<()> {
         // ahead of the point at which a copy of this server becomes consistent either; there, this
         // call moves minRecoveryPoint.
         // SAFETY: `lsn` is the end of a record that was inserted or replayed.
-        guard::call0(|e| unsafe { pgr_shim_wal_flush(lsn, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_wal_flush(lsn, e) })?;
     }
     shmem::with_state_lock(|| {
         // STOP REPLICATION removes the file under the same lock.

@@ -11,15 +11,9 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
-use std::ffi::c_int;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
-
-unsafe extern "C" {
-    fn pgr_shim_start_survey(number: u32, started: *mut bool, e: *mut *mut sys::ErrorData)
-    -> c_int;
-}
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 7;
@@ -145,7 +139,7 @@ impl Surveys {
         let is_visible = control().visible.passed() >= changed;
         // SAFETY: the coordinator may register workers.
         let started = guard::call(false, |out, e| unsafe {
-            pgr_shim_start_survey(NUMBER, out, e)
+            sys::pgr_shim_start_survey(NUMBER, out, e)
         });
         let has_started = started.unwrap_or_else(|error| {
             elog::log(

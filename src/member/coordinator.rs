@@ -48,22 +48,6 @@ use std::ptr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-unsafe extern "C" {
-    fn pgr_shim_coordinator_begin(edata: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_shutdown_requested() -> bool;
-    fn pgr_shim_wal_flush(upto: u64, edata: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_collation_version(
-        provider: c_char,
-        locale: *const c_char,
-        out: *mut *const c_char,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_on_exit(
-        callback: extern "C" fn(c_int, sys::Datum),
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
-
 /// Interval for checking for work while the coordinator is idle or waits for other processes to
 /// end.
 const COORDINATOR_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -71,11 +55,11 @@ const COORDINATOR_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Main function of the process. Returns when the process must end.
 pub fn main() -> Result<()> {
     // SAFETY: once, at the start of a background worker.
-    guard::call0(|e| unsafe { pgr_shim_coordinator_begin(e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_coordinator_begin(e) })?;
     guard::install_panic_hook();
     elog::install_tracing();
     // SAFETY: the callback may run at any time until shared memory is gone.
-    guard::call0(|e| unsafe { pgr_shim_on_exit(on_exit, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_on_exit(Some(on_exit), e) })?;
     let control = shmem::shared().control();
     shmem::shared()
         .slot(shmem::my_slot())
@@ -101,7 +85,7 @@ pub fn main() -> Result<()> {
 
 fn ending() -> bool {
     // SAFETY: a flag of this process.
-    unsafe { pgr_shim_shutdown_requested() }
+    unsafe { sys::pgr_shim_shutdown_requested() }
 }
 
 /// Called when the process exits. Workers get no more answers, and helpers must end too.
@@ -343,7 +327,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     let lsn = shmem::server().logged_lsn.load(Ordering::Relaxed);
     if lsn != 0 {
         // SAFETY: the end of a record that was inserted.
-        guard::call0(|e| unsafe { pgr_shim_wal_flush(lsn, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_wal_flush(lsn, e) })?;
     }
     let mut waiting = command;
     let mut interrupted = None;
@@ -914,7 +898,7 @@ fn capabilities() -> Capabilities {
 fn collation_version(provider: char, locale: &CStr) -> std::result::Result<String, String> {
     // SAFETY: a C string that outlives the call.
     let version = guard::call(ptr::null(), |out, e| unsafe {
-        pgr_shim_collation_version(provider as c_char, locale.as_ptr(), out, e)
+        sys::pgr_shim_collation_version(provider as c_char, locale.as_ptr(), out, e)
     });
     let version = version.map_err(|e| format!("could not learn the version of collations: {e}"))?;
     if version.is_null() {

@@ -5,17 +5,6 @@ pub mod system_views;
 use super::checker;
 use crate::pg::{elog, guard, sys};
 use crate::shmem::SlotNo;
-use std::ffi::c_int;
-
-unsafe extern "C" {
-    fn pgr_shim_start_helper(
-        number: u32,
-        started: *mut bool,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_helper_ended(number: u32) -> bool;
-    fn pgr_shim_stop_helpers();
-}
 
 /// Ticks before an ended helper is started again. The pause doubles each time a helper ends without
 /// having been ready.
@@ -116,7 +105,7 @@ impl Helpers {
                 continue;
             }
             // SAFETY: reads the postmaster's state of a worker that this process has registered.
-            if unsafe { pgr_shim_helper_ended(number as u32) } {
+            if unsafe { sys::pgr_shim_helper_ended(number as u32) } {
                 self.ended.push(number as u32);
             }
         }
@@ -135,7 +124,7 @@ impl Helpers {
             // SAFETY: the coordinator is a process that may register workers, and a setting limits
             // the number.
             let started = guard::call(false, |out, e| unsafe {
-                pgr_shim_start_helper(number as u32, out, e)
+                sys::pgr_shim_start_helper(number as u32, out, e)
             });
             match started {
                 Ok(true) => helper.become_(Life::Starting),
@@ -207,5 +196,5 @@ impl Helpers {
 /// Tells all helpers of this process to end. Raises no error.
 pub fn stop_all() {
     // SAFETY: handles of workers that this process has started.
-    unsafe { pgr_shim_stop_helpers() };
+    unsafe { sys::pgr_shim_stop_helpers() };
 }

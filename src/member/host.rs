@@ -54,12 +54,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-unsafe extern "C" {
-    fn pgr_shim_postmaster_lives() -> bool;
-    fn pgr_shim_exit(code: std::ffi::c_int) -> !;
-    fn pgr_shim_shutdown_requested() -> bool;
-}
-
 /// A new member that nobody has reached after this time says so.
 const UNREACHED_TIME: Duration = Duration::from_secs(5);
 
@@ -508,7 +502,7 @@ impl Host for PgHost {
 
     fn go_on(&mut self) -> bool {
         // SAFETY: a flag of this process.
-        if unsafe { pgr_shim_shutdown_requested() } || self.broken.is_some() {
+        if unsafe { sys::pgr_shim_shutdown_requested() } || self.broken.is_some() {
             return false;
         }
         if self.step == Some(Step::Retry) && self.command.is_none() {
@@ -872,9 +866,9 @@ fn take_down(request: &ApplyRequest<Bytes>) {
 /// start on the data directory.
 pub fn serve_interrupts() -> Result<()> {
     // SAFETY: asks for the state of the parent process.
-    if !unsafe { pgr_shim_postmaster_lives() } {
+    if !unsafe { sys::pgr_shim_postmaster_lives() } {
         // SAFETY: the process ends here; what Rust owns ends with it.
-        unsafe { pgr_shim_exit(1) }
+        unsafe { sys::pgr_shim_exit(1) }
     }
     guard::check_interrupts()?;
     guc::reload_if_asked()

@@ -16,6 +16,7 @@ pub mod positions;
 pub mod prepared;
 mod reclone;
 mod rejoin;
+pub mod remote_catalogs;
 mod renumber;
 pub mod subscription;
 mod trust;

@@ -4,12 +4,9 @@
 use crate::coordinator::Event;
 use crate::ids::Gid;
 use crate::pg::shmem;
+use crate::pg::sys;
 use crate::shmem::{Shared, horizon};
 use std::sync::atomic::Ordering;
-
-unsafe extern "C" {
-    fn pgr_shim_wal_flushed() -> u64;
-}
 
 /// Positions for the coordinator's core.
 #[derive(Debug)]
@@ -79,7 +76,7 @@ impl Positions {
     fn now(&mut self, shared: Shared) -> Now {
         let control = shared.control();
         // SAFETY: reads the state of the server.
-        let wal = unsafe { pgr_shim_wal_flushed() };
+        let wal = unsafe { sys::pgr_shim_wal_flushed() };
         if let Some((gid, _)) = self.flushing.filter(|(_, lsn)| *lsn <= wal) {
             self.flushed = gid;
             self.flushing = None;

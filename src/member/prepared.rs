@@ -6,19 +6,13 @@
 
 use crate::pg::guard::{self, Result};
 use crate::pg::{shmem, sys, transaction};
-use std::ffi::c_int;
 use std::sync::atomic::Ordering;
-
-unsafe extern "C" {
-    fn pgr_shim_next_xid() -> u64;
-    fn pgr_shim_roll_back_prepared(before: u64, e: *mut *mut sys::ErrorData) -> c_int;
-}
 
 /// Called when the copy has joined and is not open yet. All transactions that are prepared by now
 /// came with the copy.
 pub fn copied() {
     // SAFETY: reads a counter, under its lock.
-    let next = unsafe { pgr_shim_next_xid() };
+    let next = unsafe { sys::pgr_shim_next_xid() };
     shmem::server().copied_before.store(next, Ordering::SeqCst);
 }
 
@@ -40,6 +34,6 @@ pub fn roll_back_copied() -> Result<bool> {
 fn roll_back(before: u64) -> Result<()> {
     transaction::begin()?;
     // SAFETY: in a transaction, as a superuser.
-    guard::call0(|e| unsafe { pgr_shim_roll_back_prepared(before, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_roll_back_prepared(before, e) })?;
     transaction::commit()
 }

@@ -4,27 +4,11 @@ use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, latch, maintenance, shmem, sys};
 use crate::worker::consistency;
-use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often the publisher is asked whether a worker has ended.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-unsafe extern "C" {
-    fn pgr_shim_wake_launcher();
-    fn pgr_shim_give_up_subscriptions(database: u32, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_disable_subscription(
-        drop: *const sys::DropSubscriptionStmt,
-        out: *mut bool,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_is_slot_active(
-        drop: *const sys::DropSubscriptionStmt,
-        out: *mut bool,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 /// Sets whether this member runs the subscriptions. Returns true if it begins to do so; then the
 /// launcher must be woken. Only the coordinator calls this.
@@ -36,7 +20,7 @@ pub fn run(runs: bool) -> bool {
 /// Makes the launcher check which workers are missing.
 pub fn wake_launcher() {
     // SAFETY: sends a signal, if there is a launcher; raises nothing.
-    unsafe { pgr_shim_wake_launcher() };
+    unsafe { sys::pgr_shim_wake_launcher() };
 }
 
 /// Whether this server runs the subscriptions of this database now.
@@ -54,7 +38,7 @@ pub fn are_run_here(database: u32) -> bool {
 pub fn give_up(database: u32) -> Result<()> {
     scope::within(Scope::Local, || {
         // SAFETY: in a transaction of a superuser.
-        guard::call0(|e| unsafe { pgr_shim_give_up_subscriptions(database, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_give_up_subscriptions(database, e) })
     })
 }
 
@@ -69,7 +53,7 @@ pub fn before_drop(drop: &sys::DropSubscriptionStmt) -> Result<()> {
     scope::begin(Scope::Schema);
     // SAFETY: a statement, as the parser made it.
     let is_disabled = guard::call(false, |out, e| unsafe {
-        pgr_shim_disable_subscription(drop, out, e)
+        sys::pgr_shim_disable_subscription(drop, out, e)
     })?;
     scope::end();
     if !is_disabled {
@@ -78,7 +62,7 @@ pub fn before_drop(drop: &sys::DropSubscriptionStmt) -> Result<()> {
     maintenance::commit_and_go_on()?;
     // SAFETY: the same statement.
     while guard::call(false, |out, e| unsafe {
-        pgr_shim_is_slot_active(drop, out, e)
+        sys::pgr_shim_is_slot_active(drop, out, e)
     })? {
         let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
         latch::sleep_interruptible(Some(RECHECK_INTERVAL), event)?;

@@ -2,25 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::{CStr, c_char, c_int};
-
-unsafe extern "C" {
-    fn pgr_shim_abort_block(failed_block: *mut bool, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_abort_all(e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_begin_stand_in(e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_changed_environment() -> bool;
-    fn pgr_shim_lock_error_cleanup();
-    fn pgr_shim_forget_cancel();
-    fn pgr_shim_end_transaction_timeout();
-    fn pgr_shim_holds_transaction() -> bool;
-    fn pgr_shim_database_name(
-        oid: u32,
-        out: *mut *const c_char,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_set_default_read_only(on: bool, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_helper_start(database: u32, e: *mut *mut sys::ErrorData) -> c_int;
-}
+use std::ffi::CStr;
 
 /// Makes PostgreSQL serve interrupts soon, including `worker::victim::serve`. May be called in a
 /// signal handler.
@@ -89,7 +71,7 @@ pub fn between_messages(serve: impl FnOnce() -> Result<()>) -> Result<()> {
 #[must_use]
 pub fn holds_transaction() -> bool {
     // SAFETY: reads the state of this process.
-    unsafe { pgr_shim_holds_transaction() }
+    unsafe { sys::pgr_shim_holds_transaction() }
 }
 
 /// Whether the client has sent a batch of messages. It then waits for more than the answer to the
@@ -104,19 +86,21 @@ pub fn is_in_batch() -> bool {
 /// block, which stays open as a failed one.
 pub fn abort_block() -> Result<bool> {
     // SAFETY: the session is idle.
-    guard::call(false, |block, e| unsafe { pgr_shim_abort_block(block, e) })
+    guard::call(false, |block, e| unsafe {
+        sys::pgr_shim_abort_block(block, e)
+    })
 }
 
 /// Rolls the transaction back at all levels, and ends its transaction block.
 pub fn abort_all() -> Result<()> {
     // SAFETY: the session is idle.
-    guard::call0(|e| unsafe { pgr_shim_abort_all(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_abort_all(e) })
 }
 
 /// Replaces a failed transaction block by an empty one that is read-only.
 pub fn begin_stand_in() -> Result<()> {
     // SAFETY: a message was read, and is not served yet.
-    guard::call0(|e| unsafe { pgr_shim_begin_stand_in(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_begin_stand_in(e) })
 }
 
 /// Whether the transaction has changed settings or catalogs, on which the meaning of a statement
@@ -124,7 +108,7 @@ pub fn begin_stand_in() -> Result<()> {
 #[must_use]
 pub fn changed_environment() -> bool {
     // SAFETY: reads the state of this process.
-    unsafe { pgr_shim_changed_environment() }
+    unsafe { sys::pgr_shim_changed_environment() }
 }
 
 /// Whether the batch has only prepared statements since a Parse message with a name.
@@ -150,7 +134,7 @@ pub fn has_unread() -> bool {
 /// Leaves the wait queue of a heavyweight lock, as must be done before an error.
 pub fn lock_error_cleanup() {
     // SAFETY: may be called whether it waits or not; raises nothing.
-    unsafe { pgr_shim_lock_error_cleanup() };
+    unsafe { sys::pgr_shim_lock_error_cleanup() };
 }
 
 /// Notes that the current transaction has failed because it lost against one of another member, and
@@ -181,7 +165,7 @@ pub fn start_helper(database: u32) -> Result<()> {
     // SAFETY: a variable of this process. It says that changes of this process are not captured.
     unsafe { sys::pgr_is_helper = true };
     // SAFETY: once, in a background worker that has no connection yet.
-    guard::call0(|e| unsafe { pgr_shim_helper_start(database, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_helper_start(database, e) })
 }
 
 /// OID of the database of this process; 0 if it has none.
@@ -195,7 +179,7 @@ pub fn database() -> u32 {
 pub fn database_name(oid: u32) -> Result<Option<String>> {
     // SAFETY: the answer is null or a C string that lives in the current memory context.
     let name = guard::call(std::ptr::null(), |out, e| unsafe {
-        pgr_shim_database_name(oid, out, e)
+        sys::pgr_shim_database_name(oid, out, e)
     })?;
     if name.is_null() {
         return Ok(None);
@@ -208,7 +192,7 @@ pub fn database_name(oid: u32) -> Result<Option<String>> {
 /// Sets the default of `default_transaction_read_only`, which settings of the user override.
 pub fn set_default_read_only(on: bool) -> Result<()> {
     // SAFETY: a boolean.
-    guard::call0(|e| unsafe { pgr_shim_set_default_read_only(on, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_set_default_read_only(on, e) })
 }
 
 /// Tablespace of the database of this process.
@@ -257,13 +241,13 @@ pub fn is_timed_out() -> bool {
 /// transaction has committed.
 pub fn forget_cancel() {
     // SAFETY: writes flags of this process.
-    unsafe { pgr_shim_forget_cancel() };
+    unsafe { sys::pgr_shim_forget_cancel() };
 }
 
 /// Stops `transaction_timeout` for this transaction.
 pub fn end_transaction_timeout() {
     // SAFETY: a timer and a flag of this process.
-    unsafe { pgr_shim_end_transaction_timeout() };
+    unsafe { sys::pgr_shim_end_transaction_timeout() };
 }
 
 /// Whether this process is a worker of autovacuum.

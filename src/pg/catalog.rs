@@ -98,7 +98,7 @@ fn collect(
     }
 }
 
-/// The rows with these OIDs in the first columns of an index, without the changes of the current command.
+/// The rows with these OIDs or integers in the first columns of an index, without the changes of the current command.
 pub fn rows(catalog: u32, index: u32, keys: &[u32]) -> Result<Vec<Row>> {
     // SAFETY: a slice with its length.
     collect(|out, e| unsafe {

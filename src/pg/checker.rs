@@ -3,23 +3,15 @@
 use super::guard::{self, Result};
 use super::query::c_string;
 use super::sys;
-use std::ffi::{c_char, c_int};
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 2;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_start_checker(number: u32, started: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_fix_setting(name: *const c_char, value: *const c_char, e: Edata) -> c_int;
-}
 
 /// Starts the process. Returns false if there is no room for a background worker.
 pub fn start_process() -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_start_checker(NUMBER, out, e)
+        sys::pgr_shim_start_checker(NUMBER, out, e)
     })
 }
 
@@ -27,5 +19,5 @@ pub fn start_process() -> Result<bool> {
 pub fn fix_setting(name: &str, value: &str) -> Result<()> {
     let (name, value) = (c_string(name)?, c_string(value)?);
     // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
-    guard::call0(|e| unsafe { pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }

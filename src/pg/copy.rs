@@ -5,64 +5,17 @@ use super::heap::Snapshot;
 use super::query::c_string;
 use super::relation::{Handle, Tuple};
 use super::sys;
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::{CStr, c_int};
 use std::ptr;
 
 /// Argument of a helper's main function that starts a process which copies tables.
 pub const NUMBER: u32 = u32::MAX - 3;
 
-type Edata = *mut *mut sys::ErrorData;
-
-/// `PgrBytes` of shim_copy.c.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct PgrBytes {
-    bytes: *const u8,
-    length: usize,
-}
-
-/// `WalReceiverConn`
-enum Connection {}
-
-unsafe extern "C" {
-    fn pgr_shim_bytea(bytes: *const u8, length: usize, out: *mut sys::Datum, e: Edata) -> c_int;
-    fn pgr_shim_whole_tuple(tuple: Tuple, rel: Handle, out: *mut Tuple, e: Edata) -> c_int;
-    fn pgr_shim_export_snapshot(out: *mut *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_active_snapshot() -> Snapshot;
-    fn pgr_shim_catalog_rows(
-        catalog: Handle,
-        out: *mut *mut Tuple,
-        n: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_new_oid(catalog: Handle, out: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_close_database(e: Edata) -> c_int;
-    fn pgr_shim_open_database(e: Edata) -> c_int;
-    fn pgr_shim_release_database();
-    fn pgr_shim_reindex(table: u32, e: Edata) -> c_int;
-    fn pgr_shim_start_copier(number: u32, started: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_remote_connect(
-        conninfo: *const c_char,
-        out: *mut *mut Connection,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_remote_disconnect(remote: *mut Connection);
-    fn pgr_shim_remote_query(
-        remote: *mut Connection,
-        sql: *const c_char,
-        columns: c_int,
-        as_bytes: bool,
-        out: *mut *mut PgrBytes,
-        n: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-}
-
 /// Makes a value of type `bytea` in the current memory context.
 pub fn bytea(bytes: &[u8]) -> Result<sys::Datum> {
     // SAFETY: bytes and their number, which are copied.
     guard::call(0, |out, e| unsafe {
-        pgr_shim_bytea(bytes.as_ptr(), bytes.len(), out, e)
+        sys::pgr_shim_bytea(bytes.as_ptr().cast(), bytes.len(), out, e)
     })
 }
 
@@ -70,7 +23,7 @@ pub fn bytea(bytes: &[u8]) -> Result<sys::Datum> {
 pub fn whole(tuple: Tuple, rel: Handle) -> Result<Tuple> {
     let mut out = tuple;
     // SAFETY: a tuple of this relation.
-    guard::call0(|e| unsafe { pgr_shim_whole_tuple(tuple, rel, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_whole_tuple(tuple.0, rel.raw(), &raw mut out.0, e) })?;
     Ok(out)
 }
 
@@ -78,7 +31,7 @@ pub fn whole(tuple: Tuple, rel: Handle) -> Result<Tuple> {
 pub fn export_snapshot() -> Result<String> {
     // SAFETY: in a transaction.
     let name = guard::call(ptr::null(), |out, e| unsafe {
-        pgr_shim_export_snapshot(out, e)
+        sys::pgr_shim_export_snapshot(out, e)
     })?;
     // SAFETY: a C string in the current memory context.
     let name = unsafe { CStr::from_ptr(name) };
@@ -89,34 +42,42 @@ pub fn export_snapshot() -> Result<String> {
 #[must_use]
 pub fn active_snapshot() -> Snapshot {
     // SAFETY: reads the state of this process.
-    unsafe { pgr_shim_active_snapshot() }
+    Snapshot(unsafe { sys::pgr_shim_active_snapshot() })
 }
 
 /// Copies of all rows that an open catalog has now, in the current memory context.
 pub fn catalog_rows(catalog: Handle) -> Result<Vec<Tuple>> {
     let (mut first, mut n) = (ptr::null_mut(), 0);
     // SAFETY: an open catalog, and live locals.
-    guard::call0(|e| unsafe { pgr_shim_catalog_rows(catalog, &raw mut first, &raw mut n, e) })?;
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_catalog_rows(catalog.raw(), &raw mut first, &raw mut n, e)
+    })?;
     // SAFETY: the shim returns an array and its length.
-    Ok(unsafe { std::slice::from_raw_parts(first, n as usize) }.to_vec())
+    Ok(unsafe { std::slice::from_raw_parts(first, n as usize) }
+        .iter()
+        .copied()
+        .map(Tuple)
+        .collect())
 }
 
 /// An OID that no row of an open catalog has.
 pub fn new_oid(catalog: Handle) -> Result<u32> {
     // SAFETY: an open catalog.
-    guard::call(0, |out, e| unsafe { pgr_shim_new_oid(catalog, out, e) })
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_new_oid(catalog.raw(), out, e)
+    })
 }
 
 /// Closes the database of this session to others, from the end of the transaction on. Fails if others are connected.
 pub fn close_database() -> Result<()> {
     // SAFETY: in a transaction.
-    guard::call0(|e| unsafe { pgr_shim_close_database(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_close_database(e) })
 }
 
 /// Lets others connect again. They wait until the result is dropped.
 pub fn open_database() -> Result<Held> {
     // SAFETY: in a transaction.
-    guard::call0(|e| unsafe { pgr_shim_open_database(e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_open_database(e) })?;
     Ok(Held(()))
 }
 
@@ -127,26 +88,26 @@ pub struct Held(());
 impl Drop for Held {
     fn drop(&mut self) {
         // SAFETY: this session took the lock.
-        unsafe { pgr_shim_release_database() };
+        unsafe { sys::pgr_shim_release_database() };
     }
 }
 
 /// Builds all indexes of a table. Its rows are known to satisfy them.
 pub fn reindex(table: u32) -> Result<()> {
     // SAFETY: in a transaction that has nothing open.
-    guard::call0(|e| unsafe { pgr_shim_reindex(table, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_reindex(table, e) })
 }
 
 /// Starts a process that copies tables. Returns false if there is no room for a background worker.
 pub fn start_process() -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_start_copier(NUMBER, out, e)
+        sys::pgr_shim_start_copier(NUMBER, out, e)
     })
 }
 
 /// A connection to a database of another server.
-pub struct Remote(*mut Connection);
+pub struct Remote(*mut sys::WalReceiverConn);
 
 impl Remote {
     /// Connects.
@@ -154,7 +115,7 @@ impl Remote {
         let conninfo = c_string(conninfo)?;
         // SAFETY: a C string.
         let remote = guard::call(ptr::null_mut(), |out, e| unsafe {
-            pgr_shim_remote_connect(conninfo.as_ptr(), out, e)
+            sys::pgr_shim_remote_connect(conninfo.as_ptr(), out, e)
         })?;
         Ok(Remote(remote))
     }
@@ -165,7 +126,7 @@ impl Remote {
         let (mut first, mut n) = (ptr::null_mut(), 0);
         // SAFETY: an open connection, a C string, and live locals.
         guard::call0(|e| unsafe {
-            pgr_shim_remote_query(
+            sys::pgr_shim_remote_query(
                 self.0,
                 sql.as_ptr(),
                 columns as c_int,
@@ -180,9 +141,9 @@ impl Remote {
         }
         // SAFETY: the shim returns an array and its length.
         let values = unsafe { std::slice::from_raw_parts(first, n as usize) };
-        let value = |value: &PgrBytes| {
+        let value = |value: &sys::PgrBytes| {
             // SAFETY: the shim gives each value's length.
-            let bytes = || unsafe { std::slice::from_raw_parts(value.bytes, value.length) };
+            let bytes = || unsafe { std::slice::from_raw_parts(value.bytes.cast(), value.length) };
             (!value.bytes.is_null()).then(bytes)
         };
         Ok(values.iter().map(value).collect())
@@ -215,6 +176,6 @@ impl Remote {
 impl Drop for Remote {
     fn drop(&mut self) {
         // SAFETY: an open connection, which is not used any more.
-        unsafe { pgr_shim_remote_disconnect(self.0) };
+        unsafe { sys::pgr_shim_remote_disconnect(self.0) };
     }
 }

@@ -11,14 +11,6 @@ use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-unsafe extern "C" {
-    fn pgr_shim_on_quit(handler: extern "C" fn(c_int));
-    fn pgr_shim_on_exit(
-        callback: extern "C" fn(c_int, sys::Datum),
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
-
 static MARK: AtomicPtr<Mark> = AtomicPtr::new(std::ptr::null_mut());
 
 /// Maps the mark of helper `number`, for the life of this process.
@@ -37,8 +29,8 @@ pub fn attach(number: u32) -> Result<()> {
     MARK.store(map.as_mut_ptr().wrapping_add(at).cast(), Ordering::SeqCst);
     // SAFETY: both functions only write the mark, which stays mapped.
     guard::call0(|e| unsafe {
-        pgr_shim_on_quit(on_quit);
-        pgr_shim_on_exit(on_exit, e)
+        sys::pgr_shim_on_quit(Some(on_quit));
+        sys::pgr_shim_on_exit(Some(on_exit), e)
     })
 }
 

@@ -1,15 +1,10 @@
 //! Writes to PostgreSQL's log, also for `tracing`.
 
 use super::{guard, sys};
-use std::ffi::{CString, c_char, c_int};
+use std::ffi::{CString, c_int};
 use std::fmt::Write as _;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber, span};
-
-unsafe extern "C" {
-    fn pgr_shim_log(level: c_int, message: *const c_char, edata: *mut *mut sys::ErrorData)
-    -> c_int;
-}
 
 /// Writes a message with a level below ERROR. If logging fails, the message is lost, because there
 /// is no better place for it.
@@ -17,7 +12,7 @@ pub fn log(level: u32, message: &str) {
     assert!(level < sys::ERROR, "errors are returned, not logged");
     let text = CString::new(message.replace('\0', "?")).expect("no NUL is left");
     // SAFETY: `text` is a C string that outlives the call, the level is below ERROR.
-    let _ = guard::call0(|e| unsafe { pgr_shim_log(level as c_int, text.as_ptr(), e) });
+    let _ = guard::call0(|e| unsafe { sys::pgr_shim_log(level as c_int, text.as_ptr(), e) });
 }
 
 /// Sends `tracing` events of this process to PostgreSQL's log. Only for processes with one thread.

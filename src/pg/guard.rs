@@ -40,17 +40,6 @@ pub struct Raised {
 /// Result of anything that may fail with a PostgreSQL error.
 pub type Result<T> = std::result::Result<T, PgError>;
 
-unsafe extern "C" {
-    fn pgr_shim_throw(
-        sqlstate: *const c_char,
-        message: *const c_char,
-        detail: *const c_char,
-        hint: *const c_char,
-    ) -> !;
-    fn pgr_shim_rethrow(edata: *mut sys::ErrorData) -> !;
-    fn pgr_shim_check_interrupts(edata: *mut *mut sys::ErrorData) -> c_int;
-}
-
 impl PgError {
     /// Wraps an error that the shim has caught and cleaned up after.
     ///
@@ -161,7 +150,7 @@ pub fn call0(shim: impl FnOnce(*mut *mut sys::ErrorData) -> c_int) -> Result<()>
 /// CHECK_FOR_INTERRUPTS: serves cancel, termination and all other interrupts.
 pub fn check_interrupts() -> Result<()> {
     // SAFETY: the shim has no other precondition than running in a process of the server.
-    call0(|e| unsafe { pgr_shim_check_interrupts(e) })
+    call0(|e| unsafe { sys::pgr_shim_check_interrupts(e) })
 }
 
 /// Wraps the body of a function that PostgreSQL calls. An error or a panic of `body` is raised as a
@@ -172,9 +161,11 @@ pub fn boundary<T: Copy>(body: impl FnOnce() -> Result<T>) -> T {
         Outcome::Done(value) => value,
         // Only `Copy` data is alive from here on.
         // SAFETY: `run` made the pointers for this call, which is the only one.
-        Outcome::Throw(c) => unsafe { pgr_shim_throw(c.sqlstate, c.message, c.detail, c.hint) },
+        Outcome::Throw(c) => unsafe {
+            sys::pgr_shim_throw(c.sqlstate, c.message, c.detail, c.hint)
+        },
         // SAFETY: the shim's guard made the ErrorData.
-        Outcome::Rethrow(edata) => unsafe { pgr_shim_rethrow(edata) },
+        Outcome::Rethrow(edata) => unsafe { sys::pgr_shim_rethrow(edata) },
     }
 }
 

@@ -22,18 +22,9 @@ pub fn run(what: &str) -> Result<String> {
 mod planted {
     use super::super::guard::{self, PgError, Result};
     use super::super::sys;
-    use std::ffi::{c_int, c_void};
+    use std::ffi::c_void;
     use std::ptr;
     use std::sync::atomic::{AtomicU32, Ordering};
-
-    unsafe extern "C" {
-        fn pgr_shim_call(
-            function: extern "C" fn(*mut c_void),
-            argument: *mut c_void,
-            edata: *mut *mut sys::ErrorData,
-        ) -> c_int;
-        fn pgr_shim_test_raise(edata: *mut *mut sys::ErrorData) -> c_int;
-    }
 
     /// Number of live values with a destructor in this process. It is 0 between two calls.
     static ALIVE: AtomicU32 = AtomicU32::new(0);
@@ -72,7 +63,7 @@ mod planted {
             // Rust calls C, which calls Rust, which panics. The panic returns through both guards.
             "nested" => {
                 // SAFETY: the function owns nothing; its boundary raises in C.
-                guard::call0(|e| unsafe { pgr_shim_call(panics, ptr::null_mut(), e) })
+                guard::call0(|e| unsafe { sys::pgr_shim_call(Some(panics), ptr::null_mut(), e) })
                     .map(|()| "nothing was raised".to_owned())
             }
             "log" => {
@@ -100,7 +91,7 @@ mod planted {
     fn raise() -> Result<()> {
         let _alive = Alive::new();
         // SAFETY: the shim raises and catches, and touches nothing else.
-        guard::call0(|e| unsafe { pgr_shim_test_raise(e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_test_raise(e) })
     }
 
     extern "C" fn panics(_: *mut c_void) {

@@ -13,16 +13,6 @@ use std::time::Duration;
 #[unsafe(no_mangle)]
 pub static mut pgr_takes_part: bool = false;
 
-unsafe extern "C" {
-    fn pgr_shim_allows_alter_system() -> bool;
-    fn pgr_shim_is_above_files(name: *const c_char) -> bool;
-    fn pgr_shim_alter_system_begin();
-    fn pgr_shim_alter_system_end(reload: bool);
-    fn pgr_shim_take_reload() -> bool;
-    fn pgr_shim_reload(e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_guc_refuse(detail: *const c_char, hint: *const c_char);
-}
-
 thread_local! {
     /// How often this process has read the configuration again.
     static RELOADS: Cell<u32> = const { Cell::new(0) };
@@ -99,7 +89,7 @@ pub fn check_read_after(value: &str) -> bool {
     if !is_valid {
         let detail = c"It must be a GID, as replication_last_gid shows it, or an empty string.";
         // SAFETY: a C string; called in a check hook.
-        unsafe { pgr_shim_guc_refuse(detail.as_ptr(), std::ptr::null()) };
+        unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), std::ptr::null()) };
     }
     is_valid
 }
@@ -263,9 +253,9 @@ pub fn compresses() -> bool {
 /// Reads the configuration again if the postmaster asked for it (SIGHUP).
 pub fn reload_if_asked() -> Result<()> {
     // SAFETY: a flag of this process.
-    if unsafe { pgr_shim_take_reload() } {
+    if unsafe { sys::pgr_shim_take_reload() } {
         // SAFETY: no arguments.
-        guard::call0(|e| unsafe { pgr_shim_reload(e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_reload(e) })?;
         RELOADS.set(RELOADS.get().wrapping_add(1));
     }
     Ok(())
@@ -293,8 +283,8 @@ pub fn check_gcs_is_alterable() -> std::result::Result<(), &'static str> {
     // SAFETY: both read settings; this one exists.
     match unsafe {
         (
-            pgr_shim_allows_alter_system(),
-            pgr_shim_is_above_files(c"replication_gcs".as_ptr()),
+            sys::pgr_shim_allows_alter_system(),
+            sys::pgr_shim_is_above_files(c"replication_gcs".as_ptr()),
         )
     } {
         (false, _) => Err("\"allow_alter_system\" is off"),
@@ -306,10 +296,10 @@ pub fn check_gcs_is_alterable() -> std::result::Result<(), &'static str> {
 /// Lets `write` change `postgresql.auto.conf` while no other process does. Then the server reloads its configuration.
 pub fn alter_system(write: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<()> {
     // SAFETY: this process has a PGPROC and holds no other lightweight lock.
-    unsafe { pgr_shim_alter_system_begin() };
+    unsafe { sys::pgr_shim_alter_system_begin() };
     let written = write();
     // SAFETY: the lock is held.
-    unsafe { pgr_shim_alter_system_end(written.is_ok()) };
+    unsafe { sys::pgr_shim_alter_system_end(written.is_ok()) };
     written
 }
 
@@ -338,7 +328,7 @@ pub fn check_gcs(value: &str) -> bool {
             let hint = CString::new(format!("Write it as in: {}", options::example(value)))
                 .unwrap_or_default();
             // SAFETY: C strings; called in a check hook.
-            unsafe { pgr_shim_guc_refuse(detail.as_ptr(), hint.as_ptr()) };
+            unsafe { sys::pgr_shim_guc_refuse(detail.as_ptr(), hint.as_ptr()) };
             false
         }
     }

@@ -12,68 +12,57 @@ pub const RECEIVER: u32 = u32::MAX - 5;
 
 type Edata = *mut *mut sys::ErrorData;
 
-unsafe extern "C" {
-    fn pgr_shim_start_copier(number: u32, started: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_take_signals();
-    fn pgr_shim_restarts_after_crash() -> bool;
-    fn pgr_shim_is_provider_set() -> bool;
-    fn pgr_shim_terminate_sessions(database: u32);
-    fn pgr_shim_backup_start(e: Edata) -> c_int;
-    fn pgr_shim_backup_stop(label: *mut *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_backup_segment(nth: u64, name: *mut *const c_char, e: Edata) -> c_int;
-}
-
 /// Starts [`SENDER`] or [`RECEIVER`]. Returns false if there is no room for a background worker.
 pub fn start_process(number: u32) -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_start_copier(number, out, e)
+        sys::pgr_shim_start_copier(number, out, e)
     })
 }
 
 /// Lets a background worker without a database be terminated.
 pub fn take_signals() {
     // SAFETY: sets handlers of this process.
-    unsafe { pgr_shim_take_signals() };
+    unsafe { sys::pgr_shim_take_signals() };
 }
 
 /// `restart_after_crash`.
 #[must_use]
 pub fn restarts_after_crash() -> bool {
     // SAFETY: reads a setting.
-    unsafe { pgr_shim_restarts_after_crash() }
+    unsafe { sys::pgr_shim_restarts_after_crash() }
 }
 
 /// Whether the configuration sets `replication_provider`, even if to its default.
 #[must_use]
 pub fn is_provider_set() -> bool {
     // SAFETY: reads a setting that exists.
-    unsafe { pgr_shim_is_provider_set() }
+    unsafe { sys::pgr_shim_is_provider_set() }
 }
 
 /// Tells all processes in a database to end.
 pub fn terminate_sessions(database: u32) {
     assert_ne!(database, 0);
     // SAFETY: sends signals, and raises nothing.
-    unsafe { pgr_shim_terminate_sessions(database) };
+    unsafe { sys::pgr_shim_terminate_sessions(database) };
 }
 
 /// Begins the one base backup of this process, with a checkpoint.
 pub fn backup_start() -> Result<()> {
     // SAFETY: outside of a transaction.
-    guard::call0(|e| unsafe { pgr_shim_backup_start(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_backup_start(e) })
 }
 
 /// Ends it, and returns the content of `backup_label`.
 pub fn backup_stop() -> Result<String> {
     // SAFETY: a backup was started.
-    text(|out, e| unsafe { pgr_shim_backup_stop(out, e) }).map(Option::unwrap_or_default)
+    text(|out, e| unsafe { sys::pgr_shim_backup_stop(out, e) }).map(Option::unwrap_or_default)
 }
 
 /// The name of the backup's nth WAL segment; `None` after the last. Fails if any was recycled by now.
 pub fn backup_segment(nth: u64) -> Result<Option<String>> {
     // SAFETY: reads the state of the backup.
-    text(|out, e| unsafe { pgr_shim_backup_segment(nth, out, e) })
+    text(|out, e| unsafe { sys::pgr_shim_backup_segment(nth, out, e) })
 }
 
 fn text(shim: impl FnOnce(*mut *const c_char, Edata) -> c_int) -> Result<Option<String>> {

@@ -7,88 +7,6 @@ use crate::changeset::entry::TruncateOptions;
 use smallvec::SmallVec;
 use std::ffi::{CStr, c_int};
 
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_hash(
-        proc_: *mut sys::FmgrInfo,
-        collation: u32,
-        value: sys::Datum,
-        seed: u64,
-        out: *mut u64,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_detoast(value: *mut sys::varlena, out: *mut *mut sys::varlena, e: Edata) -> c_int;
-    fn pgr_shim_flat(value: *mut sys::varlena, out: *mut *mut sys::varlena, e: Edata) -> c_int;
-    fn pgr_shim_expand_tuple(tuple: Tuple, rel: Handle, out: *mut Tuple, e: Edata) -> c_int;
-    fn pgr_shim_slot_tuple(slot: Slot, out: *mut Tuple, e: Edata) -> c_int;
-    fn pgr_shim_slot_new(rel: Handle, out: *mut Slot, e: Edata) -> c_int;
-    fn pgr_shim_slot_new_buffered(rel: Handle, out: *mut Slot, e: Edata) -> c_int;
-    fn pgr_shim_slot_drop(slot: Slot, e: Edata) -> c_int;
-    fn pgr_shim_slot_store(slot: Slot, tuple: Tuple, e: Edata) -> c_int;
-    fn pgr_shim_slot_clear(slot: Slot, e: Edata) -> c_int;
-    fn pgr_shim_heap_insert(rel: Handle, tuple: Tuple, cid: u32, e: Edata) -> c_int;
-    fn pgr_shim_heap_multi_insert(
-        rel: Handle,
-        slots: *mut Slot,
-        n: c_int,
-        cid: u32,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_heap_delete(
-        rel: Handle,
-        tid: *mut sys::ItemPointerData,
-        cid: u32,
-        leaves: bool,
-        result: *mut sys::TM_Result,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_modify_tuple(
-        tuple: Tuple,
-        rel: Handle,
-        values: *mut sys::Datum,
-        nulls: *mut bool,
-        replace: *mut bool,
-        out: *mut Tuple,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_heap_update_many(
-        rel: Handle,
-        old: *mut sys::ItemPointerData,
-        new: *const Tuple,
-        n: c_int,
-        cid: u32,
-        changed: *const bool,
-        natts: c_int,
-        indexes: *mut sys::TU_UpdateIndexes,
-        done: *mut c_int,
-        result: *mut sys::TM_Result,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_truncate(
-        relations: *const u32,
-        n: c_int,
-        cascade: bool,
-        restart_identity: bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_fetch(
-        rel: Handle,
-        tid: *mut sys::ItemPointerData,
-        slot: Slot,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_become_owner(rel: Handle, saved: *mut User, e: Edata) -> c_int;
-    fn pgr_shim_become_self(saved: *const User, e: Edata) -> c_int;
-    fn pgr_shim_context_new(
-        under_cache: bool,
-        name: *const std::ffi::c_char,
-        out: *mut sys::MemoryContext,
-        e: Edata,
-    ) -> c_int;
-}
-
 /// A tuple table slot. It is valid until it is dropped, or until its memory context is deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(transparent)]
@@ -135,7 +53,7 @@ impl Context {
         let mut out = std::ptr::null_mut();
         // SAFETY: `name` is static, as MemoryContextCreate requires.
         guard::call0(|e| unsafe {
-            pgr_shim_context_new(under_cache, name.as_ptr(), &raw mut out, e)
+            sys::pgr_shim_context_new(under_cache, name.as_ptr(), &raw mut out, e)
         })?;
         Ok(Context(out))
     }
@@ -174,7 +92,7 @@ pub fn hash(function: HashProc, collation: u32, value: sys::Datum, seed: u64) ->
     let mut out = 0;
     // SAFETY: the function lives in the type cache; `value` is of its type.
     guard::call0(|e| unsafe {
-        pgr_shim_hash(function.0, collation, value, seed, &raw mut out, e)
+        sys::pgr_shim_hash(function.0, collation, value, seed, &raw mut out, e)
     })?;
     Ok(out)
 }
@@ -185,7 +103,7 @@ pub fn detoast<'a>(pointer: &[u8]) -> Result<&'a [u8]> {
     let mut out = std::ptr::null_mut();
     // SAFETY: `pointer` is a whole varlena; detoasting doesn't write to it.
     guard::call0(|e| unsafe {
-        pgr_shim_detoast(pointer.as_ptr().cast_mut().cast(), &raw mut out, e)
+        sys::pgr_shim_detoast(pointer.as_ptr().cast_mut().cast(), &raw mut out, e)
     })?;
     // SAFETY: a varlena in line with a four-byte header; the length comes from it.
     unsafe {
@@ -200,7 +118,9 @@ pub fn detoast<'a>(pointer: &[u8]) -> Result<&'a [u8]> {
 pub fn flat(value: &[u8]) -> Result<&[u8]> {
     let mut out = std::ptr::null_mut();
     // SAFETY: `value` is a whole varlena; detoasting doesn't write to it.
-    guard::call0(|e| unsafe { pgr_shim_flat(value.as_ptr().cast_mut().cast(), &raw mut out, e) })?;
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_flat(value.as_ptr().cast_mut().cast(), &raw mut out, e)
+    })?;
     // SAFETY: a varlena with a four-byte header, neither compressed nor out of line. The header has
     // its length.
     unsafe {
@@ -217,7 +137,7 @@ pub fn expand(tuple: Tuple, rel: Handle, natts: usize) -> Result<Tuple> {
     }
     let mut out = Tuple(std::ptr::null_mut());
     // SAFETY: a tuple of this relation.
-    guard::call0(|e| unsafe { pgr_shim_expand_tuple(tuple, rel, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_expand_tuple(tuple.0, rel.raw(), &raw mut out.0, e) })?;
     Ok(out)
 }
 
@@ -225,7 +145,7 @@ pub fn expand(tuple: Tuple, rel: Handle, natts: usize) -> Result<Tuple> {
 pub fn slot_tuple(slot: Slot) -> Result<Tuple> {
     let mut out = Tuple(std::ptr::null_mut());
     // SAFETY: a live slot.
-    guard::call0(|e| unsafe { pgr_shim_slot_tuple(slot, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_tuple(slot.0, &raw mut out.0, e) })?;
     Ok(out)
 }
 
@@ -235,7 +155,7 @@ pub fn slot_tuple(slot: Slot) -> Result<Tuple> {
 pub fn slot_new(rel: Handle) -> Result<Slot> {
     let mut out = Slot(std::ptr::null_mut());
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_slot_new(rel, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_new(rel.raw(), &raw mut out.0, e) })?;
     Ok(out)
 }
 
@@ -243,26 +163,26 @@ pub fn slot_new(rel: Handle) -> Result<Slot> {
 pub fn slot_new_buffered(rel: Handle) -> Result<Slot> {
     let mut out = Slot(std::ptr::null_mut());
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_slot_new_buffered(rel, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_new_buffered(rel.raw(), &raw mut out.0, e) })?;
     Ok(out)
 }
 
 /// Frees a slot.
 pub fn slot_drop(slot: Slot) -> Result<()> {
     // SAFETY: made by `slot_new`, and not used after this.
-    guard::call0(|e| unsafe { pgr_shim_slot_drop(slot, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_drop(slot.0, e) })
 }
 
 /// Makes a slot point to a tuple. The caller keeps the tuple.
 pub fn slot_store(slot: Slot, tuple: Tuple) -> Result<()> {
     // SAFETY: the tuple outlives the slot's use of it.
-    guard::call0(|e| unsafe { pgr_shim_slot_store(slot, tuple, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_store(slot.0, tuple.0, e) })
 }
 
 /// Empties a slot.
 pub fn slot_clear(slot: Slot) -> Result<()> {
     // SAFETY: a live slot.
-    guard::call0(|e| unsafe { pgr_shim_slot_clear(slot, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_slot_clear(slot.0, e) })
 }
 
 /// Position of a slot's row in the heap.
@@ -277,14 +197,20 @@ pub fn slot_tid(slot: Slot) -> sys::ItemPointerData {
 /// Inserts a row. Its position is then in `t_self`.
 pub fn insert(rel: Handle, tuple: Tuple, cid: u32) -> Result<()> {
     // SAFETY: a tuple of this relation in writable memory.
-    guard::call0(|e| unsafe { pgr_shim_heap_insert(rel, tuple, cid, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_heap_insert(rel.raw(), tuple.0, cid, e) })
 }
 
 /// Inserts many rows. Their positions are then in the slots.
 pub fn insert_many(rel: Handle, slots: &mut [Slot], cid: u32) -> Result<()> {
     // SAFETY: the slots are alive, and their number is right.
     guard::call0(|e| unsafe {
-        pgr_shim_heap_multi_insert(rel, slots.as_mut_ptr(), slots.len() as c_int, cid, e)
+        sys::pgr_shim_heap_multi_insert(
+            rel.raw(),
+            slots.as_mut_ptr().cast(),
+            slots.len() as c_int,
+            cid,
+            e,
+        )
     })
 }
 
@@ -354,10 +280,10 @@ pub fn update_many(
     // SAFETY: tuples of this relation in writable memory, with as many positions and results, and a
     // flag for each column.
     guard::call0(|e| unsafe {
-        pgr_shim_heap_update_many(
-            rel,
+        sys::pgr_shim_heap_update_many(
+            rel.raw(),
             old.as_mut_ptr(),
-            new.as_ptr(),
+            new.as_ptr().cast_mut().cast(),
             new.len() as c_int,
             cid,
             changed.as_ptr(),
@@ -386,7 +312,7 @@ pub fn delete(
     let mut result = sys::TM_Ok;
     // SAFETY: an open relation.
     guard::call0(|e| unsafe {
-        pgr_shim_heap_delete(rel, &raw mut tid, cid, leaves, &raw mut result, e)
+        sys::pgr_shim_heap_delete(rel.raw(), &raw mut tid, cid, leaves, &raw mut result, e)
     })?;
     outcome(result)
 }
@@ -402,13 +328,13 @@ pub fn modify(
     let mut out = Tuple(std::ptr::null_mut());
     // SAFETY: the caller's slices have an element for each column.
     guard::call0(|e| unsafe {
-        pgr_shim_modify_tuple(
-            tuple,
-            rel,
+        sys::pgr_shim_modify_tuple(
+            tuple.0,
+            rel.raw(),
             values.as_mut_ptr(),
             nulls.as_mut_ptr(),
             replace.as_mut_ptr(),
-            &raw mut out,
+            &raw mut out.0,
             e,
         )
     })?;
@@ -420,7 +346,7 @@ pub fn truncate(relations: &[u32], options: TruncateOptions) -> Result<()> {
     let (first, n) = (relations.as_ptr(), relations.len() as c_int);
     // SAFETY: the slice has this many OIDs.
     guard::call0(|e| unsafe {
-        pgr_shim_truncate(first, n, options.cascade, options.restart_identity, e)
+        sys::pgr_shim_truncate(first, n, options.cascade, options.restart_identity, e)
     })
 }
 
@@ -429,33 +355,23 @@ pub fn truncate(relations: &[u32], options: TruncateOptions) -> Result<()> {
 pub fn fetch(rel: Handle, mut tid: sys::ItemPointerData, slot: Slot) -> Result<bool> {
     let mut found = false;
     // SAFETY: an open relation and a live slot.
-    guard::call0(|e| unsafe { pgr_shim_fetch(rel, &raw mut tid, slot, &raw mut found, e) })?;
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_fetch(rel.raw(), &raw mut tid, slot.0, &raw mut found, e)
+    })?;
     Ok(found)
 }
 
 /* ---------------- a table's owner ---------------- */
 
-/// `PgrUser` of shim_heap.h.
-#[repr(C)]
-struct User {
-    user: u32,
-    context: c_int,
-    guc_level: c_int,
-}
-
 /// Runs `f` as the owner of `rel`, in a restricted security context with a fixed search_path. This
 /// is because `f` may call functions that the owner wrote. After an error, the end of the
 /// transaction restores the user.
 pub fn as_owner<T>(rel: Handle, f: impl FnOnce() -> Result<T>) -> Result<T> {
-    let mut saved = User {
-        user: 0,
-        context: 0,
-        guc_level: 0,
-    };
+    let mut saved = sys::PgrUser::default();
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_become_owner(rel, &raw mut saved, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_become_owner(rel.raw(), &raw mut saved, e) })?;
     let result = f()?;
     // SAFETY: `saved` was filled in just before.
-    guard::call0(|e| unsafe { pgr_shim_become_self(&raw const saved, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_become_self(&raw const saved, e) })?;
     Ok(result)
 }

@@ -2,95 +2,15 @@
 
 use super::guard::{self, Result};
 use super::heap::{PerRow, Slot};
-use super::relation::{self, Handle, PgrAttribute};
+use super::relation::{self, Handle};
 use super::{sys, tuple};
 use crate::row::computed::{Place, Shape};
 use crate::row::layout::{Attr, Span, Writer};
 use crate::writeset::hash::Digest;
-use std::ffi::{c_int, c_void};
+use std::ffi::c_int;
 use std::ptr;
 
-type Edata = *mut *mut sys::ErrorData;
-
 const COLUMNS_MAX: usize = sys::INDEX_MAX_KEYS as usize;
-
-/// `PgrComputed` of shim_index.h.
-#[repr(C)]
-struct PgrComputed {
-    values: *const sys::Datum,
-    nulls: *const bool,
-    has_entry: bool,
-}
-
-unsafe extern "C" {
-    fn pgr_shim_index_info(index: Handle, out: *mut Info, e: Edata) -> c_int;
-    fn pgr_shim_index_expressions(
-        info: Info,
-        out: *mut PgrAttribute,
-        n: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_index_reads(info: Info, columns: *mut bool, natts: c_int, e: Edata) -> c_int;
-    fn pgr_shim_computer_new(
-        infos: *const Info,
-        n: c_int,
-        out: *mut *mut c_void,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_computer_free(computer: *mut c_void, e: Edata) -> c_int;
-    fn pgr_shim_computer_reset(computer: *mut c_void, e: Edata) -> c_int;
-    fn pgr_shim_compute(
-        computer: *mut c_void,
-        which: c_int,
-        slot: Slot,
-        goes: bool,
-        values: *mut sys::Datum,
-        nulls: *mut bool,
-        has_entry: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_form_entry(
-        info: Info,
-        slot: Slot,
-        computed: *const PgrComputed,
-        values: *mut sys::Datum,
-        nulls: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_index_insert(
-        index: Handle,
-        heap: Handle,
-        info: Info,
-        slot: Slot,
-        computed: *const PgrComputed,
-        check: sys::IndexUniqueCheck,
-        unchanged: bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_btree_has_prefix(index: Handle, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_btree_form(
-        index: Handle,
-        info: Info,
-        slots: *const Slot,
-        computed: *const PgrComputed,
-        rows: c_int,
-        sorts: bool,
-        entries: *mut SortEntry,
-        bytes: *mut usize,
-        n: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_btree_insert(
-        index: Handle,
-        heap: Handle,
-        entries: *const SortEntry,
-        n: c_int,
-        check: sys::IndexUniqueCheck,
-        unchanged: bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_index_insert_done(index: Handle, info: Info, e: Edata) -> c_int;
-}
 
 pub use crate::row::computed::Definition;
 
@@ -99,7 +19,7 @@ pub use crate::row::computed::Definition;
 /// PostgreSQL's `IndexInfo` of an index. It is valid as long as its memory context.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(transparent)]
-pub struct Info(*mut sys::IndexInfo);
+pub struct Info(pub(super) *mut sys::IndexInfo);
 
 impl Info {
     /// Builds the information about an open index in the current memory context. This may call
@@ -107,7 +27,7 @@ impl Info {
     pub fn of(index: Handle) -> Result<Info> {
         let mut out = Info(ptr::null_mut());
         // SAFETY: an open index.
-        guard::call0(|e| unsafe { pgr_shim_index_info(index, &raw mut out, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_index_info(index.raw(), &raw mut out.0, e) })?;
         Ok(out)
     }
 
@@ -134,10 +54,10 @@ impl Info {
 
     /// Storage of the values that the expressions return.
     pub fn expressions(self) -> Result<Vec<Attr>> {
-        let (mut out, mut n) = ([PgrAttribute::default(); COLUMNS_MAX], 0);
+        let (mut out, mut n) = ([sys::PgrAttribute::default(); COLUMNS_MAX], 0);
         // SAFETY: an index has at most as many expressions as columns.
         guard::call0(|e| unsafe {
-            pgr_shim_index_expressions(self, out.as_mut_ptr(), &raw mut n, e)
+            sys::pgr_shim_index_expressions(self.0, out.as_mut_ptr(), &raw mut n, e)
         })?;
         Ok(out[..n as usize].iter().map(|a| a.column().attr).collect())
     }
@@ -148,7 +68,7 @@ impl Info {
         let mut columns = vec![false; natts];
         // SAFETY: a flag for each column.
         guard::call0(|e| unsafe {
-            pgr_shim_index_reads(self, columns.as_mut_ptr(), natts as c_int, e)
+            sys::pgr_shim_index_reads(self.0, columns.as_mut_ptr(), natts as c_int, e)
         })?;
         Ok(columns)
     }
@@ -168,8 +88,8 @@ pub struct Computed<'a> {
 }
 
 impl Computed<'_> {
-    fn raw(&self) -> PgrComputed {
-        PgrComputed {
+    fn raw(&self) -> sys::PgrComputed {
+        sys::PgrComputed {
             values: self.values.as_ptr(),
             nulls: self.nulls.as_ptr(),
             has_entry: self.has_entry,
@@ -179,7 +99,7 @@ impl Computed<'_> {
 
 /// Computes expressions and predicates of some indexes of a table. It runs them as the current
 /// user.
-pub struct Computer(*mut c_void);
+pub struct Computer(*mut sys::PgrComputer);
 
 impl Computer {
     /// Uses the current memory context and the current resource owner. It is valid as long as these
@@ -187,7 +107,7 @@ impl Computer {
     pub fn new(indexes: &[Info]) -> Result<Computer> {
         // SAFETY: live index information, which outlives this.
         let computer = guard::call(ptr::null_mut(), |out, e| unsafe {
-            pgr_shim_computer_new(indexes.as_ptr(), indexes.len() as c_int, out, e)
+            sys::pgr_shim_computer_new(indexes.as_ptr().cast(), indexes.len() as c_int, out, e)
         })?;
         Ok(Computer(computer))
     }
@@ -195,13 +115,13 @@ impl Computer {
     /// Frees the state. Must be called before its memory context goes away.
     pub fn free(self) -> Result<()> {
         // SAFETY: made by new(), used no more.
-        guard::call0(|e| unsafe { pgr_shim_computer_free(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_computer_free(self.0, e) })
     }
 
     /// Frees the values that were computed so far.
     pub fn reset(&self) -> Result<()> {
         // SAFETY: a live computer.
-        guard::call0(|e| unsafe { pgr_shim_computer_reset(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_computer_reset(self.0, e) })
     }
 
     /// Computes the expressions of one index (numbered from 0) for a row. The slices must have room
@@ -218,7 +138,7 @@ impl Computer {
         // SAFETY: the caller's slices have an element for each expression.
         guard::call(false, |out, e| unsafe {
             let (values, nulls) = (values.as_mut_ptr(), nulls.as_mut_ptr());
-            pgr_shim_compute(self.0, which as c_int, row, goes, values, nulls, out, e)
+            sys::pgr_shim_compute(self.0, which as c_int, row.0, goes, values, nulls, out, e)
         })
     }
 }
@@ -245,7 +165,7 @@ impl Entry {
         // expression.
         guard::call0(|e| unsafe {
             let (values, nulls) = (out.values.as_mut_ptr(), out.nulls.as_mut_ptr());
-            pgr_shim_form_entry(info, slot, &raw const computed, values, nulls, e)
+            sys::pgr_shim_form_entry(info.0, slot.0, &raw const computed, values, nulls, e)
         })?;
         Ok(out)
     }
@@ -272,20 +192,15 @@ impl UniqueCheck {
     }
 }
 
-/// An entry of a B-tree that is formed and not inserted yet; `PgrSortEntry` of shim_index.h.
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct SortEntry {
-    /// Usually ascends as the entries do in their index, if that [has prefixes](has_prefixes).
-    pub prefix: u64,
-    tuple: *mut c_void,
-}
+/// An entry of a B-tree that is formed and not inserted yet. Its `prefix` usually ascends as the entries
+/// do in their index, if that [has prefixes](has_prefixes).
+pub type SortEntry = sys::PgrSortEntry;
 
 /// Whether the entries of an open B-tree can be sorted by their prefixes.
 pub fn has_prefixes(index: Handle) -> Result<bool> {
     // SAFETY: an open index; writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_btree_has_prefix(index, out, e)
+        sys::pgr_shim_btree_has_prefix(index.raw(), out, e)
     })
 }
 
@@ -314,11 +229,11 @@ impl Target {
             let computed = computed.as_ref().map_or(ptr::null(), |c| &raw const c[i]);
             // SAFETY: an open index of the open table; a live slot; values for each expression.
             guard::call0(|e| unsafe {
-                pgr_shim_index_insert(
-                    self.index,
-                    self.heap,
-                    self.info,
-                    *slot,
+                sys::pgr_shim_index_insert(
+                    self.index.raw(),
+                    self.heap.raw(),
+                    self.info.0,
+                    slot.0,
                     computed,
                     self.check.raw(),
                     self.unchanged,
@@ -345,10 +260,10 @@ impl Target {
         // SAFETY: an open index of the open table. The slots are alive, and each has its computed
         // values. There is room for an entry of each.
         let formed = guard::call(0, |n, e| unsafe {
-            pgr_shim_btree_form(
-                self.index,
-                self.info,
-                rows.as_ptr(),
+            sys::pgr_shim_btree_form(
+                self.index.raw(),
+                self.info.0,
+                rows.as_ptr().cast_mut().cast(),
                 computed.as_ref().map_or(ptr::null(), Vec::as_ptr),
                 rows.len() as c_int,
                 sorts,
@@ -371,9 +286,9 @@ impl Target {
         }
         // SAFETY: an open index of the open table, and entries of it with their number.
         guard::call0(|e| unsafe {
-            pgr_shim_btree_insert(
-                self.index,
-                self.heap,
+            sys::pgr_shim_btree_insert(
+                self.index.raw(),
+                self.heap.raw(),
                 entries.as_ptr(),
                 entries.len() as c_int,
                 self.check.raw(),
@@ -388,7 +303,7 @@ impl Target {
 /// buffers between insertions.
 pub fn insert_done(index: Handle, info: Info) -> Result<()> {
     // SAFETY: an open index and its information.
-    guard::call0(|e| unsafe { pgr_shim_index_insert_done(index, info, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_index_insert_done(index.raw(), info.0, e) })
 }
 
 /* ---------------- what a row has in all of them ---------------- */

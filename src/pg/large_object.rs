@@ -3,30 +3,7 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::sys;
-use std::ffi::{CStr, CString, c_char, c_int};
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_large_object(
-        rel: Handle,
-        tuple: Tuple,
-        owner: *mut *const c_char,
-        items: *mut *const c_char,
-        bytes: *mut usize,
-        has_acl: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_large_object_set(
-        oid: u32,
-        owner: *const c_char,
-        items: *const c_char,
-        bytes: usize,
-        has_acl: bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_large_object_gone(oid: u32, e: Edata) -> c_int;
-}
+use std::ffi::{CStr, CString};
 
 /// `pg_largeobject`: the pages of large objects, which are captured like other rows.
 pub const PAGES: u32 = sys::LargeObjectRelationId;
@@ -49,9 +26,9 @@ pub fn describe(rel: Handle, tuple: Tuple) -> Result<Described> {
         (std::ptr::null(), std::ptr::null(), 0, false);
     // SAFETY: an open relation and a row of it; writes to live locals.
     guard::call0(|e| unsafe {
-        pgr_shim_large_object(
-            rel,
-            tuple,
+        sys::pgr_shim_large_object(
+            rel.raw(),
+            tuple.0,
             &raw mut owner,
             &raw mut items,
             &raw mut bytes,
@@ -75,7 +52,7 @@ pub fn set(oid: u32, owner: &CStr, acl: Option<&[u8]>) -> Result<()> {
     let items = acl.unwrap_or_default();
     // SAFETY: a C string, and bytes that hold C strings, as a changeset does.
     guard::call0(|e| unsafe {
-        pgr_shim_large_object_set(
+        sys::pgr_shim_large_object_set(
             oid,
             owner.as_ptr(),
             items.as_ptr().cast(),
@@ -89,5 +66,5 @@ pub fn set(oid: u32, owner: &CStr, acl: Option<&[u8]>) -> Result<()> {
 /// Drops a large object, except for its pages.
 pub fn gone(oid: u32) -> Result<()> {
     // SAFETY: no pointers.
-    guard::call0(|e| unsafe { pgr_shim_large_object_gone(oid, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_large_object_gone(oid, e) })
 }

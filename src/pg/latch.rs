@@ -3,21 +3,8 @@
 use super::guard::{self, Result};
 use super::sys;
 use crate::shmem::SlotNo;
-use std::ffi::{CStr, c_char, c_int, c_long};
+use std::ffi::{CStr, c_long};
 use std::time::Duration;
-
-unsafe extern "C" {
-    fn pgr_shim_sleep(timeout_ms: c_long, wait_event: u32);
-    fn pgr_shim_pause(us: c_long, wait_event: u32);
-    fn pgr_shim_serve_barriers(edata: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_set_latch(slot: u32);
-    fn pgr_shim_is_attached(
-        name: *const c_char,
-        out: *mut bool,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_stop_point(name: *const c_char, edata: *mut *mut sys::ErrorData) -> c_int;
-}
 
 /// Sleeps until this process's latch is set or the time is over, and resets the latch. The latch is
 /// also set for other reasons, so check the condition after each call, in a loop. Of the
@@ -28,18 +15,18 @@ pub fn sleep(timeout: Option<Duration>, wait_event: u32) {
         c_long::try_from(t.as_millis()).unwrap_or(c_long::MAX)
     });
     // SAFETY: the process has a latch; the call raises nothing.
-    unsafe { pgr_shim_sleep(ms, wait_event) };
+    unsafe { sys::pgr_shim_sleep(ms, wait_event) };
     // A barrier that fails stays pending and is tried again, because this wait can't handle an
     // error.
     // SAFETY: not in a critical section, so files may be closed.
-    let _ = guard::call0(|e| unsafe { pgr_shim_serve_barriers(e) });
+    let _ = guard::call0(|e| unsafe { sys::pgr_shim_serve_barriers(e) });
 }
 
 /// Sleeps for this time, which must be short, because nothing ends it.
 pub fn pause(time: Duration, wait_event: u32) {
     let us = c_long::try_from(time.as_micros()).unwrap_or_default();
     // SAFETY: sleeps.
-    unsafe { pgr_shim_pause(us, wait_event) };
+    unsafe { sys::pgr_shim_pause(us, wait_event) };
 }
 
 /// Like [`sleep`], but serves all interrupts. A cancel or termination is returned as an error.
@@ -52,7 +39,7 @@ pub fn sleep_interruptible(timeout: Option<Duration>, wait_event: u32) -> Result
 /// Wakes the process in a slot, even if it does not sleep yet. May be called in a critical section.
 pub fn wake(slot: SlotNo) {
     // SAFETY: a slot's number is below the number of PGPROCs.
-    unsafe { pgr_shim_set_latch(slot.0) };
+    unsafe { sys::pgr_shim_set_latch(slot.0) };
 }
 
 /// An injection point where a test can make this process wait. It does nothing in a production
@@ -67,7 +54,7 @@ pub fn stop_point(name: &CStr) {
 pub fn is_attached(name: &CStr) -> bool {
     // SAFETY: a C string.
     let attached = guard::call(false, |out, e| unsafe {
-        pgr_shim_is_attached(name.as_ptr(), out, e)
+        sys::pgr_shim_is_attached(name.as_ptr(), out, e)
     });
     attached.unwrap_or(false)
 }
@@ -75,5 +62,5 @@ pub fn is_attached(name: &CStr) -> bool {
 /// An injection point where a test can raise an error.
 pub fn fail_point(name: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_stop_point(name.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_stop_point(name.as_ptr(), e) })
 }

@@ -4,34 +4,8 @@ use super::guard::{self, Result};
 use super::{backend, sys};
 use std::ffi::c_int;
 
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_relation_locks(out: *mut *mut RelationLock, n: *mut c_int, e: Edata) -> c_int;
-    fn pgr_shim_release_relation(database: u32, relation: u32, mode: c_int, e: Edata) -> c_int;
-    fn pgr_shim_lock_if_free(
-        relation: u32,
-        mode: c_int,
-        held: *mut bool,
-        got: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_relation_tag(database: u32, relation: u32, out: *mut sys::LOCKTAG);
-    fn pgr_shim_is_lock_free(relation: u32, mode: c_int, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_is_exclusive_awaited(out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_is_any_awaited(out: *mut bool, e: Edata) -> c_int;
-}
-
-/// The lock of a relation: `PgrRelationLock` in `shim_locks.c`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(C)]
-pub struct RelationLock {
-    /// OID of the relation's database; 0 for a shared relation.
-    pub database: u32,
-    /// OID of the relation.
-    pub relation: u32,
-    modes: c_int,
-}
+/// The lock of a relation. `database` is 0 for a shared relation.
+pub type RelationLock = sys::PgrRelationLock;
 
 impl RelationLock {
     /// The lock modes that are held, with PostgreSQL's numbers.
@@ -44,7 +18,7 @@ impl RelationLock {
 pub fn of_relations() -> Result<Vec<RelationLock>> {
     let (mut list, mut n) = (std::ptr::null_mut(), 0);
     // SAFETY: the answer is palloc'd.
-    guard::call0(|e| unsafe { pgr_shim_relation_locks(&raw mut list, &raw mut n, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_relation_locks(&raw mut list, &raw mut n, e) })?;
     // SAFETY: the shim returns n entries.
     let locks = unsafe { std::slice::from_raw_parts(list, n as usize) }.to_vec();
     // SAFETY: the shim palloc'd it for us.
@@ -59,7 +33,7 @@ pub fn release(lock: RelationLock, mode: i32) -> Result<()> {
         database, relation, ..
     } = lock;
     // SAFETY: nothing that is open needs the lock any more.
-    guard::call0(|e| unsafe { pgr_shim_release_relation(database, relation, mode, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_release_relation(database, relation, mode, e) })
 }
 
 /// Locks of relations that the transaction did not hold before. They can be released together, unless
@@ -96,7 +70,7 @@ impl Tentative {
 pub fn is_free(relation: u32, mode: i32) -> Result<bool> {
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_lock_free(relation, mode, out, e)
+        sys::pgr_shim_is_lock_free(relation, mode, out, e)
     })
 }
 
@@ -104,14 +78,16 @@ pub fn is_free(relation: u32, mode: i32) -> Result<bool> {
 pub fn is_exclusive_awaited() -> Result<bool> {
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_exclusive_awaited(out, e)
+        sys::pgr_shim_is_exclusive_awaited(out, e)
     })
 }
 
 /// Whether anybody waits for any lock that this transaction holds.
 pub fn is_any_awaited() -> Result<bool> {
     // SAFETY: writes to a live local.
-    guard::call(false, |out, e| unsafe { pgr_shim_is_any_awaited(out, e) })
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_is_any_awaited(out, e)
+    })
 }
 
 /// Locks a relation of this database until the end of the transaction. Returns false if another
@@ -126,7 +102,7 @@ fn lock_if_free(relation: u32, mode: c_int) -> Result<(bool, bool)> {
     let (mut held, mut got) = (false, false);
     // SAFETY: writes to live locals.
     guard::call0(|e| unsafe {
-        pgr_shim_lock_if_free(relation, mode, &raw mut held, &raw mut got, e)
+        sys::pgr_shim_lock_if_free(relation, mode, &raw mut held, &raw mut got, e)
     })?;
     Ok((held, got))
 }
@@ -137,7 +113,7 @@ pub fn relation_tag(database: u32, relation: u32) -> sys::LOCKTAG {
     let mut tag = std::mem::MaybeUninit::uninit();
     // SAFETY: the shim fills in the whole tag.
     unsafe {
-        pgr_shim_relation_tag(database, relation, tag.as_mut_ptr());
+        sys::pgr_shim_relation_tag(database, relation, tag.as_mut_ptr());
         tag.assume_init()
     }
 }

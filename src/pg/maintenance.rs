@@ -2,29 +2,18 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::c_int;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_swap_index_files(new: u32, old: u32, e: Edata) -> c_int;
-    fn pgr_shim_mark_clustered(statement: *mut sys::ClusterStmt, out: *mut bool, e: Edata)
-    -> c_int;
-    fn pgr_shim_report_reindexed(index: u32, e: Edata) -> c_int;
-    fn pgr_shim_commit_and_go_on(e: Edata) -> c_int;
-}
 
 /// Gives the index `old` the file of `new`, and `new` that of `old`.
 pub fn swap_index_files(new: u32, old: u32) -> Result<()> {
     // SAFETY: plain integers.
-    guard::call0(|e| unsafe { pgr_shim_swap_index_files(new, old, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_swap_index_files(new, old, e) })
 }
 
 /// Tells event triggers that REINDEX CONCURRENTLY has rebuilt an index. PostgreSQL tells them of the new
 /// index, which is dropped here.
 pub fn report_reindexed(index: u32) -> Result<()> {
     // SAFETY: a plain integer.
-    guard::call0(|e| unsafe { pgr_shim_report_reindexed(index, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_report_reindexed(index, e) })
 }
 
 /// Marks the index that a CLUSTER names. Returns false if that changes nothing.
@@ -34,7 +23,7 @@ pub fn report_reindexed(index: u32) -> Result<()> {
 pub unsafe fn mark_clustered(statement: *mut sys::ClusterStmt) -> Result<bool> {
     // SAFETY: by the caller.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_mark_clustered(statement, out, e)
+        sys::pgr_shim_mark_clustered(statement, out, e)
     })
 }
 
@@ -42,5 +31,5 @@ pub unsafe fn mark_clustered(statement: *mut sys::ClusterStmt) -> Result<bool> {
 /// of a transaction block.
 pub fn commit_and_go_on() -> Result<()> {
     // SAFETY: the caller runs a utility statement.
-    guard::call0(|e| unsafe { pgr_shim_commit_and_go_on(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_commit_and_go_on(e) })
 }

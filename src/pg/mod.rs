@@ -2,6 +2,7 @@
 
 pub mod backend;
 pub mod catalog;
+pub mod catalog_values;
 pub mod checker;
 pub mod commit_gid;
 pub mod copy;
@@ -20,6 +21,7 @@ pub mod library;
 pub mod local;
 pub mod locks;
 pub mod maintenance;
+pub mod names;
 pub mod notify;
 pub mod owner;
 pub mod proxy;

@@ -3,14 +3,7 @@
 use super::guard::{self, Result};
 use super::{elog, sys, victim};
 use std::cell::Cell;
-use std::ffi::{CStr, c_char, c_int};
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_notify(channel: *const c_char, payload: *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_queue_notifies(ordered: bool, queued: *mut c_int, e: Edata) -> c_int;
-}
+use std::ffi::{CStr, c_int};
 
 thread_local! {
     /// PID of the session that was terminated last because the queue was full.
@@ -20,7 +13,7 @@ thread_local! {
 /// Adds a notification to the current transaction.
 pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     // SAFETY: C strings, which are copied.
-    guard::call0(|e| unsafe { pgr_shim_notify(channel.as_ptr(), payload.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_notify(channel.as_ptr(), payload.as_ptr(), e) })
 }
 
 /// Queues the notifications of a transaction of the group whose turn to commit has come. Listeners read them when
@@ -28,14 +21,14 @@ pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
 /// again, for `queued` counts those that are in the queue.
 pub fn queue_ordered(queued: &mut c_int) -> Result<()> {
     // SAFETY: in a transaction, at its end; it holds no locks of PostgreSQL's own structures.
-    guard::call0(|e| unsafe { pgr_shim_queue_notifies(true, queued, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_queue_notifies(true, queued, e) })
 }
 
 /// Queues the notifications of a transaction that commits without a group, as PostgreSQL does.
 pub fn queue_alone() -> Result<()> {
     let mut queued = 0;
     // SAFETY: as above.
-    guard::call0(|e| unsafe { pgr_shim_queue_notifies(false, &raw mut queued, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_queue_notifies(false, &raw mut queued, e) })
 }
 
 /// Called when the queue is full because session `pid` has not read it for too long. That session

@@ -2,14 +2,6 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::c_int;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_owner_new(out: *mut sys::ResourceOwner, e: Edata) -> c_int;
-    fn pgr_shim_owner_free(owner: sys::ResourceOwner, e: Edata) -> c_int;
-}
 
 /// A resource owner for relations and tuple descriptors that stay open over transactions. It must
 /// never own locks or buffer pins, because these end with a transaction.
@@ -37,13 +29,13 @@ impl Owner {
     /// Releases everything that it owns. This may happen in the middle of a transaction.
     pub fn free(self) -> Result<()> {
         // SAFETY: `self` is the only reference to it.
-        guard::call0(|e| unsafe { pgr_shim_owner_free(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_owner_free(self.0, e) })
     }
 }
 
 fn make() -> Result<sys::ResourceOwner> {
     let mut out = std::ptr::null_mut();
     // SAFETY: a plain constructor.
-    guard::call0(|e| unsafe { pgr_shim_owner_new(&raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_owner_new(&raw mut out, e) })?;
     Ok(out)
 }

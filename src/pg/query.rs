@@ -2,29 +2,10 @@
 
 use super::guard::{self, PgError, Result};
 use super::sys;
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_int};
 
 pub use sys::PqMark as Mark;
 pub use sys::StringInfoData as Message;
-
-unsafe extern "C" {
-    fn pgr_shim_is_serialization_failure() -> bool;
-    fn pgr_shim_in_block() -> bool;
-    fn pgr_shim_commits_alone(top_level: bool) -> bool;
-    fn pgr_shim_append(
-        to: *mut Message,
-        bytes: *const c_char,
-        length: c_int,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_system_sql(sql: *const c_char, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_system_sql_apart(sql: *const c_char, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_sql_first(
-        sql: *const c_char,
-        out: *mut *const c_char,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 pub(super) fn c_string(sql: &str) -> Result<CString> {
     CString::new(sql).map_err(|_| PgError::new("XX000", "a query has a zero byte"))
@@ -33,7 +14,7 @@ pub(super) fn c_string(sql: &str) -> Result<CString> {
 /// Runs a statement that changes the system's own objects, in the current transaction.
 pub fn system(sql: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_system_sql(sql.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_system_sql(sql.as_ptr(), e) })
 }
 
 /// Likewise for several statements. If one of them fails, none has an effect, and the transaction can
@@ -41,7 +22,7 @@ pub fn system(sql: &CStr) -> Result<()> {
 pub fn system_apart(sql: &str) -> Result<()> {
     let sql = c_string(sql)?;
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_system_sql_apart(sql.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_system_sql_apart(sql.as_ptr(), e) })
 }
 
 /// The first column of a query's first row, as text. `None` if there is no row, or if it is null.
@@ -49,7 +30,7 @@ pub fn first(sql: &str) -> Result<Option<String>> {
     let sql = c_string(sql)?;
     let text = guard::call(std::ptr::null(), |out, e| {
         // SAFETY: a C string and a place for the answer.
-        unsafe { pgr_shim_sql_first(sql.as_ptr(), out, e) }
+        unsafe { sys::pgr_shim_sql_first(sql.as_ptr(), out, e) }
     })?;
     // SAFETY: null, or a C string in the current memory context.
     let text = (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) });
@@ -81,20 +62,22 @@ pub unsafe fn is_plannable(statement: *const sys::RawStmt) -> bool {
 #[must_use]
 pub fn in_block() -> bool {
     // SAFETY: reads the state of this process.
-    unsafe { pgr_shim_in_block() }
+    unsafe { sys::pgr_shim_in_block() }
 }
 
 /// Whether the statement can be a transaction of its own. Then it is one.
 #[must_use]
 pub fn commits_alone(top_level: bool) -> bool {
     // SAFETY: reads and sets the state of this process.
-    unsafe { pgr_shim_commits_alone(top_level) }
+    unsafe { sys::pgr_shim_commits_alone(top_level) }
 }
 
 /// Appends to a message.
 pub fn append(to: &mut Message, bytes: &[u8]) -> Result<()> {
     // SAFETY: a live StringInfo, which grows in its own memory context.
-    guard::call0(|e| unsafe { pgr_shim_append(to, bytes.as_ptr().cast(), bytes.len() as c_int, e) })
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_append(to, bytes.as_ptr().cast(), bytes.len() as c_int, e)
+    })
 }
 
 /// The current position in the output to the client.
@@ -115,7 +98,7 @@ pub fn take_back(mark: Mark) -> bool {
 #[must_use]
 pub fn is_serialization_failure() -> bool {
     // SAFETY: called only after an error was caught.
-    unsafe { pgr_shim_is_serialization_failure() }
+    unsafe { sys::pgr_shim_is_serialization_failure() }
 }
 
 /// Whether the main loop calls [`crate::worker::retry::abort_requested`] if the query fails.

@@ -3,38 +3,18 @@
 use super::guard::{self, Result};
 use super::relation::Handle;
 use super::sys;
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::{CStr, c_int};
 use std::ptr;
 
 /// Argument of a helper's main function that starts the process for rebuilding indexes instead.
 pub const NUMBER: u32 = u32::MAX;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_set_aside(index: u32, done: *mut bool, name: *mut *mut c_char, e: Edata) -> c_int;
-    fn pgr_shim_next_unfinished(after: u32, out: *mut u32, state: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_build_again(e: Edata) -> c_int;
-    fn pgr_shim_is_table_busy(index: u32, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_report_members(total: c_int, done: c_int, e: Edata) -> c_int;
-    fn pgr_shim_table_pages(table: Handle, out: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_finish_new(index: u32, e: Edata) -> c_int;
-    fn pgr_shim_next_new(after: u32, out: *mut NewIndex, e: Edata) -> c_int;
-    fn pgr_shim_make_valid(index: u32, settles: bool, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_build_now(index: u32, always: bool, e: Edata) -> c_int;
-    fn pgr_shim_rebuild(index: u32, e: Edata) -> c_int;
-    fn pgr_shim_drop_leftovers(index: u32, e: Edata) -> c_int;
-    fn pgr_shim_rebuilder_start(e: Edata) -> c_int;
-    fn pgr_shim_rebuilder_connect(database: u32, e: Edata) -> c_int;
-    fn pgr_shim_start_rebuilder(number: u32, started: *mut bool, e: Edata) -> c_int;
-}
 
 /// Sets an index aside when the current transaction commits, and returns its name. `None` if there
 /// is no such index, or if it holds the identity of rows.
 pub fn set_aside(index: u32) -> Result<Option<String>> {
     let (mut done, mut name) = (false, ptr::null_mut());
     // SAFETY: writes to live locals.
-    guard::call0(|e| unsafe { pgr_shim_set_aside(index, &raw mut done, &raw mut name, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_set_aside(index, &raw mut done, &raw mut name, e) })?;
     if !done {
         return Ok(None);
     }
@@ -43,7 +23,7 @@ pub fn set_aside(index: u32) -> Result<Option<String>> {
     Ok(Some(name.to_string_lossy().into_owned()))
 }
 
-/// Why this member has to build an index; mirrored in shim_rebuild.c.
+/// Why this member has to build an index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unfinished {
     /// It is set aside.
@@ -59,12 +39,12 @@ pub fn next_unfinished(after: u32) -> Result<Option<(u32, Unfinished)>> {
     let (mut index, mut state) = (0, 0);
     // SAFETY: called outside of a transaction; writes to live locals.
     guard::call0(|e| unsafe {
-        pgr_shim_next_unfinished(after, &raw mut index, &raw mut state, e)
+        sys::pgr_shim_next_unfinished(after, &raw mut index, &raw mut state, e)
     })?;
     Ok(match state {
-        1 => Some((index, Unfinished::Aside)),
-        2 => Some((index, Unfinished::New)),
-        3 => Some((index, Unfinished::Built)),
+        sys::INDEX_ASIDE => Some((index, Unfinished::Aside)),
+        sys::INDEX_NEW => Some((index, Unfinished::New)),
+        sys::INDEX_BUILT => Some((index, Unfinished::Built)),
         _ => None,
     })
 }
@@ -73,14 +53,14 @@ pub fn next_unfinished(after: u32) -> Result<Option<(u32, Unfinished)>> {
 /// them.
 pub fn build_again() -> Result<()> {
     // SAFETY: called outside of a transaction.
-    guard::call0(|e| unsafe { pgr_shim_build_again(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_build_again(e) })
 }
 
 /// Whether somebody maintains the table of an index, or builds an index of it.
 pub fn is_table_busy(index: u32) -> Result<bool> {
     // SAFETY: called outside of a transaction.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_table_busy(index, out, e)
+        sys::pgr_shim_is_table_busy(index, out, e)
     })
 }
 
@@ -88,41 +68,33 @@ pub fn is_table_busy(index: u32) -> Result<bool> {
 /// catalogs, so that the session can wait.
 pub fn report_members(total: usize, done: usize) -> Result<()> {
     // SAFETY: called in a transaction without a snapshot of its own.
-    guard::call0(|e| unsafe { pgr_shim_report_members(total as c_int, done as c_int, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_report_members(total as c_int, done as c_int, e) })
 }
 
 /// Size of an open table, in pages.
 pub fn pages(table: Handle) -> Result<u32> {
     // SAFETY: an open relation.
-    guard::call(0, |out, e| unsafe { pgr_shim_table_pages(table, out, e) })
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_table_pages(table.raw(), out, e)
+    })
 }
 
 /// Removes the mark of a new index that this session is about to make valid.
 pub fn finish_new(index: u32) -> Result<()> {
     // SAFETY: called in a transaction.
-    guard::call0(|e| unsafe { pgr_shim_finish_new(index, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_finish_new(index, e) })
 }
 
-/// An index that members build together, and that is not valid yet; mirrored in `shim_new_index.c`.
-#[repr(C)]
-#[derive(Clone, Copy, Default, Debug)]
-pub struct NewIndex {
-    /// OID of the index.
-    pub index: u32,
-    /// Number of its file. It changes with each build.
-    pub file: u32,
-    /// Transaction that has last changed the index in pg_class, for example because of a build.
-    pub xmin: u32,
-    /// Whether this member has built it.
-    pub is_built: bool,
-}
+/// An index that members build together, and that is not valid yet. Its `file` and the `xmin` of its row
+/// in `pg_class` change with each build.
+pub type NewIndex = sys::PgrNewIndex;
 
 /// Returns the next index after `after` that members build together. Unlike [`next_unfinished`], it is
 /// called in a transaction.
 pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
     // SAFETY: writes to a live local.
     let next = guard::call(NewIndex::default(), |out, e| unsafe {
-        pgr_shim_next_new(after, out, e)
+        sys::pgr_shim_next_new(after, out, e)
     })?;
     Ok((next.index != 0).then_some(next))
 }
@@ -132,38 +104,38 @@ pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
 pub fn make_valid(index: u32, settles: bool) -> Result<bool> {
     // SAFETY: called in a transaction.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_make_valid(index, settles, out, e)
+        sys::pgr_shim_make_valid(index, settles, out, e)
     })
 }
 
 /// Builds an index in the current transaction: `always`, or if it takes no entries so far.
 pub fn build_now(index: u32, always: bool) -> Result<()> {
     // SAFETY: called in a transaction.
-    guard::call0(|e| unsafe { pgr_shim_build_now(index, always, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_build_now(index, always, e) })
 }
 
 /// Rebuilds an index as REINDEX CONCURRENTLY does.
 pub fn rebuild(index: u32) -> Result<()> {
     // SAFETY: called outside of a transaction; the shim begins several.
-    guard::call0(|e| unsafe { pgr_shim_rebuild(index, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_rebuild(index, e) })
 }
 
 /// Drops the invalid indexes that a failed rebuild has left behind.
 pub fn drop_leftovers(index: u32) -> Result<()> {
     // SAFETY: called outside of a transaction.
-    guard::call0(|e| unsafe { pgr_shim_drop_leftovers(index, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_drop_leftovers(index, e) })
 }
 
 /// Lets this background worker take signals.
 pub fn start() -> Result<()> {
     // SAFETY: called once, when the process begins.
-    guard::call0(|e| unsafe { pgr_shim_rebuilder_start(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_rebuilder_start(e) })
 }
 
 /// Connects this background worker to a database.
 pub fn connect(database: u32) -> Result<()> {
     // SAFETY: called once, in a background worker without a connection.
-    guard::call0(|e| unsafe { pgr_shim_rebuilder_connect(database, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_rebuilder_connect(database, e) })
 }
 
 /// Starts the process that rebuilds indexes. Returns false if there is no room for a background
@@ -171,6 +143,6 @@ pub fn connect(database: u32) -> Result<()> {
 pub fn start_process() -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_start_rebuilder(NUMBER, out, e)
+        sys::pgr_shim_start_rebuilder(NUMBER, out, e)
     })
 }

@@ -6,59 +6,6 @@ use crate::row::layout::Attr;
 use crate::writeset::hash::Digest;
 use std::ffi::{CStr, c_char, c_int};
 
-/// `PgrAttribute` of shim_heap.h.
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-pub(super) struct PgrAttribute {
-    typid: u32,
-    typmod: i32,
-    len: i16,
-    align: c_char,
-    by_value: bool,
-    dropped: bool,
-}
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_attribute(rel: Handle, i: c_int, out: *mut PgrAttribute);
-    fn pgr_shim_relation_open(oid: u32, mode: c_int, out: *mut sys::Relation, e: Edata) -> c_int;
-    fn pgr_shim_relation_open_unlocked(oid: u32, out: *mut sys::Relation, e: Edata) -> c_int;
-    fn pgr_shim_relation_close(rel: Handle, mode: c_int, e: Edata) -> c_int;
-    fn pgr_shim_identity_index(rel: Handle, out: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_index_list(rel: Handle, out: *mut *mut sys::List, e: Edata) -> c_int;
-    fn pgr_shim_index_definition(
-        rel: Handle,
-        out: *mut *mut c_char,
-        has_predicate: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_index_hash(
-        index: Handle,
-        column: c_int,
-        typid: u32,
-        out: *mut *mut sys::FmgrInfo,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_index_search(
-        index: Handle,
-        column: c_int,
-        strategy: *mut u16,
-        proc_: *mut u32,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_lock_relation(oid: u32, mode: c_int, e: Edata) -> c_int;
-    fn pgr_shim_relation_name(oid: u32, out: *mut *mut c_char, e: Edata) -> c_int;
-    fn pgr_shim_relation_kind(
-        oid: u32,
-        persistence: *mut c_char,
-        kind: *mut c_char,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_inheritors(oid: u32, out: *mut *mut sys::List, e: Edata) -> c_int;
-    fn pgr_shim_on_relcache(callback: sys::RelcacheCallbackFunction, e: Edata) -> c_int;
-}
-
 /// An open relation or index. It is valid until it is closed, at the latest at the end of the
 /// transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,7 +68,7 @@ pub struct Column {
     pub typmod: i32,
 }
 
-impl PgrAttribute {
+impl sys::PgrAttribute {
     pub(super) fn column(self) -> Column {
         let align = match self.align as u8 {
             b'd' => 8,
@@ -137,7 +84,7 @@ impl PgrAttribute {
         };
         Column {
             attr,
-            typid: self.typid,
+            typid: self.type_,
             typmod: self.typmod,
         }
     }
@@ -148,7 +95,7 @@ impl PgrAttribute {
 pub fn open(oid: u32, mode: i32) -> Result<Option<Handle>> {
     let mut out: sys::Relation = std::ptr::null_mut();
     // SAFETY: all pointers are to live locals.
-    guard::call0(|e| unsafe { pgr_shim_relation_open(oid, mode, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_relation_open(oid, mode, &raw mut out, e) })?;
     Ok((!out.is_null()).then_some(Handle(out)))
 }
 
@@ -157,21 +104,21 @@ pub fn open(oid: u32, mode: i32) -> Result<Option<Handle>> {
 pub fn open_unlocked(oid: u32) -> Result<Option<Handle>> {
     let mut out: sys::Relation = std::ptr::null_mut();
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_relation_open_unlocked(oid, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_relation_open_unlocked(oid, &raw mut out, e) })?;
     Ok((!out.is_null()).then_some(Handle(out)))
 }
 
 /// Locks a relation until the end of the transaction, and processes pending invalidations.
 pub fn lock(oid: u32, mode: i32) -> Result<()> {
     // SAFETY: plain integers.
-    guard::call0(|e| unsafe { pgr_shim_lock_relation(oid, mode, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_lock_relation(oid, mode, e) })
 }
 
 /// Closes a relation, and releases its lock in `mode`. With mode 0, the lock stays until the end of
 /// the transaction.
 pub fn close(rel: Handle, mode: i32) -> Result<()> {
     // SAFETY: the caller opened it.
-    guard::call0(|e| unsafe { pgr_shim_relation_close(rel, mode, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_relation_close(rel.raw(), mode, e) })
 }
 
 /// OID of an open relation.
@@ -197,7 +144,7 @@ pub fn name(rel: Handle) -> String {
 pub fn name_of(oid: u32) -> Option<String> {
     let mut out: *mut c_char = std::ptr::null_mut();
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_relation_name(oid, &raw mut out, e) }).ok()?;
+    guard::call0(|e| unsafe { sys::pgr_shim_relation_name(oid, &raw mut out, e) }).ok()?;
     if out.is_null() {
         return None;
     }
@@ -238,9 +185,9 @@ pub fn columns(rel: Handle) -> Vec<Column> {
     let natts = unsafe { (*(*rel.0).rd_att).natts };
     (0..natts)
         .map(|i| {
-            let mut attribute = PgrAttribute::default();
+            let mut attribute = sys::PgrAttribute::default();
             // SAFETY: the shim fills it for an i below natts.
-            unsafe { pgr_shim_attribute(rel, i, &raw mut attribute) };
+            unsafe { sys::pgr_shim_attribute(rel.raw(), i, &raw mut attribute) };
             attribute.column()
         })
         .collect()
@@ -268,7 +215,7 @@ pub fn fingerprint(columns: &[Column]) -> u64 {
 pub fn identity_index(rel: Handle) -> Result<Option<u32>> {
     let mut out = 0;
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_identity_index(rel, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_identity_index(rel.raw(), &raw mut out, e) })?;
     Ok((out != 0).then_some(out))
 }
 
@@ -283,7 +230,7 @@ pub fn is_created_here(rel: Handle) -> bool {
 pub fn indexes(rel: Handle) -> Result<Vec<u32>> {
     let mut list = std::ptr::null_mut();
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_index_list(rel, &raw mut list, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_index_list(rel.raw(), &raw mut list, e) })?;
     // SAFETY: the shim returns a list of OIDs.
     Ok(unsafe { oids(list) })
 }
@@ -292,7 +239,7 @@ pub fn indexes(rel: Handle) -> Result<Vec<u32>> {
 pub fn inheritors(oid: u32) -> Result<Vec<u32>> {
     let mut list = std::ptr::null_mut();
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_inheritors(oid, &raw mut list, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_inheritors(oid, &raw mut list, e) })?;
     // SAFETY: the shim returns a list of OIDs.
     Ok(unsafe { oids(list) })
 }
@@ -333,7 +280,7 @@ pub fn persistence_and_kind(oid: u32) -> Result<(u8, u8)> {
     let (mut persistence, mut kind) = (0, 0);
     // SAFETY: writes to live locals.
     guard::call0(|e| unsafe {
-        pgr_shim_relation_kind(oid, &raw mut persistence, &raw mut kind, e)
+        sys::pgr_shim_relation_kind(oid, &raw mut persistence, &raw mut kind, e)
     })?;
     Ok((persistence as u8, kind as u8))
 }
@@ -372,7 +319,7 @@ pub fn index_definition(index: Handle) -> Result<Option<(Vec<u8>, bool)>> {
     let (mut out, mut has_predicate): (*mut c_char, _) = (std::ptr::null_mut(), false);
     // SAFETY: an open index.
     guard::call0(|e| unsafe {
-        pgr_shim_index_definition(index, &raw mut out, &raw mut has_predicate, e)
+        sys::pgr_shim_index_definition(index.raw(), &raw mut out, &raw mut has_predicate, e)
     })?;
     if out.is_null() {
         return Ok(None);
@@ -387,7 +334,7 @@ pub fn index_hash(index: Handle, column: usize, typid: u32) -> Result<Option<Has
     let mut out = std::ptr::null_mut();
     // SAFETY: an open index.
     guard::call0(|e| unsafe {
-        pgr_shim_index_hash(index, column as c_int, typid, &raw mut out, e)
+        sys::pgr_shim_index_hash(index.raw(), column as c_int, typid, &raw mut out, e)
     })?;
     Ok((!out.is_null()).then_some(HashProc(out)))
 }
@@ -397,8 +344,8 @@ pub fn index_search(index: Handle, column: usize) -> Result<(u16, u32)> {
     let (mut strategy, mut function) = (0, 0);
     // SAFETY: an open index.
     guard::call0(|e| unsafe {
-        pgr_shim_index_search(
-            index,
+        sys::pgr_shim_index_search(
+            index.raw(),
             column as c_int,
             &raw mut strategy,
             &raw mut function,
@@ -416,5 +363,5 @@ pub struct HashProc(pub(super) *mut sys::FmgrInfo);
 /// definition changes; 0 stands for any relation.
 pub fn on_change(callback: sys::RelcacheCallbackFunction) -> Result<()> {
     // SAFETY: registers a function pointer.
-    guard::call0(|e| unsafe { pgr_shim_on_relcache(callback, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_on_relcache(callback, e) })
 }

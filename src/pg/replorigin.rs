@@ -5,24 +5,7 @@ use super::relation::{Handle, Tuple};
 use super::sys;
 use crate::changeset::entry::ReplOrigin;
 use std::cell::Cell;
-use std::ffi::{CStr, CString, c_char, c_int};
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_source_name(node: u16, out: *mut *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_source_progress() -> u64;
-    fn pgr_shim_is_logical_worker() -> bool;
-    fn pgr_shim_source_assume(name: *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_source_row_name(
-        catalog: Handle,
-        row: Tuple,
-        out: *mut *const c_char,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_source_create(name: *const c_char, e: Edata) -> c_int;
-    fn pgr_shim_source_drop(name: *const c_char, e: Edata) -> c_int;
-}
+use std::ffi::{CStr, CString};
 
 /// OID of the catalog of replication origins.
 pub const CATALOG: u32 = sys::ReplicationOriginRelationId;
@@ -75,7 +58,7 @@ pub fn committed() {
 pub fn name_of(catalog: Handle, row: Tuple) -> Result<CString> {
     // SAFETY: a row of this open catalog, and a live local.
     let name = guard::call(std::ptr::null(), |out, e| unsafe {
-        pgr_shim_source_row_name(catalog, row, out, e)
+        sys::pgr_shim_source_row_name(catalog.raw(), row.0, out, e)
     })?;
     // SAFETY: a C string in the current memory context.
     Ok(unsafe { CStr::from_ptr(name) }.to_owned())
@@ -84,13 +67,13 @@ pub fn name_of(catalog: Handle, row: Tuple) -> Result<CString> {
 /// Creates an origin, unless it exists.
 pub fn create(name: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_source_create(name.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_source_create(name.as_ptr(), e) })
 }
 
 /// Drops an origin if it exists. A worker of a subscription that uses it is stopped.
 pub fn remove(name: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { pgr_shim_source_drop(name.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_source_drop(name.as_ptr(), e) })
 }
 
 /// The origin of the current transaction. `None` if its session has none.
@@ -110,7 +93,7 @@ pub fn current() -> Result<Option<CurrentOrigin>> {
     let lsn = if is_counted { 0 } else { lsn };
     // SAFETY: writes to a live local.
     let name = guard::call(std::ptr::null(), |out, e| unsafe {
-        pgr_shim_source_name(node, out, e)
+        sys::pgr_shim_source_name(node, out, e)
     })?;
     // SAFETY: a C string in the current memory context.
     let name = unsafe { CStr::from_ptr(name) }.to_owned();
@@ -126,14 +109,14 @@ pub fn current() -> Result<Option<CurrentOrigin>> {
 #[must_use]
 pub fn progress() -> u64 {
     // SAFETY: the caller guarantees that the session has set up an origin.
-    unsafe { pgr_shim_source_progress() }
+    unsafe { sys::pgr_shim_source_progress() }
 }
 
 /// Whether this process applies the changes of a subscription.
 #[must_use]
 pub fn is_subscriber() -> bool {
     // SAFETY: reads a variable of this process.
-    unsafe { pgr_shim_is_logical_worker() }
+    unsafe { sys::pgr_shim_is_logical_worker() }
 }
 
 /// Hides the session's origin before the local work of a transaction is rolled back that a helper
@@ -161,7 +144,7 @@ impl OriginSession {
     pub fn new(replorigin: ReplOrigin<'_>) -> Result<OriginSession> {
         let name = replorigin.name.as_ptr();
         // SAFETY: a C string.
-        guard::call0(|e| unsafe { pgr_shim_source_assume(name, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_source_assume(name, e) })?;
         let origin_session = OriginSession;
         origin_session.advance(replorigin);
         Ok(origin_session)

@@ -2,28 +2,12 @@
 
 use super::guard::{self, Result};
 use super::{relation, sys};
-use std::ffi::c_int;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_may_name_roles(typid: u32, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_value_roles(
-        typid: u32,
-        value: sys::Datum,
-        roles: *mut *mut sys::List,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_specified_role(role: *const sys::RoleSpec, out: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_is_role_written(role: u32, out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_is_database_written(database: u32, out: *mut bool, e: Edata) -> c_int;
-}
 
 /// Whether [`in_value`] can ever find a role in values of this type.
 pub fn may_be_in(typid: u32) -> Result<bool> {
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_may_name_roles(typid, out, e)
+        sys::pgr_shim_may_name_roles(typid, out, e)
     })
 }
 
@@ -32,7 +16,7 @@ pub fn in_value(typid: u32, value: sys::Datum) -> Result<Vec<u32>> {
     // SAFETY: a value of this type; the answer is a list of OIDs.
     unsafe {
         let list = guard::call(std::ptr::null_mut(), |out, e| {
-            pgr_shim_value_roles(typid, value, out, e)
+            sys::pgr_shim_value_roles(typid, value, out, e)
         })?;
         Ok(relation::oids(list))
     }
@@ -41,14 +25,16 @@ pub fn in_value(typid: u32, value: sys::Datum) -> Result<Vec<u32>> {
 /// OID of a role that a statement names. Fails if there is none.
 pub fn specified(role: &sys::RoleSpec) -> Result<u32> {
     // SAFETY: a node of the parser, and a live local.
-    guard::call(0, |out, e| unsafe { pgr_shim_specified_role(role, out, e) })
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_specified_role(role, out, e)
+    })
 }
 
 /// Whether an earlier command of this transaction has created or changed the role.
 pub fn is_written(role: u32) -> Result<bool> {
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_role_written(role, out, e)
+        sys::pgr_shim_is_role_written(role, out, e)
     })
 }
 
@@ -56,6 +42,6 @@ pub fn is_written(role: u32) -> Result<bool> {
 pub fn is_database_written(database: u32) -> Result<bool> {
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_database_written(database, out, e)
+        sys::pgr_shim_is_database_written(database, out, e)
     })
 }

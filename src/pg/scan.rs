@@ -7,72 +7,6 @@ use super::relation::{self, Handle};
 use super::sys;
 use std::ffi::c_int;
 
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_scan_begin(
-        heap: Handle,
-        index: Handle,
-        snapshot: Snapshot,
-        nkeys: c_int,
-        out: *mut sys::IndexScanDesc,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_scan_key(
-        key: *mut sys::ScanKeyData,
-        column: c_int,
-        strategy: u16,
-        proc_: u32,
-        collation: u32,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_scan_find(
-        scan: sys::IndexScanDesc,
-        snapshot: Snapshot,
-        keys: *mut sys::ScanKeyData,
-        nkeys: c_int,
-        slot: Slot,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_scan_next(
-        scan: sys::IndexScanDesc,
-        slot: Slot,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_scan_rest(scan: sys::IndexScanDesc, e: Edata) -> c_int;
-    fn pgr_shim_finger_new(
-        heap: Handle,
-        index: Handle,
-        out: *mut *mut FingerState,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_finger_find(
-        finger: *mut FingerState,
-        snapshot: Snapshot,
-        values: *const sys::Datum,
-        slot: Slot,
-        out: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_finger_rest(finger: *mut FingerState, e: Edata) -> c_int;
-    fn pgr_shim_table_scan_begin(
-        rel: Handle,
-        snapshot: Snapshot,
-        first_block: u32,
-        out: *mut sys::TableScanDesc,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_table_scan_next(
-        scan: sys::TableScanDesc,
-        slot: Slot,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_table_scan_end(scan: sys::TableScanDesc, e: Edata) -> c_int;
-}
-
 /// An index search for rows by equality. It stays open for the next search.
 pub struct Search {
     scan: sys::IndexScanDesc,
@@ -90,7 +24,7 @@ impl Search {
             let mut key: sys::ScanKeyData = unsafe { std::mem::zeroed() };
             // SAFETY: see above.
             guard::call0(|e| unsafe {
-                pgr_shim_scan_key(
+                sys::pgr_shim_scan_key(
                     &raw mut key,
                     column as c_int,
                     strategy,
@@ -104,7 +38,14 @@ impl Search {
         let mut scan = std::ptr::null_mut();
         // SAFETY: open relations and a live snapshot.
         guard::call0(|e| unsafe {
-            pgr_shim_scan_begin(heap, index, snapshot, nkeys as c_int, &raw mut scan, e)
+            sys::pgr_shim_scan_begin(
+                heap.raw(),
+                index.raw(),
+                snapshot.0,
+                nkeys as c_int,
+                &raw mut scan,
+                e,
+            )
         })?;
         Ok(Search { scan, keys })
     }
@@ -127,12 +68,12 @@ impl Search {
         let mut found = false;
         // SAFETY: the scan is open; `values` outlive the call.
         guard::call0(|e| unsafe {
-            pgr_shim_scan_find(
+            sys::pgr_shim_scan_find(
                 self.scan,
-                snapshot,
+                snapshot.0,
                 self.keys.as_mut_ptr(),
                 self.keys.len() as c_int,
-                slot,
+                slot.0,
                 &raw mut found,
                 e,
             )
@@ -145,23 +86,20 @@ impl Search {
     pub fn next(&mut self, slot: Slot) -> Result<bool> {
         let mut found = false;
         // SAFETY: the scan is open, the slot alive.
-        guard::call0(|e| unsafe { pgr_shim_scan_next(self.scan, slot, &raw mut found, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_scan_next(self.scan, slot.0, &raw mut found, e) })?;
         Ok(found)
     }
 
     /// Releases all buffers until the next search. The slot must be empty.
     pub fn rest(&self) -> Result<()> {
         // SAFETY: the scan is open.
-        guard::call0(|e| unsafe { pgr_shim_scan_rest(self.scan, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_scan_rest(self.scan, e) })
     }
 }
 
-/// `PgrFinger` of shim_btree.c.
-enum FingerState {}
-
 /// A search for one row by all columns of a B-tree, none of which is null. It begins where the last
 /// search ended. It lives in the memory context in which it was created.
-pub struct Finger(*mut FingerState);
+pub struct Finger(*mut sys::PgrFinger);
 
 impl Finger {
     /// Prepares searches in `index` of `heap`, which must both stay open. `None` if this index
@@ -172,7 +110,9 @@ impl Finger {
         }
         let mut out = std::ptr::null_mut();
         // SAFETY: open relations.
-        guard::call0(|e| unsafe { pgr_shim_finger_new(heap, index, &raw mut out, e) })?;
+        guard::call0(|e| unsafe {
+            sys::pgr_shim_finger_new(heap.raw(), index.raw(), &raw mut out, e)
+        })?;
         Ok((!out.is_null()).then_some(Finger(out)))
     }
 
@@ -195,7 +135,14 @@ impl Finger {
         // SAFETY: `datums` has room for the columns of any index. What they point to outlives the
         // call.
         guard::call0(|e| unsafe {
-            pgr_shim_finger_find(self.0, snapshot, datums.as_ptr(), slot, &raw mut found, e)
+            sys::pgr_shim_finger_find(
+                self.0,
+                snapshot.0,
+                datums.as_ptr(),
+                slot.0,
+                &raw mut found,
+                e,
+            )
         })?;
         Ok((found >= 0).then_some(found > 0))
     }
@@ -203,7 +150,7 @@ impl Finger {
     /// Releases all buffers until the next search. The slot must be empty.
     pub fn rest(&self) -> Result<()> {
         // SAFETY: a live finger.
-        guard::call0(|e| unsafe { pgr_shim_finger_rest(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_finger_rest(self.0, e) })
     }
 }
 
@@ -217,7 +164,7 @@ impl TableScan {
         let mut scan = std::ptr::null_mut();
         // SAFETY: an open relation and a live snapshot.
         guard::call0(|e| unsafe {
-            pgr_shim_table_scan_begin(rel, snapshot, first_block, &raw mut scan, e)
+            sys::pgr_shim_table_scan_begin(rel.raw(), snapshot.0, first_block, &raw mut scan, e)
         })?;
         Ok(TableScan(scan))
     }
@@ -226,13 +173,15 @@ impl TableScan {
     pub fn next(&mut self, slot: Slot) -> Result<bool> {
         let mut found = false;
         // SAFETY: the scan is open, the slot alive.
-        guard::call0(|e| unsafe { pgr_shim_table_scan_next(self.0, slot, &raw mut found, e) })?;
+        guard::call0(|e| unsafe {
+            sys::pgr_shim_table_scan_next(self.0, slot.0, &raw mut found, e)
+        })?;
         Ok(found)
     }
 
     /// Ends the scan.
     pub fn end(self) -> Result<()> {
         // SAFETY: the scan is open, and is not used after this.
-        guard::call0(|e| unsafe { pgr_shim_table_scan_end(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_table_scan_end(self.0, e) })
     }
 }

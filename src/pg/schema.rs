@@ -3,14 +3,10 @@
 use super::guard::{self, Result};
 use super::index::Info;
 use super::relation::{self, Handle, Tuple};
-use super::sys;
+use super::{names, sys};
 use std::ffi::{CStr, CString, c_char, c_int};
 
-type Edata = *mut *mut sys::ErrorData;
-
-/// An object of the schema: the OID of its catalog, and its own. (`PgrObject` of
-/// shim_server_objects.h.)
-#[repr(C)]
+/// An object of the schema: the OID of its catalog, and its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Object {
     /// OID of the catalog.
@@ -28,29 +24,17 @@ impl Object {
     }
 }
 
-/// A role or tablespace of the origin, and the one of the same name on this server.
-/// (`PgrServerObject` of shim_server_objects.h.)
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct ServerObject {
-    /// The object on the origin.
-    pub origin: Object,
-    /// OID here; 0 if there is no such object.
-    pub local: u32,
+impl From<Object> for sys::PgrObject {
+    fn from(object: Object) -> Self {
+        sys::PgrObject {
+            class_id: object.class,
+            object_id: object.oid,
+        }
+    }
 }
 
-/// A file of a relation on this server. Tablespace 0 is that of the database. (`PgrFile` of
-/// shim_schema.h.)
-#[repr(C)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct File {
-    /// OID of the tablespace.
-    pub tablespace: u32,
-    /// `relfilenode` of the relation.
-    pub number: u32,
-    frozen_xid: u32,
-    min_multi: u32,
-}
+/// A file of a relation on this server. Tablespace 0 is that of the database.
+pub type File = sys::PgrFile;
 
 impl File {
     /// The file that an open relation has.
@@ -67,94 +51,6 @@ impl File {
     }
 }
 
-unsafe extern "C" {
-    fn pgr_shim_is_replicated_row(catalog: Handle, tuple: Tuple, out: *mut bool, e: Edata)
-    -> c_int;
-    fn pgr_shim_object_deleted(catalog: Handle, identity: Tuple, e: Edata) -> c_int;
-    fn pgr_shim_privileges_changed(
-        catalog: Handle,
-        identity: Tuple,
-        values: Tuple,
-        changed: *const bool,
-        known: *const ServerObject,
-        nknown: c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_server_objects(
-        catalog: Handle,
-        tuple: Tuple,
-        out: *mut *mut Object,
-        nout: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_server_object_name(object: Object, out: *mut *mut c_char, e: Edata) -> c_int;
-    fn pgr_shim_server_object_oid(
-        class: u32,
-        name: *const c_char,
-        out: *mut u32,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_catalog_insert(
-        catalog: Handle,
-        tuple: Tuple,
-        file: File,
-        known: *const ServerObject,
-        nknown: c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_catalog_update(
-        catalog: Handle,
-        identity: Tuple,
-        values: Tuple,
-        changed: *const bool,
-        file: File,
-        known: *const ServerObject,
-        nknown: c_int,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_catalog_delete(
-        catalog: Handle,
-        identity: Tuple,
-        known: *const ServerObject,
-        nknown: c_int,
-        found: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_file_create(
-        tablespace: u32,
-        persistence: c_char,
-        out: *mut File,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_file_drop(rel: Handle, e: Edata) -> c_int;
-    fn pgr_shim_file_copy(rel: Handle, file: File, e: Edata) -> c_int;
-    fn pgr_shim_file_unlink(file: File, e: Edata) -> c_int;
-    fn pgr_shim_file_keep(file: File, e: Edata) -> c_int;
-    fn pgr_shim_index_build(
-        table: Handle,
-        index: Handle,
-        info: Info,
-        again: bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_forget_relation(relation: u32, e: Edata) -> c_int;
-    fn pgr_shim_clear_missing(table: Handle, e: Edata) -> c_int;
-    fn pgr_shim_is_computed(index: Handle) -> bool;
-    fn pgr_shim_settings(out: *mut *mut sys::List, e: Edata) -> c_int;
-    fn pgr_shim_begin_settings(
-        table: Handle,
-        assignments: *const *const c_char,
-        n: c_int,
-        level: *mut c_int,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_end_settings(level: c_int, e: Edata) -> c_int;
-    fn pgr_shim_sequence_fill(rel: Handle, last: i64, called: bool, e: Edata) -> c_int;
-    fn pgr_shim_relcache_invalidate(relation: u32, e: Edata) -> c_int;
-    fn pgr_shim_lock_object(object: Object, mode: c_int, e: Edata) -> c_int;
-}
-
 /// Sets whether catalogs, files and locks are captured; see postgres_r.h.
 pub fn set_captured(captures: bool) {
     // SAFETY: a variable of the process, which has one thread.
@@ -168,51 +64,24 @@ pub fn is_captured() -> bool {
     unsafe { sys::pgr_captures_schema }
 }
 
-/// Whether all members have this row of a catalog. Others belong to this server.
-pub fn is_replicated(catalog: Handle, tuple: Tuple) -> Result<bool> {
-    // SAFETY: a row of this open catalog.
-    guard::call(false, |out, e| unsafe {
-        pgr_shim_is_replicated_row(catalog, tuple, out, e)
-    })
-}
-
-/// Roles and tablespaces that a row of a catalog refers to, without those that every server has.
-pub fn server_objects(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
-    let (mut first, mut n) = (std::ptr::null_mut(), 0);
-    // SAFETY: a row of this open catalog, and live locals.
-    guard::call0(|e| unsafe {
-        pgr_shim_server_objects(catalog, tuple, &raw mut first, &raw mut n, e)
-    })?;
-    if n == 0 {
-        return Ok(Vec::new());
-    }
-    // SAFETY: the shim returns an array and its length.
-    Ok(unsafe { std::slice::from_raw_parts(first, n as usize) }.to_vec())
-}
-
 /// Name of a role or tablespace. `None` if there is no such object.
 pub fn server_object_name(object: Object) -> Result<Option<CString>> {
     let mut out: *mut c_char = std::ptr::null_mut();
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_server_object_name(object, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_server_object_name(object.into(), &raw mut out, e) })?;
     // SAFETY: a NUL terminated string, palloc'd in the current context.
     Ok((!out.is_null()).then(|| unsafe { CStr::from_ptr(out) }.to_owned()))
 }
 
 /// OID of the role or tablespace with this name; 0 if there is none.
 pub fn server_object_oid(class: u32, name: &CStr) -> Result<u32> {
-    // SAFETY: a C string and a live local.
-    guard::call(0, |out, e| unsafe {
-        pgr_shim_server_object_oid(class, name.as_ptr(), out, e)
-    })
+    Ok(names::plain(class, name)?.unwrap_or(0))
 }
 
-/// Inserts a row into a catalog. `file` is the file of a relation; its number is 0 if it has none. `known`
-/// replaces OIDs of the origin.
-pub fn insert(catalog: Handle, tuple: Tuple, file: File, known: &[ServerObject]) -> Result<()> {
-    let (first, n) = (known.as_ptr(), known.len() as c_int);
-    // SAFETY: a row of this open catalog in writable memory, and a slice with its length.
-    guard::call0(|e| unsafe { pgr_shim_catalog_insert(catalog, tuple, file, first, n, e) })
+/// Inserts a row into a catalog. `file` is the file of a relation; its number is 0 if it has none.
+pub fn insert(catalog: Handle, tuple: Tuple, file: File) -> Result<()> {
+    // SAFETY: a row of this open catalog in writable memory.
+    guard::call0(|e| unsafe { sys::pgr_shim_catalog_insert(catalog.raw(), tuple.0, file, e) })
 }
 
 /// Changes the row with this identity: the columns marked in `changed` get the values of `values`.
@@ -222,31 +91,39 @@ pub fn update(
     identity: Tuple,
     (values, changed): (Tuple, &[bool]),
     file: File,
-    known: &[ServerObject],
 ) -> Result<bool> {
-    let (first, n, changed) = (known.as_ptr(), known.len() as c_int, changed.as_ptr());
-    // SAFETY: rows of this open catalog, a flag for each of its columns, and a slice with its
-    // length.
-    let found = guard::call(false, |out, e| unsafe {
-        pgr_shim_catalog_update(catalog, identity, values, changed, file, first, n, out, e)
-    })?;
-    // SAFETY: the same rows, flags and slice.
-    guard::call0(|e| unsafe {
-        pgr_shim_privileges_changed(catalog, identity, values, changed, first, n, e)
-    })?;
-    Ok(found)
+    let (catalog, changed) = (catalog.raw(), changed.as_ptr());
+    // SAFETY: rows of this open catalog, and a flag for each of its columns.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_catalog_update(catalog, identity.0, values.0, changed, file, out, e)
+    })
 }
 
 /// Deletes the row with this identity. Returns false if there is no such row.
-pub fn delete(catalog: Handle, identity: Tuple, known: &[ServerObject]) -> Result<bool> {
-    let (first, n) = (known.as_ptr(), known.len() as c_int);
-    // SAFETY: a row of this open catalog, and a slice with its length.
-    let found = guard::call(false, |out, e| unsafe {
-        pgr_shim_catalog_delete(catalog, identity, first, n, out, e)
-    })?;
-    // SAFETY: the same row.
-    guard::call0(|e| unsafe { pgr_shim_object_deleted(catalog, identity, e) })?;
-    Ok(found)
+pub fn delete(catalog: Handle, identity: Tuple) -> Result<bool> {
+    // SAFETY: a row of this open catalog.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_catalog_delete(catalog.raw(), identity.0, out, e)
+    })
+}
+
+/// Deletes the rows of `pg_shdepend` that belong to an object, or to one of its columns.
+pub fn drop_role_dependencies(object: Object, column: i32) -> Result<()> {
+    // SAFETY: plain integers.
+    guard::call0(|e| unsafe { sys::pgr_shim_drop_role_dependencies(object.into(), column, e) })
+}
+
+/// Deletes the row of `pg_shdepend` that says that a role has privileges for an object or a column.
+pub fn drop_acl_dependency(object: Object, column: i32, role: u32) -> Result<()> {
+    // SAFETY: plain integers.
+    guard::call0(|e| unsafe { sys::pgr_shim_drop_acl_dependency(object.into(), column, role, e) })
+}
+
+/// Whether PostgreSQL needs this object, and so records no dependencies on it.
+#[must_use]
+pub fn is_pinned(object: Object) -> bool {
+    // SAFETY: only compares the two integers.
+    unsafe { sys::IsPinnedObject(object.class, object.oid) }
 }
 
 /// Creates a file, which is removed if the transaction is rolled back. Tablespace 0 is that of the
@@ -255,64 +132,66 @@ pub fn create_file(tablespace: u32, persistence: u8) -> Result<File> {
     let persistence = persistence as c_char;
     // SAFETY: writes to a live local.
     guard::call(File::default(), |out, e| unsafe {
-        pgr_shim_file_create(tablespace, persistence, out, e)
+        sys::pgr_shim_file_create(tablespace, persistence, out, e)
     })
 }
 
 /// Copies the file of a relation into a new one.
 pub fn copy_file(rel: Handle, to: File) -> Result<()> {
     // SAFETY: an open relation, and an empty file.
-    guard::call0(|e| unsafe { pgr_shim_file_copy(rel, to, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_file_copy(rel.raw(), to, e) })
 }
 
 /// Removes the file of a relation when the transaction commits.
 pub fn drop_file(rel: Handle) -> Result<()> {
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_file_drop(rel, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_file_drop(rel.raw(), e) })
 }
 
 /// Removes a file that the transaction has created and not used, when the transaction ends.
 pub fn unlink_file(file: File) -> Result<()> {
     // SAFETY: plain integers.
-    guard::call0(|e| unsafe { pgr_shim_file_unlink(file, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_file_unlink(file, e) })
 }
 
 /// Keeps a file that was to be removed.
 pub fn keep_file(file: File) -> Result<()> {
     // SAFETY: plain integers.
-    guard::call0(|e| unsafe { pgr_shim_file_keep(file, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_file_keep(file, e) })
 }
 
 /// Builds an index from the rows of its table.
 pub fn build_index(table: Handle, index: Handle, info: Info, again: bool) -> Result<()> {
     // SAFETY: an open table, its open index and the index's IndexInfo.
-    guard::call0(|e| unsafe { pgr_shim_index_build(table, index, info, again, e) })
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_index_build(table.raw(), index.raw(), info.0, again, e)
+    })
 }
 
 /// Called once for a relation that is being dropped, before the first of its columns goes.
 pub fn forget_relation(relation: u32) -> Result<()> {
     // SAFETY: a plain integer.
-    guard::call0(|e| unsafe { pgr_shim_forget_relation(relation, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_forget_relation(relation, e) })
 }
 
 /// Removes the values for columns that rows of a table lack.
 pub fn clear_missing(table: Handle) -> Result<()> {
     // SAFETY: an open table.
-    guard::call0(|e| unsafe { pgr_shim_clear_missing(table, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_clear_missing(table.raw(), e) })
 }
 
 /// Whether an open index has expressions or a predicate.
 #[must_use]
 pub fn is_computed(index: Handle) -> bool {
     // SAFETY: reads the descriptor of an open index.
-    unsafe { pgr_shim_is_computed(index) }
+    unsafe { sys::pgr_shim_is_computed(index.raw()) }
 }
 
 /// Settings of this session that functions of an index may read, as `name=value`.
 pub fn settings() -> Result<Vec<CString>> {
     let mut list = std::ptr::null_mut();
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_settings(&raw mut list, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_settings(&raw mut list, e) })?;
     if list.is_null() {
         return Ok(Vec::new());
     }
@@ -334,28 +213,34 @@ pub fn with_settings<T>(
     let pointers: Vec<*const c_char> = assignments.iter().map(|a| a.as_ptr()).collect();
     // SAFETY: an open table, and an array of C strings with its length.
     let level = guard::call(0, |out, e| unsafe {
-        pgr_shim_begin_settings(table, pointers.as_ptr(), pointers.len() as c_int, out, e)
+        sys::pgr_shim_begin_settings(
+            table.raw(),
+            pointers.as_ptr(),
+            pointers.len() as c_int,
+            out,
+            e,
+        )
     })?;
     let result = f()?;
     // SAFETY: a level that was begun here.
-    guard::call0(|e| unsafe { pgr_shim_end_settings(level, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_end_settings(level, e) })?;
     Ok(result)
 }
 
 /// Writes the tuple of a sequence into its new file.
 pub fn fill_sequence(rel: Handle, last: i64, called: bool) -> Result<()> {
     // SAFETY: an open relation.
-    guard::call0(|e| unsafe { pgr_shim_sequence_fill(rel, last, called, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_sequence_fill(rel.raw(), last, called, e) })
 }
 
 /// Invalidates what is cached about a relation that may not exist; 0 stands for all.
 pub fn invalidate(relation: u32) -> Result<()> {
     // SAFETY: a plain integer.
-    guard::call0(|e| unsafe { pgr_shim_relcache_invalidate(relation, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_relcache_invalidate(relation, e) })
 }
 
 /// Locks an object until the end of the transaction. The object need not exist.
 pub fn lock(object: Object, mode: i32) -> Result<()> {
     // SAFETY: plain integers.
-    guard::call0(|e| unsafe { pgr_shim_lock_object(object, mode, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_lock_object(object.into(), mode, e) })
 }

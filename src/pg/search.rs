@@ -8,50 +8,12 @@ use std::ffi::c_int;
 
 const COLUMNS_MAX: usize = sys::INDEX_MAX_KEYS as usize;
 
-/// `PgrSearched` of shim_search.h.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct PgrSearched {
-    values: *const sys::Datum,
-    n: c_int,
-    hash: *mut sys::FmgrInfo,
-}
-
-/// `PgrRange` of shim_search.h.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct PgrRange {
-    low: i64,
-    high: i64,
-    bounded: bool,
-}
-
-unsafe extern "C" {
-    fn pgr_shim_index_integer(index: Handle, column: c_int) -> c_int;
-    fn pgr_shim_is_newer(
-        rel: Handle,
-        tid: *const sys::ItemPointerData,
-        out: *mut bool,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_index_search_values(
-        index: Handle,
-        keys: *const sys::ScanKeyData,
-        nkeys: c_int,
-        out: *mut PgrSearched,
-        count: *mut c_int,
-        range: *mut PgrRange,
-        nothing: *mut bool,
-        e: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
-
 /// Whether the row at `tid`, to which an index points, is newer than the transaction's snapshot. A
 /// row of the transaction itself doesn't count.
 pub fn is_newer(rel: Handle, tid: sys::ItemPointerData) -> Result<bool> {
     // SAFETY: an open table; the shim copies the TID.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_is_newer(rel, &raw const tid, out, e)
+        sys::pgr_shim_is_newer(rel.raw(), &raw const tid, out, e)
     })
 }
 
@@ -97,30 +59,26 @@ pub struct Search<'a> {
 #[must_use]
 pub fn integers(index: Handle, column: usize) -> Option<Image> {
     // SAFETY: an open index and one of its key columns; never raises.
-    Image::from_bytes(unsafe { pgr_shim_index_integer(index, column as c_int) })
+    Image::from_bytes(unsafe { sys::pgr_shim_index_integer(index.raw(), column as c_int) })
 }
 
 /// Examines what an index scan searches for. The result lies in the current memory context. `None`
 /// if the scan can't find anything, because it compares with null or with values out of range.
 pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<Search<'a>>> {
-    let none = PgrSearched {
-        values: std::ptr::null(),
+    let none = sys::PgrSearched {
+        values: std::ptr::null_mut(),
         n: 0,
         hash: std::ptr::null_mut(),
     };
     let mut out = [none; COLUMNS_MAX];
-    let mut range = PgrRange {
-        low: 0,
-        high: 0,
-        bounded: false,
-    };
+    let mut range = sys::PgrRange::default();
     let (mut count, mut nothing) = (0, false);
     // SAFETY: an open index has at most INDEX_MAX_KEYS columns, for which there is room. `ScanKeys`
     // guarantees the keys.
     guard::call0(|e| unsafe {
-        pgr_shim_index_search_values(
-            index,
-            keys.first,
+        sys::pgr_shim_index_search_values(
+            index.raw(),
+            keys.first.cast_mut(),
             keys.n,
             out.as_mut_ptr(),
             &raw mut count,
@@ -132,7 +90,7 @@ pub fn searched<'a>(index: Handle, keys: ScanKeys) -> Result<Option<Search<'a>>>
     if nothing {
         return Ok(None);
     }
-    let column = |s: &PgrSearched| Searched {
+    let column = |s: &sys::PgrSearched| Searched {
         // SAFETY: the shim made an array of n values, palloc'd in the current context.
         values: unsafe { std::slice::from_raw_parts(s.values, s.n as usize) },
         hash: (!s.hash.is_null()).then_some(HashProc(s.hash)),

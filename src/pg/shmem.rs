@@ -4,23 +4,9 @@ use super::guard::{self, Result};
 use super::{guc, sys};
 use crate::datadir::group_file;
 use crate::shmem::{Shape, Shared, SlotNo};
-use std::ffi::{c_char, c_int, c_void};
 use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, Ordering};
-
-unsafe extern "C" {
-    fn pgr_shim_shmem_init(
-        name: *const c_char,
-        size: usize,
-        out: *mut *mut c_void,
-        found: *mut bool,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_process_slots() -> c_int;
-    fn pgr_shim_state_lock();
-    fn pgr_shim_state_unlock();
-}
 
 /// Shared state of the server that has nothing to do with imessages.
 #[repr(C, align(4096))]
@@ -79,7 +65,7 @@ fn wanted() -> bool {
 
 fn shape() -> Shape {
     // SAFETY: reads variables that are set before shared memory is sized.
-    let slots = unsafe { pgr_shim_process_slots() }.cast_unsigned();
+    let slots = unsafe { sys::pgr_shim_process_slots() }.cast_unsigned();
     let pool = if guc::gcs().is_some() {
         guc::pool_bytes()
     } else {
@@ -112,7 +98,7 @@ pub fn init() -> Result<()> {
     let found_at = &raw mut found;
     let start = guard::call(ptr::null_mut(), |out, e| {
         // SAFETY: the name is a C string, the rest are places of this frame and `call`'s.
-        unsafe { pgr_shim_shmem_init(c"Postgres-R".as_ptr(), bytes, out, found_at, e) }
+        unsafe { sys::pgr_shim_shmem_init(c"Postgres-R".as_ptr(), bytes, out, found_at, e) }
     })?;
     let base = start.cast::<u8>();
     let base = base.wrapping_add(base.align_offset(4096));
@@ -183,11 +169,11 @@ pub fn with_state_lock<T>(body: impl FnOnce() -> T) -> T {
     impl Drop for Release {
         fn drop(&mut self) {
             // SAFETY: this process took the lock below.
-            unsafe { pgr_shim_state_unlock() };
+            unsafe { sys::pgr_shim_state_unlock() };
         }
     }
     // SAFETY: the process has a PGPROC. It holds no lock that must be taken after this one.
-    unsafe { pgr_shim_state_lock() };
+    unsafe { sys::pgr_shim_state_lock() };
     let _release = Release;
     body()
 }

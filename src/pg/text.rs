@@ -2,28 +2,16 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_int};
 use std::ptr;
-
-unsafe extern "C" {
-    fn pgr_shim_text(
-        text: *const c_char,
-        out: *mut sys::Datum,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-    fn pgr_shim_text_argument(
-        call: sys::FunctionCallInfo,
-        number: c_int,
-        out: *mut *const c_char,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 /// Makes a `text` value in the current memory context.
 pub fn datum(text: &str) -> Result<sys::Datum> {
     let text = CString::new(text.replace('\0', "?")).expect("no NUL is left");
     // SAFETY: a C string that outlives the call.
-    guard::call(0, |out, e| unsafe { pgr_shim_text(text.as_ptr(), out, e) })
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_text(text.as_ptr(), out, e)
+    })
 }
 
 /// Argument `number` (from 0) of a strict function, which must have type `text`.
@@ -33,7 +21,7 @@ pub fn datum(text: &str) -> Result<sys::Datum> {
 pub unsafe fn argument(call: sys::FunctionCallInfo, number: usize) -> Result<String> {
     // SAFETY: the caller guarantees `call`, and the catalog gives the argument this type.
     let text = guard::call(ptr::null(), |out, e| unsafe {
-        pgr_shim_text_argument(call, number as c_int, out, e)
+        sys::pgr_shim_text_argument(call, number as c_int, out, e)
     })?;
     // SAFETY: the shim made a C string in the current memory context.
     Ok(unsafe { CStr::from_ptr(text) }

@@ -4,40 +4,13 @@ use super::guard::{self, Result};
 use super::heap::Snapshot;
 use super::sys;
 use crate::changeset::header::ISOLATION_SERIALIZABLE;
-use std::ffi::{CStr, c_char, c_int};
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_begin(snapshot: *mut Snapshot, e: Edata) -> c_int;
-    fn pgr_shim_renew_snapshot(snapshot: *mut Snapshot, e: Edata) -> c_int;
-    fn pgr_shim_commit(e: Edata) -> c_int;
-    fn pgr_shim_abort(e: Edata) -> c_int;
-    fn pgr_shim_command_id(out: *mut u32, e: Edata) -> c_int;
-    fn pgr_shim_next_command(e: Edata) -> c_int;
-    fn pgr_shim_accept_invalidations(e: Edata) -> c_int;
-    fn pgr_shim_is_awaited(out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_xid(out: *mut u64, e: Edata) -> c_int;
-    fn pgr_shim_on_xact(xact: sys::XactCallback, subxact: sys::SubXactCallback, e: Edata) -> c_int;
-    fn pgr_shim_emit_message(
-        prefix: *const c_char,
-        content: *const c_char,
-        size: usize,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_keeps_session_state(out: *mut bool, e: Edata) -> c_int;
-    fn pgr_shim_local_xid() -> u32;
-    fn pgr_shim_has_xid() -> bool;
-    fn pgr_shim_in_vacuum() -> bool;
-    fn pgr_shim_before_exit(callback: Option<extern "C" fn(c_int, sys::Datum)>, e: Edata) -> c_int;
-    fn pgr_shim_report_statistics(e: Edata) -> c_int;
-}
+use std::ffi::{CStr, c_int};
 
 /// Begins a transaction. Its snapshot shows everything that is committed.
 pub fn begin() -> Result<Snapshot> {
     let mut snapshot = Snapshot(std::ptr::null_mut());
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_begin(&raw mut snapshot, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_begin(&raw mut snapshot.0, e) })?;
     Ok(snapshot)
 }
 
@@ -45,47 +18,47 @@ pub fn begin() -> Result<Snapshot> {
 pub fn renew_snapshot() -> Result<Snapshot> {
     let mut snapshot = Snapshot(std::ptr::null_mut());
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_renew_snapshot(&raw mut snapshot, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_renew_snapshot(&raw mut snapshot.0, e) })?;
     Ok(snapshot)
 }
 
 /// Commits the transaction of [`begin`], in commit order.
 pub fn commit() -> Result<()> {
     // SAFETY: no arguments.
-    guard::call0(|e| unsafe { pgr_shim_commit(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_commit(e) })
 }
 
 /// Rolls back the transaction.
 pub fn abort() -> Result<()> {
     // SAFETY: no arguments.
-    guard::call0(|e| unsafe { pgr_shim_abort(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_abort(e) })
 }
 
 /// The command id for the next change.
 pub fn command_id() -> Result<u32> {
     let mut cid = 0;
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_command_id(&raw mut cid, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_command_id(&raw mut cid, e) })?;
     Ok(cid)
 }
 
 /// Makes the transaction's snapshot show its own changes so far.
 pub fn next_command() -> Result<()> {
     // SAFETY: no arguments.
-    guard::call0(|e| unsafe { pgr_shim_next_command(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_next_command(e) })
 }
 
 /// Makes the caches of this process forget what other transactions have changed in catalogs.
 pub fn accept_invalidations() -> Result<()> {
     // SAFETY: no arguments.
-    guard::call0(|e| unsafe { pgr_shim_accept_invalidations(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_accept_invalidations(e) })
 }
 
 /// The full 64-bit XID of the transaction. Assigns one if there is none.
 pub fn xid() -> Result<u64> {
     let mut xid = 0;
     // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { pgr_shim_xid(&raw mut xid, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_xid(&raw mut xid, e) })?;
     Ok(xid)
 }
 
@@ -93,7 +66,7 @@ pub fn xid() -> Result<u64> {
 pub fn emit_message(prefix: &CStr, content: &[u8]) -> Result<()> {
     let (bytes, size) = (content.as_ptr().cast(), content.len());
     // SAFETY: a C string, and bytes with their number, which are copied.
-    guard::call0(|e| unsafe { pgr_shim_emit_message(prefix.as_ptr(), bytes, size, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_emit_message(prefix.as_ptr(), bytes, size, e) })
 }
 
 /// Whether the transaction has effects on its session that a changeset doesn't carry: settings,
@@ -104,7 +77,7 @@ pub fn keeps_session_state() -> Result<bool> {
     }
     // SAFETY: writes to a live local.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_keeps_session_state(out, e)
+        sys::pgr_shim_keeps_session_state(out, e)
     })
 }
 
@@ -113,20 +86,20 @@ pub fn keeps_session_state() -> Result<bool> {
 /// [`super::locks::is_exclusive_awaited`].
 pub fn is_awaited() -> Result<bool> {
     // SAFETY: writes to a live local.
-    guard::call(false, |out, e| unsafe { pgr_shim_is_awaited(out, e) })
+    guard::call(false, |out, e| unsafe { sys::pgr_shim_is_awaited(out, e) })
 }
 
 /// Registers callbacks for the end of transactions and subtransactions. They stay as long as the
 /// process lives.
 pub fn on_end(xact: sys::XactCallback, subxact: sys::SubXactCallback) -> Result<()> {
     // SAFETY: registers function pointers.
-    guard::call0(|e| unsafe { pgr_shim_on_xact(xact, subxact, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_on_xact(xact, subxact, e) })
 }
 
 /// Reports to the statistics system. Must be called outside of transactions.
 pub fn report_statistics() -> Result<()> {
     // SAFETY: no arguments.
-    guard::call0(|e| unsafe { pgr_shim_report_statistics(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_report_statistics(e) })
 }
 
 /// Local id of the current transaction, which counts the transactions of this process slot. 0
@@ -134,20 +107,20 @@ pub fn report_statistics() -> Result<()> {
 #[must_use]
 pub fn local_id() -> u32 {
     // SAFETY: a variable of this process's PGPROC.
-    unsafe { pgr_shim_local_xid() }
+    unsafe { sys::pgr_shim_local_xid() }
 }
 
 /// Whether this process runs VACUUM, in a transaction of its own.
 #[must_use]
 pub fn in_vacuum() -> bool {
     // SAFETY: a flag of this process's PGPROC, which only the process sets.
-    unsafe { pgr_shim_in_vacuum() }
+    unsafe { sys::pgr_shim_in_vacuum() }
 }
 
 /// Registers a callback for the orderly end of this process. The process still has its slot then.
 pub fn before_exit(callback: extern "C" fn(c_int, sys::Datum)) -> Result<()> {
     // SAFETY: registers a function pointer.
-    guard::call0(|e| unsafe { pgr_shim_before_exit(Some(callback), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_before_exit(Some(callback), e) })
 }
 
 /// Number of the current subtransaction. The top level has number 1.
@@ -202,7 +175,7 @@ pub fn is_read_only() -> bool {
 #[must_use]
 pub fn has_xid() -> bool {
     // SAFETY: reads the state of this process.
-    unsafe { pgr_shim_has_xid() }
+    unsafe { sys::pgr_shim_has_xid() }
 }
 
 /// Whether the transaction used temporary objects, which only its session has.

@@ -3,34 +3,8 @@
 use super::guard::{self, PgError, Result};
 use super::relation::{Handle, Tuple};
 use super::{guc, sys};
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, c_int};
 use std::ptr;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_has_triggers(rel: Handle, truncate: bool) -> bool;
-    fn pgr_shim_triggers_open(rel: Handle, out: *mut *mut c_void, e: Edata) -> c_int;
-    fn pgr_shim_triggers_close(triggers: *mut c_void, e: Edata) -> c_int;
-    fn pgr_shim_triggers_count(triggers: *const c_void) -> c_int;
-    fn pgr_shim_trigger_oid(triggers: *const c_void, n: c_int) -> u32;
-    fn pgr_shim_trigger_name(triggers: *const c_void, n: c_int) -> *const c_char;
-    fn pgr_shim_trigger_is_for(triggers: *const c_void, n: c_int, event: u32, replay: bool)
-    -> bool;
-    fn pgr_shim_trigger_fire(
-        triggers: *mut c_void,
-        n: c_int,
-        event: u32,
-        old: sys::HeapTuple,
-        new: sys::HeapTuple,
-        changed: *const bool,
-        limit: c_int,
-        failure: Edata,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_copy_tuple(tuple: Tuple, out: *mut Tuple, e: Edata) -> c_int;
-    fn pgr_shim_is_redone(data: *const sys::TriggerData, outer: bool) -> bool;
-}
 
 /// Whether a trigger fires before or after its event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,19 +56,19 @@ impl Event<'_> {
 #[must_use]
 pub fn is_fired(rel: Handle, truncate: bool) -> bool {
     // SAFETY: an open relation; nothing is allocated.
-    unsafe { pgr_shim_has_triggers(rel, truncate) }
+    unsafe { sys::pgr_shim_has_triggers(rel.raw(), truncate) }
 }
 
 /// The triggers of an open relation, as defined now. They are freed at the end of the transaction
 /// at the latest.
-pub struct Triggers(*mut c_void);
+pub struct Triggers(*mut sys::PgrTriggers);
 
 impl Triggers {
     /// Must be called in a transaction, at its top level.
     pub fn open(rel: Handle) -> Result<Triggers> {
         // SAFETY: an open relation, which stays open.
         let triggers = guard::call(ptr::null_mut(), |out, e| unsafe {
-            pgr_shim_triggers_open(rel, out, e)
+            sys::pgr_shim_triggers_open(rel.raw(), out, e)
         })?;
         Ok(Triggers(triggers))
     }
@@ -102,7 +76,7 @@ impl Triggers {
     /// Must be called in the same transaction.
     pub fn close(self) -> Result<()> {
         // SAFETY: made by open(), used no more.
-        guard::call0(|e| unsafe { pgr_shim_triggers_close(self.0, e) })
+        guard::call0(|e| unsafe { sys::pgr_shim_triggers_close(self.0, e) })
     }
 
     /// The numbers of the triggers that fire, in their order. `replay` says that the transaction
@@ -115,9 +89,10 @@ impl Triggers {
     ) -> impl Iterator<Item = i32> + use<> {
         let (triggers, event) = (self.0, event.bits(when));
         // SAFETY: live triggers.
-        let count = unsafe { pgr_shim_triggers_count(triggers) };
+        let count = unsafe { sys::pgr_shim_triggers_count(triggers) };
         // SAFETY: live triggers, and `n` is below their number.
-        (0..count).filter(move |n| unsafe { pgr_shim_trigger_is_for(triggers, *n, event, replay) })
+        (0..count)
+            .filter(move |n| unsafe { sys::pgr_shim_trigger_is_for(triggers, *n, event, replay) })
     }
 
     /// OID and name of a trigger.
@@ -126,8 +101,8 @@ impl Triggers {
         // SAFETY: live triggers, and `n` is a number from `fired`.
         let (oid, name) = unsafe {
             (
-                pgr_shim_trigger_oid(self.0, n),
-                CStr::from_ptr(pgr_shim_trigger_name(self.0, n)),
+                sys::pgr_shim_trigger_oid(self.0, n),
+                CStr::from_ptr(sys::pgr_shim_trigger_name(self.0, n)),
             )
         };
         (oid, name.to_string_lossy().into_owned())
@@ -147,7 +122,7 @@ impl Triggers {
         };
         // SAFETY: tuples of the relation, and a flag for each of its columns, alive during the call.
         let failure = guard::call(ptr::null_mut(), |out, e| unsafe {
-            pgr_shim_trigger_fire(self.0, n, bits, old, new, changed, limit, out, e)
+            sys::pgr_shim_trigger_fire(self.0, n, bits, old, new, changed, limit, out, e)
         })?;
         // SAFETY: null, or a copy in the current memory context.
         Ok((!failure.is_null()).then(|| unsafe { PgError::caught(failure) }))
@@ -158,7 +133,7 @@ impl Triggers {
 pub fn copy(tuple: Tuple) -> Result<Tuple> {
     let mut out = Tuple(ptr::null_mut());
     // SAFETY: a live tuple.
-    guard::call0(|e| unsafe { pgr_shim_copy_tuple(tuple, &raw mut out, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_copy_tuple(tuple.0, &raw mut out.0, e) })?;
     Ok(out)
 }
 
@@ -170,5 +145,5 @@ pub fn copy(tuple: Tuple) -> Result<Tuple> {
 #[must_use]
 pub unsafe fn is_redone(data: *const sys::TriggerData, outer: bool) -> bool {
     // SAFETY: the caller guarantees `data`; nothing is allocated.
-    unsafe { pgr_shim_is_redone(data, outer) }
+    unsafe { sys::pgr_shim_is_redone(data, outer) }
 }

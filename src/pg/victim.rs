@@ -4,27 +4,8 @@ use super::guard::{self, Result};
 use super::sys;
 use crate::ids::{Gid, MemberId};
 use crate::shmem::ProcSlot;
-use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_lock_conflicts(
-        tag: *const sys::LOCKTAG,
-        mode: c_int,
-        out: *mut *mut sys::VirtualTransactionId,
-        n: *mut c_int,
-        prepared: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_signal_victim(vxid: sys::VirtualTransactionId, pid: *mut c_int, e: Edata) -> c_int;
-    fn pgr_shim_look_again_in(milliseconds: c_int, e: Edata) -> c_int;
-    fn pgr_shim_terminate(pid: c_int);
-    fn pgr_shim_autovacuum(process: c_int) -> c_int;
-    fn pgr_shim_cancel(process: c_int, transaction: u32);
-}
 
 /// A transaction that runs in a process of this server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,7 +62,7 @@ pub fn blockers(tag: &sys::LOCKTAG, mode: i32) -> Result<Blockers> {
     let (mut list, mut n, mut prepared) = (std::ptr::null_mut(), 0, false);
     // SAFETY: a lock tag of the lock manager; the answer is palloc'd.
     guard::call0(|e| unsafe {
-        pgr_shim_lock_conflicts(tag, mode, &raw mut list, &raw mut n, &raw mut prepared, e)
+        sys::pgr_shim_lock_conflicts(tag, mode, &raw mut list, &raw mut n, &raw mut prepared, e)
     })?;
     // SAFETY: the lock manager returns n entries.
     let found = unsafe { std::slice::from_raw_parts(list, n as usize) };
@@ -109,7 +90,7 @@ pub fn request_abort(slot: &ProcSlot, victim: Local, cause: Cause) -> Result<Opt
         .store(victim.id.into(), Ordering::Release);
     let mut pid = 0;
     // SAFETY: finds the process by its virtual transaction id, under the lock of the process array.
-    guard::call0(|e| unsafe { pgr_shim_signal_victim(victim.vxid(), &raw mut pid, e) })?;
+    guard::call0(|e| unsafe { sys::pgr_shim_signal_victim(victim.vxid(), &raw mut pid, e) })?;
     Ok((pid != 0).then_some(pid))
 }
 
@@ -128,7 +109,7 @@ pub enum Autovacuum {
 #[must_use]
 pub fn autovacuum(local: Local) -> Autovacuum {
     // SAFETY: reads a flag of a process slot, by its number.
-    match unsafe { pgr_shim_autovacuum(local.process) } {
+    match unsafe { sys::pgr_shim_autovacuum(local.process) } {
         0 => Autovacuum::No,
         1 => Autovacuum::Yes,
         _ => Autovacuum::Urgent,
@@ -138,7 +119,7 @@ pub fn autovacuum(local: Local) -> Autovacuum {
 /// Cancels the current command of a process, if the process still runs this transaction.
 pub fn cancel(local: Local) {
     // SAFETY: reads a process slot, by its number, and sends SIGINT.
-    unsafe { pgr_shim_cancel(local.process, local.id) };
+    unsafe { sys::pgr_shim_cancel(local.process, local.id) };
 }
 
 /// `deadlock_timeout`.
@@ -152,12 +133,12 @@ pub fn deadlock_timeout() -> Duration {
 /// because another one can get in the way without waking this process.
 pub fn look_again_in(milliseconds: i32) -> Result<()> {
     // SAFETY: a timer of this process.
-    guard::call0(|e| unsafe { pgr_shim_look_again_in(milliseconds, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_look_again_in(milliseconds, e) })
 }
 
 /// Terminates a process that can't react, because it is blocked writing to its client or reading
 /// from it.
 pub fn terminate(pid: i32) {
     // SAFETY: sends SIGTERM, which backends handle.
-    unsafe { pgr_shim_terminate(pid) };
+    unsafe { sys::pgr_shim_terminate(pid) };
 }

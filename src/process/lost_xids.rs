@@ -10,11 +10,6 @@ use std::ffi::c_int;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-unsafe extern "C" {
-    fn pgr_shim_pass_xids(count: c_int, e: *mut *mut sys::ErrorData) -> c_int;
-    fn pgr_shim_in_crash_recovery() -> bool;
-}
-
 /// More ids than a server assigns before WAL is flushed, which takes up to three times
 /// `wal_writer_delay`.
 const LOST_MAX: c_int = 50_000;
@@ -30,7 +25,7 @@ fn state() -> &'static AtomicU32 {
 /// Records in the startup process whether ids may be lost.
 pub fn startup() {
     // SAFETY: reads a variable of the startup process.
-    if unsafe { pgr_shim_in_crash_recovery() } {
+    if unsafe { sys::pgr_shim_in_crash_recovery() } {
         state().store(SOME, Ordering::SeqCst);
     }
 }
@@ -41,7 +36,7 @@ pub fn pass() -> Result<()> {
         match state().compare_exchange(SOME, BEING_PASSED, Ordering::SeqCst, Ordering::SeqCst) {
             Ok(_) => {
                 // SAFETY: the process has a database and no transaction.
-                let passed = guard::call0(|e| unsafe { pgr_shim_pass_xids(LOST_MAX, e) });
+                let passed = guard::call0(|e| unsafe { sys::pgr_shim_pass_xids(LOST_MAX, e) });
                 state().store(if passed.is_ok() { NONE } else { SOME }, Ordering::SeqCst);
                 return passed;
             }

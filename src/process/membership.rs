@@ -20,11 +20,6 @@ pub static mut pgr_epoch: *const u32 = &raw const NO_EPOCH;
 #[unsafe(no_mangle)]
 pub static mut pgr_epoch_seen: u32 = 0;
 
-unsafe extern "C" {
-    static pgr_is_helper: bool;
-    fn pgr_shim_in_recovery() -> bool;
-}
-
 thread_local! {
     /// The replicated database, while a transaction in another one changes what belongs to all members.
     static ENTERED: Cell<u32> = const { Cell::new(0) };
@@ -53,12 +48,6 @@ pub fn database() -> u32 {
     }
 }
 
-/// See shim.h.
-#[unsafe(no_mangle)]
-extern "C" fn pgr_group_database() -> u32 {
-    database()
-}
-
 /// Whether changes of this process are captured.
 #[must_use]
 pub fn enabled() -> bool {
@@ -83,10 +72,10 @@ pub fn derive() {
     // SAFETY: variables of the process, which has one thread.
     unsafe {
         // A helper sets this variable itself while it calls a trigger.
-        if !pgr_is_helper {
+        if !sys::pgr_is_helper {
             let mine = sys::MyDatabaseId;
             let is_replicated = [database, starting, left].contains(&mine) || ENTERED.get() != 0;
-            pgr_enabled = mine != 0 && is_replicated && !pgr_shim_in_recovery();
+            pgr_enabled = mine != 0 && is_replicated && !sys::pgr_shim_in_recovery();
         }
         pgr_epoch_seen = epoch;
     }

@@ -6,10 +6,11 @@
 use super::Stream;
 use crate::capture::catalog::{FILE, keep_replicated};
 use crate::capture::relation::FIRST_UNPINNED_OID;
+use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::schema::{self, File, Object, ServerObject};
+use crate::pg::schema::{self, File, Object};
 use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
 use crate::pg::{catalog, copy};
 use crate::pg::{query, sys, transaction};
@@ -386,7 +387,7 @@ impl Copy<'_> {
                 .map_or(0, |b| u32::from_ne_bytes(*b));
             // Rows about the catalogs themselves are changed, because their files stay.
             if oid != sys::RelationRelationId || has_file(relation) {
-                schema::delete(catalog.handle, tuple, &[])?;
+                remote_catalogs::delete(catalog.handle, tuple, &[])?;
             }
         }
         for row in new {
@@ -417,7 +418,7 @@ impl Copy<'_> {
         let (memory, known) = (self.memory, &self.known);
         memory.reset();
         let update = || {
-            schema::update(
+            remote_catalogs::update(
                 catalog.handle,
                 identity,
                 (values, &changed),
@@ -440,7 +441,7 @@ impl Copy<'_> {
         }
         let (memory, known) = (self.memory, &self.known);
         memory.reset();
-        memory.within(|| schema::insert(catalog.handle, tuple, file, known))
+        memory.within(|| remote_catalogs::insert(catalog.handle, tuple, file, known))
     }
 
     fn column(&self, number: u32) -> Span {

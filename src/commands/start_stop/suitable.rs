@@ -3,16 +3,8 @@
 use crate::capture::obstacles;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sys;
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::CStr;
 use std::ptr;
-
-unsafe extern "C" {
-    fn pgr_shim_sql_first(
-        sql: *const c_char,
-        out: *mut *const c_char,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 /// A property of a database that prevents replication.
 struct Obstacle {
@@ -115,7 +107,7 @@ impl Obstacle {
 fn first(sql: &CStr) -> Result<Option<String>> {
     // SAFETY: a C string and a place for the answer.
     let text = guard::call(ptr::null(), |out, e| unsafe {
-        pgr_shim_sql_first(sql.as_ptr(), out, e)
+        sys::pgr_shim_sql_first(sql.as_ptr(), out, e)
     })?;
     // SAFETY: null, or a C string in the memory of the statement.
     let text = unsafe { super::optional(text) };

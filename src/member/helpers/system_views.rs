@@ -11,21 +11,9 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_int};
 use std::path::Path;
 use std::sync::atomic::Ordering;
-
-type Edata = *mut *mut sys::ErrorData;
-
-unsafe extern "C" {
-    fn pgr_shim_find_system_view(
-        name: *const c_char,
-        exists: *mut bool,
-        readable: *mut bool,
-        e: Edata,
-    ) -> c_int;
-    fn pgr_shim_start_view_maker(number: u32, started: *mut bool, e: Edata) -> c_int;
-}
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 1;
@@ -229,7 +217,12 @@ impl View {
         let (mut exists, mut is_readable) = (false, false);
         // SAFETY: a C string, and live locals.
         guard::call0(|e| unsafe {
-            pgr_shim_find_system_view(self.name.as_ptr(), &raw mut exists, &raw mut is_readable, e)
+            sys::pgr_shim_find_system_view(
+                self.name.as_ptr(),
+                &raw mut exists,
+                &raw mut is_readable,
+                e,
+            )
         })?;
         Ok((exists, is_readable))
     }
@@ -335,7 +328,7 @@ impl Maker {
 fn start(number: u32) -> Result<bool> {
     // SAFETY: the coordinator may register workers.
     guard::call(false, |out, e| unsafe {
-        pgr_shim_start_view_maker(number, out, e)
+        sys::pgr_shim_start_view_maker(number, out, e)
     })
 }
 

@@ -12,15 +12,6 @@
 #include "miscadmin.h"
 #include "utils/injection_point.h"
 
-pg_noreturn extern void pgr_shim_throw(const char *sqlstate, const char *message,
-									   const char *detail, const char *hint);
-pg_noreturn extern void pgr_shim_rethrow(ErrorData *edata);
-extern int	pgr_shim_log(int level, const char *message, ErrorData **edata);
-extern int	pgr_shim_check_interrupts(ErrorData **edata);
-extern int	pgr_shim_stop_point(const char *name, ErrorData **edata);
-extern int	pgr_shim_is_attached(const char *name, bool *out, ErrorData **edata);
-extern int	pgr_shim_call(void (*function) (void *), void *argument, ErrorData **edata);
-
 static char *
 adopt(const char *text)
 {

@@ -7,8 +7,7 @@
 #include "utils/elog.h"
 #include "utils/memutils.h"
 
-/* The replicated database whose group the current transaction belongs to (Rust). */
-extern Oid	pgr_group_database(void);
+#include "shim_api.h"
 
 /*
  * Body of a shim function: runs a statement that may raise an error.  Returns

@@ -31,9 +31,28 @@
 
 #include "shim_catalog.h"
 #include "shim_rebuild.h"
-#include "shim_server_objects.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
+
+/*
+ * The column of a reference, which sys_fk_relationships writes as "{name}".  0
+ * if it has several columns.
+ */
+AttrNumber
+pgr_reference_column(const SysFKRelationship *reference, TupleDesc desc)
+{
+	size_t		length = strlen(reference->fk_columns) - 2;
+
+	for (int i = 0; i < desc->natts; i++)
+	{
+		const char *name = NameStr(TupleDescAttr(desc, i)->attname);
+
+		if (strlen(name) == length &&
+			strncmp(reference->fk_columns + 1, name, length) == 0)
+			return i + 1;
+	}
+	return 0;
+}
 
 static void
 add_owner(PgrRow *row, Oid catalog, AttrNumber column)
@@ -158,7 +177,7 @@ catalog_rows(Oid catalogid, Oid indexid, const Oid *values, int nkeys)
 		elog(ERROR, "index %u has fewer than %d columns", indexid, nkeys);
 	for (int i = 0; i < nkeys; i++)
 		ScanKeyInit(&keys[i], index->rd_index->indkey.values[i], BTEqualStrategyNumber,
-					F_OIDEQ, ObjectIdGetDatum(values[i]));
+					index->rd_opcintype[i] == INT4OID ? F_INT4EQ : F_OIDEQ, UInt32GetDatum(values[i]));
 	scan = systable_beginscan(catalog, indexid, true, NULL, nkeys, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		rows = pgr_append_row(rows, catalog, tuple);
@@ -168,7 +187,10 @@ catalog_rows(Oid catalogid, Oid indexid, const Oid *values, int nkeys)
 	return rows;
 }
 
-/* The rows with these OIDs in the first columns of an index; 0 is the primary key. */
+/*
+ * The rows with these OIDs or integers in the first columns of an index; 0 is the
+ * primary key.
+ */
 int
 pgr_shim_catalog_scan(Oid catalog, Oid index, const Oid *keys, int nkeys, List **out,
 					  ErrorData **edata)

@@ -33,30 +33,8 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
-/* A value of a remote row; "bytes" is NULL for a null. */
-typedef struct PgrBytes
-{
-	const char *bytes;
-	Size		length;
-} PgrBytes;
-
 /* Rust */
 extern Datum pgr_copy_rows(Oid relid, int64 after);
-
-extern int	pgr_shim_bytea(const char *bytes, Size length, Datum *out, ErrorData **edata);
-extern int	pgr_shim_whole_tuple(HeapTuple tuple, Relation rel, HeapTuple *out, ErrorData **edata);
-extern int	pgr_shim_export_snapshot(const char **out, ErrorData **edata);
-extern Snapshot pgr_shim_active_snapshot(void);
-extern int	pgr_shim_catalog_rows(Relation catalog, HeapTuple **out, int *n, ErrorData **edata);
-extern int	pgr_shim_new_oid(Relation catalog, Oid *out, ErrorData **edata);
-extern int	pgr_shim_close_database(ErrorData **edata);
-extern int	pgr_shim_open_database(ErrorData **edata);
-extern void pgr_shim_release_database(void);
-extern int	pgr_shim_reindex(Oid relid, ErrorData **edata);
-extern int	pgr_shim_remote_connect(const char *conninfo, WalReceiverConn **out, ErrorData **edata);
-extern void pgr_shim_remote_disconnect(WalReceiverConn *remote);
-extern int	pgr_shim_remote_query(WalReceiverConn *remote, const char *sql, int ncolumns, bool as_bytes,
-								  PgrBytes **out, int *n, ErrorData **edata);
 
 /* ---------------- the provider ---------------- */
 

@@ -54,7 +54,6 @@
 #include "utils/typcache.h"
 
 #include "shim_heap.h"
-#include "shim_server_objects.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 

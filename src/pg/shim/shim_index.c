@@ -98,7 +98,7 @@ pgr_shim_index_reads(IndexInfo *info, bool *columns, int natts, ErrorData **edat
 /* ---------------- expressions and predicates ---------------- */
 
 /* Computes expressions and predicates of some indexes of a table. */
-typedef struct PgrComputer
+struct PgrComputer
 {
 	EState	   *estate;
 	IndexInfo **infos;
@@ -106,7 +106,7 @@ typedef struct PgrComputer
 	ExprState **predicates;
 	List	  **expressions;
 	char	  **storage;		/* typstorage of each expression, 0 if not a varlena */
-} PgrComputer;
+};
 
 static PgrComputer *
 computer_new(IndexInfo *const *infos, int n)

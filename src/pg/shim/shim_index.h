@@ -10,21 +10,6 @@
 #include "executor/tuptable.h"
 #include "nodes/execnodes.h"
 
-/* Values of an index entry that are no columns of the row. */
-typedef struct PgrComputed
-{
-	const Datum *values;		/* of the index's expressions, in order */
-	const bool *nulls;
-	bool		has_entry;		/* the row meets the predicate */
-} PgrComputed;
-
-/* An entry that is formed and not inserted yet. */
-typedef struct PgrSortEntry
-{
-	uint64		prefix;			/* see pgr_btree_prefix() */
-	IndexTuple	tuple;
-} PgrSortEntry;
-
 /* What the row of an index entry means for a unique key. */
 typedef enum PgrRowState
 {

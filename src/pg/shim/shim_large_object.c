@@ -27,13 +27,6 @@
 #include "utils/fmgrprotos.h"
 #include "utils/rel.h"
 
-extern int	pgr_shim_large_object(Relation rel, HeapTuple tuple, const char **owner,
-								  const char **items, Size *bytes, bool *has_acl,
-								  ErrorData **edata);
-extern int	pgr_shim_large_object_set(Oid loid, const char *owner, const char *items,
-									  Size bytes, bool has_acl, ErrorData **edata);
-extern int	pgr_shim_large_object_gone(Oid loid, ErrorData **edata);
-
 static void
 describe(Relation rel, HeapTuple tuple, const char **owner, const char **items,
 		 Size *bytes, bool *has_acl)

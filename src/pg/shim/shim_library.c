@@ -9,10 +9,6 @@
 #include "utils/builtins.h"
 #include "utils/rel.h"
 
-extern int	pgr_shim_library_of(Relation catalog, HeapTuple tuple, char **out,
-								ErrorData **edata);
-extern int	pgr_shim_library_exists(const char *name, bool *out, ErrorData **edata);
-
 static char *
 library_of(Relation catalog, HeapTuple tuple)
 {

@@ -12,26 +12,6 @@
 #include "utils/resowner.h"
 
 /*
- * A relation, and the modes (LOCKBIT_ON) in which it is locked.  See locks.rs.
- */
-typedef struct PgrRelationLock
-{
-	Oid			database;		/* 0 for a shared relation */
-	Oid			relation;
-	LOCKMASK	modes;
-} PgrRelationLock;
-
-extern int	pgr_shim_relation_locks(PgrRelationLock **out, int *n, ErrorData **edata);
-extern int	pgr_shim_release_relation(Oid database, Oid relation, LOCKMODE mode,
-									  ErrorData **edata);
-extern int	pgr_shim_lock_if_free(Oid relation, LOCKMODE mode, bool *held, bool *got,
-								  ErrorData **edata);
-extern void pgr_shim_relation_tag(Oid database, Oid relation, LOCKTAG *out);
-extern int	pgr_shim_is_lock_free(Oid relation, LOCKMODE mode, bool *out, ErrorData **edata);
-extern int	pgr_shim_is_exclusive_awaited(bool *out, ErrorData **edata);
-extern int	pgr_shim_is_any_awaited(bool *out, ErrorData **edata);
-
-/*
  * Copies this process's relation locks from the lock table, as far as there is
  * room.  Returns how many there are.  Other processes may add some, because
  * they move fast-path locks to the table.

@@ -15,8 +15,10 @@
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
 #include "commands/cluster.h"
+#include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "replication/postgres_r.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
@@ -260,4 +262,24 @@ int
 pgr_shim_commit_and_go_on(ErrorData **edata)
 {
 	GUARD(commit_and_go_on());
+}
+
+static void
+report_reindexed(Oid index)
+{
+	ReindexStmt *statement = makeNode(ReindexStmt);
+	ObjectAddress address;
+
+	statement->kind = REINDEX_OBJECT_INDEX;
+	statement->relation = makeRangeVar(get_namespace_name(get_rel_namespace(index)),
+									   get_rel_name(index), -1);
+	ObjectAddressSet(address, RelationRelationId, index);
+	EventTriggerCollectSimpleCommand(address, InvalidObjectAddress, (Node *) statement);
+}
+
+/* Tells event triggers that this index was rebuilt. */
+int
+pgr_shim_report_reindexed(Oid index, ErrorData **edata)
+{
+	GUARD(report_reindexed(index));
 }

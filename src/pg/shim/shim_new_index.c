@@ -25,17 +25,6 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
-/* Mirrored in rebuild.rs. */
-typedef struct
-{
-	Oid			index;
-	/* Another one after each build */
-	RelFileNumber file;
-	TransactionId xmin;
-	/* Whether this member has built it */
-	bool		is_built;
-} PgrNewIndex;
-
 static void
 next_new(Oid after, PgrNewIndex *out)
 {

@@ -8,9 +8,6 @@
 #include "executor/spi.h"
 #include "utils/builtins.h"
 
-extern uint64 pgr_shim_next_xid(void);
-extern int	pgr_shim_roll_back_prepared(uint64 before, ErrorData **edata);
-
 /* The next XID that will be assigned. */
 uint64
 pgr_shim_next_xid(void)

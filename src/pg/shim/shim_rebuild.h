@@ -6,17 +6,6 @@
 #include "access/htup.h"
 #include "catalog/pg_index.h"
 
-/* Why this member has to build an index; mirrored in rebuild.rs. */
-typedef enum
-{
-	INDEX_FINISHED,
-	INDEX_ASIDE,
-	/* Other members build it as well.  It becomes valid on all together. */
-	INDEX_NEW,
-	/* Likewise, and it is built here. */
-	INDEX_BUILT,
-} PgrIndexState;
-
 extern PgrIndexState pgr_index_state(Form_pg_index form);
 extern PgrIndexState pgr_next_unfinished(Oid after, Oid *found);
 extern HeapTuple pgr_index_row(Oid indexid);

@@ -1,6 +1,6 @@
 /*
- * Schema changes: what rows of catalogs refer to, and how rows, files, indexes
- * and locks of another member's transaction are repeated here.
+ * Schema changes: repeats what another member's transaction did to rows of
+ * catalogs, files, indexes and locks.
  *
  * Functions that can raise return 0, or 1 with the error in *edata.
  */
@@ -17,12 +17,15 @@
 #include "catalog/heap.h"
 #include "catalog/index.h"
 #include "catalog/indexing.h"
+#include "catalog/pg_auth_members.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_event_trigger.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_parameter_acl.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
 #include "catalog/pg_sequence.h"
@@ -33,7 +36,6 @@
 #include "catalog/storage.h"
 #include "catalog/storage_xlog.h"
 #include "storage/bufmgr.h"
-#include "catalog/system_fk_info.h"
 #include "commands/sequence.h"
 #include "commands/trigger.h"
 #include "miscadmin.h"
@@ -55,33 +57,9 @@
 
 #include "shim_catalog.h"
 #include "shim_rebuild.h"
-#include "shim_schema.h"
-#include "shim_server_objects.h"
 #include "shim_subscription.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
-
-/* ---------------- what rows refer to ---------------- */
-
-/*
- * The column of a reference, which sys_fk_relationships writes as "{name}".  0
- * if it has several columns.
- */
-AttrNumber
-pgr_reference_column(const SysFKRelationship *reference, TupleDesc desc)
-{
-	size_t		length = strlen(reference->fk_columns) - 2;
-
-	for (int i = 0; i < desc->natts; i++)
-	{
-		const char *name = NameStr(TupleDescAttr(desc, i)->attname);
-
-		if (strlen(name) == length &&
-			strncmp(reference->fk_columns + 1, name, length) == 0)
-			return i + 1;
-	}
-	return 0;
-}
 
 /* ---------------- rows of catalogs ---------------- */
 
@@ -157,15 +135,24 @@ depend_on_tablespace(Form_pg_class form)
 		recordDependencyOnTablespace(RelationRelationId, form->oid, form->reltablespace);
 }
 
-/* Is this the dependency on a tablespace, or on a role that this server lacks? */
-static bool
-is_void(Relation catalog, HeapTuple tuple)
+/*
+ * The index that identifies rows of these catalogs, instead of their OIDs; 0 for
+ * other catalogs.
+ */
+static Oid
+name_index(Oid catalogid)
 {
-	Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
-
-	return RelationGetRelid(catalog) == SharedDependRelationId &&
-		(form->deptype == SHARED_DEPENDENCY_TABLESPACE || !OidIsValid(form->refobjid) ||
-		 IsPinnedObject(form->refclassid, form->refobjid));
+	switch (catalogid)
+	{
+		case AuthIdRelationId:
+			return AuthIdRolnameIndexId;
+		case AuthMemRelationId:
+			return AuthMemRoleMemIndexId;
+		case ParameterAclRelationId:
+			return ParameterAclParnameIndexId;
+		default:
+			return InvalidOid;
+	}
 }
 
 static bool
@@ -233,7 +220,7 @@ static HeapTuple
 find(Relation catalog, HeapTuple identity)
 {
 	Oid			catalogid = RelationGetRelid(catalog);
-	Oid			index = pgr_name_index(catalogid);
+	Oid			index = name_index(catalogid);
 
 	if (catalogid == DependRelationId)
 		index = DependDependerIndexId;
@@ -381,7 +368,10 @@ set_flag(Oid relid, size_t offset)
 	table_close(catalog, RowExclusiveLock);
 }
 
-/* Likewise, for the database: sessions clear its flag. */
+/*
+ * Sets dathasloginevt for an enabled login trigger.  A local login may have cleared
+ * it while the origin kept it.
+ */
 static void
 set_login_flag(HeapTuple event_trigger)
 {
@@ -468,13 +458,37 @@ avoid_taken_oid(Relation catalog, HeapTuple tuple)
 	systable_endscan(scan);
 }
 
-static void
-catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
-			   const PgrServerObject *known, int nknown)
+/*
+ * "tuple" comes from the origin, and "old" is the row of the same name that this
+ * server has already.  A role keeps its OID, to which other databases refer: then
+ * this returns true.  Other rows make room, with what depends on them.
+ */
+static bool
+replace_named(Relation catalog, HeapTuple tuple, HeapTuple old)
 {
-	tuple = pgr_with_local_objects(catalog, tuple, known, nknown);
-	if (is_void(catalog, tuple))
-		return;
+	ItemPointerData tid = old->t_self;
+	Form_pg_authid form = (Form_pg_authid) GETSTRUCT(tuple);
+
+	if (RelationGetRelid(catalog) == AuthIdRelationId)
+	{
+		form->oid = ((Form_pg_authid) GETSTRUCT(old))->oid;
+		CatalogTupleUpdate(catalog, &tid, tuple);
+		return true;
+	}
+	if (RelationGetRelid(catalog) == AuthMemRelationId)
+		deleteSharedDependencyRecordsFor(AuthMemRelationId,
+										 ((Form_pg_auth_members) GETSTRUCT(old))->oid, 0);
+	else if (RelationGetRelid(catalog) == ParameterAclRelationId)
+		deleteSharedDependencyRecordsFor(ParameterAclRelationId,
+										 ((Form_pg_parameter_acl) GETSTRUCT(old))->oid, 0);
+	CatalogTupleDelete(catalog, &tid);
+	CommandCounterIncrement();
+	return false;
+}
+
+static void
+catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file)
+{
 	if (RelationGetRelid(catalog) == RelationRelationId)
 		use_file(tuple, file);
 	/* Other databases of this server may have changed what belongs to all */
@@ -482,9 +496,9 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
 	{
 		HeapTuple	old = find_locked(catalog, tuple);
 
-		if (HeapTupleIsValid(old) && pgr_replace_named(catalog, tuple, old))
+		if (HeapTupleIsValid(old) && replace_named(catalog, tuple, old))
 			return;
-		if (OidIsValid(pgr_name_index(RelationGetRelid(catalog))))
+		if (OidIsValid(name_index(RelationGetRelid(catalog))))
 			avoid_taken_oid(catalog, tuple);
 	}
 	CatalogTupleInsert(catalog, tuple);
@@ -494,10 +508,9 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
 
 /* "file" is the file of a relation, for rows of pg_class. */
 int
-pgr_shim_catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
-						const PgrServerObject *known, int nknown, ErrorData **edata)
+pgr_shim_catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file, ErrorData **edata)
 {
-	GUARD(catalog_insert(catalog, tuple, file, known, nknown));
+	GUARD(catalog_insert(catalog, tuple, file));
 }
 
 /*
@@ -536,30 +549,14 @@ retype_missing_value(Relation catalog, HeapTuple tuple)
 	return heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &value, &is_null);
 }
 
-static bool catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *known,
-						   int nknown);
-
 static bool
 catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
-			   const bool *changed, PgrFile file, const PgrServerObject *known, int nknown)
+			   const bool *changed, PgrFile file)
 {
 	HeapTuple	old;
 	HeapTuple	new;
 	ItemPointerData tid;
 
-	/* An unchanged column may tell the catalog of a changed reference */
-	values = modified(catalog, identity, values, changed);
-	/* Either version of a dependency may be void here */
-	if (RelationGetRelid(catalog) == SharedDependRelationId)
-	{
-		if (((Form_pg_shdepend) GETSTRUCT(identity))->deptype == SHARED_DEPENDENCY_TABLESPACE)
-			return true;
-		catalog_delete(catalog, identity, known, nknown);
-		catalog_insert(catalog, values, file, known, nknown);
-		return true;
-	}
-	identity = pgr_with_local_objects(catalog, identity, known, nknown);
-	values = pgr_with_local_objects(catalog, values, known, nknown);
 	if (RelationGetRelid(catalog) == DatabaseRelationId)
 		old = find_locked_oid(catalog, MyDatabaseId);
 	else
@@ -589,17 +586,15 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
  */
 int
 pgr_shim_catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
-						const bool *changed, PgrFile file,
-						const PgrServerObject *known, int nknown, bool *found,
-						ErrorData **edata)
+						const bool *changed, PgrFile file, bool *found, ErrorData **edata)
 {
-	GUARD(*found = catalog_update(catalog, identity, values, changed, file, known, nknown));
+	GUARD(*found = catalog_update(catalog, identity, values, changed, file));
 }
 
 static bool
-catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *known, int nknown)
+catalog_delete(Relation catalog, HeapTuple identity)
 {
-	HeapTuple	old = find_locked(catalog, pgr_with_local_objects(catalog, identity, known, nknown));
+	HeapTuple	old = find_locked(catalog, identity);
 
 	if (!HeapTupleIsValid(old))
 		return false;
@@ -618,10 +613,31 @@ catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *know
 
 /* *found is false if there is no such row. */
 int
-pgr_shim_catalog_delete(Relation catalog, HeapTuple identity, const PgrServerObject *known,
-						int nknown, bool *found, ErrorData **edata)
+pgr_shim_catalog_delete(Relation catalog, HeapTuple identity, bool *found, ErrorData **edata)
 {
-	GUARD(*found = catalog_delete(catalog, identity, known, nknown));
+	GUARD(*found = catalog_delete(catalog, identity));
+}
+
+int
+pgr_shim_drop_role_dependencies(PgrObject object, int32 column, ErrorData **edata)
+{
+	GUARD(deleteSharedDependencyRecordsFor(object.class_id, object.object_id, column));
+}
+
+static void
+drop_acl_dependency(PgrObject object, int32 column, Oid role)
+{
+	/* updateAclDependencies() frees it */
+	Oid		   *roles = palloc_object(Oid);
+
+	*roles = role;
+	updateAclDependencies(object.class_id, object.object_id, column, InvalidOid, 1, roles, 0, NULL);
+}
+
+int
+pgr_shim_drop_acl_dependency(PgrObject object, int32 column, Oid role, ErrorData **edata)
+{
+	GUARD(drop_acl_dependency(object, column, role));
 }
 
 /* ---------------- files, indexes, sequences, locks ---------------- */

@@ -17,17 +17,7 @@
 #include "utils/snapmgr.h"
 #include "utils/typcache.h"
 
-#include "shim_search.h"
-
 #define GUARD(statement) PGR_GUARD(edata, statement)
-
-extern int	pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
-							  ErrorData **edata);
-extern int	pgr_shim_index_search_values(Relation index, ScanKey keys, int nkeys,
-										 PgrSearched *out, int *count,
-										 PgrRange *range, bool *nothing,
-										 ErrorData **edata);
-extern int	pgr_shim_index_integer(Relation index, int column);
 
 /*
  * The extended hash function for values of another type, if it agrees with the

@@ -19,8 +19,6 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-#include "shim_sequence.h"
-
 void
 pgr_shim_ranges_lock(void)
 {

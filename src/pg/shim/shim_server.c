@@ -46,8 +46,6 @@
 #include "utils/tuplestore.h"
 #include "utils/wait_event.h"
 
-#include "shim_server.h"
-
 /* ---------------- shared state ---------------- */
 
 int
@@ -644,11 +642,11 @@ pgr_shim_rows_begin(FunctionCallInfo fcinfo, void **out, ErrorData **edata)
 
 /* Adds a row from the texts of its columns.  NULL pointers are nulls. */
 int
-pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, char **values,
+pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, const char *const *values,
 				  ErrorData **edata)
 {
 	PGR_GUARD(edata, tuplestore_puttuple(((ReturnSetInfo *) fcinfo->resultinfo)->setResult,
-							  BuildTupleFromCStrings((AttInMetadata *) state, values)));
+							  BuildTupleFromCStrings((AttInMetadata *) state, (char **) values)));
 }
 
 int

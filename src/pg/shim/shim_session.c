@@ -17,16 +17,6 @@
 #include "utils/resowner.h"
 #include "utils/timeout.h"
 
-extern int	pgr_shim_emit_message(const char *prefix, const char *content, Size size,
-								  ErrorData **edata);
-extern int	pgr_shim_keeps_session_state(bool *out, ErrorData **edata);
-extern int	pgr_shim_pass_xids(int count, ErrorData **edata);
-extern int	pgr_shim_begin_stand_in(ErrorData **edata);
-extern bool pgr_shim_changed_environment(void);
-extern bool pgr_shim_in_crash_recovery(void);
-extern void pgr_shim_forget_cancel(void);
-extern void pgr_shim_end_transaction_timeout(void);
-
 int
 pgr_shim_emit_message(const char *prefix, const char *content, Size size,
 					  ErrorData **edata)

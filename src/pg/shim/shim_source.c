@@ -14,15 +14,6 @@
 #include "utils/builtins.h"
 #include "utils/rel.h"
 
-extern int	pgr_shim_source_name(RepOriginId node, const char **out, ErrorData **edata);
-extern XLogRecPtr pgr_shim_source_progress(void);
-extern bool pgr_shim_is_logical_worker(void);
-extern int	pgr_shim_source_assume(const char *name, ErrorData **edata);
-extern int	pgr_shim_source_row_name(Relation catalog, HeapTuple row, const char **out,
-									 ErrorData **edata);
-extern int	pgr_shim_source_create(const char *name, ErrorData **edata);
-extern int	pgr_shim_source_drop(const char *name, ErrorData **edata);
-
 static const char *
 source_name(RepOriginId node)
 {

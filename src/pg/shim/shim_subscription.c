@@ -29,13 +29,6 @@
 
 #include "shim_subscription.h"
 
-extern void pgr_shim_wake_launcher(void);
-extern int	pgr_shim_give_up_subscriptions(Oid database, ErrorData **edata);
-extern int	pgr_shim_disable_subscription(const DropSubscriptionStmt *drop, bool *out,
-										  ErrorData **edata);
-extern int	pgr_shim_is_slot_active(const DropSubscriptionStmt *drop, bool *out,
-									ErrorData **edata);
-
 void
 pgr_shim_wake_launcher(void)
 {

@@ -4,11 +4,6 @@
 #include "fmgr.h"
 #include "utils/builtins.h"
 
-extern int	pgr_shim_text(const char *text, Datum *out, ErrorData **edata);
-extern int	pgr_shim_text_argument(FunctionCallInfo fcinfo, int number,
-								   const char **out, ErrorData **edata);
-extern int	pgr_shim_test_raise(ErrorData **edata);
-
 int
 pgr_shim_text(const char *text, Datum *out, ErrorData **edata)
 {

@@ -24,13 +24,13 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
-typedef struct PgrTriggers
+struct PgrTriggers
 {
 	EState	   *estate;
 	ResultRelInfo *info;
 	TupleTableSlot *old;
 	TupleTableSlot *new;
-} PgrTriggers;
+};
 
 /*
  * Constraint triggers are internal.  They don't fire, because the origin has

@@ -20,8 +20,6 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-#include "shim_unlogged.h"
-
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
 struct PgrHashScan

@@ -422,7 +422,7 @@ pgr_shim_btree_insert(Relation index, Relation heap, const PgrSortEntry *entries
 /*
  * A search by all columns of an index.  It begins where the last search ended.
  */
-typedef struct PgrFinger
+struct PgrFinger
 {
 	Relation	heap;
 	Relation	index;
@@ -431,7 +431,7 @@ typedef struct PgrFinger
 	BlockNumber leaf;			/* InvalidBlockNumber: from the root */
 	OffsetNumber place;			/* behind the last entry found */
 	int			misses;			/* searches since two ended on one leaf */
-} PgrFinger;
+};
 
 /* Returns NULL if this file can't search the index. */
 static PgrFinger *

@@ -1,18 +1,8 @@
 //! EXPLAIN without ANALYZE runs nothing, so nothing that it explains is refused.
 
-use crate::pg::guard::{self, Result};
 use crate::pg::sys;
 use std::cell::Cell;
-use std::ffi::{CStr, c_char, c_int};
-
-unsafe extern "C" {
-    fn pgr_shim_option(
-        options: *const sys::List,
-        name: *const c_char,
-        out: *mut bool,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
+use std::ffi::c_int;
 
 thread_local! {
     /// Whether a query is being prepared that will not run.
@@ -41,12 +31,4 @@ pub(super) fn reset() {
 /// Whether the query that is being prepared will not run.
 pub fn is_explained_only() -> bool {
     ONLY.get()
-}
-
-/// Whether a statement has an option that is switched on.
-pub(super) fn has_option(options: *const sys::List, name: &CStr) -> Result<bool> {
-    // SAFETY: the options of a statement, as the parser made them.
-    guard::call(false, |out, e| unsafe {
-        pgr_shim_option(options, name.as_ptr(), out, e)
-    })
 }

@@ -1,19 +1,11 @@
 //! REINDEX and CLUSTER in a transaction that does more.
 
+use super::nodes::node;
+use super::targets::{named_relation, table_of};
 use crate::capture::{scope, table_lock, transaction};
-use crate::pg::guard::{self, Result};
+use crate::pg::guard::Result;
 use crate::pg::sys;
 use crate::pg::transaction::next_command;
-use std::ffi::c_int;
-
-unsafe extern "C" {
-    fn pgr_shim_maintained_table(
-        statement: *mut sys::Node,
-        table: *mut u32,
-        mode: *mut c_int,
-        edata: *mut *mut sys::ErrorData,
-    ) -> c_int;
-}
 
 /// Called before REINDEX, CLUSTER or ANALYZE. CLUSTER marks the index that it uses, which all members
 /// must know.
@@ -39,12 +31,19 @@ pub(super) fn keep_lock(statement: *mut sys::Node, by_itself: bool) -> Result<()
     if by_itself && transaction::extent() == transaction::Extent::Nothing {
         return Ok(());
     }
-    let (mut table, mut mode) = (0, 0);
-    let (table_at, mode_at) = (&raw mut table, &raw mut mode);
-    // SAFETY: a statement, as the parser made it, and places for the answer.
-    guard::call0(|e| unsafe { pgr_shim_maintained_table(statement, table_at, mode_at, e) })?;
-    if table == 0 {
-        return Ok(());
+    // SAFETY: each cast is to what the tag says.
+    let (name, mode) = unsafe {
+        match (*statement).type_ {
+            sys::T_ClusterStmt => (
+                node::<sys::ClusterStmt>(statement).relation,
+                sys::AccessExclusiveLock,
+            ),
+            sys::T_ReindexStmt => (node::<sys::ReindexStmt>(statement).relation, sys::ShareLock),
+            _ => return Ok(()),
+        }
+    };
+    match named_relation(name)?.map_or(Ok(None), table_of)? {
+        Some(table) => table_lock::locked(table, mode as i32, true),
+        None => Ok(()),
     }
-    table_lock::locked(table, mode, true)
 }

@@ -4,7 +4,9 @@
 //! of its own takes part in the group, as if it ran in the replicated database. In a transaction with
 //! other changes, roles and settings belong to this server, and any other change of the database is refused.
 
-use super::{Local, altered_database, node, nodes, on_database};
+use super::group_commands::altered_database;
+use super::nodes::{node, nodes};
+use super::targets::names_other_database;
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, elog, query, roles, shmem, sys, transaction};
@@ -57,7 +59,7 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
         Subject::Dropped(roles) => return check_owned(roles, 'a', group),
     }
     membership::enter_group(group);
-    if matches!(on_database(statement)?, Local) || grants_on_others(statement, group)? {
+    if names_other_database(statement)? || grants_on_others(statement, group)? {
         membership::leave_group();
         return Ok(());
     }

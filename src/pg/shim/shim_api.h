@@ -1,0 +1,628 @@
+/*
+ * The types and functions of the shim that Rust uses.  bindgen reads this file,
+ * and the C compiler holds it against the definitions, which have the comments.
+ *
+ * A function with "edata" returns 0, or 1 with an error in *edata.
+ */
+#ifndef PGR_SHIM_API_H
+#define PGR_SHIM_API_H
+
+#include "access/genam.h"
+#include "access/htup.h"
+#include "access/itup.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "commands/trigger.h"
+#include "executor/execdesc.h"
+#include "fmgr.h"
+#include "lib/stringinfo.h"
+#include "nodes/execnodes.h"
+#include "nodes/parsenodes.h"
+#include "replication/walreceiver.h"
+#include "storage/ipc.h"
+#include "storage/lock.h"
+#include "utils/inval.h"
+#include "utils/rel.h"
+#include "utils/resowner.h"
+
+/* Rust only keeps pointers to these. */
+typedef struct PgrComputer PgrComputer;
+typedef struct PgrFinger PgrFinger;
+typedef struct PgrHashScan PgrHashScan;
+typedef struct PgrTriggers PgrTriggers;
+
+/* Properties of a column on which the layout of rows depends. */
+typedef struct PgrAttribute
+{
+	Oid			type;			/* InvalidOid for a dropped column */
+	int32		typmod;
+	int16		len;
+	char		align;			/* 'c', 's', 'i', 'd' */
+	bool		by_value;
+	bool		dropped;
+} PgrAttribute;
+
+/* The user and settings before a switch to a table's owner. */
+typedef struct PgrUser
+{
+	Oid			user;
+	int			context;
+	int			guc_level;
+} PgrUser;
+
+/* Values of an index entry that are no columns of the row. */
+typedef struct PgrComputed
+{
+	const Datum *values;		/* of the index's expressions, in order */
+	const bool *nulls;
+	bool		has_entry;		/* the row meets the predicate */
+} PgrComputed;
+
+/* An entry that is formed and not inserted yet. */
+typedef struct PgrSortEntry
+{
+	uint64		prefix;			/* see pgr_btree_prefix() */
+	IndexTuple	tuple;
+} PgrSortEntry;
+
+/* The values that a search allows in one column of an index. */
+typedef struct PgrSearched
+{
+	Datum	   *values;
+	int			n;
+	FmgrInfo   *hash;			/* NULL: they have the column's type */
+} PgrSearched;
+
+/*
+ * The integers that a search allows in a column.  All are allowed unless
+ * "bounded" is set.
+ */
+typedef struct PgrRange
+{
+	int64		low;
+	int64		high;
+	bool		bounded;
+} PgrRange;
+
+/* The tuple of a sequence. */
+typedef struct PgrSequence
+{
+	int64		last_value;
+	uint32		tag;
+	bool		is_called;
+	bool		logged_ahead;	/* WAL is ahead; not used for writing */
+} PgrSequence;
+
+/* The rule of a sequence, from pg_sequence. */
+typedef struct PgrSequenceRule
+{
+	int64		increment;
+	int64		min;
+	int64		max;
+	int64		cache;
+	bool		cycle;
+} PgrSequenceRule;
+
+/*
+ * A relation, and the modes (LOCKBIT_ON) in which it is locked.  See locks.rs.
+ */
+typedef struct PgrRelationLock
+{
+	Oid			database;		/* 0 for a shared relation */
+	Oid			relation;
+	LOCKMASK	modes;
+} PgrRelationLock;
+
+/* A value of a remote row; "bytes" is NULL for a null. */
+typedef struct PgrBytes
+{
+	const char *bytes;
+	Size		length;
+} PgrBytes;
+
+typedef struct PgrHashedRow
+{
+	uint64		hash;
+	TransactionId xmin;
+	bool		found;
+} PgrHashedRow;
+
+/* An index that all members build. */
+typedef struct PgrNewIndex
+{
+	Oid			index;
+	/* Another one after each build */
+	RelFileNumber file;
+	TransactionId xmin;
+	/* Whether this member has built it */
+	bool		is_built;
+} PgrNewIndex;
+
+/* Why this member has to build an index. */
+typedef enum PgrIndexState
+{
+	INDEX_FINISHED,
+	INDEX_ASIDE,
+	/* Other members build it as well.  It becomes valid on all together. */
+	INDEX_NEW,
+	/* Likewise, and it is built here. */
+	INDEX_BUILT,
+} PgrIndexState;
+
+/* An object: OID of its catalog, and its own. */
+typedef struct PgrObject
+{
+	Oid			class_id;
+	Oid			object_id;
+} PgrObject;
+
+/* A file of a relation.  Tablespace 0 is that of the database. */
+typedef struct PgrFile
+{
+	Oid			tablespace;
+	RelFileNumber number;
+	/* The horizons of the rows in it, if it has rows */
+	TransactionId frozen_xid;
+	MultiXactId min_multi;
+} PgrFile;
+
+/* More than any catalog of PostgreSQL has. */
+#define PGR_ROW_COLUMNS_MAX 40
+#define PGR_ROW_OWNERS_MAX 8
+
+typedef struct PgrRow
+{
+	Oid			catalog;
+	/* 0 if rows of this catalog have none */
+	Oid			oid;
+	/* 0 for a null, 1 for a value that is passed by reference */
+	uint32		values[PGR_ROW_COLUMNS_MAX];
+	/* The first column of type "name" */
+	uint8		name[NAMEDATALEN];
+	/* Catalog and OID of the objects to which the row belongs */
+	int			nowners;
+	Oid			owners[PGR_ROW_OWNERS_MAX][2];
+} PgrRow;
+
+/* shim.c */
+/* bindgen does not understand pg_noreturn */
+extern void pgr_shim_throw(const char *sqlstate, const char *message, const char *detail,
+						   const char *hint) __attribute__((noreturn));
+extern void pgr_shim_rethrow(ErrorData *edata) __attribute__((noreturn));
+extern int	pgr_shim_log(int level, const char *message, ErrorData **edata);
+extern int	pgr_shim_check_interrupts(ErrorData **edata);
+extern int	pgr_shim_call(void (*function) (void *), void *argument, ErrorData **edata);
+extern int	pgr_shim_stop_point(const char *name, ErrorData **edata);
+extern int	pgr_shim_is_attached(const char *name, bool *out, ErrorData **edata);
+
+/* shim_catalog.c */
+extern int	pgr_shim_catalog_row(Relation catalog, HeapTuple tuple, PgrRow *out, ErrorData **edata);
+extern int	pgr_shim_catalog_scan(Oid catalog, Oid index, const Oid *keys, int nkeys, List **out,
+								  ErrorData **edata);
+extern int	pgr_shim_relation_of_file(Oid tablespace, RelFileNumber file, Oid *out,
+									  ErrorData **edata);
+extern int	pgr_shim_local_is_leftover(Oid index, bool *out, ErrorData **edata);
+extern int	pgr_shim_local_drop_index(Oid index, ErrorData **edata);
+extern int	pgr_shim_local_drop_temporary(Oid schema, ErrorData **edata);
+extern int	pgr_shim_local_drop_temporary_schemas(Oid schema, ErrorData **edata);
+extern int	pgr_shim_local_slot_process(Oid schema, int *pid, ErrorData **edata);
+extern int	pgr_shim_local_session(Oid schema, int *pid, ErrorData **edata);
+extern int	pgr_shim_local_drop_statistics(Oid relation, AttrNumber column, ErrorData **edata);
+extern int	pgr_shim_local_drop_extended_statistics(Oid statistics, ErrorData **edata);
+extern int	pgr_shim_local_unpin(Oid relation, ErrorData **edata);
+
+/* shim_copy.c */
+extern int	pgr_shim_bytea(const char *bytes, Size length, Datum *out, ErrorData **edata);
+extern int	pgr_shim_whole_tuple(HeapTuple tuple, Relation rel, HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_export_snapshot(const char **out, ErrorData **edata);
+extern Snapshot pgr_shim_active_snapshot(void);
+extern int	pgr_shim_catalog_rows(Relation catalog, HeapTuple **out, int *n, ErrorData **edata);
+extern int	pgr_shim_new_oid(Relation catalog, Oid *out, ErrorData **edata);
+extern int	pgr_shim_close_database(ErrorData **edata);
+extern int	pgr_shim_open_database(ErrorData **edata);
+extern void pgr_shim_release_database(void);
+extern int	pgr_shim_reindex(Oid relid, ErrorData **edata);
+extern int	pgr_shim_remote_connect(const char *conninfo, WalReceiverConn **out, ErrorData **edata);
+extern void pgr_shim_remote_disconnect(WalReceiverConn *remote);
+extern int	pgr_shim_remote_query(WalReceiverConn *remote, const char *sql, int ncolumns,
+								  bool as_bytes, PgrBytes **out, int *n, ErrorData **edata);
+
+/* shim_healing.c */
+extern void pgr_shim_on_quit(void (*handler) (int));
+extern void pgr_shim_take_signals(void);
+extern bool pgr_shim_restarts_after_crash(void);
+extern bool pgr_shim_is_provider_set(void);
+extern void pgr_shim_terminate_sessions(Oid database);
+extern int	pgr_shim_backup_start(ErrorData **edata);
+extern int	pgr_shim_backup_stop(const char **label, ErrorData **edata);
+extern int	pgr_shim_backup_segment(uint64 nth, const char **name, ErrorData **edata);
+
+/* shim_heap.c */
+extern int	pgr_shim_context_new(bool under_cache, const char *name, MemoryContext *out,
+								 ErrorData **edata);
+extern void pgr_shim_attribute(Relation rel, int i, PgrAttribute *out);
+extern int	pgr_shim_relation_open(Oid relid, LOCKMODE mode, Relation *out, ErrorData **edata);
+extern int	pgr_shim_relation_open_unlocked(Oid relid, Relation *out, ErrorData **edata);
+extern int	pgr_shim_relation_close(Relation rel, LOCKMODE mode, ErrorData **edata);
+extern int	pgr_shim_identity_index(Relation rel, Oid *out, ErrorData **edata);
+extern int	pgr_shim_index_list(Relation rel, List **out, ErrorData **edata);
+extern int	pgr_shim_index_definition(Relation index, char **out, bool *has_predicate,
+									  ErrorData **edata);
+extern int	pgr_shim_index_hash(Relation index, int column, Oid type, FmgrInfo **out,
+								ErrorData **edata);
+extern int	pgr_shim_index_search(Relation index, int column, uint16 *strategy, Oid *proc,
+								  ErrorData **edata);
+extern int	pgr_shim_relation_name(Oid relid, char **out, ErrorData **edata);
+extern int	pgr_shim_relation_kind(Oid relid, char *persistence, char *kind, ErrorData **edata);
+extern int	pgr_shim_inheritors(Oid relid, List **out, ErrorData **edata);
+extern int	pgr_shim_on_relcache(RelcacheCallbackFunction callback, ErrorData **edata);
+extern int	pgr_shim_hash(FmgrInfo *proc, Oid collation, Datum value, uint64 seed, uint64 *out,
+						  ErrorData **edata);
+extern int	pgr_shim_detoast(struct varlena *value, struct varlena **out, ErrorData **edata);
+extern int	pgr_shim_flat(struct varlena *value, struct varlena **out, ErrorData **edata);
+extern int	pgr_shim_expand_tuple(HeapTuple tuple, Relation rel, HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_slot_tuple(TupleTableSlot *slot, HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_slot_new(Relation rel, TupleTableSlot **out, ErrorData **edata);
+extern int	pgr_shim_slot_new_buffered(Relation rel, TupleTableSlot **out, ErrorData **edata);
+extern int	pgr_shim_slot_drop(TupleTableSlot *slot, ErrorData **edata);
+extern int	pgr_shim_slot_store(TupleTableSlot *slot, HeapTuple tuple, ErrorData **edata);
+extern int	pgr_shim_slot_clear(TupleTableSlot *slot, ErrorData **edata);
+extern int	pgr_shim_heap_insert(Relation rel, HeapTuple tuple, CommandId cid, ErrorData **edata);
+extern int	pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n, CommandId cid,
+									   ErrorData **edata);
+extern int	pgr_shim_heap_delete(Relation rel, ItemPointer tid, CommandId cid, bool leaves,
+								 TM_Result *result, ErrorData **edata);
+extern int	pgr_shim_modify_tuple(HeapTuple tuple, Relation rel, Datum *values, bool *nulls,
+								  bool *replace, HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_truncate(const Oid *relids, int n, bool cascade, bool restart_seqs,
+							  ErrorData **edata);
+extern int	pgr_shim_fetch(Relation rel, ItemPointer tid, TupleTableSlot *slot, bool *found,
+						   ErrorData **edata);
+extern int	pgr_shim_scan_begin(Relation heap, Relation index, Snapshot snapshot, int nkeys,
+								IndexScanDesc *out, ErrorData **edata);
+extern int	pgr_shim_scan_key(ScanKeyData *key, int column, uint16 strategy, Oid proc,
+							  Oid collation, ErrorData **edata);
+extern int	pgr_shim_scan_find(IndexScanDesc scan, Snapshot snapshot, ScanKeyData *keys, int nkeys,
+							   TupleTableSlot *slot, bool *found, ErrorData **edata);
+extern int	pgr_shim_scan_next(IndexScanDesc scan, TupleTableSlot *slot, bool *found,
+							   ErrorData **edata);
+extern int	pgr_shim_table_scan_begin(Relation rel, Snapshot snapshot, BlockNumber first,
+									  TableScanDesc *out, ErrorData **edata);
+extern int	pgr_shim_table_scan_next(TableScanDesc scan, TupleTableSlot *slot, bool *found,
+									 ErrorData **edata);
+extern int	pgr_shim_table_scan_end(TableScanDesc scan, ErrorData **edata);
+extern int	pgr_shim_begin(Snapshot *snapshot, ErrorData **edata);
+extern int	pgr_shim_renew_snapshot(Snapshot *snapshot, ErrorData **edata);
+extern int	pgr_shim_commit(ErrorData **edata);
+extern int	pgr_shim_abort(ErrorData **edata);
+extern int	pgr_shim_command_id(CommandId *out, ErrorData **edata);
+extern int	pgr_shim_next_command(ErrorData **edata);
+extern int	pgr_shim_accept_invalidations(ErrorData **edata);
+extern int	pgr_shim_is_awaited(bool *out, ErrorData **edata);
+extern int	pgr_shim_report_statistics(ErrorData **edata);
+extern int	pgr_shim_owner_new(ResourceOwner *out, ErrorData **edata);
+extern int	pgr_shim_owner_free(ResourceOwner owner, ErrorData **edata);
+extern int	pgr_shim_lock_relation(Oid relid, LOCKMODE mode, ErrorData **edata);
+extern int	pgr_shim_scan_rest(IndexScanDesc scan, ErrorData **edata);
+extern int	pgr_shim_xid(uint64 *out, ErrorData **edata);
+extern int	pgr_shim_on_xact(XactCallback xact, SubXactCallback subxact, ErrorData **edata);
+extern int	pgr_shim_become_owner(Relation rel, PgrUser *saved, ErrorData **edata);
+extern int	pgr_shim_become_self(const PgrUser *saved, ErrorData **edata);
+extern int	pgr_shim_lock_conflicts(const LOCKTAG *tag, LOCKMODE mode, VirtualTransactionId **out,
+									int *n, bool *prepared, ErrorData **edata);
+extern int	pgr_shim_signal_victim(VirtualTransactionId vxid, int *pid, ErrorData **edata);
+extern int	pgr_shim_abort_block(bool *failed_block, ErrorData **edata);
+extern int	pgr_shim_abort_all(ErrorData **edata);
+extern void pgr_shim_lock_error_cleanup(void);
+extern bool pgr_shim_holds_transaction(void);
+extern LocalTransactionId pgr_shim_local_xid(void);
+extern bool pgr_shim_in_vacuum(void);
+extern int	pgr_shim_look_again_in(int milliseconds, ErrorData **edata);
+extern int	pgr_shim_autovacuum(int process);
+extern void pgr_shim_cancel(int process, LocalTransactionId transaction);
+extern bool pgr_shim_is_serialization_failure(void);
+extern void pgr_shim_terminate(int pid);
+extern int	pgr_shim_before_exit(pg_on_exit_callback callback, ErrorData **edata);
+extern int	pgr_shim_helper_start(Oid database, ErrorData **edata);
+extern void pgr_shim_report_activity(bool busy, const char *what);
+
+/* shim_index.c */
+extern int	pgr_shim_index_info(Relation index, IndexInfo **out, ErrorData **edata);
+extern int	pgr_shim_index_expressions(IndexInfo *info, PgrAttribute *out, int *n,
+									   ErrorData **edata);
+extern int	pgr_shim_index_reads(IndexInfo *info, bool *columns, int natts, ErrorData **edata);
+extern int	pgr_shim_computer_new(IndexInfo *const *infos, int n, PgrComputer **out,
+								  ErrorData **edata);
+extern int	pgr_shim_computer_free(PgrComputer *computer, ErrorData **edata);
+extern int	pgr_shim_computer_reset(PgrComputer *computer, ErrorData **edata);
+extern int	pgr_shim_compute(PgrComputer *computer, int which, TupleTableSlot *slot, bool goes,
+							 Datum *values, bool *nulls, bool *has_entry, ErrorData **edata);
+extern int	pgr_shim_form_entry(IndexInfo *info, TupleTableSlot *slot, const PgrComputed *computed,
+								Datum *values, bool *nulls, ErrorData **edata);
+extern int	pgr_shim_index_insert(Relation index, Relation heap, IndexInfo *info,
+								  TupleTableSlot *slot, const PgrComputed *computed,
+								  IndexUniqueCheck check, bool unchanged, ErrorData **edata);
+extern int	pgr_shim_index_insert_done(Relation index, IndexInfo *info, ErrorData **edata);
+
+/* shim_large_object.c */
+extern int	pgr_shim_large_object(Relation rel, HeapTuple tuple, const char **owner,
+								  const char **items, Size *bytes, bool *has_acl,
+								  ErrorData **edata);
+extern int	pgr_shim_large_object_set(Oid loid, const char *owner, const char *items, Size bytes,
+									  bool has_acl, ErrorData **edata);
+extern int	pgr_shim_large_object_gone(Oid loid, ErrorData **edata);
+
+/* shim_library.c */
+extern int	pgr_shim_library_of(Relation catalog, HeapTuple tuple, char **out, ErrorData **edata);
+extern int	pgr_shim_library_exists(const char *name, bool *out, ErrorData **edata);
+
+/* shim_locks.c */
+extern int	pgr_shim_relation_locks(PgrRelationLock **out, int *n, ErrorData **edata);
+extern int	pgr_shim_release_relation(Oid database, Oid relation, LOCKMODE mode, ErrorData **edata);
+extern int	pgr_shim_lock_if_free(Oid relation, LOCKMODE mode, bool *held, bool *got,
+								  ErrorData **edata);
+extern void pgr_shim_relation_tag(Oid database, Oid relation, LOCKTAG *out);
+extern int	pgr_shim_is_lock_free(Oid relation, LOCKMODE mode, bool *out, ErrorData **edata);
+extern int	pgr_shim_is_exclusive_awaited(bool *out, ErrorData **edata);
+extern int	pgr_shim_is_any_awaited(bool *out, ErrorData **edata);
+
+/* shim_maintenance.c */
+extern int	pgr_shim_swap_index_files(Oid newid, Oid oldid, ErrorData **edata);
+extern int	pgr_shim_mark_clustered(ClusterStmt *statement, bool *out, ErrorData **edata);
+extern int	pgr_shim_commit_and_go_on(ErrorData **edata);
+extern int	pgr_shim_report_reindexed(Oid index, ErrorData **edata);
+
+/* shim_names.c */
+extern int	pgr_shim_named_relation(const RangeVar *relation, Oid *out, ErrorData **edata);
+extern int	pgr_shim_listed_relation(const List *names, int length, Oid *out, ErrorData **edata);
+extern int	pgr_shim_named_object(Oid catalog, const char *name, Oid *out, ErrorData **edata);
+extern int	pgr_shim_qualified_object(Oid catalog, List *names, Oid *out, ErrorData **edata);
+extern int	pgr_shim_has_member(Oid parent, Oid catalog, const char *name, bool *out,
+								ErrorData **edata);
+extern int	pgr_shim_object_address(ObjectType kind, Node *name, PgrObject *out, ErrorData **edata);
+extern int	pgr_shim_object_schema(PgrObject object, Oid *out, ErrorData **edata);
+extern int	pgr_shim_creation_schema(const List *names, Oid *out, ErrorData **edata);
+extern int	pgr_shim_relation_creation_schema(const RangeVar *relation, Oid *out,
+											  ErrorData **edata);
+extern int	pgr_shim_index_table(Oid index, Oid *out, ErrorData **edata);
+extern int	pgr_shim_owns_relation(Oid relation, bool *out, ErrorData **edata);
+extern int	pgr_shim_server_object_name(PgrObject object, char **out, ErrorData **edata);
+extern int	pgr_shim_alter_table_lock(List *commands, LOCKMODE *out, ErrorData **edata);
+extern int	pgr_shim_command_name(Node *statement, const char **out, ErrorData **edata);
+extern int	pgr_shim_boolean_option(DefElem *option, bool *out, ErrorData **edata);
+
+/* shim_new_index.c */
+extern int	pgr_shim_next_new(Oid after, PgrNewIndex *out, ErrorData **edata);
+extern int	pgr_shim_build_again(ErrorData **edata);
+extern int	pgr_shim_finish_new(Oid indexid, ErrorData **edata);
+extern int	pgr_shim_make_valid(Oid indexid, bool settles, bool *out, ErrorData **edata);
+extern int	pgr_shim_report_members(int total, int done, ErrorData **edata);
+
+/* shim_prepared.c */
+extern uint64 pgr_shim_next_xid(void);
+extern int	pgr_shim_roll_back_prepared(uint64 before, ErrorData **edata);
+
+/* shim_rebuild.c */
+extern int	pgr_shim_set_aside(Oid indexid, bool *done, char **name, ErrorData **edata);
+extern int	pgr_shim_next_unfinished(Oid after, Oid *found, uint32 *state, ErrorData **edata);
+extern int	pgr_shim_is_table_busy(Oid indexid, bool *out, ErrorData **edata);
+extern int	pgr_shim_table_pages(Relation table, BlockNumber *out, ErrorData **edata);
+extern int	pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata);
+extern int	pgr_shim_drop_leftovers(Oid indexid, ErrorData **edata);
+extern int	pgr_shim_rebuild(Oid indexid, ErrorData **edata);
+extern int	pgr_shim_rebuilder_start(ErrorData **edata);
+extern int	pgr_shim_rebuilder_connect(Oid database, ErrorData **edata);
+
+/* shim_roles.c */
+extern int	pgr_shim_may_name_roles(Oid type, bool *out, ErrorData **edata);
+extern int	pgr_shim_value_roles(Oid type, Datum value, List **roles, ErrorData **edata);
+extern int	pgr_shim_specified_role(const RoleSpec *role, Oid *out, ErrorData **edata);
+extern int	pgr_shim_is_role_written(Oid role, bool *out, ErrorData **edata);
+extern int	pgr_shim_is_database_written(Oid database, bool *out, ErrorData **edata);
+
+/* shim_schema.c */
+extern int	pgr_shim_catalog_duplicates(Relation catalog, HeapTuple identity, HeapTuple values,
+										const bool *changed, List **out, ErrorData **edata);
+extern int	pgr_shim_catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file,
+									ErrorData **edata);
+extern int	pgr_shim_catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
+									const bool *changed, PgrFile file, bool *found,
+									ErrorData **edata);
+extern int	pgr_shim_catalog_delete(Relation catalog, HeapTuple identity, bool *found,
+									ErrorData **edata);
+extern int	pgr_shim_drop_role_dependencies(PgrObject object, int32 column, ErrorData **edata);
+extern int	pgr_shim_drop_acl_dependency(PgrObject object, int32 column, Oid role,
+										 ErrorData **edata);
+extern int	pgr_shim_file_create(Oid tablespace, char persistence, PgrFile *out, ErrorData **edata);
+extern int	pgr_shim_file_drop(Relation rel, ErrorData **edata);
+extern int	pgr_shim_file_unlink(PgrFile file, ErrorData **edata);
+extern int	pgr_shim_file_copy(Relation rel, PgrFile file, ErrorData **edata);
+extern int	pgr_shim_file_keep(PgrFile file, ErrorData **edata);
+extern int	pgr_shim_index_build(Relation table, Relation index, IndexInfo *info, bool again,
+								 ErrorData **edata);
+extern int	pgr_shim_sequence_fill(Relation rel, int64 last_value, bool is_called,
+								   ErrorData **edata);
+extern int	pgr_shim_forget_relation(Oid relid, ErrorData **edata);
+extern int	pgr_shim_clear_missing(Relation table, ErrorData **edata);
+extern int	pgr_shim_relcache_invalidate(Oid relid, ErrorData **edata);
+extern int	pgr_shim_lock_object(PgrObject object, int mode, ErrorData **edata);
+
+/* shim_search.c */
+extern int	pgr_shim_index_integer(Relation index, int column);
+extern int	pgr_shim_index_search_values(Relation index, ScanKey keys, int nkeys, PgrSearched *out,
+										 int *count, PgrRange *range, bool *nothing,
+										 ErrorData **edata);
+extern int	pgr_shim_is_newer(Relation rel, const ItemPointerData *tid, bool *out,
+							  ErrorData **edata);
+
+/* shim_sequence.c */
+extern void pgr_shim_ranges_lock(void);
+extern void pgr_shim_ranges_unlock(void);
+extern int	pgr_shim_sequence_read(Relation rel, PgrSequence *out, ErrorData **edata);
+extern int	pgr_shim_sequence_write(Relation rel, const PgrSequence *expected,
+									const PgrSequence *new, bool *done, ErrorData **edata);
+extern int	pgr_shim_sequence_rule(Oid oid, PgrSequenceRule *out, ErrorData **edata);
+extern bool pgr_shim_sequence_is_new(Relation rel);
+extern int	pgr_shim_permanent_sequences(List **out, ErrorData **edata);
+
+/* shim_server.c */
+extern int	pgr_shim_shmem_init(const char *name, Size size, void **out, bool *found,
+								ErrorData **edata);
+extern int	pgr_shim_process_slots(void);
+extern void pgr_shim_state_lock(void);
+extern void pgr_shim_state_unlock(void);
+extern int	pgr_shim_wal_flush(XLogRecPtr upto, ErrorData **edata);
+extern int	pgr_shim_collation_version(char provider, const char *locale, const char **out,
+									   ErrorData **edata);
+extern XLogRecPtr pgr_shim_wal_flushed(void);
+extern bool pgr_shim_in_recovery(void);
+extern int	pgr_shim_register_coordinator(int restart_seconds, ErrorData **edata);
+extern int	pgr_shim_start_helper(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_view_maker(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_survey(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_copier(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_fix_setting(const char *name, const char *value, ErrorData **edata);
+extern bool pgr_shim_helper_ended(uint32 number);
+extern void pgr_shim_stop_helpers(void);
+extern int	pgr_shim_coordinator_begin(ErrorData **edata);
+extern bool pgr_shim_shutdown_requested(void);
+extern bool pgr_shim_take_reload(void);
+extern int	pgr_shim_reload(ErrorData **edata);
+extern void pgr_shim_sleep(long timeout_ms, uint32 wait_event);
+extern void pgr_shim_pause(long us, uint32 wait_event);
+extern int	pgr_shim_serve_barriers(ErrorData **edata);
+extern void pgr_shim_set_latch(uint32 slot);
+extern bool pgr_shim_postmaster_lives(void);
+pg_noreturn extern void pgr_shim_exit(int code);
+extern bool pgr_shim_is_client(void);
+extern void pgr_shim_guc_refuse(const char *detail, const char *hint);
+extern bool pgr_shim_has_xid(void);
+extern int	pgr_shim_on_exit(void (*callback) (int, Datum), ErrorData **edata);
+extern bool pgr_shim_is_superuser(void);
+extern bool pgr_shim_wal_is_minimal(void);
+extern bool pgr_shim_in_block(void);
+extern bool pgr_shim_commits_alone(bool is_top_level);
+extern bool pgr_shim_strong_random(uint64 *out);
+extern bool pgr_shim_process_lives(int pid);
+extern int	pgr_shim_not_in_block(bool is_top_level, const char *statement, ErrorData **edata);
+extern int	pgr_shim_database_oid(const char *name, Oid *out, ErrorData **edata);
+extern int	pgr_shim_database_name(Oid oid, const char **out, ErrorData **edata);
+extern int	pgr_shim_system_sql(const char *sql, ErrorData **edata);
+extern int	pgr_shim_system_sql_apart(const char *sql, ErrorData **edata);
+extern int	pgr_shim_find_system_view(const char *name, bool *exists, bool *readable,
+									  ErrorData **edata);
+extern int	pgr_shim_sql_first(const char *sql, const char **out, ErrorData **edata);
+extern int	pgr_shim_next_transaction(ErrorData **edata);
+extern int	pgr_shim_wait_for_transactions(ErrorData **edata);
+extern int	pgr_shim_flush_all_wal(ErrorData **edata);
+extern int	pgr_shim_notify(const char *channel, const char *payload, ErrorData **edata);
+extern int	pgr_shim_queue_notifies(bool ordered, int *queued, ErrorData **edata);
+extern int	pgr_shim_rows_begin(FunctionCallInfo fcinfo, void **out, ErrorData **edata);
+extern int	pgr_shim_rows_add(FunctionCallInfo fcinfo, void *state, const char *const *values,
+							  ErrorData **edata);
+extern int	pgr_shim_append(StringInfo to, const char *bytes, int length, ErrorData **edata);
+extern int	pgr_shim_set_default_read_only(bool on, ErrorData **edata);
+
+/* shim_session.c */
+extern int	pgr_shim_emit_message(const char *prefix, const char *content, Size size,
+								  ErrorData **edata);
+extern int	pgr_shim_keeps_session_state(bool *out, ErrorData **edata);
+extern int	pgr_shim_pass_xids(int count, ErrorData **edata);
+extern bool pgr_shim_in_crash_recovery(void);
+extern void pgr_shim_forget_cancel(void);
+extern void pgr_shim_end_transaction_timeout(void);
+extern int	pgr_shim_begin_stand_in(ErrorData **edata);
+extern bool pgr_shim_changed_environment(void);
+
+/* shim_settings.c */
+extern bool pgr_shim_is_computed(Relation index);
+extern int	pgr_shim_settings(List **out, ErrorData **edata);
+extern int	pgr_shim_begin_settings(Relation table, const char *const *assignments, int n,
+									int *level, ErrorData **edata);
+extern int	pgr_shim_end_settings(int level, ErrorData **edata);
+extern bool pgr_shim_allows_alter_system(void);
+extern bool pgr_shim_is_above_files(const char *name);
+extern void pgr_shim_alter_system_begin(void);
+extern void pgr_shim_alter_system_end(bool reload);
+
+/* shim_source.c */
+extern int	pgr_shim_source_name(RepOriginId node, const char **out, ErrorData **edata);
+extern XLogRecPtr pgr_shim_source_progress(void);
+extern bool pgr_shim_is_logical_worker(void);
+extern int	pgr_shim_source_assume(const char *name, ErrorData **edata);
+extern int	pgr_shim_source_row_name(Relation catalog, HeapTuple row, const char **out,
+									 ErrorData **edata);
+extern int	pgr_shim_source_create(const char *name, ErrorData **edata);
+extern int	pgr_shim_source_drop(const char *name, ErrorData **edata);
+
+/* shim_subscription.c */
+extern void pgr_shim_wake_launcher(void);
+extern int	pgr_shim_give_up_subscriptions(Oid database, ErrorData **edata);
+extern int	pgr_shim_disable_subscription(const DropSubscriptionStmt *drop, bool *out,
+										  ErrorData **edata);
+extern int	pgr_shim_is_slot_active(const DropSubscriptionStmt *drop, bool *out, ErrorData **edata);
+
+/* shim_text.c */
+extern int	pgr_shim_text(const char *text, Datum *out, ErrorData **edata);
+extern int	pgr_shim_text_argument(FunctionCallInfo fcinfo, int number, const char **out,
+								   ErrorData **edata);
+extern int	pgr_shim_test_raise(ErrorData **edata);
+
+/* shim_trigger.c */
+extern bool pgr_shim_has_triggers(Relation rel, bool truncate);
+extern int	pgr_shim_triggers_open(Relation rel, PgrTriggers **out, ErrorData **edata);
+extern int	pgr_shim_triggers_close(PgrTriggers *triggers, ErrorData **edata);
+extern int	pgr_shim_triggers_count(const PgrTriggers *triggers);
+extern Oid pgr_shim_trigger_oid(const PgrTriggers *triggers, int n);
+extern const char *pgr_shim_trigger_name(const PgrTriggers *triggers, int n);
+extern bool pgr_shim_trigger_is_for(const PgrTriggers *triggers, int n, TriggerEvent event,
+									bool replay);
+extern int	pgr_shim_trigger_fire(PgrTriggers *triggers, int n, TriggerEvent event, HeapTuple old,
+								  HeapTuple new, const bool *changed, int limit,
+								  ErrorData **failure, ErrorData **edata);
+extern int	pgr_shim_copy_tuple(HeapTuple tuple, HeapTuple *out, ErrorData **edata);
+extern bool pgr_shim_is_redone(const TriggerData *data, bool outer);
+
+/* shim_unlogged.c */
+extern int	pgr_shim_unlogged_scan_begin(Relation table, TupleDesc desc, PgrHashScan **out,
+										 ErrorData **edata);
+extern int	pgr_shim_unlogged_scan_next(PgrHashScan *scan, PgrHashedRow *out, ErrorData **edata);
+extern int	pgr_shim_unlogged_scan_end(PgrHashScan *scan, ErrorData **edata);
+extern int	pgr_shim_unlogged_note(Oid table, char **out, ErrorData **edata);
+extern int	pgr_shim_unlogged_set_note(Oid table, const char *note, ErrorData **edata);
+
+/* shim_values.c */
+extern void pgr_shim_referenced_catalogs(Relation catalog, Oid *out);
+extern int	pgr_shim_form_row(Relation catalog, const Datum *values, const bool *nulls,
+							  HeapTuple *out, ErrorData **edata);
+extern int	pgr_shim_array_data(Datum value, PgrBytes *out, ErrorData **edata);
+extern int	pgr_shim_array_with(Datum value, PgrBytes elements, Size element_size, Datum *out,
+								ErrorData **edata);
+
+/* shim_btree.c */
+extern int	pgr_shim_btree_form(Relation index, IndexInfo *info, TupleTableSlot **slots,
+								const PgrComputed *computed, int rows, bool sorts,
+								PgrSortEntry *entries, Size *bytes, int *n, ErrorData **edata);
+extern int	pgr_shim_btree_has_prefix(Relation index, bool *out, ErrorData **edata);
+extern int	pgr_shim_btree_insert(Relation index, Relation heap, const PgrSortEntry *entries, int n,
+								  IndexUniqueCheck check, bool unchanged, ErrorData **edata);
+extern int	pgr_shim_finger_new(Relation heap, Relation index, PgrFinger **out, ErrorData **edata);
+extern int	pgr_shim_finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values,
+								 TupleTableSlot *slot, int *out, ErrorData **edata);
+extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
+
+/* shim_proxy.c */
+extern int	pgr_shim_proxy_is_plain(bool *out, ErrorData **edata);
+extern XLogRecPtr pgr_shim_proxy_record(uint32 slot, uint64 full_xid);
+extern void pgr_shim_proxy_publish(const ProcNumber *slots, int n, XLogRecPtr end);
+extern void pgr_shim_proxy_committed(XLogRecPtr end);
+
+/* shim_update.c */
+extern int	pgr_shim_heap_update_many(Relation rel, ItemPointer old, HeapTuple *new, int n,
+									  CommandId cid, const bool *changed, int natts,
+									  TU_UpdateIndexes *indexes, int *done, TM_Result *result,
+									  ErrorData **edata);
+
+#endif
