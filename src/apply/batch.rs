@@ -7,10 +7,12 @@
 //! one replication origin. If anything goes wrong, each changeset is applied by itself.
 
 use super::changeset::{self, EntryApplier};
-use super::helper::{self, Helper, cause};
+use super::helper::{Helper, cause};
 use super::mailbox::{self, Request};
+use super::{current, visible};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::{Changeset, DecodeError};
+use crate::changeset::decode::Changeset;
+use crate::changeset::error::DecodeError;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
@@ -57,10 +59,10 @@ impl Helper {
     /// Returns whether all changesets are committed. If not, none is.
     fn apply_together(&mut self, run: &[(&Request, Changeset)]) -> Result<bool> {
         let ((first, _), (last, _)) = (&run[0], &run[run.len() - 1]);
-        changeset::set_first(Some(first.gid));
+        current::set_first(Some(first.gid));
         let done = self.try_together(run);
-        changeset::set_current(None);
-        changeset::set_first(None);
+        current::set(None);
+        current::set_first(None);
         let Err(error) = done else {
             self.committed(run.iter().map(|(request, _)| *request))?;
             return Ok(true);
@@ -79,22 +81,22 @@ impl Helper {
         let opened = run.iter().map(|(_, changeset)| changeset::open(changeset));
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
         // A snapshot that is held during this wait would keep those before from pruning.
-        helper::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
+        visible::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
-        let mut shown = helper::shown();
+        let mut shown = visible::shown();
         let mut applier = self.begin(first)?;
         transaction::xid()?;
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();
         for ((request, changeset), opened) in run.iter().zip(&opened) {
-            changeset::set_current(Some(cause(request)));
+            current::set(Some(cause(request)));
             // `depends_on` is only the highest dependency. If that one is in this batch, others may
             // lie before the batch. So wait for everything before it.
             let depends_on = request.depends_on.min(Gid(first.gid.0 - 1));
             if depends_on > shown {
                 applier.pause()?;
-                helper::wait_for(depends_on, || Ok(()))?;
-                shown = helper::shown();
+                visible::wait_for(depends_on, || Ok(()))?;
+                shown = visible::shown();
                 applier.resume()?;
             }
             // The commit record gets the origin position of the last changeset.

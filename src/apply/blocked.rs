@@ -1,6 +1,6 @@
 //! What a helper does while it waits for a lock.
 
-use super::{changeset, mailbox, streaming};
+use super::{current, mailbox};
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::{self, Autovacuum, Cause, Local};
@@ -46,8 +46,8 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     ) {
         return Ok(());
     }
-    streaming::check_may_wait()?;
-    let Some(cause) = changeset::current() else {
+    current::check_may_wait()?;
+    let Some(cause) = current::get() else {
         return Ok(());
     };
     let in_trigger = membership::enabled();
@@ -60,7 +60,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     let blockers = victim::blockers(tag, mode)?;
     // Who has a place in the order meets no prepared transaction, except in a trigger. One may last for any time.
     if blockers.prepared && cause.gid == Gid::UNPLACED {
-        return Err(streaming::gives_way());
+        return Err(current::gives_way());
     }
     if in_trigger && blockers.prepared {
         return Err(unavailable(
@@ -94,7 +94,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         if cause.gid == Gid::UNPLACED {
             // Two that have no place would wait for each other.
             if slot.role.load(Ordering::Relaxed) == role::HELPER {
-                return Err(streaming::gives_way());
+                return Err(current::gives_way());
             }
             if now - blocker.since < victim::deadlock_timeout() {
                 continue;

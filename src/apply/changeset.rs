@@ -1,66 +1,28 @@
-//! Applies the entries of a changeset, and knows which one this helper is applying.
+//! Applies the entries of a changeset.
 
 pub(super) mod index_oids;
 
+use super::applier::Applier;
 use super::checks;
-use super::keyless::Run;
+use super::current::set_relation;
 use super::mailbox::Request;
-use super::rows::{Applier, Change, NewRow};
+use super::new_version::Update;
+use super::row_change::{Change, Run};
+use super::rows::NewRow;
 use super::sequences;
 use super::tables::BATCH_ROWS;
-use super::updates::Update;
 use crate::capture::message::{CHECKS, INDEX_OIDS, ROLES};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::{Changeset, DecodeError};
+use crate::changeset::decode::Changeset;
 use crate::changeset::entry::{Entries, Entry, SequenceChange};
+use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::{FLAG_SCHEMA, Header};
 use crate::ids::{Gid, Oid};
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, PerRow, internal};
-use crate::pg::victim::Cause;
 use crate::pg::{large_object, notify, transaction};
 use crate::worker::roles;
-use std::cell::Cell;
-
-thread_local! {
-    static CURRENT: Cell<Option<Cause>> = const { Cell::new(None) };
-    /// The first GID of a batch that is committed together; `None` outside of a batch.
-    static FIRST: Cell<Option<Gid>> = const { Cell::new(None) };
-}
-
-/// The transaction that this helper is applying.
-pub fn current() -> Option<Cause> {
-    CURRENT.get()
-}
-
-/// Sets the transaction that this helper is applying; `None` when it is done.
-pub fn set_current(cause: Option<Cause>) {
-    CURRENT.set(cause);
-}
-
-/// The first and the last GID that the next commit of this helper covers.
-pub fn positions() -> Option<(Gid, Gid)> {
-    let last = CURRENT.get()?.gid;
-    Some((FIRST.get().unwrap_or(last), last))
-}
-
-/// Begins a batch that is committed together, with its first GID. `None` ends the batch.
-pub fn set_first(first: Option<Gid>) {
-    FIRST.set(first);
-}
-
-/// Whether the current changeset is part of a batch that is committed together.
-pub(super) fn are_several() -> bool {
-    FIRST.get().is_some()
-}
-
-/// Notes which relation is being changed. Sessions that must give way are told of it.
-pub(super) fn set_relation(relation: u32) {
-    if let Some(cause) = CURRENT.get() {
-        CURRENT.set(Some(Cause { relation, ..cause }));
-    }
-}
 
 /// Applies all entries of a changeset in the transaction that has just begun. `gid` is the
 /// changeset's GID; `fetch` returns its nth fragment.

@@ -1,12 +1,13 @@
 //! The process of a helper. It takes a changeset, applies it in a transaction, and commits at its
 //! turn.
 
+use super::applier::Applier;
 use super::changeset::index_oids;
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
-use super::rows::Applier;
 use super::set_aside::Failed;
 use super::tables::Tables;
-use super::{changeset, rebuild, set_aside};
+use super::visible::{self, is_committed, shown, wait_for};
+use super::{changeset, current, rebuild, set_aside};
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
 use crate::datadir::group_file;
 use crate::ids::Gid;
@@ -23,18 +24,12 @@ use crate::process::lost_xids;
 use crate::process::phase::Phase;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
 use crate::worker::{commit, victim};
-use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long an index may fail for lack of memory or disk space before it is set aside.
 const LACK_PATIENCE: Duration = Duration::from_secs(60);
-
-thread_local! {
-    /// Number of this helper.
-    static NUMBER: Cell<u32> = const { Cell::new(0) };
-}
 
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
@@ -46,7 +41,7 @@ pub fn main(number: u32) -> Result<()> {
     backend::start_helper(database)?;
     channel::attach(true);
     lost_xids::pass()?;
-    NUMBER.set(number);
+    visible::attach(number);
     if number == 0 {
         transaction::begin()?;
         let name = backend::database_name(database)?;
@@ -135,10 +130,10 @@ impl Helper {
         let cause = cause(&request);
         let done = loop {
             let kept = !self.tables.is_empty();
-            changeset::set_current(Some(cause));
+            current::set(Some(cause));
             set_aside::take_failed();
             let done = self.attempt(&request);
-            changeset::set_current(None);
+            current::set(None);
             let Err(error) = done else { break Ok(()) };
             // A transaction with a lower GID needed a lock that this one held. Begin again after
             // it.
@@ -208,12 +203,12 @@ impl Helper {
             }
         };
         // Backends that use the index must give way, as they do for a changeset.
-        changeset::set_current(Some(cause(request)));
+        current::set(Some(cause(request)));
         let done = self
             .begin(request)
             .map(drop)
             .and_then(|()| rebuild::set_aside(index, request.gid, message));
-        changeset::set_current(None);
+        current::set(None);
         if let Err(error) = &done {
             elog::log(
                 sys::WARNING,
@@ -297,40 +292,9 @@ pub(super) fn cause(request: &Request) -> Cause {
     }
 }
 
-/// The highest visible GID. All lower ones are visible too.
-pub(super) fn shown() -> Gid {
-    control().visible.passed()
-}
-
-/// Waits until `gid` is visible. If a transaction is under way, the wait can end with an error,
-/// because a transaction with a lower GID needs a lock of this one. `look` is called from time to
-/// time, and can end the wait with an error too.
-pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
-    let (control, number) = (control(), NUMBER.get());
-    if shown() >= gid {
-        return Ok(());
-    }
-    let (me, dependents) = (shmem::my_slot().0, &control.dependents);
-    let mut result = Ok(());
-    while result.is_ok() && !dependents.wait(number, me, gid, &control.visible) {
-        let event = sys::WAIT_EVENT_REPLICATION_DEPENDENCY;
-        result = look().and_then(|()| {
-            latch::sleep_interruptible(Some(commit_order::GROUP_RECHECK_INTERVAL), event)
-        });
-    }
-    dependents.done(number);
-    result
-}
-
-/// Whether the job is committed already. This happens if a worker was to be replaced, and reached
-/// its turn first.
-pub(super) fn is_committed(request: &Request) -> bool {
-    shown() >= request.gid
-}
-
 /// The last step of a helper before its commit record: waits for the commit turn.
 pub fn pre_commit() -> Result<bool> {
-    let Some((first, last)) = changeset::positions() else {
+    let Some((first, last)) = current::positions() else {
         return Ok(true);
     };
     latch::fail_point(c"replication-apply")?;

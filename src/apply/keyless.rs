@@ -5,9 +5,11 @@
 //! scan of the table. If an index can be used, it needs one index scan for each distinct search
 //! value. A run ends before a change of a row that the run itself may produce.
 
-use super::rows::{Applier, Change, TRIES_MAX, missing, moved};
+use super::applier::Applier;
+use super::new_version::Update;
+use super::row_change::{Change, Run};
+use super::rows::{TRIES_MAX, missing, moved};
 use super::tables::Table;
-use super::updates::Update;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Outcome, internal};
 use crate::pg::relation::Tuple;
@@ -18,21 +20,11 @@ use crate::row::image::{self, Values};
 use crate::row::layout::{self, Attr, Span};
 use crate::row::tuple::TupleBytes;
 use crate::writeset::hash::Digest;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// Longer values are first compared only by their length. Most of them are compressed or stored out
 /// of line, and a scan should not read them.
 const WHOLE_MAX: usize = 2000;
-
-/// Consecutive changes of rows in one table.
-#[derive(Default)]
-pub struct Run<'c> {
-    relation: u32,
-    /// Each old row, and its change.
-    changes: Vec<(TupleBytes<'c>, Change<'c>)>,
-    /// Digests of the rows that these changes produce.
-    results: HashSet<u64>,
-}
 
 /// Indexes of the changes that are still to be done, by the digest of the old row.
 type Left = HashMap<u64, VecDeque<usize>>;

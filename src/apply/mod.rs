@@ -1,15 +1,19 @@
 //! Applies changesets of other members to this server's tables. See `README.md` in this folder.
 
+pub mod applier;
 mod batch;
 pub mod blocked;
 pub mod changeset;
 mod checks;
+mod current;
 pub mod helper;
 mod index_entries;
 pub mod keyless;
 mod libraries;
 mod mailbox;
+pub mod new_version;
 pub mod rebuild;
+pub mod row_change;
 pub mod rows;
 mod schema;
 mod sequences;
@@ -21,3 +25,4 @@ pub mod tables;
 pub mod triggers;
 mod truncate;
 pub mod updates;
+mod visible;

@@ -7,8 +7,8 @@
 //! The index of a CREATE INDEX CONCURRENTLY is built by all members at the same time. Each tells the
 //! others when it has the index, or why not. Then the session that creates it makes it valid on all.
 
-use super::changeset;
-use super::helper::shown;
+use super::current;
+use super::visible::shown;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::ids::{Gid, Oid};
@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 pub(super) fn set_aside(index: u32, gid: Gid, why: &str) -> Result<bool> {
     let name = rebuild::set_aside(index)?;
     // This commit has no place in the group's order.
-    changeset::set_current(None);
+    current::set(None);
     transaction::commit()?;
     let Some(name) = name else { return Ok(false) };
     elog::log(

@@ -1,25 +1,19 @@
 //! Applies changes of rows to the heap and the indexes.
 
+use super::applier::Applier;
 use super::index_entries::insert_index_entries;
-use super::keyless::Run;
-use super::schema::SchemaChange;
-use super::tables::{BATCH_BYTES, BATCH_ROWS, Table, Tables};
-use super::updates::{Columns, Update};
+use super::row_change::{Change, Run};
+use super::tables::{BATCH_BYTES, BATCH_ROWS, Table};
 use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
-use crate::changeset::entry::{IndexEntries, SequenceChange};
-use crate::ids::Oid;
+use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::{self, Context, Indexes, Outcome, PerRow, Snapshot, internal};
+use crate::pg::heap::{self, Indexes, Outcome, PerRow, internal};
 use crate::pg::relation::Tuple;
-use crate::pg::sys;
 use crate::pg::transaction;
 use crate::pg::trigger::{self, Event, When};
-use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
-use crate::row::layout::Span;
+use crate::pg::tuple::{self, check, has_varwidth};
 use crate::row::tuple::TupleBytes;
-use smallvec::SmallVec;
-use std::collections::HashSet;
 
 /// How often a row that has moved is looked up again. Each time, another transaction must have
 /// changed it that certification should have put after this one. So more tries are an error.
@@ -28,67 +22,7 @@ pub(super) const TRIES_MAX: u32 = 8;
 /// A new row, and its computed index entries if they came with it.
 pub type NewRow<'c> = (TupleBytes<'c>, Option<IndexEntries<'c>>);
 
-/// A change of an existing row.
-#[derive(Clone, Copy)]
-pub enum Change<'c> {
-    /// The marked columns get the values of `new`.
-    Update(Update<'c>),
-    /// The row is deleted.
-    Delete {
-        /// Its new version is inserted into another partition.
-        leaves: bool,
-    },
-}
-
-/// Applies entries of a changeset within one transaction.
-pub struct Applier<'t> {
-    pub(super) tables: &'t mut Tables,
-    pub(super) snapshot: Snapshot,
-    /// Working memory, reset for each entry.
-    pub(super) memory: &'t Context,
-    /// Something was written that the snapshot doesn't show yet.
-    pub(super) written: bool,
-    /// Changes of sequences that wait for the transaction's turn.
-    pub(super) sequences: Vec<(Oid, SequenceChange)>,
-    /// The schema change that this transaction makes.
-    pub(super) schema: SchemaChange,
-    /// All transactions with lower GIDs are visible.
-    pub(super) in_order: bool,
-    /// OIDs of triggers that have failed.
-    pub(super) failed: HashSet<u32>,
-    /// OIDs of triggers that took too long. They are not fired again.
-    pub(super) overdue: HashSet<u32>,
-    pub(super) spans: Vec<Span>,
-    pub(super) columns: Columns,
-    pub(super) buffers: Vec<TupleBuffer>,
-    values: SmallVec<[Option<sys::Datum>; 4]>,
-}
-
-impl<'t> Applier<'t> {
-    /// To be called in a transaction that has just begun.
-    pub fn new(
-        tables: &'t mut Tables,
-        memory: &'t Context,
-        snapshot: Snapshot,
-    ) -> Result<Applier<'t>> {
-        tables.begin()?;
-        Ok(Applier {
-            tables,
-            snapshot,
-            memory,
-            written: false,
-            sequences: Vec::new(),
-            schema: SchemaChange::default(),
-            in_order: false,
-            failed: HashSet::new(),
-            overdue: HashSet::new(),
-            spans: Vec::new(),
-            columns: Columns::default(),
-            buffers: Vec::new(),
-            values: SmallVec::new(),
-        })
-    }
-
+impl Applier<'_> {
     /// Begins entries for this relation. Its rows must be laid out as at the origin.
     pub fn relation(&mut self, oid: u32, fingerprint: u64, natts: u16) -> Result<()> {
         if is_catalog(oid) {
@@ -214,13 +148,6 @@ impl<'t> Applier<'t> {
         memory.within(|| heap::as_owner(handle, change))
     }
 
-    /// Makes sure that there are `rows` buffers. Tuples and slots will point into them, so they may
-    /// not move until these rows are done.
-    pub(super) fn need_buffers(&mut self, rows: usize) {
-        let buffers = rows.max(self.buffers.len());
-        self.buffers.resize_with(buffers, TupleBuffer::new);
-    }
-
     /// Changes the row in the table's `found` slot. CurrentMemoryContext must be the working
     /// memory.
     pub(super) fn change_found(
@@ -288,44 +215,6 @@ impl<'t> Applier<'t> {
         self.columns = columns;
         heap::slot_clear(found)?;
         Ok(outcome)
-    }
-
-    /// To be called after an operation that ran commands of its own. The snapshot must then show
-    /// everything written before: if an earlier command has changed a row, PostgreSQL doesn't
-    /// report that this transaction did it.
-    pub fn catch_up(&mut self) -> Result<()> {
-        self.show()
-    }
-
-    /// Releases all buffers before a pause.
-    pub fn pause(&mut self) -> Result<()> {
-        self.tables.rest()
-    }
-
-    /// Renews the snapshot. The entries that follow may depend on what was committed meanwhile.
-    pub fn resume(&mut self) -> Result<()> {
-        self.snapshot = transaction::renew_snapshot()?;
-        Ok(())
-    }
-
-    /// To be called after the last entry.
-    pub fn finish(mut self) -> Result<()> {
-        if self.schema.announced {
-            self.finish_schema()?;
-        }
-        self.tables.rest()?;
-        self.tables.settle_files()
-    }
-
-    /// Makes the snapshot show everything written so far, including changes by triggers.
-    pub(super) fn show(&mut self) -> Result<()> {
-        self.written = false;
-        transaction::next_command()
-    }
-
-    /// Likewise, but only if this applier has written something.
-    pub(super) fn show_written(&mut self) -> Result<()> {
-        if self.written { self.show() } else { Ok(()) }
     }
 
     /// Finds the row with this identity, and puts it into the table's `found` slot.

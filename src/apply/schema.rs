@@ -5,13 +5,14 @@
 
 mod files;
 mod local_objects;
+pub(super) mod state;
 mod temporary_schema;
 mod unlogged;
 
-use super::rows::Applier;
+use super::applier::Applier;
+use super::new_version::Update;
 use super::set_aside::{self, Failed};
-use super::updates::Update;
-use super::{changeset, libraries};
+use super::{current, libraries};
 use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
 use crate::changeset::schema::SchemaStep;
@@ -23,62 +24,18 @@ use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::schema::{self, File, Object};
+use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{local, rebuild, replorigin, sys};
 use crate::process::channel::control;
-use crate::row::layout::Attrs;
 use crate::row::tuple::TupleBytes;
 use crate::shmem::index_builds::BuildError;
-use files::Files;
-use local_objects::LocalObjects;
-use std::collections::HashSet;
-use std::ffi::CString;
 
 /// Columns of `pg_index`.
 const VALID: usize = column(sys::Anum_pg_index_indisvalid);
 const READY: usize = column(sys::Anum_pg_index_indisready);
 const PRIMARY: usize = column(sys::Anum_pg_index_indisprimary);
 const REPLICA_IDENTITY: usize = column(sys::Anum_pg_index_indisreplident);
-
-/// What a helper remembers during a schema change.
-#[derive(Default)]
-pub(super) struct SchemaChange {
-    /// Whether the changeset says that it changes the schema.
-    pub announced: bool,
-    /// Columns of the catalog whose rows are being changed.
-    columns: Attrs,
-    /// Tables that were truncated since the last change of the schema.
-    pub truncated: HashSet<u32>,
-    files: Files,
-    local: LocalObjects,
-    /// Roles and tablespaces that have another OID here.
-    server_objects: Vec<ServerObject>,
-    /// Relations that are being dropped.
-    dropped: HashSet<u32>,
-    /// Settings for building indexes, as `name=value`.
-    settings: Vec<CString>,
-}
-
-impl SchemaChange {
-    /// The file of this server for a row of `pg_class` with this identity and these values.
-    fn file_of(&mut self, identity: &Row, values: &Row) -> Result<File> {
-        if identity.catalog() != sys::RelationRelationId {
-            return Ok(File::default());
-        }
-        let relation = identity.number(sys::Anum_pg_class_oid);
-        self.files
-            .assign(relation, values.number(sys::Anum_pg_class_relfilenode))
-    }
-
-    /// The tablespace of this server for one of the origin; 0 if that is the database's.
-    fn tablespace(&self, origin: u32) -> u32 {
-        let class = sys::TableSpaceRelationId;
-        let origin = Object { class, oid: origin };
-        let known = self.server_objects.iter().find(|o| o.origin == origin);
-        known.map_or(origin.oid, |o| o.local)
-    }
-}
 
 fn open_catalog(oid: u32) -> Result<Handle> {
     relation::open(oid, sys::RowExclusiveLock as i32)?
@@ -391,8 +348,7 @@ impl Applier<'_> {
                 limit,
                 is_binding,
             } => {
-                let question =
-                    changeset::current().ok_or_else(|| internal("a question has no GID"))?;
+                let question = current::get().ok_or_else(|| internal("a question has no GID"))?;
                 unlogged::answer(question, table.0, limit, is_binding)
             }
             SchemaStep::HasRows {
@@ -428,7 +384,7 @@ impl Applier<'_> {
                 Ok(())
             }
             SchemaStep::IndexWanted { index } => {
-                let asked = changeset::current().map_or(Gid::ZERO, |cause| cause.gid);
+                let asked = current::get().map_or(Gid::ZERO, |cause| cause.gid);
                 control().index_builds.ask(index, asked);
                 set_aside::leave_work();
                 Ok(())

@@ -16,46 +16,31 @@
 //! place in the order. Its early work is correct, because it gives way to every transaction that certification
 //! puts before it and that meets it.
 
+use super::applier::Applier;
 use super::changeset::{self, apply_entries, change_sequences, damaged, open_fragment};
-use super::helper::{self, Helper};
+use super::current::{self, Stage, gives_way};
+use super::helper::Helper;
 use super::mailbox::{self, Request, next, send};
-use super::rows::Applier;
 use super::stream_needs::{Needs, StreamLock};
+use super::visible;
 use super::{rebuild, set_aside};
 use crate::changeset::compress::Opened;
-use crate::changeset::decode::DecodeError;
+use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::ids::{Gid, MemberId};
-use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::internal;
+use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
 use crate::pg::{latch, locks, sys, transaction};
 use crate::process::channel::{set_phase, slot};
 use crate::process::phase::Phase;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often a waiting helper checks whether others wait for its transaction.
 const LOCK_WAITERS_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-thread_local! {
-    static STAGE: Cell<Stage> = const { Cell::new(Stage::Placed) };
-}
-
-/// Whether the current transaction may wait for a lock of another one.
-#[derive(Clone, Copy)]
-enum Stage {
-    /// It has its place in the order.
-    Placed,
-    /// It has none, and does not wait.
-    Early,
-    /// It has none, and waits for a table until the coordinator sends something.
-    Waits,
-}
 
 /// What can arrive for a transaction that was begun early.
 enum Came {
@@ -85,29 +70,15 @@ struct Blocked {
     told: bool,
 }
 
-/// Returns an error if the current transaction is applied early, and must not wait for a lock of another one.
-pub fn check_may_wait() -> Result<()> {
-    match STAGE.get() {
-        Stage::Placed => Ok(()),
-        Stage::Waits if mailbox::is_empty() => Ok(()),
-        Stage::Early | Stage::Waits => Err(gives_way()),
-    }
-}
-
-/// The error of a transaction that is applied early and is in the way, or can't go on.
-pub fn gives_way() -> PgError {
-    internal("a transaction without a place in the order gives way")
-}
-
 impl Helper {
     /// Applies the transaction of member `origin` whose first fragment has position `first`, and commits it at
     /// its turn.
     pub(super) fn apply_stream(&mut self, first: u64, origin: MemberId) -> Result<()> {
         let mut turn = None;
-        STAGE.set(Stage::Early);
+        current::set_stage(Stage::Early);
         let done = self.try_stream(first, origin, &mut turn);
-        STAGE.set(Stage::Placed);
-        changeset::set_current(None);
+        current::set_stage(Stage::Placed);
+        current::set(None);
         if let (Ok(true), Some(request)) = (&done, &turn) {
             if set_aside::take_work() {
                 rebuild::go_on()?;
@@ -154,7 +125,7 @@ impl Helper {
                 },
             };
             let Fragment { base, needs, .. } = &next.fragment;
-            helper::wait_for(*base, || give_way_if_awaited(keeps_tables))?;
+            visible::wait_for(*base, || give_way_if_awaited(keeps_tables))?;
             applier.schema.announced |= needs.changes_schema;
             let in_schema_change = applier.schema.announced;
             let lock =
@@ -194,12 +165,12 @@ impl Helper {
                 .take(applied.len())
                 .eq(applied.iter().copied())
         });
-        let Some(list) = list.filter(|_| !helper::is_committed(request)) else {
+        let Some(list) = list.filter(|_| !visible::is_committed(request)) else {
             return Ok(false);
         };
         // From here on the transaction has its place in the order, and higher GIDs give way to it.
-        STAGE.set(Stage::Placed);
-        changeset::set_current(Some(Cause {
+        current::set_stage(Stage::Placed);
+        current::set(Some(Cause {
             gid: request.gid,
             origin: request.origin,
             relation: 0,
@@ -207,7 +178,7 @@ impl Helper {
         }));
         slot().gid.store(request.gid.0, Ordering::SeqCst);
         set_phase(Phase::Certified);
-        helper::wait_for(request.depends_on, || Ok(()))?;
+        visible::wait_for(request.depends_on, || Ok(()))?;
         applier.resume()?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         let position = (changeset.header(), request.gid);
@@ -257,17 +228,17 @@ impl Fragment {
 
 /// Waits for the tables of a schema change.
 fn await_tables(needs: &Needs, origin: MemberId) -> Result<StreamLock> {
-    STAGE.set(Stage::Waits);
+    current::set_stage(Stage::Waits);
     let done = needs.await_locks(|relation| {
-        changeset::set_current(Some(Cause {
+        current::set(Some(Cause {
             gid: Gid::UNPLACED,
             origin,
             relation,
             is_firm: true,
         }));
     });
-    changeset::set_current(None);
-    STAGE.set(Stage::Early);
+    current::set(None);
+    current::set_stage(Stage::Early);
     done.map(|()| StreamLock::Locked)
 }
 

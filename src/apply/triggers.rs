@@ -4,9 +4,9 @@
 //! what the trigger did. A trigger may change data that is local to this server, but nothing that
 //! is replicated.
 
-use super::changeset;
-use super::helper;
-use super::rows::Applier;
+use super::applier::Applier;
+use super::current;
+use super::visible;
 use crate::capture::relation::described;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
@@ -30,14 +30,13 @@ impl Applier<'_> {
         }
         // A batch that is committed together has no turn for each changeset. This error makes the
         // helper apply them one by one.
-        if changeset::are_several() {
+        if current::are_several() {
             return Err(internal("triggers fire"));
         }
         // A transaction that is applied early has no place in the order. This error makes it roll
         // back.
-        let cause =
-            changeset::current().ok_or_else(|| internal("triggers without a transaction"))?;
-        helper::wait_for(Gid(cause.gid.0 - 1), || Ok(()))?;
+        let cause = current::get().ok_or_else(|| internal("triggers without a transaction"))?;
+        visible::wait_for(Gid(cause.gid.0 - 1), || Ok(()))?;
         if let Some(trigger) = control().firing.turn(cause.gid) {
             let what = format!("trigger {trigger}");
             self.failed(
@@ -88,8 +87,7 @@ impl Applier<'_> {
         when: When,
         event: Event<'_>,
     ) -> Result<Triggers> {
-        let cause =
-            changeset::current().ok_or_else(|| internal("triggers without a transaction"))?;
+        let cause = current::get().ok_or_else(|| internal("triggers without a transaction"))?;
         let replay = u32::from(cause.origin.0) == control().member.load(Ordering::Relaxed);
         self.tables.sorted.insert()?;
         self.show()?;
@@ -124,7 +122,7 @@ impl Applier<'_> {
         let counters = &control().counters;
         counters.trigger_errors.fetch_add(1, Ordering::Relaxed);
         // Log this once in a transaction. The trigger may fail for each of many rows.
-        if let Some(cause) = changeset::current()
+        if let Some(cause) = current::get()
             && self.failed.insert(trigger)
         {
             let message = format!(

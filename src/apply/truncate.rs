@@ -1,6 +1,6 @@
 //! Applies TRUNCATE.
 
-use super::rows::Applier;
+use super::applier::Applier;
 use crate::capture::relation::is_truncated;
 use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::Result;

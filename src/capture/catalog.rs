@@ -5,8 +5,7 @@
 
 use super::locality::{self, Locality};
 use super::scope::{self, Scope};
-use super::server_objects;
-use super::{obstacles, read, schema, subscription, unlogged};
+use super::{obstacles, schema, serializable, server_objects, subscription, unlogged};
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -84,8 +83,8 @@ pub(super) fn is_sent(
         if catalog == sys::RelationRelationId {
             name_files(old.as_ref(), &row)?;
             // pg_repack wants only one snapshot of SERIALIZABLE. Its log has what others write meanwhile.
-            if old.is_none() && read::is_tracked() && extensions::is_repack_copy(&row)? {
-                read::ignore();
+            if old.is_none() && serializable::is_tracked() && extensions::is_repack_copy(&row)? {
+                serializable::ignore();
             }
         }
     }

@@ -3,11 +3,12 @@
 use super::catalog::{self, Change};
 use super::entries;
 use super::evaluate::{Evaluated, Evaluator};
-use super::read;
 use super::relation::{self, Aside, Kind, Relation, Source, Unique};
 use super::roles;
 use super::row_hashes;
 use super::schema;
+use super::scratch::{Scratch, whole, with_scratch};
+use super::serializable;
 use super::subscription;
 use super::table_lock;
 use super::transaction::{self, KeyUse};
@@ -18,11 +19,11 @@ use crate::coordinator::message::feature;
 use crate::ids::Oid;
 use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::{self, Context, internal};
+use crate::pg::heap::{self, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::sys;
-use crate::pg::tuple::{self, Row};
+use crate::pg::tuple::Row;
 use crate::process::channel::control;
 use crate::process::left;
 use crate::row::layout::{self, Span, Writer};
@@ -34,61 +35,13 @@ use crate::writeset::key::{
 use crate::writeset::read_set::Detail;
 use crate::writeset::table_mode::{COMER, WRITER};
 use std::cell::Cell;
-use std::mem::ManuallyDrop;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-/// Working memory of one capture, kept for the next one.
-#[derive(Default)]
-pub(super) struct Scratch {
-    pub(super) old: Vec<Span>,
-    new: Vec<Span>,
-    /// Where the values of the new row were before any was compressed or moved out of line.
-    original: Vec<Span>,
-    changed: Vec<bool>,
-    /// `changed` as a bitmap.
-    changed_bits: Vec<u8>,
-    identity: Writer,
-    row: Writer,
-    /// The new row's entries in indexes with expressions or a predicate.
-    indexes: Writer,
-    /// Context for values that PostgreSQL computes or detoasts.
-    memory: Option<Context>,
-}
-
-impl Scratch {
-    /// Marks the columns whose bytes differ between the rows that `old` and `new` describe.
-    fn compare(&mut self, old: &[u8], new: &[u8]) {
-        let pairs = self.old.iter().zip(&self.new);
-        self.changed.clear();
-        self.changed
-            .extend(pairs.map(|(o, n)| o.of(old) != n.of(new)));
-    }
-}
-
 thread_local! {
     /// The last transaction failed because a unique index is being built. The next one waits for it.
     static AWAITS_INDEX: Cell<bool> = const { Cell::new(false) };
-    /// Taken out while in use. An index expression that itself writes rows gets a new one.
-    static SCRATCH: Cell<Option<ManuallyDrop<Box<Scratch>>>> = const { Cell::new(None) };
-}
-
-/// Runs `f` with working memory. CurrentMemoryContext is then a context that was just reset.
-pub(super) fn with_scratch<T>(f: impl FnOnce(&mut Scratch) -> Result<T>) -> Result<T> {
-    let mut scratch = SCRATCH.take().unwrap_or_default();
-    let memory = match scratch.memory.take() {
-        Some(memory) => memory,
-        None => Context::scratch(c"pgr capture")?,
-    };
-    memory.reset();
-    let result = memory.within(|| f(&mut scratch));
-    if result.is_ok() {
-        memory.reset();
-    } // the text of an error lies in the context until it is thrown
-    scratch.memory = Some(memory);
-    SCRATCH.set(Some(scratch));
-    result
 }
 
 fn is_catalog(rel: Handle) -> bool {
@@ -120,7 +73,7 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
         Kind::Ignored => return Ok(None),
         Kind::Local | Kind::Unlogged => {
             let unlogged = relation.kind == Kind::Unlogged;
-            if unlogged && read::is_tracked() {
+            if unlogged && serializable::is_tracked() {
                 return Err(unjudged(&relation.name));
             }
             if !(unlogged && trigger::is_redone()) {
@@ -212,7 +165,7 @@ fn insert_rows(
     let Some(relation) = begin(rel, true)? else {
         return Ok(());
     };
-    let evaluator = Evaluator::new(rel, &relation)?;
+    let evaluator = Evaluator::new(rel, relation.definitions.as_ref())?;
     for i in rows {
         let evaluator = evaluator.as_ref();
         with_scratch(|s| insert_row(rel, &relation, evaluator, stored(i), || original(i), s))?;
@@ -316,7 +269,7 @@ pub fn update(
         return Ok(());
     };
     order(&relation)?;
-    let evaluator = Evaluator::new(rel, &relation)?;
+    let evaluator = Evaluator::new(rel, relation.definitions.as_ref())?;
     let computes = evaluator.as_ref();
     with_scratch(|s| {
         update_row(
@@ -449,7 +402,7 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
     order(&relation)?;
     let is_computed = |u: &Unique| u.source.definition().is_some();
     let evaluator = if relation.uniques.iter().any(is_computed) {
-        Evaluator::new(rel, &relation)?
+        Evaluator::new(rel, relation.definitions.as_ref())?
     } else {
         None
     };
@@ -546,23 +499,6 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
             }
         }
     })
-}
-
-/// Returns the tuple with all columns that the relation has now, and the parts of that tuple.
-/// `spans` receives the places of its values.
-pub(super) fn whole<'a>(
-    rel: Handle,
-    relation: &Relation,
-    tuple: Tuple,
-    spans: &mut Vec<Span>,
-) -> Result<(Tuple, Row<'a>)> {
-    // The tuple lies in the caller's memory, in a pinned buffer or in working memory. All three
-    // outlast the capture of this change.
-    let tuple = heap::expand(tuple, rel, relation.attrs.len())?;
-    let row = tuple::row(tuple);
-    layout::walk(&relation.attrs, row.natts, row.bitmap, row.data, spans)
-        .map_err(|e| internal(format!("row of relation {}: {e}", relation.oid)))?;
-    Ok((tuple, row))
 }
 
 /// Appends a value. A value that is stored out of line is fetched first.

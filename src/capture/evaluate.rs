@@ -3,7 +3,6 @@
 //! This happens on the member where the transaction runs, as its user and with its settings. The
 //! entries in the local indexes are computed in the same way.
 
-use super::relation::Relation;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Slot};
 use crate::pg::index::{self, Computer, Definition, Entry, Info, RowValues};
@@ -58,8 +57,8 @@ pub(super) struct Evaluator<'r> {
 
 impl<'r> Evaluator<'r> {
     /// Allocates in the current memory context. `None` if no index of the relation needs it.
-    pub fn new(rel: Handle, relation: &'r Relation) -> Result<Option<Evaluator<'r>>> {
-        let Some(definitions) = &relation.definitions else {
+    pub fn new(rel: Handle, definitions: Option<&'r Definitions>) -> Result<Option<Evaluator<'r>>> {
+        let Some(definitions) = definitions else {
             return Ok(None);
         };
         Ok(Some(Evaluator {

@@ -37,7 +37,11 @@ pub mod schema;
 #[cfg(feature = "server")]
 pub mod scope;
 #[cfg(feature = "server")]
+mod scratch;
+#[cfg(feature = "server")]
 pub mod search;
+#[cfg(feature = "server")]
+pub mod serializable;
 #[cfg(feature = "server")]
 pub mod server_objects;
 #[cfg(feature = "server")]

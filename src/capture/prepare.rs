@@ -4,8 +4,8 @@
 //! for one. A transaction that has changed or locked replicated data is refused. One that has only
 //! read it releases its locks: nothing of it is left to run, so they protect nothing.
 
-use super::read;
 use super::relation::FIRST_NORMAL_OID;
+use super::serializable;
 use super::transaction::{self, Extent};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
@@ -17,7 +17,7 @@ use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE};
 /// Checks a transaction that is about to be prepared, and releases its locks on relations that it
 /// only read.
 pub fn check() -> Result<()> {
-    read::check_uncaptured()?;
+    serializable::check_uncaptured()?;
     match transaction::extent() {
         Extent::Changes => return Err(refused("changed data that is replicated")),
         Extent::Locks => return Err(refused("locked data that is replicated")),

@@ -5,45 +5,21 @@
 //! writing transaction has read must be unchanged at its place in the order. predicate.c then does
 //! nothing, and its calls in searches lead here.
 
-use super::change::{whole, with_scratch};
 use super::relation::{self, FIRST_NORMAL_OID, Kind, Relation};
+use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
+use super::serializable::{self, Snapshot, with};
 use super::transaction as captured;
-use crate::changeset::{Key, LockMode};
+use crate::changeset::LockMode;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap;
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
 use crate::pg::{backend, relation as pg_relation, sys, transaction};
 use crate::process::channel::control;
-use crate::process::membership;
 use crate::process::starting::{self, Stage};
 use crate::writeset::range::SEARCH;
-use crate::writeset::read_set::ReadSet;
-use std::cell::{Cell, RefCell};
-use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
-
-/// How the current transaction's snapshot was taken.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Snapshot {
-    /// The transaction is not SERIALIZABLE, or predicate.c serves it.
-    Other,
-    /// The GID that the snapshot shows is known, and reads are recorded.
-    Tracked,
-    /// The snapshot is that of another transaction.
-    Imported,
-    /// The transaction is read-only. Its snapshot alone gives it a place in the order. It may still
-    /// notify.
-    ReadOnly,
-}
-
-thread_local! {
-    static SNAPSHOT: Cell<Snapshot> = const { Cell::new(Snapshot::Other) };
-    /// Borrowed only while no PostgreSQL code runs.
-    static READS: ManuallyDrop<RefCell<Option<ReadSet>>> =
-        const { ManuallyDrop::new(RefCell::new(None)) };
-}
 
 /// Called before a SERIALIZABLE transaction takes its snapshot. Returns false if there is no group
 /// yet, so that predicate.c serves the transaction.
@@ -55,107 +31,19 @@ pub fn begin(imported: bool) -> Result<bool> {
         return Ok(false);
     }
     if transaction::is_read_only() {
-        SNAPSHOT.set(Snapshot::ReadOnly);
+        serializable::set_snapshot(Snapshot::ReadOnly);
         return Ok(true);
     }
     captured::announce()?;
     if imported {
-        SNAPSHOT.set(Snapshot::Imported);
+        serializable::set_snapshot(Snapshot::Imported);
         return Ok(true);
     }
     // Read the GID before the snapshot is taken. The snapshot shows everything up to this GID, and
     // perhaps more.
-    let snapshot_gid = captured::now();
-    READS.with(|reads| *reads.borrow_mut() = Some(ReadSet::new(snapshot_gid)));
-    SNAPSHOT.set(Snapshot::Tracked);
-    backend::set_reads(true);
+    serializable::track(captured::now());
     Ok(true)
 }
-
-/// Whether reads of the current transaction are recorded.
-pub fn is_tracked() -> bool {
-    SNAPSHOT.get() == Snapshot::Tracked
-}
-
-/// Forgets all reads when the transaction ends.
-pub fn discard() {
-    SNAPSHOT.set(Snapshot::Other);
-    READS.with(|reads| *reads.borrow_mut() = None);
-    backend::set_reads(false);
-    backend::set_unread(0);
-}
-
-/// Lets the transaction be certified by its writes alone, as at REPEATABLE READ.
-pub(super) fn ignore() {
-    READS.with(|reads| *reads.borrow_mut() = None);
-}
-
-/// Ends any foreign-key check that was under way when a subtransaction was rolled back. Its reads
-/// stay recorded, because the client has seen them.
-pub fn subtransaction_aborted() {
-    backend::set_unread(0);
-}
-
-/// The keys of everything that was read.
-pub fn take() -> Vec<Key> {
-    READS.with(|reads| {
-        reads
-            .borrow_mut()
-            .take()
-            .map_or_else(Vec::new, |r| r.keys().collect())
-    })
-}
-
-fn with<T>(f: impl FnOnce(&mut ReadSet) -> T) -> Option<T> {
-    READS.with(|reads| reads.borrow_mut().as_mut().map(f))
-}
-
-/* ---------------- what the transaction may do ---------------- */
-
-/// Called before the transaction changes or locks anything.
-pub fn check_snapshot() -> Result<()> {
-    if SNAPSHOT.get() == Snapshot::Imported {
-        return Err(PgError::new(
-            "0A000",
-            "cannot write or lock rows in a SERIALIZABLE transaction with an imported snapshot in a replicated database",
-        )
-        .hint("Use REPEATABLE READ, or take a snapshot of its own."));
-    }
-    Ok(())
-}
-
-/// Called at COMMIT and PREPARE of a transaction of which nothing was captured.
-pub fn check_uncaptured() -> Result<()> {
-    if is_tracked() && !membership::enabled() && transaction::has_xid() {
-        return Err(moved());
-    }
-    Ok(())
-}
-
-/// Called at COMMIT if there is no group.
-pub fn check_alone() -> Result<()> {
-    if is_tracked() { Err(moved()) } else { Ok(()) }
-}
-
-/// Called at COMMIT if there is a group.
-pub fn check_grouped() -> Result<()> {
-    let known = matches!(SNAPSHOT.get(), Snapshot::Tracked | Snapshot::ReadOnly);
-    if transaction::is_serializable() && !known {
-        return Err(moved());
-    }
-    Ok(())
-}
-
-/// The error for a transaction whose reads were not all recorded.
-fn moved() -> PgError {
-    PgError::new(
-        "40001",
-        "could not serialize access because replication of the database began or ended",
-    )
-    .hint("The transaction might succeed if retried.")
-}
-
-/* ---------------- what it reads ---------------- */
 
 /// Records a sequential scan.
 pub fn table(rel: Handle) -> Result<()> {

@@ -11,6 +11,7 @@ use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::local;
 use crate::pg::rebuild;
 use crate::pg::relation::{self, Column, Handle, HashProc};
+use crate::pg::roles;
 use crate::pg::search;
 use crate::pg::sys;
 use crate::pg::tuple;
@@ -395,7 +396,7 @@ fn build(rel: Handle) -> Result<Relation> {
         _context: None,
     };
     if matches!(built.kind, Kind::Replicated | Kind::Catalog) {
-        built.role_columns = super::roles::columns(&built, &columns)?;
+        built.role_columns = role_columns(&built, &columns)?;
         let identity = relation::identity_index(rel)?;
         let mut definitions = Vec::new();
         let (mut known, mut aside) = (Vec::new(), Vec::new());
@@ -623,4 +624,19 @@ fn digest(
         .number(u64::from(relation::index_form(index).indnullsnotdistinct))
         .bytes(definition.unwrap_or_default())
         .finish()
+}
+
+/// Number (from 0) and type of the columns in which users may store roles. Catalogs send their own roles by name.
+fn role_columns(relation: &Relation, columns: &[Column]) -> Result<Vec<(usize, u32)>> {
+    let is_of_user = |i: usize| match relation.oid {
+        sys::AttributeRelationId => i + 1 == sys::Anum_pg_attribute_attmissingval as usize,
+        oid => oid >= FIRST_NORMAL_OID && relation.kind == Kind::Replicated,
+    };
+    let mut found = Vec::new();
+    for (i, column) in columns.iter().enumerate() {
+        if is_of_user(i) && column.typid != 0 && roles::may_be_in(column.typid)? {
+            found.push((i, column.typid));
+        }
+    }
+    Ok(found)
 }

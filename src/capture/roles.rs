@@ -1,9 +1,8 @@
 //! Finds the roles that new values name by their OIDs. `worker/roles.rs` checks that all members agree on them.
 
-use super::relation::{FIRST_NORMAL_OID, Kind, Relation};
+use super::relation::{FIRST_NORMAL_OID, Relation};
 use crate::pg::guard::Result;
-use crate::pg::relation::Column;
-use crate::pg::{roles, sys, tuple};
+use crate::pg::{roles, tuple};
 use crate::row::layout::Span;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -11,21 +10,6 @@ use std::mem::ManuallyDrop;
 
 thread_local! {
     static NAMED: ManuallyDrop<Cell<Option<BTreeSet<u32>>>> = const { ManuallyDrop::new(Cell::new(None)) };
-}
-
-/// Number (from 0) and type of the columns in which users may store roles. Catalogs send their own roles by name.
-pub(super) fn columns(relation: &Relation, columns: &[Column]) -> Result<Vec<(usize, u32)>> {
-    let is_of_user = |i: usize| match relation.oid {
-        sys::AttributeRelationId => i + 1 == sys::Anum_pg_attribute_attmissingval as usize,
-        oid => oid >= FIRST_NORMAL_OID && relation.kind == Kind::Replicated,
-    };
-    let mut found = Vec::new();
-    for (i, column) in columns.iter().enumerate() {
-        if is_of_user(i) && column.typid != 0 && roles::may_be_in(column.typid)? {
-            found.push((i, column.typid));
-        }
-    }
-    Ok(found)
 }
 
 /// Notes the roles in the new values of a row. Those that initdb made have the same OIDs everywhere.

@@ -3,7 +3,7 @@
 use super::budget::{Budget, SMALL_BYTES};
 use super::relation::Relation;
 use super::savepoints::{KeyTruncations, Place, Savepoints};
-use super::{read, row_hashes, trigger};
+use super::{row_hashes, serializable, trigger};
 use crate::changeset::encode::{Builder, Mark, Taken};
 use crate::changeset::entry::{ReplOrigin, SequenceChange};
 use crate::changeset::fragment::FragmentsOf;
@@ -179,7 +179,7 @@ fn budget() -> Budget {
 }
 
 fn start() -> Result<()> {
-    read::check_snapshot()?;
+    serializable::check_snapshot()?;
     announce()?;
     with(|state| {
         state.builder = Some(Builder::new(sink(), sink()));
@@ -445,7 +445,7 @@ impl Pending {
 
     /// Adds the keys of everything that a SERIALIZABLE transaction has read.
     pub fn add_reads(&mut self) -> Result<()> {
-        for key in read::take() {
+        for key in serializable::take() {
             append_to(&mut self.builder, |b| b.key(key))?;
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! Captures TRUNCATE: keys like those of LOCK TABLE, then one entry for all truncated relations.
 
 use super::change::unjudged;
-use super::read;
 use super::relation::FIRST_NORMAL_OID;
 use super::scope::{self, Scope};
+use super::serializable;
 use super::transaction::{self, KeyUse};
 use super::{table_lock, trigger};
 use crate::changeset::LockMode;
@@ -55,7 +55,7 @@ pub fn truncated(
             _ if oid < FIRST_NORMAL_OID => {}
             b'p' => oids.push(oid),
             persistence => {
-                if persistence == b'u' && read::is_tracked() {
+                if persistence == b'u' && serializable::is_tracked() {
                     return Err(unjudged(&relation::name(rel)));
                 }
                 transaction::local_effect();

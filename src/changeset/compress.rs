@@ -1,7 +1,7 @@
 //! Compresses entries into LZ4 blocks, if these are much shorter.
 
-use super::decode::DecodeError;
 use super::entry::Entries;
+use super::error::DecodeError;
 use super::sink::Sink;
 use crate::limits::CHANGESET_BYTES_MAX;
 use crate::writeset::varint::{self, VARINT_BYTES_MAX};

@@ -1,9 +1,10 @@
 //! Compressed entries are read back unchanged, and damaged ones are errors.
 
 use super::compress::{BLOCK_BYTES, can_be_blocks, compress, decompress};
-use super::decode::{Changeset, DecodeError};
+use super::decode::Changeset;
 use super::encode::Builder;
 use super::entry::TruncateOptions;
+use super::error::DecodeError;
 use super::fragment::{
     Counted, FRAGMENT_HEADER_BYTES, FragmentHead, FragmentsOf, fragment_header, open,
 };

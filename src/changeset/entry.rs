@@ -1,7 +1,7 @@
 //! Entries: the changes of a transaction in execution order, and their decoding.
 
-use super::decode::DecodeError;
-use super::fragment::{COUNTED_BYTES, FRAGMENTS_OF_BYTES, FragmentList, FragmentsOf};
+use super::error::DecodeError;
+use super::fragment_list::{COUNTED_BYTES, FRAGMENTS_OF_BYTES, FragmentList, FragmentsOf};
 use super::schema::{self, SchemaStep};
 use crate::ids::Oid;
 use crate::row::tuple::{Bitmap, TupleBytes, bitmap_bytes};

@@ -1,9 +1,10 @@
 //! The part of a transaction that counts if some of its entries were sent ahead, after any nested
 //! rollbacks.
 
-use super::decode::{Changeset, DecodeError};
+use super::decode::Changeset;
 use super::encode::{Builder, Mark, Taken};
 use super::entry::{Entries, Entry};
+use super::error::DecodeError;
 use super::fragment::{
     Counted, FRAGMENT_HEADER_BYTES, FragmentsOf, count, fragment_head, fragment_header, open,
 };

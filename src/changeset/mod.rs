@@ -9,7 +9,9 @@ mod compress_tests;
 pub mod decode;
 pub mod encode;
 pub mod entry;
+pub mod error;
 pub mod fragment;
+mod fragment_list;
 #[cfg(test)]
 mod fragment_tests;
 pub mod header;

@@ -1,9 +1,9 @@
 //! What a changeset has beside rows, and where. The coordinator finds that when it checks the changeset, and passes it on.
 //! So no helper has to check or search the same bytes again.
 
-use super::decode::DecodeError;
 use super::entry::{Entries, Entry, ReplOrigin};
-use super::fragment::FragmentList;
+use super::error::DecodeError;
+use super::fragment_list::FragmentList;
 use crate::limits::CHANGESET_BYTES_MAX;
 
 /// Bits of a place in [`Outline::to_bits`].

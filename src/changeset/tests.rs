@@ -1,7 +1,8 @@
-use super::decode::{Changeset, DecodeError};
+use super::decode::Changeset;
 use super::encode::Builder;
 use super::entry::TruncateOptions;
 use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange};
+use super::error::DecodeError;
 use super::header::{CHECKSUM, FLAG_LOCAL_EFFECTS, Header};
 use super::outline::Outline;
 use super::schema::SchemaStep;

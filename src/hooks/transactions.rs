@@ -2,7 +2,7 @@
 //! has them.
 
 use crate::capture::transaction::{self as captured, Extent, extent};
-use crate::capture::{prepare, read, schema, scope, unlogged};
+use crate::capture::{prepare, schema, scope, serializable, unlogged};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::{channel, membership, proxy};
@@ -49,7 +49,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
                 scope::reset();
             }
             fragments::end();
-            read::discard();
+            serializable::discard();
             worker::ended();
             membership::leave_group();
         });
@@ -69,7 +69,7 @@ extern "C" fn on_subxact(
             schema::subtransaction_aborted();
             scope::subtransaction_aborted(ended);
             unlogged::forget(ended);
-            read::subtransaction_aborted();
+            serializable::subtransaction_aborted();
             victim::subtransaction_aborted();
         }
         _ => {}

@@ -4,7 +4,7 @@ use super::sequence;
 use super::{consistency, fairness, fragments, large, outcome, retry, victim};
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
-use crate::capture::{prepare, read, row_hashes};
+use crate::capture::{prepare, row_hashes, serializable};
 use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
@@ -54,7 +54,7 @@ pub fn last_gid() -> Gid {
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
     let Some(mut pending) = captured::take() else {
-        read::check_uncaptured()?;
+        serializable::check_uncaptured()?;
         if transaction::has_xid() {
             replorigin::committed();
         }
@@ -64,12 +64,12 @@ pub fn pre_commit() -> Result<bool> {
     guard::check_interrupts()?;
     if !has_group()? {
         left::check_writes()?;
-        read::check_alone()?;
+        serializable::check_alone()?;
         notify::queue_alone()?;
         replorigin::committed();
         return Ok(true);
     }
-    read::check_grouped()?;
+    serializable::check_grouped()?;
     await_disk()?;
     large::send_schema_change(&mut pending)?;
     pending.add_reads()?;

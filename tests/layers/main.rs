@@ -1,5 +1,7 @@
 //! A folder of `src` is a layer, and uses only those below it.
 
+mod circles;
+
 use std::path::{Path, PathBuf};
 
 /// From the bottom up. What stands on one line does not use each other either, but for files of the crate itself.
@@ -45,8 +47,18 @@ fn files(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Names that follow `crate::` in code that is no test's, also in braces.
-fn uses(text: &str) -> Vec<String> {
+fn source() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+/// Whether the file with this name below `src` has only tests.
+fn is_test(name: &Path) -> bool {
+    name.components().any(|c| c.as_os_str() == "tests")
+        || name.to_str().is_some_and(|n| n.ends_with("tests.rs"))
+}
+
+/// The text of a file without its tests and comments.
+fn code(text: &str) -> String {
     let code = text
         .split("#[cfg(test)]\nmod tests")
         .next()
@@ -55,7 +67,12 @@ fn uses(text: &str) -> Vec<String> {
         .lines()
         .map(|line| line.split("//").next().unwrap_or_default())
         .collect();
-    let code = code.join("\n");
+    code.join("\n")
+}
+
+/// Names that follow `crate::` in code that is no test's, also in braces.
+fn uses(text: &str) -> Vec<String> {
+    let code = code(text);
     let after = code.split("crate::").skip(1);
     let names = after.flat_map(|rest| {
         let end = if rest.starts_with('{') { '}' } else { ':' };
@@ -75,7 +92,7 @@ fn uses(text: &str) -> Vec<String> {
 
 #[test]
 fn no_layer_uses_one_above_it() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let source = source();
     let height = |layer: &str| LAYERS.iter().position(|l| *l == layer);
     let (mut wrong, mut seen) = (Vec::new(), 0);
     for path in files(&source) {
@@ -83,9 +100,7 @@ fn no_layer_uses_one_above_it() {
         let layer = name.components().next().expect("a name");
         let layer = layer.as_os_str().to_str().expect("UTF-8");
         let layer = layer.trim_end_matches(".rs");
-        let is_test = name.components().any(|c| c.as_os_str() == "tests")
-            || name.to_str().is_some_and(|n| n.ends_with("tests.rs"));
-        if TOP.contains(&layer) || layer == "lib" || is_test {
+        if TOP.contains(&layer) || layer == "lib" || is_test(name) {
             continue;
         }
         let mine = height(layer).unwrap_or_else(|| panic!("{layer} has no place among the layers"));

@@ -1,0 +1,111 @@
+//! The state of one transaction that a helper applies, and its snapshot.
+//!
+//! The files about rows, schema changes, triggers and TRUNCATE add their methods to [`Applier`].
+
+use super::new_version::Columns;
+use super::schema::state::SchemaChange;
+use super::tables::Tables;
+use crate::changeset::entry::SequenceChange;
+use crate::ids::Oid;
+use crate::pg::guard::Result;
+use crate::pg::heap::{Context, Snapshot};
+use crate::pg::tuple::TupleBuffer;
+use crate::pg::{sys, transaction};
+use crate::row::layout::Span;
+use smallvec::SmallVec;
+use std::collections::HashSet;
+
+/// Applies entries of a changeset within one transaction.
+pub struct Applier<'t> {
+    pub(super) tables: &'t mut Tables,
+    pub(super) snapshot: Snapshot,
+    /// Working memory, reset for each entry.
+    pub(super) memory: &'t Context,
+    /// Something was written that the snapshot doesn't show yet.
+    pub(super) written: bool,
+    /// Changes of sequences that wait for the transaction's turn.
+    pub(super) sequences: Vec<(Oid, SequenceChange)>,
+    /// The schema change that this transaction makes.
+    pub(super) schema: SchemaChange,
+    /// All transactions with lower GIDs are visible.
+    pub(super) in_order: bool,
+    /// OIDs of triggers that have failed.
+    pub(super) failed: HashSet<u32>,
+    /// OIDs of triggers that took too long. They are not fired again.
+    pub(super) overdue: HashSet<u32>,
+    pub(super) spans: Vec<Span>,
+    pub(super) columns: Columns,
+    pub(super) buffers: Vec<TupleBuffer>,
+    pub(super) values: SmallVec<[Option<sys::Datum>; 4]>,
+}
+
+impl<'t> Applier<'t> {
+    /// To be called in a transaction that has just begun.
+    pub fn new(
+        tables: &'t mut Tables,
+        memory: &'t Context,
+        snapshot: Snapshot,
+    ) -> Result<Applier<'t>> {
+        tables.begin()?;
+        Ok(Applier {
+            tables,
+            snapshot,
+            memory,
+            written: false,
+            sequences: Vec::new(),
+            schema: SchemaChange::default(),
+            in_order: false,
+            failed: HashSet::new(),
+            overdue: HashSet::new(),
+            spans: Vec::new(),
+            columns: Columns::default(),
+            buffers: Vec::new(),
+            values: SmallVec::new(),
+        })
+    }
+
+    /// Makes sure that there are `rows` buffers. Tuples and slots will point into them, so they may
+    /// not move until these rows are done.
+    pub(super) fn need_buffers(&mut self, rows: usize) {
+        let buffers = rows.max(self.buffers.len());
+        self.buffers.resize_with(buffers, TupleBuffer::new);
+    }
+
+    /// To be called after an operation that ran commands of its own. The snapshot must then show
+    /// everything written before: if an earlier command has changed a row, PostgreSQL doesn't
+    /// report that this transaction did it.
+    pub fn catch_up(&mut self) -> Result<()> {
+        self.show()
+    }
+
+    /// Releases all buffers before a pause.
+    pub fn pause(&mut self) -> Result<()> {
+        self.tables.rest()
+    }
+
+    /// Renews the snapshot. The entries that follow may depend on what was committed meanwhile.
+    pub fn resume(&mut self) -> Result<()> {
+        self.snapshot = transaction::renew_snapshot()?;
+        Ok(())
+    }
+
+    /// To be called after the last entry.
+    pub fn finish(mut self) -> Result<()> {
+        if self.schema.announced {
+            self.finish_schema()?;
+        }
+        self.tables.rest()?;
+        self.tables.settle_files()
+    }
+
+    /// Makes the snapshot show everything written so far, including changes by triggers.
+    pub(super) fn show(&mut self) -> Result<()> {
+        self.written = false;
+        transaction::next_command()
+    }
+
+    /// Likewise, but only if this applier has written something.
+    pub(super) fn show_written(&mut self) -> Result<()> {
+        if self.written { self.show() } else { Ok(()) }
+    }
+}

@@ -1,0 +1,77 @@
+//! Which transaction this helper is applying, and whether it has its place in the commit order.
+
+use super::mailbox;
+use crate::ids::Gid;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::heap::internal;
+use crate::pg::victim::Cause;
+use std::cell::Cell;
+
+thread_local! {
+    static CURRENT: Cell<Option<Cause>> = const { Cell::new(None) };
+    /// The first GID of a batch that is committed together; `None` outside of a batch.
+    static FIRST: Cell<Option<Gid>> = const { Cell::new(None) };
+    static STAGE: Cell<Stage> = const { Cell::new(Stage::Placed) };
+}
+
+/// Whether the current transaction may wait for a lock of another one.
+#[derive(Clone, Copy)]
+pub enum Stage {
+    /// It has its place in the order.
+    Placed,
+    /// It has none, and does not wait.
+    Early,
+    /// It has none, and waits for a table until the coordinator sends something.
+    Waits,
+}
+
+/// The transaction that this helper is applying.
+pub fn get() -> Option<Cause> {
+    CURRENT.get()
+}
+
+/// Sets the transaction that this helper is applying; `None` when it is done.
+pub fn set(cause: Option<Cause>) {
+    CURRENT.set(cause);
+}
+
+/// The first and the last GID that the next commit of this helper covers.
+pub fn positions() -> Option<(Gid, Gid)> {
+    let last = CURRENT.get()?.gid;
+    Some((FIRST.get().unwrap_or(last), last))
+}
+
+/// Begins a batch that is committed together, with its first GID. `None` ends the batch.
+pub fn set_first(first: Option<Gid>) {
+    FIRST.set(first);
+}
+
+/// Whether the current changeset is part of a batch that is committed together.
+pub fn are_several() -> bool {
+    FIRST.get().is_some()
+}
+
+/// Notes which relation is being changed. Sessions that must give way are told of it.
+pub fn set_relation(relation: u32) {
+    if let Some(cause) = CURRENT.get() {
+        CURRENT.set(Some(Cause { relation, ..cause }));
+    }
+}
+
+pub fn set_stage(stage: Stage) {
+    STAGE.set(stage);
+}
+
+/// Returns an error if the current transaction is applied early, and must not wait for a lock of another one.
+pub fn check_may_wait() -> Result<()> {
+    match STAGE.get() {
+        Stage::Placed => Ok(()),
+        Stage::Waits if mailbox::is_empty() => Ok(()),
+        Stage::Early | Stage::Waits => Err(gives_way()),
+    }
+}
+
+/// The error of a transaction that is applied early and is in the way, or can't go on.
+pub fn gives_way() -> PgError {
+    internal("a transaction without a place in the order gives way")
+}

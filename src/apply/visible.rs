@@ -1,0 +1,50 @@
+//! Which transactions are visible on this member, and a helper's wait for one.
+
+use super::mailbox::Request;
+use crate::ids::Gid;
+use crate::pg::guard::Result;
+use crate::pg::{latch, shmem, sys};
+use crate::process::channel::control;
+use crate::process::commit_order;
+use std::cell::Cell;
+
+thread_local! {
+    /// Number of this helper.
+    static NUMBER: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Sets the number under which this helper waits.
+pub(super) fn attach(number: u32) {
+    NUMBER.set(number);
+}
+
+/// The highest visible GID. All lower ones are visible too.
+pub(super) fn shown() -> Gid {
+    control().visible.passed()
+}
+
+/// Waits until `gid` is visible. If a transaction is under way, the wait can end with an error,
+/// because a transaction with a lower GID needs a lock of this one. `look` is called from time to
+/// time, and can end the wait with an error too.
+pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
+    let (control, number) = (control(), NUMBER.get());
+    if shown() >= gid {
+        return Ok(());
+    }
+    let (me, dependents) = (shmem::my_slot().0, &control.dependents);
+    let mut result = Ok(());
+    while result.is_ok() && !dependents.wait(number, me, gid, &control.visible) {
+        let event = sys::WAIT_EVENT_REPLICATION_DEPENDENCY;
+        result = look().and_then(|()| {
+            latch::sleep_interruptible(Some(commit_order::GROUP_RECHECK_INTERVAL), event)
+        });
+    }
+    dependents.done(number);
+    result
+}
+
+/// Whether the job is committed already. This happens if a worker was to be replaced, and reached
+/// its turn first.
+pub(super) fn is_committed(request: &Request) -> bool {
+    shown() >= request.gid
+}
