@@ -11,11 +11,12 @@ use archive::{await_archived, base_backup, restored_value, timeline};
 use postgres::error::SqlState;
 use postgres_r::local_group::group::{query_one, reachable_programs};
 use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Account, LocalGroup};
+use postgres_r::local_group::{Account, LocalGroup, network};
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use support::{PATIENCE, TestGroup};
 
 fn folder() -> PathBuf {
@@ -26,11 +27,54 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(folder().join(name)).unwrap_or_else(|e| panic!("{name}: {e}"))
 }
 
+/// A release whose group is stored here.
+struct Release {
+    name: &'static str,
+    /// Folders of its archive above those of the members.
+    depth: u8,
+    /// Its table of acknowledged rows, and that table's column for the writer.
+    acknowledged: (&'static str, &'static str),
+    /// Schema changes of its objects. One of them creates the table `later`.
+    changes: &'static [&'static str],
+}
+
+const RELEASE_0_1_0: Release = Release {
+    name: "0.1.0",
+    depth: 0,
+    acknowledged: ("acknowledged", "who"),
+    changes: &[
+        "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
+        "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
+        "ALTER TYPE mood ADD VALUE 'odd'",
+        "CREATE INDEX CONCURRENTLY ON child (pid)",
+        "CREATE OR REPLACE VIEW totals AS SELECT pid, count(*) FROM child GROUP BY 1 ORDER BY 1",
+        "ALTER TABLE plain DROP CONSTRAINT plain_pkey, ADD PRIMARY KEY (id)",
+        "DROP TABLE booked; REINDEX TABLE part; VACUUM FULL keyless",
+        "INSERT INTO plain (id, name, n, m) VALUES (1000, 'later', 8, 'odd')",
+    ],
+};
+
+const RELEASE_0_2_0: Release = Release {
+    name: "0.2.0",
+    depth: 1,
+    acknowledged: ("ack", "w"),
+    changes: &[
+        "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
+        "ALTER TABLE orders ADD n int4 DEFAULT 8, ALTER late TYPE int8, DROP h",
+        "ALTER TYPE mood ADD VALUE 'odd'",
+        "CREATE INDEX CONCURRENTLY ON busy (v)",
+        "REFRESH MATERIALIZED VIEW mv; ALTER TABLE p DETACH PARTITION p1",
+        "ALTER TABLE cache ADD v text; REVOKE SELECT ON orders FROM clerk",
+        "DROP EXTENSION hstore; REINDEX TABLE orders; VACUUM FULL last",
+        "INSERT INTO orders (m, note) VALUES ('odd', 'later')",
+    ],
+};
+
 #[test]
 fn what_0_1_0_stored_opens_and_goes_on() {
-    let release = "0.1.0";
-    let mut group = open(release, &support::bin_dir());
-    has_all_rows(&group);
+    let release = &RELEASE_0_1_0;
+    let group = open(release, &support::bin_dir());
+    has_all_rows(&group, release);
     creates_later_views(&group);
     // The indexes had other OIDs on each member.
     group.assert_identical();
@@ -38,8 +82,26 @@ fn what_0_1_0_stored_opens_and_goes_on() {
     // Now they are the same everywhere.
     loses_a_view(&group);
     creates_later_views(&group);
+    goes_on(group, release);
+}
+
+#[test]
+fn what_0_2_0_stored_opens_and_goes_on() {
+    let release = &RELEASE_0_2_0;
+    let group = open(release, &support::bin_dir());
+    has_all_rows(&group, release);
+    let has_own = group.member(2).expect("member");
+    let mine: String = query_one(has_own, "own", "SELECT mine::text FROM mine").expect("its row");
+    assert_eq!(mine, "(42)");
+    creates_later_views(&group);
+    group.assert_identical();
+    goes_on(group, release);
+}
+
+/// What a stored group can do once it has opened.
+fn goes_on(mut group: TestGroup, release: &Release) {
     has_all_interfaces(&group, release);
-    changes_its_schema(&group);
+    changes_its_schema(&group, release);
     group.assert_identical();
     dumps_without_its_views(&group);
     takes_a_timeline_and_keeps_its_backups(&group);
@@ -57,14 +119,20 @@ fn what_0_1_0_stored_opens_and_goes_on() {
 }
 
 /// Unpacks a stored group, and starts it with these programs.
-fn open(release: &str, bin: &Path) -> TestGroup {
-    let dir = std::env::temp_dir().join(format!("pgr-released-{}", std::process::id()));
+fn open(release: &Release, bin: &Path) -> TestGroup {
+    static OPENED: AtomicU32 = AtomicU32::new(0);
+    // A group keeps the addresses of its members, which others may use on this machine.
+    network::enter_own().unwrap_or_else(|e| panic!("{e}"));
+    let nth = OPENED.fetch_add(1, Ordering::Relaxed);
+    let dir = std::env::temp_dir().join(format!("pgr-released-{}-{nth}", std::process::id()));
     std::fs::create_dir(&dir).expect("a new folder");
     let account = Account::for_dir(&dir).unwrap_or_else(|e| panic!("{e}"));
     account.own(&dir).unwrap_or_else(|e| panic!("{e}"));
-    let archive = std::fs::File::open(folder().join(format!("{release}.tar.xz"))).expect("stored");
+    let archive = folder().join(format!("{}.tar.xz", release.name));
+    let archive = std::fs::File::open(archive).expect("stored");
     let mut unpack = account.command("tar", &dir);
-    let unpacked = unpack.args(["xJf", "-"]).stdin(archive).status();
+    unpack.args(["xJf", "-", &format!("--strip-components={}", release.depth)]);
+    let unpacked = unpack.stdin(archive).status();
     assert!(unpacked.expect("tar").success());
     let bin = reachable_programs(bin, &dir, &account).unwrap_or_else(|e| panic!("{e}"));
     for file in [
@@ -79,7 +147,7 @@ fn open(release: &str, bin: &Path) -> TestGroup {
         std::fs::write(&file, text.replace("@BIN@", &bin.display().to_string())).expect("write");
     }
     let group = LocalGroup::open(&dir).unwrap_or_else(|e| panic!("{e}"));
-    // A group keeps the addresses of its members. Another run of this test may use them now.
+    // Only root has got a network of its own. Else another run of this test may have the addresses.
     let is_free = |s| TcpListener::bind(group.group_address(s)).is_ok();
     wait_for(PATIENCE, || group.servers.iter().all(is_free).then_some(())).expect("free addresses");
     let group = TestGroup::of(Some(group));
@@ -92,9 +160,9 @@ fn open(release: &str, bin: &Path) -> TestGroup {
     group
 }
 
-/// Compares the results of `rows.txt` on all members that run.
-fn has_all_rows(group: &TestGroup) {
-    let wanted = read("rows.txt");
+/// Compares the results of `NAME.rows` on all members that run.
+fn has_all_rows(group: &TestGroup, release: &Release) {
+    let wanted = read(&format!("{}.rows", release.name));
     for server in group.running() {
         for line in wanted.lines() {
             let (result, query) = line.split_once(' ').expect("a result and a query");
@@ -149,7 +217,7 @@ fn refuses_index_oids(group: &TestGroup) {
 }
 
 /// What a program could rely on is still there.
-fn has_all_interfaces(group: &TestGroup, release: &str) {
+fn has_all_interfaces(group: &TestGroup, release: &Release) {
     let server = group.member(1).expect("member");
     let said = Command::new(folder().join("interfaces"))
         .args([server.bin.as_os_str(), server.port.to_string().as_ref()])
@@ -162,7 +230,7 @@ fn has_all_interfaces(group: &TestGroup, release: &str) {
     );
     let said = String::from_utf8(said.stdout).expect("UTF-8");
     let present: BTreeSet<&str> = said.lines().collect();
-    let stored = read(&format!("{release}.interfaces"));
+    let stored = read(&format!("{}.interfaces", release.name));
     // A setting that needed a restart may count after a reload, too.
     let at_reload = |line: &str| {
         let setting = line.strip_suffix(" postmaster");
@@ -177,18 +245,8 @@ fn has_all_interfaces(group: &TestGroup, release: &str) {
 }
 
 /// Schema changes of stored objects, each on another member than the one before.
-fn changes_its_schema(group: &TestGroup) {
-    let changes = [
-        "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
-        "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
-        "ALTER TYPE mood ADD VALUE 'odd'",
-        "CREATE INDEX CONCURRENTLY ON child (pid)",
-        "CREATE OR REPLACE VIEW totals AS SELECT pid, count(*) FROM child GROUP BY 1 ORDER BY 1",
-        "ALTER TABLE plain DROP CONSTRAINT plain_pkey, ADD PRIMARY KEY (id)",
-        "DROP TABLE booked; REINDEX TABLE part; VACUUM FULL keyless",
-        "INSERT INTO plain (id, name, n, m) VALUES (1000, 'later', 8, 'odd')",
-    ];
-    for (number, sql) in changes.iter().enumerate() {
+fn changes_its_schema(group: &TestGroup, release: &Release) {
+    for (number, sql) in release.changes.iter().enumerate() {
         let mut client = group.client_with(number % 3 + 1, "replication_consistency", "before");
         for statement in sql.split("; ") {
             let done = client.batch_execute(statement);

@@ -1,7 +1,7 @@
 //! A group of an earlier release is upgraded member by member, while clients write.
 
 use crate::support::{PATIENCE, Stop, TestGroup, bin_dir};
-use crate::{creates_later_views, open};
+use crate::{RELEASE_0_1_0, RELEASE_0_2_0, Release, creates_later_views, open};
 use postgres::Client;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::group::{query_one, reachable_programs};
@@ -18,14 +18,20 @@ const FIRST_WRITER: i32 = 1000;
 
 /// Writes rows 1, 2, 3… until it is told to stop, each until it is acknowledged, on whichever member answers. Returns
 /// the longest time that a row took.
-fn write(servers: &[Server], writer: i32, last: &AtomicI32, stop: &AtomicBool) -> Duration {
+fn write(
+    servers: &[Server],
+    table: &str,
+    writer: i32,
+    last: &AtomicI32,
+    stop: &AtomicBool,
+) -> Duration {
     let (mut next, mut client) = (writer as usize, None::<Client>);
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let n = last.load(Ordering::Relaxed) + 1;
         // A lost connection doesn't say whether the row was committed.
         let insert = format!(
-            "INSERT INTO acknowledged VALUES ({}, {n}) ON CONFLICT DO NOTHING",
+            "INSERT INTO {table} VALUES ({}, {n}) ON CONFLICT DO NOTHING",
             FIRST_WRITER + writer
         );
         let begun = Instant::now();
@@ -56,12 +62,23 @@ fn all_go_on(last: &[AtomicI32]) {
     }
 }
 
-/// `PGR_RELEASE_BINDIR` has the programs of the release.
 #[test]
 #[ignore = "scripts/build-release makes the programs that it needs"]
 fn a_group_of_0_1_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_1_0);
+}
+
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_2_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_2_0);
+}
+
+/// `PGR_RELEASE_BINDIR` has the programs of the release.
+fn is_upgraded_under_load(release: &Release) {
+    let (table, who) = release.acknowledged;
     let old = std::env::var_os("PGR_RELEASE_BINDIR").expect("the programs of the release");
-    let mut group: TestGroup = open("0.1.0", &PathBuf::from(old));
+    let mut group: TestGroup = open(release, &PathBuf::from(old));
     let servers = group.servers.clone();
     // Both releases may have to be copied for the account.
     let next = group.dir.join("next");
@@ -75,7 +92,7 @@ fn a_group_of_0_1_0_is_upgraded_under_load() {
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
                 let (servers, last, stop) = (&servers, &last[writer as usize], &stop);
-                scope.spawn(move || write(servers, writer, last, stop))
+                scope.spawn(move || write(servers, table, writer, last, stop))
             })
             .collect();
         all_go_on(&last);
@@ -94,20 +111,20 @@ fn a_group_of_0_1_0_is_upgraded_under_load() {
     });
     println!("the longest wait of a write: {longest:?}");
     assert!(longest < LONGEST_WAIT, "a write took {longest:?}");
-    // Until then, indexes have other OIDs on each member.
+    // Until then, the indexes of 0.1.0 have other OIDs on each member.
     creates_later_views(&group);
     group.assert_identical();
     for server in &group.servers {
         for (writer, last) in last.iter().enumerate() {
             let sql = format!(
-                "SELECT count(*) FROM acknowledged WHERE who = {}",
+                "SELECT count(*) FROM {table} WHERE {who} = {}",
                 FIRST_WRITER + writer as i32
             );
             let rows: i64 = query_one(server, "app", &sql).unwrap_or_else(|e| panic!("{e}"));
             assert_eq!(rows, i64::from(last.load(Ordering::Relaxed)));
         }
     }
-    // What the earlier release lacked works from now on.
+    // Schema changes work from now on, which 0.1.0 lacked.
     let created = wait_for(PATIENCE, || {
         let create = "CREATE TABLE IF NOT EXISTS later (id int4 PRIMARY KEY)";
         group.client(2).batch_execute(create).ok()

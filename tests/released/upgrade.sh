@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A group of release 0.1.0 on three machines is upgraded to the Debian package by the commands of the manual, while a client
+# A group of an earlier release on three machines is upgraded to the Debian package by the commands of the manual, while a client
 # writes:
 #   upgrade.sh PROGRAMS, a folder with those of the release
 . "$(dirname "$0")/../build/lib/machines.sh"
@@ -14,7 +14,8 @@ packed() {
 check "there are programs of both releases" packed "$1"
 [ "$failures" -eq 0 ] || exit
 
-# As the release's own manual has it. What scripts/build-release leaves out is that of the package.
+# As the release's own manual has it; only 0.1.0 needs replication_insecure_network.
+# What scripts/build-release leaves out is that of the package.
 programs=$homes/release/bin:$package
 cat >"$homes/first" <<'SH'
 export LD_LIBRARY_PATH=$1
@@ -49,7 +50,7 @@ programs=$package
 check "the machines get the package one after the other" follow "Restart one after the other"
 check "the client goes on after the upgrade" goes_on
 creates() { ask b 'CREATE TABLE IF NOT EXISTS later (id int8 PRIMARY KEY)' >>"$work/log"; }
-check "the group does what the release could not" eventually creates
+check "the group changes its schema" eventually creates
 end_writes
 for name in a b c; do check "machine $name has all $(written) rows" eventually nothing_lost "$name"; done
 check "their rows are the same" follow "Compare the machines"
