@@ -46,7 +46,7 @@ if install_barman >"$work/log" 2>&1; then
 	check "and to a time before it" barman_restores before "before saved"
 	check "Barman finds nothing wrong" run 'barman check member3'
 else
-	echo "ok - skipped: Barman can't be installed here: $(tail -n 1 "$work/log")"
+	skip Barman "it can't be installed here: $(tail -n 1 "$work/log")"
 fi
 
 check "a standby follows a member" follow Standbys

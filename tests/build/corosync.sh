@@ -3,7 +3,7 @@
 # daemon, while a client writes.
 . "$(dirname "$0")/lib/machines.sh"
 if ! command -v corosync >/dev/null; then
-	echo "ok - skipped: Corosync is not installed"
+	skip corosync.sh "Corosync is not installed"
 	exit 0
 fi
 

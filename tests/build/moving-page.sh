@@ -5,6 +5,7 @@
 page=$top/docs/moving.md
 debian=/usr/lib/postgresql/15/bin
 [ -x "$debian/postgres" ] || debian=$bin
+[ "${OLD:-$debian}" != "$bin" ] || skip "a move from an earlier major version" "PostgreSQL 15 is not installed"
 export OLD=${OLD:-$debian} NEW=${NEW:-$bin}
 echo "# from $("$OLD/postgres" --version) to $("$NEW/postgres" --version)"
 

@@ -43,14 +43,14 @@ fn main() -> ExitCode {
     let (say, said) = channel();
     let mut drivers = vec!["tokio"];
     let running = tokio::start(&ports, seconds, &say);
-    let mut children = Vec::new();
+    let (mut children, mut missing) = (Vec::new(), Vec::new());
     for (name, command) in others(&ports, seconds) {
         match command {
             Some(command) => {
                 children.push(start(command, &say));
                 drivers.push(name);
             }
-            None => println!("# {name} is not installed here: left out"),
+            None => missing.push(name),
         }
     }
     drop(say);
@@ -72,6 +72,9 @@ fn main() -> ExitCode {
             Ok(counts) => println!("ok {n} - {driver} # {counts}"),
             Err(wrong) => println!("not ok {n} - {driver}\n# {wrong}"),
         }
+    }
+    for (n, driver) in (drivers.len() + 1..).zip(missing) {
+        println!("ok {n} - {driver} # SKIP it is not installed");
     }
     ExitCode::from(u8::from(failed > 0))
 }

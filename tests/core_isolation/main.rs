@@ -37,7 +37,7 @@ fn main() {
     for (number, name) in names.iter().enumerate() {
         let (number, start) = (number + 1, Instant::now());
         if let Some(why) = different.remove(format!("{name}!").as_str()) {
-            println!("ok {number} - {name} # not run: {why}");
+            println!("ok {number} - {name} # SKIP {why}");
             continue;
         }
         let outcome = suite.run(name, &group, &mut server);

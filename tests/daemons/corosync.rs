@@ -35,11 +35,11 @@ fn succeeds(command: &mut Command) -> bool {
 }
 
 impl Corosync {
-    /// Whether daemons can be started. Says so if not.
+    /// Whether daemons can be started. If not, the test is reported as skipped.
     pub fn is_available() -> bool {
         let can = nix::unistd::geteuid().is_root() && succeeds(Command::new("corosync").arg("-v"));
         if !can {
-            eprintln!("Corosync is left out: it must be installed, and needs root");
+            eprintln!("skipped: Corosync must be installed, and needs root");
         }
         can
     }

@@ -13,6 +13,10 @@ fn group_with_markup(name: &str) -> TestGroup {
     group_with(name, options, "")
 }
 
+fn is_installed(program: &str) -> bool {
+    Command::new(program).arg("--version").output().is_ok()
+}
+
 fn output(command: &mut Command) -> String {
     let output = command.output().expect("the program is installed");
     assert!(output.status.success(), "{output:?}");
@@ -20,8 +24,10 @@ fn output(command: &mut Command) -> String {
 }
 
 #[test]
-#[ignore = "needs promtool"]
 fn prometheus_takes_the_metrics_and_the_rules() {
+    if !is_installed("promtool") {
+        return eprintln!("skipped: promtool is not installed");
+    }
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/postgres-r.rules.yml");
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/alerts.yml");
     output(Command::new("promtool").args(["check", "rules", rules]));
@@ -49,8 +55,10 @@ fn prometheus_takes_the_metrics_and_the_rules() {
 }
 
 #[test]
-#[ignore = "needs chromium"]
 fn a_browser_shows_names_as_text() {
+    if !is_installed("chromium") {
+        return eprintln!("skipped: Chromium is not installed");
+    }
     let group = group_with_markup("browser");
     let health = Health::of(&group, 1);
     let flags = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking \

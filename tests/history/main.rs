@@ -64,7 +64,7 @@ fn file(name: &str, level: Level) -> PathBuf {
 fn a_group_keeps_the_promises_of_each_isolation_level_under_faults() {
     let cuts = network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     if !cuts {
-        eprintln!("no member is cut off: only root can make a network namespace");
+        eprintln!("skipped: cuts, as only root can make a network namespace");
     }
     keeps_promises("group", &Group::of_three(), &level::chosen(), cuts);
 }

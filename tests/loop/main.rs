@@ -23,7 +23,7 @@ fn each(body: fn(Choice)) {
     body(Choice::Poll);
     match open(Choice::Uring) {
         Ok(_) => body(Choice::Uring),
-        Err(e) => eprintln!("io_uring can't be had here ({e}): only poll was tested"),
+        Err(e) => eprintln!("skipped: io_uring can't be had ({e}); only poll was tested"),
     }
 }
 
@@ -71,7 +71,7 @@ fn three_members_commit_the_same_in_the_same_order() {
 fn a_turn_without_work_allocates_nothing() {
     // The other backend makes a list of descriptors for each wait.
     if let Err(e) = open(Choice::Uring) {
-        return eprintln!("io_uring can't be had here ({e}): nothing was tested");
+        return eprintln!("skipped: io_uring can't be had ({e})");
     }
     let mut group = three(Choice::Uring);
     // Some turns have a tick or a heartbeat.

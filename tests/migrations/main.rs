@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     for tool in &TOOLS {
         match tool.command(&installed) {
             Some(_) => report.add(tool.name, || tool.deploy(&group, &installed)),
-            None => println!("# {} is not installed here: left out", tool.name),
+            None => report.skip(tool.name, "it is not installed"),
         }
     }
     report.add("pg_restore", || loads::restore(&group));
@@ -61,6 +61,11 @@ impl Report {
         if only.peek().is_none() || only.any(|o| o == name) {
             self.run(name, test);
         }
+    }
+
+    fn skip(&mut self, name: &str, reason: &str) {
+        self.tests += 1;
+        println!("ok {} - {name} # SKIP {reason}", self.tests);
     }
 
     fn run<T: Display>(&mut self, name: &str, test: impl FnOnce() -> Result<T, String>) {

@@ -3,7 +3,7 @@
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/tap.sh"
 if [ "$(id -u)" -ne 0 ]; then
-	echo "ok - skipped: only root can make network namespaces"
+	skip "${0##*/}" "only root can make network namespaces"
 	exit 0
 fi
 page=$top/docs/three-machines.md

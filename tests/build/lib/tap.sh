@@ -1,4 +1,4 @@
-# Shared by the tests of the tooling: each reports "ok - name" or "not ok - name".
+# Shared by the tests of the tooling: each reports "ok - name", "not ok - name" or "ok - name # SKIP reason".
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/../../../scripts/lib.sh"
 
@@ -25,6 +25,11 @@ check() { # name, command…
 		failures=$((failures + 1))
 		if [ -e "$work/log" ]; then sed 's/^/# /' "$work/log"; fi
 	fi
+}
+
+# Reports tests that can't run here.
+skip() { # name, reason
+	echo "ok - $1 # SKIP $2"
 }
 
 # A command that must fail, and say so: a regular expression in its output.
