@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-quick test-long history bench bench-galera bench-apply bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-galera bench-apply bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -23,6 +23,9 @@ test-quick: pg-check ## unit tests, and a choice of those with real groups
 
 test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
 	scripts/test --long
+
+fuzz: setup ## the decoders of changesets, frames and log segments, each for FUZZ_SECONDS (600)
+	scripts/fuzz
 
 history: pg-check pg-stock ## transactions on all members under faults, judged for isolation anomalies
 	scripts/history --long
