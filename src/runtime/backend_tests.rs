@@ -10,7 +10,7 @@ fn both(body: fn(&mut dyn Backend)) {
     body(&mut Poll::new());
     match Uring::new() {
         Ok(mut ring) => body(&mut ring),
-        Err(e) => eprintln!("io_uring can't be had here ({e}): only poll was tested"),
+        Err(e) => eprintln!("skipped: io_uring can't be had here ({e}): only poll was tested"),
     }
 }
 

@@ -24,7 +24,7 @@ impl Drop for Dir {
 fn each(name: &str, body: fn(&Dir, LogFiles, &mut Counting)) {
     for choice in [Choice::Poll, Choice::Uring] {
         let Ok((inner, _)) = open(choice) else {
-            eprintln!("io_uring can't be had here: only poll was tested");
+            eprintln!("skipped: io_uring can't be had here: only poll was tested");
             continue;
         };
         let dir = format!("pgr-log-{}-{name}-{choice:?}", std::process::id());

@@ -109,7 +109,7 @@ fn each(body: fn(Choice)) {
     body(Choice::Poll);
     match open(Choice::Uring) {
         Ok(_) => body(Choice::Uring),
-        Err(e) => eprintln!("io_uring can't be had here ({e}): only poll was tested"),
+        Err(e) => eprintln!("skipped: io_uring can't be had here ({e}): only poll was tested"),
     }
 }
 

@@ -555,7 +555,7 @@ mod tests {
     #[test]
     fn an_idle_ring_does_not_wait_for_the_disk() {
         if !Uring::new().is_ok_and(|uring| uring.ring.params().is_feature_no_iowait()) {
-            return eprintln!("this needs io_uring of Linux 6.15");
+            return eprintln!("skipped: this needs io_uring of Linux 6.15");
         }
         let (mut writer, reader) = UnixStream::pair().unwrap();
         let (tell, threads) = std::sync::mpsc::channel();
