@@ -109,6 +109,8 @@ pub fn create_empty(disk: &impl Disk, group: GroupId, member: MemberId) -> Resul
 
 /// Maximum number of bytes that a disk writes at once.
 const BLOCK_BYTES: u64 = 4096;
+/// No log counts so far: segments, records or entries. So adding to a stored number can't overflow.
+const NUMBER_MAX: u64 = 1 << 62;
 /// Size of a log's first segment, which has little content.
 const FIRST_BYTES: u64 = 4 << 10;
 
@@ -291,6 +293,13 @@ fn scan_segment(
             }
             Record::HardState(_) => {}
         }
+        if contents.entry_max.max(contents.checkpoint_max) > NUMBER_MAX {
+            return Err(damaged(
+                header.segment,
+                found.offset,
+                "an index is out of range",
+            ));
+        }
         see(&header, &found).map_err(|what| damaged(header.segment, found.offset, &what))?;
     }
     let end = scan.end();
@@ -299,6 +308,9 @@ fn scan_segment(
         return Err(damaged(header.segment, at, what));
     }
     let (End::Clean(at) | End::Torn(at) | End::Damaged(at)) = end;
+    if scan.synced() > at {
+        return Err(damaged(header.segment, at, "durable records are missing"));
+    }
     // A block that was partly durable may be torn when it is written again.
     let from = scan.synced() / BLOCK_BYTES * BLOCK_BYTES;
     let place = |at: u64| usize::try_from(at).expect("a segment fits memory");
@@ -326,6 +338,10 @@ fn header_of(
                 header.member, header.group.0, header.segment
             );
             return Err(damaged(number, 0, &what));
+        }
+        let highest = number.max(header.first_index).max(header.first_record);
+        if header.size < HEADER_BYTES as u64 || highest > NUMBER_MAX {
+            return Err(damaged(number, 0, "a number in the header is out of range"));
         }
         if header.size > bytes.len() as u64 {
             return Err(damaged(number, bytes.len() as u64, "the file was cut"));

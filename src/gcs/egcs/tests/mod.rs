@@ -1,4 +1,4 @@
-//! Tests of the whole engine. `cluster` has the group in memory that they share.
+//! Tests of the whole engine. `memory_group` has the group in memory that they share.
 
 mod checker;
 mod faults;

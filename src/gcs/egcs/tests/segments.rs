@@ -427,3 +427,46 @@ fn log_is_inspected_offline() {
     );
     std::fs::remove_dir_all(&dir).unwrap();
 }
+
+#[test]
+fn impossible_numbers_under_a_right_checksum_are_damage() {
+    let sound = segment::Header {
+        group: GROUP,
+        member: ME,
+        segment: 1,
+        first_index: 1,
+        first_record: 1,
+        size: 512,
+    };
+    let reason = |header: segment::Header, record: Record, synced: u64| {
+        let (disk, mut bytes) = (MemDisk::new(), Vec::new());
+        header.encode(&mut bytes);
+        let salt = segment::Salt::new(GROUP, ME, 1);
+        segment::encode_record(&record, salt, header.first_record, synced, &mut bytes);
+        disk.create(&segment::file_name(1), 512).unwrap();
+        disk.write_at(&segment::file_name(1), 0, &bytes).unwrap();
+        recover::recover(&disk, GROUP, ME)
+            .err()
+            .map(|e| e.to_string())
+    };
+    assert_eq!(reason(sound, mark(1, 1), 0), None);
+    let (size, first_record) = (8, u64::MAX);
+    for (header, record, synced, wanted) in [
+        (segment::Header { size, ..sound }, mark(1, 1), 0, "header"),
+        (
+            segment::Header {
+                first_record,
+                ..sound
+            },
+            mark(1, 1),
+            0,
+            "header",
+        ),
+        (sound, mark(u64::MAX, 1), 0, "an index is out of range"),
+        (sound, entry(u64::MAX, 1, 0), 0, "an index is out of range"),
+        (sound, mark(1, 1), 1 << 20, "durable records are missing"),
+    ] {
+        let reason = reason(header, record, synced).expect(wanted);
+        assert!(reason.contains(wanted), "{reason}");
+    }
+}
