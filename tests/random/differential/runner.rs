@@ -5,7 +5,7 @@ use super::script::{Script, Step};
 use super::servers::{DATABASE, MEMBERS, Servers};
 use super::{differences, unlogged, watchdog};
 use crate::members::past::Past;
-use crate::members::session::{Outcome, Session};
+use crate::members::session::{Outcome, Session, SqlError};
 use crate::members::template::SEPARATOR;
 use crate::members::{Checked, Fault, checks};
 use std::sync::mpsc::{self, Sender};
@@ -247,6 +247,15 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Whether the error is about children of a table, while the member's past has one. It does not name them.
+    fn meets_past_child(&mut self, member: usize, error: &SqlError) -> Checked<bool> {
+        const CHILDREN: &str = "SELECT oid FROM pg_class JOIN pg_inherits ON inhrelid = oid
+            WHERE relpersistence = 't' AND relname LIKE 'past_%'";
+        let mut texts = ["child tables", "inheritance parent"].iter();
+        Ok(texts.any(|text| error.text.contains(text))
+            && !self.members[member - 1].observer.rows(CHILDREN)?.is_empty())
+    }
+
     fn statement(&mut self, member: usize, statement: &str) -> Checked {
         let own = self.members[member - 1].client.run(statement);
         if self.shows {
@@ -266,9 +275,9 @@ impl<'a> Run<'a> {
                 return self.reference.observer.rows(&sql).map(drop);
             }
         }
-        if own
-            .as_ref()
-            .is_err_and(|e| differences::is_refusal(statement, e))
+        if let Err(error) = &own
+            && (differences::is_refusal(statement, error)
+                || self.meets_past_child(member, error)?)
         {
             self.counts.refused += 1;
             // The reference's transaction must end up in the same state.
