@@ -18,15 +18,6 @@ pub struct CpuQuotas {
     made: Vec<PathBuf>,
 }
 
-/// Numbers of periods in which a server has run.
-#[derive(Clone, Copy, Default)]
-pub struct Periods {
-    /// It has used its share up.
-    pub throttled: u64,
-    /// It has not.
-    pub free: u64,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Version {
     One,
@@ -87,27 +78,6 @@ impl CpuQuotas {
             }
         }
         Ok(())
-    }
-
-    /// The periods of all servers so far.
-    ///
-    /// # Errors
-    /// The kernel does not count them.
-    #[allow(dead_code, reason = "only a test asks")]
-    pub fn periods(&self) -> io::Result<Periods> {
-        let mut periods = Periods::default();
-        for dir in &self.made {
-            let text = fs::read_to_string(dir.join("cpu.stat"))?;
-            let count = |name: &str| {
-                let value = text.lines().find_map(|line| line.strip_prefix(name));
-                (value.and_then(|value| value.trim().parse::<u64>().ok()))
-                    .ok_or_else(|| io::Error::other(format!("cpu.stat has no {name}")))
-            };
-            let throttled = count("nr_throttled")?;
-            periods.throttled += throttled;
-            periods.free += count("nr_periods")?.saturating_sub(throttled);
-        }
-        Ok(periods)
     }
 
     /// Limits one process with its threads.

@@ -29,7 +29,6 @@ use crate::ids::{Gid, MemberId};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
-use crate::process::admission;
 use crate::process::announce::announce;
 use crate::process::{starting, view};
 use crate::runtime::event_loop::Host;
@@ -38,7 +37,6 @@ use crate::runtime::listeners::Listeners;
 use crate::runtime::peers::Notice;
 use crate::runtime::rejoin;
 use crate::runtime::start::Site;
-use crate::shmem::admission::Limit;
 use crate::shmem::imsg::loan::Lender;
 use crate::shmem::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorker};
 use crate::shmem::imsg::queue::Words;
@@ -468,14 +466,6 @@ impl Host for PgHost {
 
     fn commit_delay(&self) -> Duration {
         guc::commit_delay()
-    }
-
-    fn limit_sessions(&mut self, limit: Option<Limit>) {
-        admission::set_limit(limit);
-    }
-
-    fn admit_sessions(&mut self) -> Option<Duration> {
-        admission::admit_overdue()
     }
 
     fn awake(&mut self) -> Option<Duration> {

@@ -1,11 +1,8 @@
 //! Parts that every process of a server in a group needs. See `README.md`.
 
-pub mod cpu_share;
 pub mod phase;
 pub mod wait_rule;
 
-#[cfg(feature = "server")]
-pub mod admission;
 #[cfg(feature = "server")]
 pub mod announce;
 #[cfg(feature = "server")]

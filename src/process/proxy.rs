@@ -4,7 +4,6 @@
 //! record has nothing but the GID offers its transaction while it sleeps. It wakes up committed, and only has to release
 //! what it holds.
 
-use super::admission;
 use super::channel::{self, control, slot};
 use crate::ids::Gid;
 use crate::limits::PROXY_RUN_MAX;
@@ -105,7 +104,7 @@ impl Run {
         for worker in self.workers() {
             shmem::shared().slot(*worker).offer.committed(self.wal_end);
         }
-        admission::release(self.workers());
+        self.workers().iter().copied().for_each(latch::wake);
     }
 }
 

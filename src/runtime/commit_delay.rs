@@ -6,17 +6,11 @@
 
 use crate::coordinator::event::Contention;
 use crate::gcs::Backlog;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The server is short of processor time if the coordinator waits for it for this part of the time, or if this part of the
 /// periods of its CPU quota is throttled.
 const STARVED_FROM: f64 = 0.1;
-/// Committed sessions wait for each other while this part of the periods is throttled. Below it, they could leave the quota
-/// unused. Above it, no quota is left to gain, and entries would only become smaller.
-const ADMISSION_THROTTLED: Range<f64> = 0.2..0.9;
-/// They don't if this part of all transactions meets others. A session that waits for a lock keeps no processor busy.
-const ADMISSION_CONTENDED_MAX: f64 = 0.02;
 /// If this part of all transactions meets others, commits wait half as long. The sessions that are missing may wait for their locks.
 const CONTENDED_FROM: f64 = 0.05;
 /// With fewer commits at a time, none is delayed.
@@ -33,15 +27,13 @@ pub struct Shortage {
     pub throttled: f64,
 }
 
-/// Decides whether messages wait for others, and whether sessions do after their commits.
+/// Decides whether messages wait for others.
 #[derive(Debug, Default)]
 pub struct CommitDelay {
     /// Longest time for which a message waits.
     longest: Duration,
     /// Moving average of the stronger sign of a [`Shortage`].
     starved: f64,
-    /// Moving average of [`Shortage::throttled`].
-    throttled: f64,
     /// Moving average of the part of all transactions that meets others.
     contended: f64,
     /// The counts at the last tick.
@@ -61,7 +53,6 @@ impl CommitDelay {
         self.contended += (contended - self.contended) / 4.0;
         let starved = shortage.run_queue.max(shortage.throttled).min(1.0);
         self.starved += (starved - self.starved) / 4.0;
-        self.throttled += (shortage.throttled - self.throttled) / 4.0;
         self.longest = if self.contended < CONTENDED_FROM {
             setting
         } else {
@@ -74,14 +65,6 @@ impl CommitDelay {
     #[must_use]
     pub fn may_wait(&self) -> bool {
         !self.longest.is_zero() && self.peak() >= SIBLINGS_MIN
-    }
-
-    /// Longest time for which a committed session waits for others to reach their next commit. `None` if none does.
-    #[must_use]
-    pub fn admission_delay(&self) -> Option<Duration> {
-        let pays = ADMISSION_THROTTLED.contains(&self.throttled)
-            && self.contended < ADMISSION_CONTENDED_MAX;
-        (pays && self.may_wait()).then_some(self.longest)
     }
 
     fn peak(&self) -> usize {
@@ -220,29 +203,22 @@ mod tests {
     }
 
     #[test]
-    fn sessions_wait_for_each_other_only_while_some_periods_are_throttled_and_few_transactions_meet()
-     {
-        let waits = |messages, setting, throttled, contended_of_100| {
-            let (mut delay, mut counted) = (CommitDelay::default(), Contention::default());
+    fn a_quota_that_is_used_up_delays_commits() {
+        let waits = |messages, setting, throttled| {
+            let mut delay = CommitDelay::default();
             let shortage = Shortage {
                 throttled,
                 ..queued(0.0)
             };
             for _ in 0..10 {
-                counted.certified += 100;
-                counted.contended += contended_of_100;
-                delay.tick(setting, shortage, counted);
+                delay.tick(setting, shortage, Contention::default());
             }
-            let of_commits = delay.awaits(backlog(0, messages), Instant::now());
-            (of_commits.is_some(), delay.admission_delay())
+            delay.awaits(backlog(0, messages), Instant::now()).is_some()
         };
-        assert_eq!(waits(10, LONGEST, 0.5, 1), (true, Some(LONGEST)));
-        assert_eq!(waits(10, LONGEST, 0.5, 3), (true, None));
-        assert_eq!(waits(10, LONGEST, 0.15, 0), (true, None));
-        assert_eq!(waits(10, LONGEST, 1.0, 0), (true, None));
-        assert_eq!(waits(2, LONGEST, 0.5, 0), (false, None));
-        assert_eq!(waits(10, Duration::ZERO, 0.5, 0), (false, None));
-        assert_eq!(after_a_batch(10, LONGEST, 0.9).admission_delay(), None);
+        assert!(waits(10, LONGEST, 0.15));
+        assert!(!waits(10, LONGEST, 0.05));
+        assert!(!waits(2, LONGEST, 0.5));
+        assert!(!waits(10, Duration::ZERO, 0.5));
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The CPU quota of this process's control group, as containers have one. The files are those of the kernel's
 //! `admin-guide/cgroup-v2` and `scheduler/sched-bwc`.
 
-use crate::shmem::admission::Share;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,9 @@ use std::path::{Path, PathBuf};
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// A process can be moved, and a quota can change. Both are read again after so many samples.
 const SAMPLES_PER_SURVEY: u32 = 10;
+
+/// A quota, in thousandths of a processor.
+type Share = u64;
 
 /// Watches the quota of the calling process.
 #[derive(Debug, Default)]
@@ -29,12 +31,6 @@ struct Periods {
 }
 
 impl CpuQuota {
-    /// The quota as of a recent sample, if there is one.
-    #[must_use]
-    pub fn share(&self) -> Option<Share> {
-        self.found.as_ref().map(|(share, _)| *share)
-    }
-
     /// Takes a sample. Returns the part of the periods since the last one in which the quota was used up.
     pub fn throttled(&mut self) -> Option<f64> {
         if self.until_survey == 0 {
@@ -85,8 +81,8 @@ fn quota(dir: &Path) -> Option<Share> {
     let read = |name: &str| fs::read_to_string(dir.join(name)).ok();
     let version_1 = || Some(read("cpu.cfs_quota_us")? + &read("cpu.cfs_period_us")?);
     let text = read("cpu.max").or_else(version_1)?;
-    let mut numbers = text.split_whitespace().map(|word| word.parse().ok());
-    Some(Share::of(numbers.next()??, numbers.next()??))
+    let mut numbers = text.split_whitespace().map(|word| word.parse::<u64>().ok());
+    (numbers.next()??.checked_mul(1000)?).checked_div(numbers.next()??)
 }
 
 fn periods(statistics: &str) -> Option<Periods> {
@@ -131,7 +127,7 @@ mod tests {
             ("1:cpu:/docker/not-visible\n", Some((2, "cpu"))),
             ("", None),
         ] {
-            let wanted = quarters_and_dir.map(|(n, dir)| (Share::of(n, 4), root.join(dir)));
+            let wanted = quarters_and_dir.map(|(n, dir)| (250 * n, root.join(dir)));
             assert_eq!(smallest_quota(&root, membership), wanted, "{membership}");
         }
         fs::remove_dir_all(root).unwrap();

@@ -23,7 +23,6 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::MemberId;
-use crate::shmem::admission::Limit;
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -55,12 +54,6 @@ pub trait Host {
     /// Longest time for which a commit waits for others ([`CommitDelay`]).
     fn commit_delay(&self) -> Duration {
         Duration::ZERO
-    }
-    /// Sets how many sessions go on at a time after their commits. Called at each tick, and when the loop ends.
-    fn limit_sessions(&mut self, _limit: Option<Limit>) {}
-    /// Wakes the sessions that have waited long enough under that limit. Returns the time within which it must be called again.
-    fn admit_sessions(&mut self) -> Option<Duration> {
-        None
     }
     /// Announces that the loop is awake, so senders need not wake it. If commits have come without waking it, returns the
     /// age of the first.
@@ -251,7 +244,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     pub fn run(&mut self) -> End {
         loop {
             if let Some(end) = self.turn(tick()) {
-                self.host.limit_sessions(None);
                 return end;
             }
         }
@@ -490,7 +482,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.gcs.settle_at(&self.address);
     }
 
-    /// Decides whether commits and sessions wait for each other until the next tick.
+    /// Decides whether commits wait for each other until the next tick.
     fn adapt_to_load(&mut self, now: Instant, stats: &Stats) {
         let throttled = self.delay.may_wait().then(|| self.quota.throttled());
         let shortage = Shortage {
@@ -498,8 +490,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             throttled: throttled.flatten().unwrap_or_default(),
         };
         (self.delay).tick(self.host.commit_delay(), shortage, stats.contention);
-        let limit = self.quota.share().zip(self.delay.admission_delay());
-        (self.host).limit_sessions(limit.map(|(capacity, longest)| Limit { capacity, longest }));
     }
 
     fn sleep(&mut self, sleep_max: Duration) {
@@ -510,7 +500,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         let until_tick = self.next_tick.saturating_duration_since(Instant::now());
         let (commits, delay) = self.awaited.unwrap_or((1, Duration::MAX));
-        let delay = delay.min(self.host.admit_sessions().unwrap_or(Duration::MAX));
         let work_waits = self.core.work_waits();
         let idle = self.events.is_empty()
             && self.inputs.is_empty()

@@ -1,6 +1,5 @@
 //! The layout of shared memory, with the writer of each field.
 
-use super::admission::Admission;
 use super::checks::{Checks, Question};
 use super::conflicts::Conflicts;
 use super::copying::Copying;
@@ -93,8 +92,6 @@ pub struct Control {
     /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock; 0 if none did.
     /// Written by that worker, and reset by the coordinator (relaxed).
     pub unnoticed_since: AtomicU64,
-    /// How many sessions go on at a time. Written by the coordinator; see `admission.rs`.
-    admission_limit: AtomicU64,
     /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
     pub work_waits: AtomicU32,
     /// The eventfd that wakes the coordinator, all ones for none. Written by the postmaster, before
@@ -311,7 +308,6 @@ impl Control {
             in_flight: AtomicU32::new(0),
             coordinator_sleeping: AtomicU32::new(0),
             unnoticed_since: zero(),
-            admission_limit: zero(),
             work_waits: AtomicU32::new(0),
             wake_fd: AtomicU32::new(u32::MAX),
             runs_subscriptions: AtomicU32::new(0),
@@ -396,7 +392,6 @@ impl Shape {
             align_of::<ProcSlot>(),
         );
         let dirty = place(8 * self.dirty_words(), 8);
-        let seats = place(8 * self.slots as usize, 8);
         let lists = place(size_of::<FreeLists>(), align_of::<FreeLists>());
         let meta = place(
             size_of::<BlockMeta>() * self.blocks as usize,
@@ -407,7 +402,6 @@ impl Shape {
             control,
             slots,
             dirty,
-            seats,
             lists,
             meta,
             data,
@@ -431,7 +425,6 @@ struct Offsets {
     control: usize,
     slots: usize,
     dirty: usize,
-    seats: usize,
     lists: usize,
     meta: usize,
     data: usize,
@@ -469,13 +462,8 @@ impl Shared {
                     .add(i)
                     .write(ProcSlot::new());
             }
-            for (at, count) in [
-                (o.dirty, shape.dirty_words()),
-                (o.seats, shape.slots as usize),
-            ] {
-                for i in 0..count {
-                    (base.add(at).cast::<AtomicU64>().add(i)).write(AtomicU64::new(0));
-                }
+            for i in 0..shape.dirty_words() {
+                (base.add(o.dirty).cast::<AtomicU64>().add(i)).write(AtomicU64::new(0));
             }
             base.add(o.lists)
                 .cast::<FreeLists>()
@@ -549,20 +537,6 @@ impl Shared {
         }
     }
 
-    /// Which sessions go on after their commits.
-    #[must_use]
-    pub fn admission(self) -> Admission<'static> {
-        // SAFETY: as in `control`.
-        let seats = unsafe {
-            std::slice::from_raw_parts(
-                self.base.add(self.offsets.seats).cast(),
-                self.shape.slots as usize,
-            )
-        };
-        let limit = &self.control().admission_limit;
-        Admission { limit, seats }
-    }
-
     pub(super) fn pool_parts<T>(
         self,
         make: impl FnOnce(&'static [BlockMeta], &'static FreeLists, *mut u8) -> T,
@@ -629,9 +603,7 @@ pub(crate) mod tests {
         for slots in [1, 63, 64, 65, 200] {
             let shape = Shape::new(slots, 1 << 20, 4);
             let o = shape.offsets();
-            let starts = [
-                o.control, o.slots, o.dirty, o.seats, o.lists, o.meta, o.data, o.end,
-            ];
+            let starts = [o.control, o.slots, o.dirty, o.lists, o.meta, o.data, o.end];
             assert!(starts.windows(2).all(|w| w[0] < w[1]), "{o:?}");
             assert!(o.slots - o.control >= size_of::<Control>());
             assert_eq!(o.end - o.data, shape.blocks as usize * POOL_BLOCK_BYTES);

@@ -1,6 +1,5 @@
 //! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
-pub mod admission;
 pub mod checks;
 pub mod clock;
 pub mod conflicts;

@@ -18,7 +18,6 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::proxy::is_plain;
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
-use crate::process::admission;
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
 use crate::process::membership;
@@ -88,7 +87,6 @@ pub fn pre_commit() -> Result<bool> {
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
     let mut sent = multicast(pending, local_effects, replorigin.as_ref())?;
-    admission::leave();
     let gid = wait_verdict(&mut sent)?;
     backend::end_transaction_timeout();
     fairness::won();
@@ -103,7 +101,6 @@ pub fn pre_commit() -> Result<bool> {
         consistency::pause_after_commit(sent.since);
     }
     let commits = wait_turn(gid, &mut sent, local_effects);
-    admission::resume();
     replorigin::committed();
     if commits {
         control().counters.commits.fetch_add(1, Ordering::Relaxed);

@@ -3,7 +3,6 @@
 //! `PGR_BINDIR` names the programs (`make test` sets it to the build with assertions).
 
 mod accepting;
-mod admission;
 mod archive;
 mod behind;
 mod bounds;
