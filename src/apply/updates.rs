@@ -122,7 +122,7 @@ impl Applier<'_> {
     ) -> Result<(usize, Outcome)> {
         let table = self.tables.get_with_slots(oid, new.len())?;
         let cid = transaction::command_id()?;
-        let updated = heap::update_many(table.handle, old, new, cid, changed)?;
+        let updated = heap::update_many(table.handle, old, new, cid)?;
         let done = updated.indexes.len();
         self.written |= done > 0;
         // Insert the index entries before the snapshot shows the new rows, and so before anybody

@@ -265,40 +265,30 @@ pub struct Updated {
 }
 
 /// Replaces the rows at `old` by `new`, in order. Waits for transactions that have them locked.
-/// `changed` marks the columns that differ, which are the same for all rows. Allocates in the
-/// current memory context.
+/// Allocates in the current memory context.
 pub fn update_many(
     rel: Handle,
     old: &mut [sys::ItemPointerData],
     new: &[Tuple],
     cid: u32,
-    changed: &[bool],
 ) -> Result<Updated> {
     assert_eq!(old.len(), new.len());
-    let mut indexes = PerRow::from_elem(sys::TU_None, new.len());
-    let (mut done, mut result) = (0, sys::TM_Ok);
-    // SAFETY: tuples of this relation in writable memory, with as many positions and results, and a
-    // flag for each column.
-    guard::call0(|e| unsafe {
-        sys::pgr_shim_heap_update_many(
-            rel.raw(),
-            old.as_mut_ptr(),
-            new.as_ptr().cast_mut().cast(),
-            new.len() as c_int,
-            cid,
-            changed.as_ptr(),
-            changed.len() as c_int,
-            indexes.as_mut_ptr(),
-            &raw mut done,
-            &raw mut result,
-            e,
-        )
-    })?;
-    let done = indexes.into_iter().take(done as usize);
-    Ok(Updated {
-        indexes: done.map(needed).collect(),
-        outcome: outcome(result)?,
-    })
+    let mut updated = Updated {
+        indexes: PerRow::new(),
+        outcome: Outcome::Done,
+    };
+    for (tid, tuple) in old.iter_mut().zip(new) {
+        let mut indexes = sys::TU_None;
+        // SAFETY: a tuple of this relation in writable memory.
+        updated.outcome = outcome(guard::call(sys::TM_Ok, |result, e| unsafe {
+            sys::pgr_shim_heap_update(rel.raw(), tid, tuple.0, cid, &raw mut indexes, result, e)
+        })?)?;
+        if updated.outcome != Outcome::Done {
+            break;
+        }
+        updated.indexes.push(needed(indexes));
+    }
+    Ok(updated)
 }
 
 /// Deletes the row at `tid`. Waits for transactions that have it locked. `leaves` says that the row

@@ -1,5 +1,5 @@
-//! Updates that follow each other are put into the heap many at a time: the pages are such as PostgreSQL makes
-//! them, WAL makes the same of them again, and whoever has a row locked is waited for or asked to go as ever.
+//! Consecutive updates are applied together. The pages are sound, WAL makes the same of them again, and sessions
+//! that have a row locked are waited for or aborted.
 
 use crate::support::{PATIENCE, TestGroup, check_trees, group_with, options};
 use nix::sys::signal::Signal;
@@ -10,7 +10,7 @@ use postgres_r::local_group::server::{Server, StopMode};
 const ROWS: i64 = 3000;
 
 const TABLES: &str = "
-CREATE EXTENSION amcheck; CREATE EXTENSION pg_walinspect;
+CREATE EXTENSION amcheck;
 CREATE TABLE tiny (id int4 PRIMARY KEY, n int4);
 CREATE TABLE half (id int4 PRIMARY KEY, n int4, t text) WITH (fillfactor = 50);
 CREATE TABLE summed (id int4 PRIMARY KEY, n int4, m int4) WITH (fillfactor = 40);
@@ -30,24 +30,8 @@ INSERT INTO sized SELECT i, CASE i % 7 WHEN 0 THEN NULL ELSE md5(i::text) END, g
 ALTER TABLE sized ADD COLUMN added int4 DEFAULT 7, ADD COLUMN word text DEFAULT 'word';
 ";
 
-/// Pages of tables (not of indexes) that went to WAL as a whole since `from`, without a record of a change.
-const WHOLE_PAGES: &str = "SELECT count(*) FROM pg_get_wal_block_info('{from}', pg_current_wal_insert_lsn())
-    WHERE record_type = 'FPI' AND relfilenode IN (SELECT relfilenode FROM pg_class WHERE relkind = 'r')";
-
 fn value<T: for<'a> postgres::types::FromSql<'a>>(server: &Server, sql: &str) -> T {
     query_one(server, "app", sql).unwrap_or_else(|e| panic!("{e}"))
-}
-
-fn position(server: &Server) -> String {
-    value(server, "SELECT pg_current_wal_insert_lsn()::text")
-}
-
-fn whole_pages(server: &Server, from: &str) -> i64 {
-    // Only what is flushed can be read.
-    server
-        .execute("app", "checkpoint", "CHECKPOINT")
-        .unwrap_or_else(|e| panic!("{e}"));
-    value(server, &WHOLE_PAGES.replace("{from}", from))
 }
 
 fn run(client: &mut Client, statement: &str) {
@@ -114,10 +98,10 @@ fn work(client: &mut Client) {
 #[test]
 fn pages_are_sound_on_all_members_and_after_a_crash() {
     let mut options = options(3);
-    // Redo compares each page that it makes with the one that was; and what was written is read again.
-    options.configuration.push_str(
-        "wal_consistency_checking = 'all'\nautovacuum = off\nmax_wal_size = 4GB\nwal_keep_size = 4GB\n",
-    );
+    // Redo compares each page that it makes with the one that was.
+    options
+        .configuration
+        .push_str("wal_consistency_checking = 'all'\nautovacuum = off\nmax_wal_size = 4GB\n");
     let group = group_with("updates", options, TABLES);
     let member = |number| group.member(number).expect("member");
     // What is to be decoded has its records.
@@ -135,11 +119,8 @@ fn pages_are_sound_on_all_members_and_after_a_crash() {
     for number in 1..=3 {
         run(&mut group.client(number), "VACUUM");
     }
-    let from = [2, 3].map(|number| position(member(number)));
     work(&mut group.client(1));
     in_step(&group);
-    assert!(whole_pages(member(2), &from[0]) > 50);
-    assert_eq!(whole_pages(member(3), &from[1]), 0);
     let hot: i64 = value(
         member(2),
         "SELECT pg_stat_get_tuples_hot_updated('half'::regclass)",
@@ -163,7 +144,7 @@ fn pages_are_sound_on_all_members_and_after_a_crash() {
 }
 
 #[test]
-fn who_has_some_of_the_rows_locked_keeps_what_is_his() {
+fn key_share_locks_survive_updates_and_a_writer_loses() {
     let group = group_with("updates-locks", options(3), TABLES);
     // References keep updates of other columns from nothing.
     let mut referring = group.client(2);

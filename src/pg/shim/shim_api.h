@@ -270,6 +270,8 @@ extern int	pgr_shim_slot_clear(TupleTableSlot *slot, ErrorData **edata);
 extern int	pgr_shim_heap_insert(Relation rel, HeapTuple tuple, CommandId cid, ErrorData **edata);
 extern int	pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n, CommandId cid,
 									   ErrorData **edata);
+extern int	pgr_shim_heap_update(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid,
+								 TU_UpdateIndexes *indexes, TM_Result *result, ErrorData **edata);
 extern int	pgr_shim_heap_delete(Relation rel, ItemPointer tid, CommandId cid, bool leaves,
 								 TM_Result *result, ErrorData **edata);
 extern int	pgr_shim_modify_tuple(HeapTuple tuple, Relation rel, Datum *values, bool *nulls,
@@ -618,11 +620,5 @@ extern int	pgr_shim_proxy_is_plain(bool *out, ErrorData **edata);
 extern XLogRecPtr pgr_shim_proxy_record(uint32 slot, uint64 full_xid);
 extern void pgr_shim_proxy_publish(const ProcNumber *slots, int n, XLogRecPtr end);
 extern void pgr_shim_proxy_committed(XLogRecPtr end);
-
-/* shim_update.c */
-extern int	pgr_shim_heap_update_many(Relation rel, ItemPointer old, HeapTuple *new, int n,
-									  CommandId cid, const bool *changed, int natts,
-									  TU_UpdateIndexes *indexes, int *done, TM_Result *result,
-									  ErrorData **edata);
 
 #endif

@@ -414,6 +414,17 @@ pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n,
 }
 
 int
+pgr_shim_heap_update(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid,
+					 TU_UpdateIndexes *indexes, TM_Result *result, ErrorData **edata)
+{
+	TM_FailureData failure;
+	LockTupleMode mode;
+
+	GUARD(*result = heap_update(rel, old, tuple, cid, InvalidSnapshot, true, &failure, &mode,
+								indexes));
+}
+
+int
 pgr_shim_heap_delete(Relation rel, ItemPointer tid, CommandId cid, bool leaves,
 					 TM_Result *result, ErrorData **edata)
 {
