@@ -58,7 +58,8 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     guc::reload_if_asked()?;
     let now = Instant::now();
     let blockers = victim::blockers(tag, mode)?;
-    // Who has a place in the order meets no prepared transaction, except in a trigger. One may last for any time.
+    // A prepared transaction can hold locks indefinitely, so streaming apply gives way. Certified
+    // changesets meet such locks only in triggers.
     if blockers.prepared && cause.gid == Gid::UNPLACED {
         return Err(current::gives_way());
     }

@@ -3,11 +3,11 @@
 pub(super) mod index_oids;
 
 use super::applier::Applier;
-use super::checks;
 use super::current::set_relation;
 use super::mailbox::Request;
 use super::new_version::Update;
 use super::row_change::{Change, Run};
+use super::row_check;
 use super::rows::NewRow;
 use super::sequences;
 use super::tables::BATCH_ROWS;
@@ -210,7 +210,7 @@ impl<'c> EntryApplier<'c> {
                 applier.catch_up()
             }
             Entry::Message { prefix, content } if prefix == CHECKS => {
-                checks::handle(content, position)
+                row_check::handle(content, position)
             }
             Entry::Message { prefix, content } if prefix == ROLES => {
                 position.map_or(Ok(()), |(header, _)| roles::handle(content, header.origin))

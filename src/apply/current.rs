@@ -20,7 +20,7 @@ pub enum Stage {
     /// It has its place in the order.
     Placed,
     /// It has none, and does not wait.
-    Early,
+    StreamingState,
     /// It has none, and waits for a table until the coordinator sends something.
     Waits,
 }
@@ -67,7 +67,7 @@ pub fn check_may_wait() -> Result<()> {
     match STAGE.get() {
         Stage::Placed => Ok(()),
         Stage::Waits if mailbox::is_empty() => Ok(()),
-        Stage::Early | Stage::Waits => Err(gives_way()),
+        Stage::StreamingState | Stage::Waits => Err(gives_way()),
     }
 }
 

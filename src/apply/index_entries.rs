@@ -83,7 +83,7 @@ fn insert(
     computed: Option<&[Computed<'_>]>,
     changed: Option<&[bool]>,
 ) -> Result<()> {
-    // An unchanged key can't belong to another row. Whoever wants that key waits for this row, or
+    // An unchanged key can't belong to another row. A transaction that wants it waits for this row, or
     // has been told to abort by now.
     let unchanged = changed.is_some_and(|c| index.keeps_key(c));
     // The origin checked a deferrable constraint at the end of the transaction, and certification

@@ -43,7 +43,7 @@ use std::time::Duration;
 const LOCK_WAITERS_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What can arrive for a transaction that was begun early.
-enum Came {
+enum StreamEvent {
     /// The fragment that was asked for.
     Fragment(Fragment),
     /// The changeset, which has passed certification.
@@ -75,7 +75,7 @@ impl Helper {
     /// its turn.
     pub(super) fn apply_stream(&mut self, first: u64, origin: MemberId) -> Result<()> {
         let mut turn = None;
-        current::set_stage(Stage::Early);
+        current::set_stage(Stage::StreamingState);
         let done = self.try_stream(first, origin, &mut turn);
         current::set_stage(Stage::Placed);
         current::set(None);
@@ -113,13 +113,13 @@ impl Helper {
             let keeps_tables = applier.schema.announced && blocked.is_none();
             let mut next = match wait(first, applied.len() as u32, blocked.is_some(), keeps_tables)?
             {
-                Came::End => return Ok(false),
-                Came::Turn(request) => break request,
-                Came::Fragment(fragment) => Blocked {
+                StreamEvent::End => return Ok(false),
+                StreamEvent::Turn(request) => break request,
+                StreamEvent::Fragment(fragment) => Blocked {
                     fragment,
                     told: false,
                 },
-                Came::Nothing => match blocked.take() {
+                StreamEvent::Nothing => match blocked.take() {
                     Some(blocked) => blocked,
                     None => continue,
                 },
@@ -238,14 +238,14 @@ fn await_tables(needs: &Needs, origin: MemberId) -> Result<StreamLock> {
         }));
     });
     current::set(None);
-    current::set_stage(Stage::Early);
+    current::set_stage(Stage::StreamingState);
     done.map(|()| StreamLock::Locked)
 }
 
 /// Waits for the next message; `nth` is the fragment that was asked for. If `looks` is set, the
 /// caller has something to try again, so the wait ends after one interval. For `keeps_tables` see
 /// [`give_way_if_awaited`].
-fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<Came> {
+fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<StreamEvent> {
     let wanted = (first, nth);
     let mut looked = false;
     loop {
@@ -258,13 +258,15 @@ fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<Came> {
                 base,
                 fragment,
             }) if (first, nth) == wanted => {
-                return Fragment::new(base, fragment.into(), counting).map(Came::Fragment);
+                return Fragment::new(base, fragment.into(), counting).map(StreamEvent::Fragment);
             }
-            Some(ToHelper::Apply(request)) => return Ok(Came::Turn(request)),
-            Some(ToHelper::StreamEnd { first }) if first == wanted.0 => return Ok(Came::End),
+            Some(ToHelper::Apply(request)) => return Ok(StreamEvent::Turn(request)),
+            Some(ToHelper::StreamEnd { first }) if first == wanted.0 => {
+                return Ok(StreamEvent::End);
+            }
             // These belong to earlier work of this helper.
             Some(_) => {}
-            None if looked && looks => return Ok(Came::Nothing),
+            None if looked && looks => return Ok(StreamEvent::Nothing),
             None => {
                 let event = sys::WAIT_EVENT_REPLICATION_HELPER_MAIN;
                 latch::sleep_interruptible(Some(LOCK_WAITERS_RECHECK_INTERVAL), event)?;

@@ -94,8 +94,9 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
     }
     transaction::enter()?;
     if !transaction::keeps(relation.intent.get()) {
-        let comer =
-            new && entries::may_come(&relation) && entries::detail(&relation) == Detail::Some;
+        let comer = new
+            && entries::needs_index_keys(&relation)
+            && entries::detail(&relation) == Detail::Some;
         let how = if comer { COMER } else { WRITER };
         table_lock::writes(relation.oid, how)?;
         if relation.exclusive {
@@ -201,7 +202,7 @@ fn insert_row(
     if relation.oid == METADATA {
         return large_object(rel, tuple, row.data);
     }
-    entries::come(relation, computed.as_ref(), (&s.new, row.data), None)?;
+    entries::add_index_keys(relation, computed.as_ref(), (&s.new, row.data), None)?;
     roles::note(relation, &s.new, row.data, |_| true)?;
     row_hashes::inserted(relation.oid, 1);
     let bytes = if row.external {
@@ -359,7 +360,7 @@ fn update_row(
     // A search that found the old row conflicts by its identity. Other searches conflict by the new
     // index entries.
     let values = (&s.new[..], new_row.data);
-    entries::come(relation, is.as_ref(), values, Some(&s.changed))?;
+    entries::add_index_keys(relation, is.as_ref(), values, Some(&s.changed))?;
     roles::note(relation, &s.new, new_row.data, |i| s.changed[i])?;
 
     if relation.oid == METADATA {

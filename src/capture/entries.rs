@@ -23,7 +23,7 @@ use crate::writeset::read_set::Detail;
 use crate::writeset::table_mode::{COMER, UNRANGED};
 
 /// Whether new index entries of the relation need keys.
-pub fn may_come(relation: &Relation) -> bool {
+pub fn needs_index_keys(relation: &Relation) -> bool {
     // Writers of an exclusive relation conflict with all of its readers anyway.
     !relation.sorted.is_empty() && !relation.exclusive
 }
@@ -42,13 +42,13 @@ pub fn detail(relation: &Relation) -> Detail {
 /// values. `computed` has its entries in indexes with expressions or a predicate. `changed` marks
 /// the columns that an update changed; it is `None` for a new row, which gets an entry in every
 /// index.
-pub(super) fn come(
+pub(super) fn add_index_keys(
     relation: &Relation,
     computed: Option<&Evaluated<'_>>,
     values: (&[Span], &[u8]),
     changed: Option<&[bool]>,
 ) -> Result<()> {
-    if !may_come(relation) || transaction::keeps(relation.comer.get()) {
+    if !needs_index_keys(relation) || transaction::keeps(relation.comer.get()) {
         return Ok(());
     }
     let comes = |sorted: &&Sorted| match (&sorted.source, changed) {

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 /// Prefix of the message with the OIDs of indexes, which other members adopt. No session can send
 /// one.
 pub const INDEX_OIDS: &CStr = c"postgres_r index oids";
-/// Prefix of messages about the rows of a table (`member/checker.rs`). No session can send one.
+/// Prefix of messages about the rows of a table (`member/row_check.rs`). No session can send one.
 pub const CHECKS: &CStr = c"postgres_r checks";
 /// Prefix of messages about the OIDs of roles (`worker/roles.rs`). No session can send one.
 pub const ROLES: &CStr = c"postgres_r roles";

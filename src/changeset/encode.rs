@@ -11,9 +11,9 @@ use super::entry::{
 };
 use super::fragment::{Counted, FragmentHead, FragmentsOf};
 use super::header::{CHECKSUM, HEADER_BYTES_MAX, Header, HeaderBytes};
-use super::pen::Pen;
 use super::schema::{self, SchemaStep};
 use super::sink::{Full, Sink, copy_from};
+use super::sink_writer::SinkWriter;
 use crate::ids::Oid;
 use crate::limits::{CHANGESET_BYTES_MAX, FRAGMENT_BYTES, FRAGMENT_PART_BYTES, KEYS_EXACT_MAX};
 use crate::row::tuple::{Bitmap, TupleBytes, bitmap_bytes};
@@ -760,10 +760,10 @@ impl<S: Sink> Builder<S> {
     fn entry(
         &mut self,
         kind: u8,
-        write: impl FnOnce(&mut Pen<'_, S>) -> Result<(), Full>,
+        write: impl FnOnce(&mut SinkWriter<'_, S>) -> Result<(), Full>,
     ) -> Result<(), Full> {
         let start = self.entries.len();
-        let mut pen = Pen {
+        let mut pen = SinkWriter {
             sink: &mut self.entries,
         };
         let written = pen.put(&[kind]).and_then(|()| write(&mut pen));

@@ -16,9 +16,9 @@ mod fragment_list;
 mod fragment_tests;
 pub mod header;
 pub mod outline;
-mod pen;
 pub mod schema;
 pub mod sink;
+mod sink_writer;
 #[cfg(test)]
 mod tests;
 

@@ -286,7 +286,8 @@ fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
 /// Copies the rows of all tables. `remote` has begun the copy, and ends it.
 fn copy_rows(begun: &Begun, remote: Remote) -> Result<()> {
     tables::copy_all(begun.state.database.0, &begun.snapshot)?;
-    // Who truncates or rewrites a table ends this transaction first. Then this is an error.
+    // Check that the provider's transaction survived. A replicated TRUNCATE or rewrite aborts it,
+    // which invalidates the copy.
     remote.rows::<1>("SELECT 1").map(drop)
 }
 

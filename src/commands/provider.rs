@@ -4,9 +4,9 @@
 //! GID until the snapshot is there. Other sessions then read tables with it, piece by piece.
 
 use super::stat::{Rows, null, some};
-use crate::coordinator::comparison::Content;
+use crate::coordinator::row_check::Content;
 use crate::ids::Gid;
-use crate::member::{backup, checker, coordinator};
+use crate::member::{backup, coordinator, row_check};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
@@ -62,7 +62,7 @@ pub unsafe fn start(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     }
     let gid = await_order()?;
     let begun = begin();
-    let in_time = checker::release(&control().copy, gid);
+    let in_time = row_check::release(&control().copy, gid);
     let begun = begun?;
     if !in_time {
         return Err(busy());
@@ -89,7 +89,7 @@ fn busy() -> PgError {
 fn await_order() -> Result<Gid> {
     channel::attach(false);
     let session = shmem::my_slot().0;
-    let sent = checker::send(Content::Copy { session })?;
+    let sent = row_check::send(Content::Copy { session })?;
     let begun = Instant::now();
     loop {
         if let Some((gid, _)) = control().copy.asked().filter(|asked| asked.1 == session) {

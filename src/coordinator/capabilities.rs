@@ -15,17 +15,17 @@ use std::collections::BTreeMap;
 
 /// The capabilities that the members have announced.
 #[derive(Debug)]
-pub struct Heard {
+pub struct PeerCapabilities {
     me: MemberId,
     members: BTreeMap<MemberId, (Incarnation, Capabilities)>,
     /// True if a new incarnation of any member may not know this member's capabilities yet.
     is_new: bool,
 }
 
-impl Heard {
+impl PeerCapabilities {
     /// State at the start of an incarnation of this member.
-    pub fn new(me: MemberId) -> Heard {
-        Heard {
+    pub fn new(me: MemberId) -> PeerCapabilities {
+        PeerCapabilities {
             me,
             members: BTreeMap::new(),
             is_new: true,
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_least_of_all_members_counts_and_who_is_silent_can_nothing() {
-        let mut heard = Heard::new(MemberId(1));
+        let mut heard = PeerCapabilities::new(MemberId(1));
         heard.delivered(from(1, 1), can(2, 100));
         assert_eq!(heard.common(&view(&[1])), can(2, 100));
         assert_eq!(heard.common(&view(&[1, 2])), can(0, 100));
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_new_life_is_answered_once() {
-        let mut heard = Heard::new(MemberId(1));
+        let mut heard = PeerCapabilities::new(MemberId(1));
         assert!(heard.take_new(), "its own");
         heard.delivered(from(1, 1), can(1, 1));
         assert!(!heard.take_new());

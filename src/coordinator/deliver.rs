@@ -2,13 +2,13 @@
 //! recovery.
 
 use super::dispatch::{Payload, Work};
-use super::event::{Cure, Effect, GcsCommand, GroupParameters, Outcome};
+use super::event::{Effect, GcsCommand, GroupParameters, Outcome, RecoveryAction};
 use super::in_flight::{Ahead, Own, OwnWorker, Passed};
 use super::message::{self, Message, MessageError, feature};
 use super::open_transactions::Fragments;
 use super::replicated::Replicated;
 use super::step::Coordinator;
-use super::streaming::Early;
+use super::streaming::StreamingState;
 use crate::certifier::Verdict;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
@@ -48,8 +48,8 @@ impl Coordinator {
             gcs::Event::Restore { seq, gid, state } => self.restore(seq, gid, &state, out),
             gcs::Event::Removed => self.left(out),
             gcs::Event::Abandoned => self.abandoned = true,
-            gcs::Event::LostLog(reason) => self.fail_until(Cure::Rejoin, reason, out),
-            gcs::Event::Fatal(reason) => self.fail_until(Cure::Time, reason, out),
+            gcs::Event::LostLog(reason) => self.fail_until(RecoveryAction::Rejoin, reason, out),
+            gcs::Event::Fatal(reason) => self.fail_until(RecoveryAction::Time, reason, out),
         }
     }
 
@@ -74,7 +74,7 @@ impl Coordinator {
             let reason = format!(
                 "message {id} is of a later incarnation of this member: its files are older than they were"
             );
-            return self.fail_until(Cure::Rejoin, reason, out);
+            return self.fail_until(RecoveryAction::Rejoin, reason, out);
         }
         let mut own = None;
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
@@ -86,7 +86,7 @@ impl Coordinator {
             };
             if let Some(how) = wrong {
                 let reason = format!("own message {id} was delivered {how}");
-                return self.fail_until(Cure::Rejoin, reason, out);
+                return self.fail_until(RecoveryAction::Rejoin, reason, out);
             }
         }
         match message::parse(&delivery.payload) {
@@ -104,7 +104,7 @@ impl Coordinator {
                     let gid = self.replicated.last_gid();
                     let reason =
                         format!("this member's verdicts up to GID {gid} differ from the group's");
-                    return self.fail_until(Cure::NewCopy, reason, out);
+                    return self.fail_until(RecoveryAction::NewCopy, reason, out);
                 }
             }
             Ok(Message::Reserve(report, relations)) => {
@@ -130,9 +130,9 @@ impl Coordinator {
                         && head.number == 0
                     {
                         match self.dispatch.streamed.early(first) {
-                            Early::Begun => {}
-                            Early::Awaited => self.say_applied(first, Some(0), out),
-                            Early::No => self.say_applied(first, None, out),
+                            StreamingState::Begun => {}
+                            StreamingState::Awaited => self.say_applied(first, Some(0), out),
+                            StreamingState::No => self.say_applied(first, None, out),
                         }
                     }
                 }
@@ -372,12 +372,12 @@ impl Coordinator {
                 "the group's oldest retained checkpoint is at GID {gid}, but this copy has only GID {mine}: \
                  it needs a new copy of the data"
             );
-            return self.fail_until(Cure::NewCopy, reason, out);
+            return self.fail_until(RecoveryAction::NewCopy, reason, out);
         }
         if self.in_flight.awaits_delivery() {
             let reason =
                 "this member lagged beyond the group's log while transactions were in flight";
-            return self.fail_until(Cure::Time, reason.into(), out);
+            return self.fail_until(RecoveryAction::Time, reason.into(), out);
         }
         self.replicated = restored;
         self.in_flight.restored();

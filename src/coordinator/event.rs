@@ -75,7 +75,7 @@ pub enum Failure {
 
 /// What lets a member that has failed take part again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cure {
+pub enum RecoveryAction {
     /// The cause may pass, so the member can try again by itself.
     Time,
     /// An administrator must look at it, and restart the server.
@@ -333,7 +333,7 @@ pub enum Effect {
     /// This member can't continue and accepts no more writes. The text is the reason, for
     /// administrators. The state is [`GroupState::Failed`], and the core ignores all later events
     /// except for refusing requests.
-    Fail(String, Cure),
+    Fail(String, RecoveryAction),
 }
 
 /// A command for the engine.

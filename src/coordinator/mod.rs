@@ -4,22 +4,22 @@
 mod availability;
 pub mod backoff;
 mod capabilities;
-pub mod comparison;
+mod commit_throttle;
 pub mod compatibility;
 mod deliver;
 mod digests;
 mod dispatch;
 pub mod event;
-mod flow_control;
+mod fragment_window;
 mod gid_map;
 pub mod healing;
 mod in_flight;
 pub mod message;
 mod multicast;
 mod open_transactions;
-mod pressure;
 mod replicated;
 mod reserving;
+pub mod row_check;
 mod step;
 mod streaming;
 pub mod swap;
@@ -29,8 +29,8 @@ mod waiting;
 mod witness;
 
 pub use event::{
-    Config, Contention, Cure, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats,
-    Outcome, Stats, WitnessStats,
+    Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome,
+    RecoveryAction, Stats, WitnessStats,
 };
 pub use in_flight::Ticket;
 pub use open_transactions::Bounds;

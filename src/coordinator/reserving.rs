@@ -19,14 +19,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A message that must be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Wish {
+enum ReservationMessage {
     Reserve(Ticket, Relations),
     Release(MemberId, u64),
 }
 
 /// A request that waits until this member may reserve relations again.
 #[derive(Debug)]
-struct Resting {
+struct DeferredReservation {
     who: Ticket,
     relations: Relations,
     /// Ticks since the request, and since the others have written something.
@@ -40,13 +40,13 @@ struct Resting {
 #[derive(Debug, Default)]
 pub struct Reserving {
     /// Messages in the order in which they are sent. Only the first one may be on offer.
-    wishes: VecDeque<Wish>,
+    wishes: VecDeque<ReservationMessage>,
     /// Token of the offer of the first message.
     offered: Option<u64>,
     /// Process slot of the session that has this member's reservation.
     session: Option<u32>,
     /// The session's request, while this member may not reserve anything.
-    resting: Option<Resting>,
+    resting: Option<DeferredReservation>,
     /// Whether the session's reservation has not been ordered yet.
     undelivered: bool,
     /// Sessions that wait for the end of another member's reservation, each with the relation.
@@ -73,8 +73,8 @@ impl Reserving {
     /// delivery.
     pub fn sent(&mut self, token: u64) -> Option<Ticket> {
         match self.take(token)? {
-            Wish::Reserve(who, _) => Some(who),
-            Wish::Release(..) => None,
+            ReservationMessage::Reserve(who, _) => Some(who),
+            ReservationMessage::Release(..) => None,
         }
     }
 
@@ -85,12 +85,12 @@ impl Reserving {
         }
     }
 
-    fn take(&mut self, token: u64) -> Option<Wish> {
+    fn take(&mut self, token: u64) -> Option<ReservationMessage> {
         self.offered.take_if(|offered| *offered == token)?;
         self.wishes.pop_front()
     }
 
-    fn wish(&mut self, wish: Wish) {
+    fn wish(&mut self, wish: ReservationMessage) {
         if !self.wishes.contains(&wish) {
             self.wishes.push_back(wish);
         }
@@ -114,7 +114,7 @@ impl Coordinator {
         self.reserving.undelivered = true;
         match self.replicated.rest(self.config.me) {
             left @ 1.. if waits => {
-                self.reserving.resting = Some(Resting {
+                self.reserving.resting = Some(DeferredReservation {
                     who,
                     relations,
                     age: 0,
@@ -122,7 +122,9 @@ impl Coordinator {
                     left,
                 });
             }
-            _ => self.reserving.wish(Wish::Reserve(who, relations)),
+            _ => self
+                .reserving
+                .wish(ReservationMessage::Reserve(who, relations)),
         }
     }
 
@@ -130,10 +132,14 @@ impl Coordinator {
     /// anything, the reservation is not granted.
     fn begin_after_rest(&mut self) {
         let rests = self.replicated.rest(self.config.me) > 0;
-        let is_due =
-            |r: &mut Resting| !rests || r.age >= REST_TICKS_MAX || r.idle >= REST_IDLE_TICKS;
-        if let Some(Resting { who, relations, .. }) = self.reserving.resting.take_if(is_due) {
-            self.reserving.wish(Wish::Reserve(who, relations));
+        let is_due = |r: &mut DeferredReservation| {
+            !rests || r.age >= REST_TICKS_MAX || r.idle >= REST_IDLE_TICKS
+        };
+        if let Some(DeferredReservation { who, relations, .. }) =
+            self.reserving.resting.take_if(is_due)
+        {
+            self.reserving
+                .wish(ReservationMessage::Reserve(who, relations));
         }
     }
 
@@ -145,15 +151,15 @@ impl Coordinator {
             return;
         }
         reserving.session = None;
-        if let Some(Resting { who, .. }) = reserving.resting.take() {
+        if let Some(DeferredReservation { who, .. }) = reserving.resting.take() {
             reserving.undelivered = false;
             return self.verdict(Some(who), Outcome::NotPrimary, out);
         }
         // The engine answers an offer before any other event, so a request that is still here was
         // not sent.
-        let unsent = |wish: &Wish| matches!(wish, Wish::Reserve(..));
+        let unsent = |wish: &ReservationMessage| matches!(wish, ReservationMessage::Reserve(..));
         if let Some(at) = reserving.wishes.iter().position(unsent)
-            && let Some(Wish::Reserve(who, _)) = reserving.wishes.remove(at)
+            && let Some(ReservationMessage::Reserve(who, _)) = reserving.wishes.remove(at)
         {
             reserving.undelivered = false;
             self.verdict(Some(who), Outcome::NotPrimary, out);
@@ -191,7 +197,8 @@ impl Coordinator {
             && !self.reserving.undelivered
             && let Some(position) = self.own_reservation()
         {
-            self.reserving.wish(Wish::Release(self.config.me, position));
+            self.reserving
+                .wish(ReservationMessage::Release(self.config.me, position));
         }
     }
 
@@ -224,7 +231,8 @@ impl Coordinator {
             let age = self.reserving.ages.entry(key).or_default();
             *age += 1;
             if age.is_multiple_of(RESERVATION_TICKS) {
-                self.reserving.wish(Wish::Release(key.0, key.1));
+                self.reserving
+                    .wish(ReservationMessage::Release(key.0, key.1));
             }
         }
         self.release_own();
@@ -243,8 +251,10 @@ impl Coordinator {
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
         let payload = match wish {
-            Wish::Reserve(_, relations) => message::reserve(self.sender(), relations),
-            Wish::Release(member, position) => message::release(self.sender(), member, position),
+            ReservationMessage::Reserve(_, relations) => message::reserve(self.sender(), relations),
+            ReservationMessage::Release(member, position) => {
+                message::release(self.sender(), member, position)
+            }
         };
         let (token, payload) = self.in_flight.offer_status(payload);
         self.reserving.offered = Some(token);
@@ -259,8 +269,8 @@ impl Coordinator {
         self.reserving.session = None;
         self.reserving.undelivered = false;
         let refused = wishes.into_iter().filter_map(|wish| match wish {
-            Wish::Reserve(who, _) => Some(who),
-            Wish::Release(..) => None,
+            ReservationMessage::Reserve(who, _) => Some(who),
+            ReservationMessage::Release(..) => None,
         });
         let kept_out = std::mem::take(&mut self.reserving.kept_out);
         for who in refused

@@ -1,13 +1,15 @@
 //! The core of the coordinator. It turns each event into effects, does no I/O and reads no clock.
 
 use super::availability::Availability;
-use super::capabilities::Heard;
+use super::capabilities::PeerCapabilities;
+use super::commit_throttle::Pressure;
 use super::dispatch::{Applied, Dispatch};
-use super::event::{Config, Cure, Effect, Event, GcsCommand, MemberStats, Outcome, Stats};
-use super::flow_control::FlowControl;
+use super::event::{
+    Config, Effect, Event, GcsCommand, MemberStats, Outcome, RecoveryAction, Stats,
+};
+use super::fragment_window::FlowControl;
 use super::in_flight::{InFlight, Ticket};
 use super::message::{self, DigestPoint, Message, Report, Role, Sender};
-use super::pressure::Pressure;
 use super::replicated::Replicated;
 use super::reserving::Reserving;
 use super::waiting::Waiting;
@@ -56,7 +58,7 @@ pub struct Coordinator {
     pub(super) stable: (Gid, Gid),
     pub(super) view: View,
     /// Capabilities that the members have announced.
-    pub(super) heard: Heard,
+    pub(super) heard: PeerCapabilities,
     pub(super) stopping: bool,
     pub(super) remove_sent: bool,
     /// Whether the log is delivered to its end, and this server leaves when it has committed all.
@@ -102,7 +104,7 @@ impl Coordinator {
             quiet_ticks: 0,
             stable: Default::default(),
             view: View::default(),
-            heard: Heard::new(config.me),
+            heard: PeerCapabilities::new(config.me),
             stopping: false,
             remove_sent: false,
             abandoned: false,
@@ -407,7 +409,7 @@ impl Coordinator {
                 out,
             ),
             Err(error) => self.fail_until(
-                Cure::Time,
+                RecoveryAction::Time,
                 format!("delivery {seq} can't be read from the log: {error}"),
                 out,
             ),
@@ -498,10 +500,15 @@ impl Coordinator {
     }
 
     pub(super) fn fail(&mut self, reason: String, out: &mut Vec<Effect>) {
-        self.fail_until(Cure::Restart, reason, out);
+        self.fail_until(RecoveryAction::Restart, reason, out);
     }
 
-    pub(super) fn fail_until(&mut self, cure: Cure, reason: String, out: &mut Vec<Effect>) {
+    pub(super) fn fail_until(
+        &mut self,
+        cure: RecoveryAction,
+        reason: String,
+        out: &mut Vec<Effect>,
+    ) {
         self.end_in(GroupState::Failed, out);
         self.failure = Some(reason.clone());
         out.push(Effect::Fail(reason, cure));

@@ -79,7 +79,7 @@ struct Awaited {
 
 /// How far a transaction is applied before its changeset comes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Early {
+pub enum StreamingState {
     /// A helper streams it.
     Begun,
     /// It will get the next free helper.
@@ -101,13 +101,13 @@ pub struct StreamedApplies {
 
 impl StreamedApplies {
     /// What becomes of the transaction with this first fragment.
-    pub(super) fn early(&self, first: u64) -> Early {
+    pub(super) fn early(&self, first: u64) -> StreamingState {
         if self.applies.contains_key(&first) {
-            Early::Begun
+            StreamingState::Begun
         } else if self.awaited.contains_key(&first) {
-            Early::Awaited
+            StreamingState::Awaited
         } else {
-            Early::No
+            StreamingState::No
         }
     }
 
@@ -147,7 +147,7 @@ impl Dispatch {
             awaited.ordered = ordered;
             return;
         }
-        if self.streamed.early(first) == Early::No {
+        if self.streamed.early(first) == StreamingState::No {
             let again = self.streamed.given_up.get(&first).map(|g| g.again);
             if !may_begin || again.is_some_and(|a| ordered < a) {
                 return;

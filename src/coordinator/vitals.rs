@@ -125,7 +125,7 @@ impl Frame {
 
 /// The last frame of another member.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct PeerVitals {
     frame: Frame,
     at: Time,
     round_trip: Option<Duration>,
@@ -151,7 +151,7 @@ pub struct Monitor {
     /// The last leader, with its term.
     led: Option<Leadership>,
     wish: Option<(MemberId, Time)>,
-    heard: BTreeMap<MemberId, Heard>,
+    heard: BTreeMap<MemberId, PeerVitals>,
     told: BTreeMap<MemberId, Time>,
     history: History,
 }
@@ -233,7 +233,7 @@ impl Monitor {
         self.history.ordered(frame.vitals.ordered, now);
         // The echo may be of another life of this machine, with another clock.
         let round_trip = frame.echo.and_then(|echo| now.checked_sub(echo));
-        let heard = Heard {
+        let heard = PeerVitals {
             frame,
             at: now,
             round_trip: round_trip.filter(|time| *time < VALIDITY * 10),
@@ -247,7 +247,7 @@ impl Monitor {
         self.heard.retain(|id, _| is_member(*id));
     }
 
-    fn recent(&self, id: MemberId, now: Time) -> Option<&Heard> {
+    fn recent(&self, id: MemberId, now: Time) -> Option<&PeerVitals> {
         self.heard
             .get(&id)
             .filter(|heard| now - heard.at < VALIDITY)

@@ -6,7 +6,7 @@ use crate::member;
 use crate::member::helpers::system_views;
 use crate::pg::guard::boundary;
 use crate::pg::rebuild::NUMBER;
-use crate::pg::{checker, copy, healing, sys};
+use crate::pg::{copy, healing, row_check, sys};
 
 /// This process applies changes of other members.
 #[unsafe(no_mangle)]
@@ -19,7 +19,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         system_views::NUMBER => system_views::main(),
         system_views::FOR_POSTGRES => system_views::main_for_postgres(),
         member::collations::NUMBER => member::collations::main(),
-        checker::NUMBER => member::checker::main(),
+        row_check::NUMBER => member::row_check::main(),
         copy::NUMBER => accepting::copier(),
         healing::SENDER => member::healing::processes::sender(),
         healing::RECEIVER => member::healing::processes::receiver(),

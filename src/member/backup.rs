@@ -1,4 +1,4 @@
-//! What base backups have of the group's secret. Who has the secret can do anything on every member, and backups are kept
+//! What base backups have of the group's secret. The secret allows anything on every member, and backups are kept
 //! for long. So they have an invitation in its place. With that a copy asks a member for the secret when it joins.
 
 use super::trust;

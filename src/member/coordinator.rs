@@ -12,7 +12,7 @@ use super::renumber::{self, Way};
 use super::{backup, collations, health, helpers, no_data, prepared, rejoin, subscription, trust};
 use crate::coordinator::compatibility;
 use crate::coordinator::message::{Capabilities, feature};
-use crate::coordinator::{Cure, GroupParameters, Ticket};
+use crate::coordinator::{GroupParameters, RecoveryAction, Ticket};
 use crate::datadir::group_file::{self, DIR, State};
 use crate::datadir::left_group::Left;
 use crate::datadir::{crashes, diverged, new_copy};
@@ -369,9 +369,9 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
         }
         Ok(End::Failed(reason, cure)) => {
             match cure {
-                Cure::NewCopy => needs_copy(&reason),
-                Cure::Rejoin => renounce(control, &reason)?,
-                Cure::Time | Cure::Restart => {}
+                RecoveryAction::NewCopy => needs_copy(&reason),
+                RecoveryAction::Rejoin => renounce(control, &reason)?,
+                RecoveryAction::Time | RecoveryAction::Restart => {}
             }
             fails(control, &reason, cure, waiting)
         }
@@ -380,7 +380,11 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
                 needs_copy(&reason);
             }
             let is_wrong = matches!(diverged::read(Path::new(shmem::DATA_DIR)), Ok(Some(_)));
-            let cure = if is_wrong { Cure::NewCopy } else { Cure::Time };
+            let cure = if is_wrong {
+                RecoveryAction::NewCopy
+            } else {
+                RecoveryAction::Time
+            };
             fails(control, &reason, cure, waiting)
         }
     }
@@ -401,15 +405,23 @@ fn renounce(control: &Control, reason: &str) -> Result<()> {
 }
 
 /// Handles a failure of the member. Returns when it may try again.
-fn fails(control: &Control, reason: &str, cure: Cure, waiting: Option<SlotNo>) -> Result<()> {
+fn fails(
+    control: &Control,
+    reason: &str,
+    cure: RecoveryAction,
+    waiting: Option<SlotNo>,
+) -> Result<()> {
     failed(control, reason);
     if let Some(session) = waiting {
         answer(session, ToWorker::Failed);
     }
-    if cure == Cure::NewCopy {
+    if cure == RecoveryAction::NewCopy {
         return replace_data(control, reason);
     }
-    rest(control, rejoin::pause().filter(|_| cure != Cure::Restart))
+    rest(
+        control,
+        rejoin::pause().filter(|_| cure != RecoveryAction::Restart),
+    )
 }
 
 /// Waits after the member has ended because its data can't be used any more. If an administrator has named members to

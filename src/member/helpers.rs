@@ -2,7 +2,7 @@
 
 pub mod system_views;
 
-use super::checker;
+use super::row_check;
 use crate::pg::{elog, guard, sys};
 use crate::shmem::SlotNo;
 
@@ -57,7 +57,7 @@ pub struct Helpers {
     /// Helpers that had ended at the last tick.
     ended: Vec<u32>,
     view_maker: system_views::Maker,
-    comparisons: checker::Timer,
+    comparisons: row_check::Timer,
 }
 
 impl Helpers {
@@ -75,7 +75,7 @@ impl Helpers {
             begun: false,
             ended: Vec::new(),
             view_maker: system_views::Maker::default(),
-            comparisons: checker::Timer::default(),
+            comparisons: row_check::Timer::default(),
         }
     }
 

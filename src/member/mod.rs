@@ -1,7 +1,6 @@
 //! The processes that make a server a member of its group. See `README.md`.
 
 pub mod backup;
-pub mod checker;
 pub mod collations;
 pub mod coordinator;
 pub mod healing;
@@ -18,5 +17,6 @@ mod reclone;
 mod rejoin;
 pub mod remote_catalogs;
 mod renumber;
+pub mod row_check;
 pub mod subscription;
 mod trust;

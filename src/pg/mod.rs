@@ -3,7 +3,6 @@
 pub mod backend;
 pub mod catalog;
 pub mod catalog_values;
-pub mod checker;
 pub mod commit_gid;
 pub mod copy;
 pub mod crash_mark;
@@ -30,6 +29,7 @@ pub mod rebuild;
 pub mod relation;
 pub mod replorigin;
 pub mod roles;
+pub mod row_check;
 pub mod scan;
 pub mod schema;
 pub mod search;

@@ -101,7 +101,7 @@ pub fn is_serialization_failure() -> bool {
     unsafe { sys::pgr_shim_is_serialization_failure() }
 }
 
-/// Whether the main loop calls [`crate::worker::retry::abort_requested`] if the query fails.
+/// Whether the main loop calls [`crate::worker::retry::begin_retry`] if the query fails.
 pub fn set_may_retry(may: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_may_retry = may };

@@ -16,7 +16,7 @@ use super::reread::Reread;
 use super::run_queue::RunQueue;
 use crate::coordinator::message::feature;
 use crate::coordinator::{
-    Coordinator, Cure, Effect, Event, GcsCommand, Outcome, Stats, transfer, vitals,
+    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer, vitals,
 };
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
@@ -123,7 +123,7 @@ pub enum End {
     /// The member has left the group.
     Left,
     /// The member can't continue. The host knows the reason.
-    Failed(String, Cure),
+    Failed(String, RecoveryAction),
 }
 
 impl fmt::Display for End {

@@ -1,8 +1,6 @@
 //! The layout of shared memory, with the writer of each field.
 
-use super::checks::{Checks, Question};
 use super::conflicts::Conflicts;
-use super::copying::Copying;
 use super::dependents::Dependents;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
@@ -10,16 +8,18 @@ use super::horizon;
 use super::imsg::pool::{BlockMeta, FreeLists, Pool};
 use super::imsg::queue::Ring;
 use super::index_builds::IndexBuilds;
+use super::maintenance_delay::MaintenanceDelayBudget;
 use super::members::{MemberTable, OpenTable, Text};
 use super::offer::Offer;
-use super::patience::Patience;
 use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
 use super::role_oids::RoleOids;
+use super::row_check::{Checks, Question};
 use super::row_hashes::RowHashes;
 use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64};
+use super::table_sync::Copying;
 use super::turn::Turn;
 use super::unlogged::Unlogged;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
@@ -149,7 +149,7 @@ pub struct Control {
     pub firing: Firing,
     /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.
     /// Written by helpers.
-    pub patience: Patience,
+    pub patience: MaintenanceDelayBudget,
     /// Values of sequences that belong to this member. Protected by a lock of their own; see
     /// `ranges.rs`.
     pub ranges: Ranges,
@@ -341,7 +341,7 @@ impl Control {
             copy: Question::new(),
             copying: Copying::new(),
             firing: Firing::new(),
-            patience: Patience::new(),
+            patience: MaintenanceDelayBudget::new(),
             ranges: Ranges::new(),
         }
     }

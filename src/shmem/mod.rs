@@ -1,9 +1,7 @@
 //! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
-pub mod checks;
 pub mod clock;
 pub mod conflicts;
-pub mod copying;
 pub mod dependents;
 pub mod firing;
 pub mod health;
@@ -11,16 +9,18 @@ pub mod horizon;
 pub mod imsg;
 pub mod index_builds;
 pub mod layout;
+pub mod maintenance_delay;
 pub mod members;
 pub mod offer;
-pub mod patience;
 pub mod ranges;
 pub mod readers;
 pub mod role_oids;
+pub mod row_check;
 pub mod row_hashes;
 pub mod search_hints;
 pub mod swap;
 mod sync;
+pub mod table_sync;
 pub mod turn;
 pub mod unlogged;
 

@@ -1,4 +1,4 @@
-//! Hashes of changed rows, which members compare (`member/checker.rs`).
+//! Hashes of changed rows, which members compare (`member/row_check.rs`).
 //!
 //! Members with equal tables replace and delete equal rows. So each adds up the hashes of the rows that go, and a sum that
 //! differs shows that tables did. Tables share a few sums.

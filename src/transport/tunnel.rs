@@ -276,7 +276,8 @@ impl Worker {
                     Some(Event::Closed(id)) => self.closed(id),
                 },
                 Arrival::Servers(present, gone) => {
-                    // Who sees the end of a connection must not find the server still there.
+                    // Update `present` before closing streams, so that a reader at EOF sees the
+                    // server as gone.
                     there.shared().present = present;
                     for node in gone {
                         for id in self.streams.gone(node) {

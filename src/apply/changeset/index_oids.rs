@@ -118,7 +118,7 @@ fn changes(pairs: &str, tables: &BTreeSet<u32>) -> String {
              FROM (VALUES {pairs}) p(old, new) WHERE {column} = (p.old::int8 + {APART})::oid AND {condition};"
         );
     }
-    // Whoever knows the tables must look for their indexes again.
+    // This no-op UPDATE invalidates the relcache, so backends reload the index OIDs.
     for table in tables {
         let _ = write!(
             sql,

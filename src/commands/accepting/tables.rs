@@ -8,7 +8,7 @@ use crate::pg::{copy, guc, latch, query, rebuild, relation, sys, transaction};
 use crate::process::channel::control;
 use crate::row::layout::{Attrs, Span};
 use crate::row::packed::Rows;
-use crate::shmem::copying::Incomplete;
+use crate::shmem::table_sync::Incomplete;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;

@@ -13,22 +13,22 @@ const FOR_MEMBER: &str = "Write the values as in: 'egcs:listen=10.0.0.1:7501' FO
 
 /// Why values can't be used.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Wrong {
+pub struct PlanError {
     /// The cause.
     pub message: String,
     /// What to do.
     pub hint: String,
 }
 
-fn wrong<T>(message: impl Into<String>, hint: &str) -> Result<T, Wrong> {
-    Err(Wrong {
+fn wrong<T>(message: impl Into<String>, hint: &str) -> Result<T, PlanError> {
+    Err(PlanError {
         message: message.into(),
         hint: hint.into(),
     })
 }
 
 /// Gives each member its value. A missing `node` is the member's number.
-pub fn settings(values: &[Value], members: &[MemberId]) -> Result<Settings, Wrong> {
+pub fn settings(values: &[Value], members: &[MemberId]) -> Result<Settings, PlanError> {
     let mut given = BTreeMap::new();
     for (value, member) in values {
         if let Some(number) = member.filter(|n| members.iter().all(|m| i32::from(m.0) != *n)) {
@@ -67,7 +67,7 @@ pub fn settings(values: &[Value], members: &[MemberId]) -> Result<Settings, Wron
         .collect())
 }
 
-fn parse(value: &str, member: MemberId) -> Result<Options, Wrong> {
+fn parse(value: &str, member: MemberId) -> Result<Options, PlanError> {
     let example = format!("Write it as in: {}", options::example(value));
     match options::parse_for(value, member.0, DEFAULT_SECRET) {
         Err(why) => wrong(format!("invalid value \"{value}\": {why}"), &example),
@@ -107,7 +107,7 @@ pub fn network(settings: &Settings, me: MemberId) -> Result<Network, String> {
 mod tests {
     use super::*;
 
-    fn planned(values: &[(&str, Option<i32>)]) -> Result<Settings, Wrong> {
+    fn planned(values: &[(&str, Option<i32>)]) -> Result<Settings, PlanError> {
         let values: Vec<Value> = values.iter().map(|(v, m)| ((*v).into(), *m)).collect();
         settings(&values, &[MemberId(1), MemberId(4)])
     }

@@ -5,7 +5,7 @@ mod availability;
 mod bench;
 mod dispatching;
 mod ending;
-mod flow_control;
+mod fragment_window;
 mod recovering;
 mod reserving;
 mod streaming;

@@ -1,6 +1,6 @@
 //! Processes inputs: connections, frames of other members, and reports of durable writes.
 
-use super::node::{Node, Peer, Then, message_bytes_max};
+use super::node::{AfterAppend, Node, Peer, message_bytes_max};
 use super::order::Order;
 use super::outbox::Offered;
 use super::wire::Frame;
@@ -202,11 +202,11 @@ impl Node {
                 self.send_raft(m);
             }
             match w.then {
-                Then::Nothing => {}
-                Then::Mark(mark) => {
+                AfterAppend::Nothing => {}
+                AfterAppend::Mark(mark) => {
                     self.raft.mut_store().add_mark(mark);
                 }
-                Then::Restore(checkpoint, mark) => {
+                AfterAppend::Restore(checkpoint, mark) => {
                     self.raft.mut_store().add_mark(mark);
                     self.raft.advance_apply_to(checkpoint.index);
                     self.order = Order::new(&checkpoint);

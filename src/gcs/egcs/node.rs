@@ -81,11 +81,11 @@ pub(super) struct Waiting {
     pub ready: u64,
     /// Messages to send when the append is durable.
     pub messages: Vec<Message>,
-    pub then: Then,
+    pub then: AfterAppend,
 }
 
 /// What else to do when an append is durable.
-pub(super) enum Then {
+pub(super) enum AfterAppend {
     Nothing,
     /// The checkpoint can be used.
     Mark(Mark),
@@ -533,7 +533,7 @@ impl Gcs for Node {
             ticket,
             ready: 0,
             messages: Vec::new(),
-            then: Then::Mark(mark),
+            then: AfterAppend::Mark(mark),
         });
     }
 

@@ -2,7 +2,7 @@
 //! are durable, and entries to deliver.
 
 use super::log::{Checkpoint, EntryKind, HardState, Record};
-use super::node::{CatchUp, Life, Node, RETRY_TICKS, Then, Waiting};
+use super::node::{AfterAppend, CatchUp, Life, Node, RETRY_TICKS, Waiting};
 use super::outbox::Offered;
 use super::recover::Mark;
 use super::store;
@@ -155,7 +155,7 @@ impl Node {
         if self
             .waiting
             .iter()
-            .any(|w| matches!(w.then, Then::Restore(..)))
+            .any(|w| matches!(w.then, AfterAppend::Restore(..)))
         {
             return true;
         }
@@ -198,13 +198,13 @@ impl Node {
             }
         }
         let mut records = Vec::new();
-        let mut then = Then::Nothing;
+        let mut then = AfterAppend::Nothing;
         if !rd.snapshot().is_empty() {
             match self.install(rd.snapshot()) {
                 Some((checkpoint, mark)) => {
                     self.hard_state_logged = self.hard_state_at(checkpoint.index);
                     records.push(Record::Restore(checkpoint.clone(), self.hard_state_logged));
-                    then = Then::Restore(Box::new(checkpoint), mark);
+                    then = AfterAppend::Restore(Box::new(checkpoint), mark);
                 }
                 None => return,
             }

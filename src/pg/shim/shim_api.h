@@ -549,7 +549,7 @@ extern bool pgr_shim_is_above_files(const char *name);
 extern void pgr_shim_alter_system_begin(void);
 extern void pgr_shim_alter_system_end(bool reload);
 
-/* shim_source.c */
+/* shim_replorigin.c */
 extern int	pgr_shim_source_name(RepOriginId node, const char **out, ErrorData **edata);
 extern XLogRecPtr pgr_shim_source_progress(void);
 extern bool pgr_shim_is_logical_worker(void);

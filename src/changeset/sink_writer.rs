@@ -7,11 +7,11 @@ use crate::writeset::varint::{self, VARINT_BYTES_MAX};
 
 /// Writes directly into the sink. So no part of a row is copied first, and an error of PostgreSQL
 /// can't leak memory.
-pub(super) struct Pen<'a, S: Sink> {
+pub(super) struct SinkWriter<'a, S: Sink> {
     pub(super) sink: &'a mut S,
 }
 
-impl<S: Sink> Pen<'_, S> {
+impl<S: Sink> SinkWriter<'_, S> {
     pub(super) fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
         if bytes.is_empty() {
             return Ok(());

@@ -1,15 +1,15 @@
-//! Questions about the rows of a table, and the answers of all members (`member/checker.rs`).
+//! Questions about the rows of a table, and the answers of all members (`member/row_check.rs`).
 
 use super::sequences::is_ours;
 use crate::changeset::header::Header;
-use crate::coordinator::comparison::Content;
+use crate::coordinator::row_check::Content;
 use crate::ids::Gid;
-use crate::member::checker;
+use crate::member::row_check;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
 use crate::process::channel::control;
 use crate::shmem::SlotNo;
-use crate::shmem::checks::Question;
+use crate::shmem::row_check::Question;
 use std::time::{Duration, Instant};
 
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs much less.
@@ -25,15 +25,15 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
     };
     let checks = &control().checks;
     match content {
-        Content::Begin => checker::start_if_absent(),
+        Content::Begin => row_check::start_if_absent(),
         Content::Ask { relation } => match checks.process() {
             Some(process) => {
                 let about = (process, relation.0);
                 await_snapshot(&checks.question, about, gid, SNAPSHOT_PATIENCE)?;
             }
             None => {
-                checker::start_if_absent();
-                checker::does_not_know(gid)?;
+                row_check::start_if_absent();
+                row_check::does_not_know(gid)?;
             }
         },
         Content::Answer { gid, digest } => {
@@ -44,11 +44,11 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
         }
         Content::AskChanges => {
             if let Some((since, sums)) = control().row_hashes.end(gid) {
-                checker::tell_changes(gid, since, sums)?;
+                row_check::tell_changes(gid, since, sums)?;
             }
         }
         Content::Changes { gid, since, sums } => {
-            checker::compare_changes(header.origin, (gid, since), &sums);
+            row_check::compare_changes(header.origin, (gid, since), &sums);
         }
         Content::Copy { session } => {
             let slots = shmem::shared().slots().len();

@@ -1,7 +1,7 @@
 //! Finds members whose rows differ from those of the others.
 //!
 //! Every `replication_check_interval`, the member that leads asks all members for a digest of each table, one after the
-//! other. A question and its answers are changesets that helpers apply on every member (`apply/checks.rs`). Each member
+//! other. A question and its answers are changesets that helpers apply on every member (`apply/row_check.rs`). Each member
 //! reads the table as of the question's GID, in a process of its own, which ends when no questions come.
 //!
 //! More often, the members compare what they have added to the hashes of their tables (`shmem/row_hashes.rs`). This shows
@@ -12,20 +12,22 @@
 
 use crate::capture::message::CHECKS;
 use crate::changeset::header::FLAG_SCHEMA;
-use crate::coordinator::comparison::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use crate::coordinator::message::feature;
+use crate::coordinator::row_check::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use crate::datadir::diverged;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{checker, elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
+use crate::pg::{
+    elog, guc, heap, latch, locks, query, rebuild, row_check, shmem, sys, transaction,
+};
 use crate::process::channel::{self, control};
 use crate::row::text::{self, Columns};
-use crate::shmem::checks::Question;
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
 use crate::shmem::ranges::Ranges;
+use crate::shmem::row_check::Question;
 use crate::shmem::row_hashes::{GROUPS, Sums};
 use crate::worker::commit;
 use crate::worker::detached::{self, Sent};
@@ -102,7 +104,7 @@ pub fn start_if_absent() {
     if control().checks.process().is_some() || guc::check_interval().is_none() {
         return;
     }
-    if let Err(error) = checker::start_process() {
+    if let Err(error) = row_check::start_process() {
         let message = format!("could not start the process that compares rows: {error}");
         elog::log(sys::WARNING, &message);
     }
@@ -128,7 +130,7 @@ pub fn main() -> Result<()> {
     }
     rebuild::connect(control().database.load(Ordering::SeqCst))?;
     for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
-        checker::fix_setting(name, value)?;
+        row_check::fix_setting(name, value)?;
     }
     channel::attach(false);
     transaction::before_exit(ended)?;

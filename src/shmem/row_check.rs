@@ -1,4 +1,4 @@
-//! Comparisons of a table's rows by all members (`member/checker.rs`).
+//! Comparisons of a table's rows by all members (`member/row_check.rs`).
 //!
 //! A question has a GID. Its helper keeps the order of commits at that GID until the process that reads the rows has
 //! its snapshot. So all members compare the same state. A session that gives a copy of the database to another server

@@ -8,7 +8,7 @@ use super::sync::{AtomicU64, Ordering};
 
 /// Waiting for one moment is paid back after this many moments without waiting.
 const REST: u64 = 10;
-/// A waiting helper calls [`Patience::waits`] at least this often, in microseconds. A longer pause
+/// A waiting helper calls [`MaintenanceDelayBudget::waits`] at least this often, in microseconds. A longer pause
 /// means that nobody waited.
 const PAUSE: u64 = 500_000;
 
@@ -16,16 +16,16 @@ const PAUSE: u64 = 500_000;
 /// update.
 #[derive(Debug)]
 #[repr(C)]
-pub struct Patience {
-    /// Time of the last call of [`Patience::waits`].
+pub struct MaintenanceDelayBudget {
+    /// Time of the last call of [`MaintenanceDelayBudget::waits`].
     last: AtomicU64,
     /// Waiting time that is used up.
     used: AtomicU64,
 }
 
-impl Patience {
-    pub(super) fn new() -> Patience {
-        Patience {
+impl MaintenanceDelayBudget {
+    pub(super) fn new() -> MaintenanceDelayBudget {
+        MaintenanceDelayBudget {
             last: AtomicU64::new(0),
             used: AtomicU64::new(0),
         }
@@ -54,13 +54,13 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     /// Waits for some seconds, with ten calls a second.
-    fn wait(patience: &Patience, from: u64, seconds: u64) -> u64 {
+    fn wait(patience: &MaintenanceDelayBudget, from: u64, seconds: u64) -> u64 {
         (0..=10 * seconds).fold(0, |_, i| patience.waits(from + i * SECOND / 10))
     }
 
     #[test]
     fn what_is_used_up_comes_back_slowly() {
-        let patience = Patience::new();
+        let patience = MaintenanceDelayBudget::new();
         assert_eq!(wait(&patience, 1000 * SECOND, 30), 30 * SECOND);
         // The command is run again at once.
         assert!(wait(&patience, 1031 * SECOND, 1) > 30 * SECOND);
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn several_that_wait_at_a_time_wait_once() {
-        let patience = Patience::new();
+        let patience = MaintenanceDelayBudget::new();
         patience.waits(SECOND * 50);
         for i in 1..=20 {
             for _ in 0..4 {
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_back_takes_nothing() {
-        let patience = Patience::new();
+        let patience = MaintenanceDelayBudget::new();
         patience.waits(SECOND * 50);
         assert_eq!(patience.waits(SECOND * 40), 0);
     }
