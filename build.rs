@@ -156,7 +156,7 @@ mod server {
                 "-Werror=missing-prototypes",
                 "-Werror=implicit-function-declaration",
             ])
-            .warnings(false)
+            .extra_warnings(false)
             .compile("pgr_shim");
     }
 }

@@ -53,6 +53,7 @@
 #include "utils/timeout.h"
 #include "utils/typcache.h"
 
+#include "shim_catalog.h"
 #include "shim_heap.h"
 
 #define GUARD(statement) PGR_GUARD(edata, statement)

@@ -7,6 +7,7 @@
 #include "shim.h"
 
 #include "access/genam.h"
+#include "access/heapam.h"
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
@@ -139,8 +140,8 @@ depend_on_tablespace(Form_pg_class form)
  * The index that identifies rows of these catalogs, instead of their OIDs; 0 for
  * other catalogs.
  */
-static Oid
-name_index(Oid catalogid)
+Oid
+pgr_name_index(Oid catalogid)
 {
 	switch (catalogid)
 	{
@@ -220,7 +221,7 @@ static HeapTuple
 find(Relation catalog, HeapTuple identity)
 {
 	Oid			catalogid = RelationGetRelid(catalog);
-	Oid			index = name_index(catalogid);
+	Oid			index = pgr_name_index(catalogid);
 
 	if (catalogid == DependRelationId)
 		index = DependDependerIndexId;
@@ -498,7 +499,7 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file)
 
 		if (HeapTupleIsValid(old) && replace_named(catalog, tuple, old))
 			return;
-		if (OidIsValid(name_index(RelationGetRelid(catalog))))
+		if (OidIsValid(pgr_name_index(RelationGetRelid(catalog))))
 			avoid_taken_oid(catalog, tuple);
 	}
 	CatalogTupleInsert(catalog, tuple);
