@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-galera bench-apply bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-galera bench-apply bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -38,6 +38,9 @@ bench-galera: pg ## writes on all members against a MariaDB Galera cluster, with
 
 bench-apply: pg pg-stock ## what applying costs, beside logical replication and physical replay
 	scripts/bench apply
+
+bench-switches: pg ## what the B-tree paths and commit by proxy gain
+	scripts/bench switches
 
 bench-storms: pg ## conflicts of three members, for minutes: invariants, and how fast victims give way
 	scripts/bench conflicts

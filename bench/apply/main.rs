@@ -59,7 +59,7 @@ fn main() {
         "of WAL",
         "wire B/row"
     );
-    let mut ratios = vec![Vec::new(); CASES.len()];
+    let mut ratios = vec![Vec::<[f64; 2]>::new(); CASES.len()];
     for (round, compression) in (1..=rounds).zip(compressions.iter().cycle()) {
         for (i, case) in CASES.iter().enumerate() {
             let of_table = |later: &Case| later.table == case.table && is_wanted(later);
@@ -91,13 +91,10 @@ fn main() {
             }
         }
     }
-    println!("\nrows a processor second, group / logical: medians of the rounds");
+    println!("\nrows a processor second, and a second, group / logical: median (range)");
     for (case, ratios) in CASES.iter().zip(ratios).filter(|(_, r)| !r.is_empty()) {
-        println!(
-            "{:<14} {:>5.2}",
-            case.name,
-            comparison::median(ratios.into_iter())
-        );
+        let [cpu, elapsed] = [0, 1].map(|i| comparison::spread(ratios.iter().map(|r| r[i])));
+        println!("{:<14} {cpu:>18} {elapsed:>18}", case.name);
     }
     subjects.check();
 }
@@ -154,13 +151,17 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
     }
 }
 
-/// Prints a line for each subject. Returns the group's rows a processor second against those of logical replication.
-fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs: &[Run]) -> f64 {
+/// Prints a line for each subject. Returns the group's rows a processor second, and a second, against those of logical replication.
+fn report(
+    case: &Case,
+    round: u32,
+    compression: &str,
+    subjects: &[Subject],
+    runs: &[Run],
+) -> [f64; 2] {
     let per_cpu = |run: &Run| run.rows / run.cpu_seconds;
-    let logical = subjects
-        .iter()
-        .position(|s| s.name == "logical")
-        .map_or(f64::NAN, |i| per_cpu(&runs[i]));
+    let logical = subjects.iter().position(|s| s.name == "logical");
+    let logical = &runs[logical.expect("a subscription is among them")];
     for (subject, run) in subjects.iter().zip(runs) {
         let [changesets, wire] = [run.changeset_bytes, run.wire_bytes]
             .map(|bytes| bytes.map_or(String::new(), |b| format!("{:.0}", b / run.rows)));
@@ -177,7 +178,7 @@ fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs
             name,
             run.rows / run.seconds,
             per_cpu(run),
-            per_cpu(run) / logical,
+            per_cpu(run) / per_cpu(logical),
             run.origin_seconds * 1e6 / run.rows,
             run.wal_bytes / run.rows,
             changesets,
@@ -185,5 +186,8 @@ fn report(case: &Case, round: u32, compression: &str, subjects: &[Subject], runs
             wire
         );
     }
-    per_cpu(&runs[0]) / logical
+    [
+        per_cpu(&runs[0]) / per_cpu(logical),
+        logical.seconds / runs[0].seconds,
+    ]
 }

@@ -14,6 +14,7 @@ mod steal;
 #[path = "../sysbench.rs"]
 mod sysbench;
 #[path = "../usage.rs"]
+#[expect(dead_code, reason = "only processor time is compared")]
 mod usage;
 mod workloads;
 

@@ -125,6 +125,15 @@ fn trees_are_sound_on_all_members_and_after_a_crash() {
     check_around_a_crash(&group, 14);
 }
 
+#[test]
+fn trees_are_sound_when_the_index_access_method_fills_them() {
+    let mut options = options(3);
+    (options.configuration).push_str("replication_enable_btree_paths = off\n");
+    let group = group_with("btree-off", options, TABLES);
+    work(&group, 1);
+    assert!(check_around_a_crash(&group, 14) > 2_000);
+}
+
 /// Checks so many trees of member 2, before and after it is killed. Returns the number of rows.
 fn check_around_a_crash(group: &TestGroup, trees: i64) -> u64 {
     let second = group.member(2).expect("member");

@@ -151,3 +151,20 @@ fn a_session_does_not_roll_back_what_a_proxy_has_when_the_postmaster_dies() {
     group.await_online(1);
     assert_eq!(group.assert_identical(), 2);
 }
+
+#[test]
+fn a_session_commits_by_itself_if_proxies_are_switched_off() {
+    let mut options = options(3);
+    (options.configuration).push_str("replication_enable_proxy_commit = off\n");
+    let group = group_with("proxy-off", options, "CREATE TABLE t (id int4 PRIMARY KEY)");
+    let helpers = hold_up(&group);
+    let (stopped, session) = commit_and_stop(&group, "INSERT INTO t VALUES (1)");
+    drop(helpers);
+    let busy = "SELECT apply_queue::int8 FROM pg_stat_get_replication_group()";
+    group.await_value(group.member(1).expect("member"), busy, 0);
+    let state = group.state(1);
+    assert_eq!(state.last_committed_gid + 1, state.last_ordered_gid);
+    drop(stopped);
+    session.join().expect("session").expect("committed");
+    assert_eq!(group.assert_identical(), 2);
+}
