@@ -2,11 +2,12 @@
 
 use crate::allocation::at_most;
 use postgres_r::changeset::compress::Opened;
-use postgres_r::changeset::decode::{Changeset, DecodeError};
+use postgres_r::changeset::decode::Changeset;
 use postgres_r::changeset::encode::Builder;
 use postgres_r::changeset::entry::{
     Entry, IndexEntries, ReplOrigin, SequenceChange, TruncateOptions,
 };
+use postgres_r::changeset::error::DecodeError;
 use postgres_r::changeset::fragment::{
     self, COUNTED_BYTES, Counted, FRAGMENT_HEADER_BYTES, FragmentsOf,
 };

@@ -82,8 +82,8 @@ fn check_payload(payload: &Bytes) {
     // A shared buffer gets its counter at the first clone.
     let payload = payload.clone();
     let _refused_or_not = at_most(0, || message::parse(&payload));
-    message::capabilities(&payload);
-    message::role(&payload);
+    std::hint::black_box(message::capabilities(&payload));
+    std::hint::black_box(message::role(&payload));
 }
 
 /// Bytes are refused, or they are what the encoder writes for their value.
