@@ -1,5 +1,5 @@
-//! Equal machines on one: each server may use a share of a processor, by the kernel's control groups.
-//! Clients stay outside.
+//! Equal machines on one: each server may use a share of a processor, by the kernel's control
+//! groups. Clients stay outside.
 
 use nix::unistd::Pid;
 use postgres_r::local_group::Server;

@@ -33,7 +33,8 @@ fn work(title: &str) -> usize {
     }
 }
 
-/// Processor seconds that the running processes of a server have used, to the nanosecond. Sessions are left out.
+/// Processor seconds that the running processes of a server have used, to the nanosecond. Sessions
+/// are left out.
 #[allow(dead_code)]
 pub fn background_seconds(server: &Server) -> f64 {
     let of = |pid| {
@@ -93,7 +94,8 @@ pub fn process_seconds(pid: i32) -> f64 {
     nanoseconds.unwrap_or(0.0) / 1e9
 }
 
-/// Bytes sent on connections between servers (walsenders, group traffic), from the kernel's counters.
+/// Bytes sent on connections between servers (walsenders, group traffic), from the kernel's
+/// counters.
 pub fn wire_bytes(servers: &[Server]) -> f64 {
     let Ok(output) = Command::new("ss").args(["-tinpH"]).output() else {
         return 0.0;

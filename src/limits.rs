@@ -7,8 +7,8 @@ pub const INDEX_BUILDS_MAX: usize = 64;
 /// A new index is built in the order of commits if its table has at most this many pages. Larger
 /// ones are built in the background.
 pub const INDEX_BUILD_PAGES_MAX: u32 = 8192;
-/// Before an index of a larger table is built, other members get what came before. They build it at the
-/// same time.
+/// Before an index of a larger table is built, other members get what came before. They build it at
+/// the same time.
 pub const INDEX_AHEAD_PAGES: u32 = 128;
 /// Maximum size of a changeset with its header. A transaction with a larger one fails at its origin
 /// with 54000.
@@ -40,8 +40,8 @@ pub const STREAM_KEPT_MAX: usize = 8;
 /// A large transaction waits this many ticks for a member that applies it early and sends no
 /// report.
 pub const PACE_TICKS: u32 = 50;
-/// A member that applies a large transaction early reports at least once in this many ticks. Its helper may
-/// be building an index.
+/// A member that applies a large transaction early reports at least once in this many ticks. Its
+/// helper may be building an index.
 pub const STREAM_REPORT_TICKS: u32 = 10;
 /// A large transaction waits this many ticks for a member that has not said whether it applies it
 /// early.
@@ -76,7 +76,8 @@ pub const KEEPALIVE_TICKS: u32 = 10;
 /// A connection is closed after this many ticks without a message from the other side.
 pub const SILENCE_TICKS: u32 = 50;
 const _: () = assert!(KEEPALIVE_TICKS * 3 < SILENCE_TICKS);
-/// Smaller messages and entries are copied on their way to other members. A reference to them would take more time.
+/// Smaller messages and entries are copied on their way to other members. A reference to them would
+/// take more time.
 pub const SHARED_FROM_BYTES: usize = 2 << 10;
 /// Size of a block of the imessage pool.
 pub const POOL_BLOCK_BYTES: usize = 8 << 10;
@@ -98,9 +99,11 @@ pub const RESERVATION_ENTRIES: u32 = 10_000;
 /// After this many ticks any member may end a reservation, by a message in the order, because its
 /// owner may be gone.
 pub const RESERVATION_TICKS: u32 = 100;
-/// A session waits at most this many ticks until its member may reserve relations again. Then it goes on without.
+/// A session waits at most this many ticks until its member may reserve relations again. Then it
+/// goes on without.
 pub const REST_TICKS_MAX: u32 = 50;
-/// It waits only this many ticks while other members write nothing, because then nobody is in its way.
+/// It waits only this many ticks while other members write nothing, because then nobody is in its
+/// way.
 pub const REST_IDLE_TICKS: u32 = 2;
 /// After this many lost transactions in a row, a session asks for a reservation.
 pub const LOSSES_BEFORE_RESERVATION: u32 = 8;
@@ -113,7 +116,8 @@ pub const IN_FLIGHT_MAX: usize = 4096;
 /// Size of the table of waiters for the commit order. If more certified transactions are in flight
 /// on a server, some of them must poll.
 pub const COMMIT_TURNS: usize = 4096;
-/// Maximum number of transactions that a process commits for the workers behind it. Its own client waits meanwhile.
+/// Maximum number of transactions that a process commits for the workers behind it. Its own client
+/// waits meanwhile.
 pub const PROXY_RUN_MAX: usize = 32;
 /// Maximum length of a group's name, as for a PostgreSQL identifier.
 pub const GROUP_NAME_BYTES_MAX: usize = 63;
@@ -149,8 +153,8 @@ pub const HELPER_RUN_MAX: usize = 512;
 pub const HELPER_SMALL_MAX: usize = 12;
 const _: () = assert!(HELPER_SMALL_MAX <= HELPER_RUN_MAX);
 
-/// A helper gets no further changesets at once after this many bytes, as they were sent. The smallest pool has room
-/// for twice as many.
+/// A helper gets no further changesets at once after this many bytes, as they were sent. The
+/// smallest pool has room for twice as many.
 pub const HELPER_RUN_BYTES: usize = 512 << 10;
 /// Maximum size of a checkpoint of the certification state. It may exceed that of a batch of
 /// messages.

@@ -1,11 +1,12 @@
-//! What it costs to apply the changes of another server: a member of a group beside PostgreSQL's own
-//! logical replication and physical replay, on the same statements.
+//! What it costs to apply the changes of another server: a member of a group beside PostgreSQL's
+//! own logical replication and physical replay, on the same statements.
 //!
 //! The follower is stopped while the origin works, so that what is measured afterwards is applying
-//! alone: seconds until it has caught up, and processor seconds of all its processes but the session that asks. Adjustable:
-//! `APPLY_ROWS` (rows of the largest cases), `APPLY_ROUNDS`, `APPLY_CASES` (a list of names), `APPLY_HELPERS` (of
-//! the group; a subscription has one process that applies), `APPLY_COMPRESSION` (a list of values of
-//! `replication_compression`, which rounds take in turn).
+//! alone: seconds until it has caught up, and processor seconds of all its processes but the
+//! session that asks. Adjustable: `APPLY_ROWS` (rows of the largest cases), `APPLY_ROUNDS`,
+//! `APPLY_CASES` (a list of names), `APPLY_HELPERS` (of the group; a subscription has one process
+//! that applies), `APPLY_COMPRESSION` (a list of values of `replication_compression`, which rounds
+//! take in turn).
 
 mod cases;
 #[path = "../comparison.rs"]
@@ -151,7 +152,8 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
     }
 }
 
-/// Prints a line for each subject. Returns the group's rows a processor second, and a second, against those of logical replication.
+/// Prints a line for each subject. Returns the group's rows a processor second, and a second,
+/// against those of logical replication.
 fn report(
     case: &Case,
     round: u32,

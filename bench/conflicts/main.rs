@@ -1,9 +1,10 @@
-//! Conflicts of three members: storms with their invariants, for minutes, and how long victims take to
-//! give way.
+//! Conflicts of three members: storms with their invariants, for minutes, and how long victims take
+//! to give way.
 //!
 //! Adjustable: `BENCH_STORM_SECONDS` of each storm, `BENCH_STORMS` (a list of names; all if empty),
-//! `BENCH_VICTIM_ROUNDS` of each kind of victim (0: none), `BENCH_OUT` (a folder), `BENCH_KEEP` (leaves the members' folders, with their logs). A storm that breaks
-//! its invariant, or members that differ, end it with a failure.
+//! `BENCH_VICTIM_ROUNDS` of each kind of victim (0: none), `BENCH_OUT` (a folder), `BENCH_KEEP`
+//! (leaves the members' folders, with their logs). A storm that breaks its invariant, or members
+//! that differ, end it with a failure.
 
 #[path = "../settings.rs"]
 mod settings;

@@ -8,7 +8,8 @@ use std::io::Write;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// A row for each kind of victim to hold, another one for it to change in peace, and somewhere to copy to.
+/// A row for each kind of victim to hold, another one for it to change in peace, and somewhere to
+/// copy to.
 pub const TABLES: &str = "CREATE TABLE contended (id int4 PRIMARY KEY, v int4); INSERT INTO contended SELECT i, 0 FROM generate_series(0, 99) i;
     CREATE TABLE copied (id int4 PRIMARY KEY);";
 
@@ -160,8 +161,8 @@ fn rounds_of(
     Ok(times)
 }
 
-/// A session in a thread of its own, which ends with it. Those that are at something fail at once, the
-/// others when they are let go.
+/// A session in a thread of its own, which ends with it. Those that are at something fail at once,
+/// the others when they are let go.
 struct Victim {
     kind: Kind,
     pid: i32,

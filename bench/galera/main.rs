@@ -1,5 +1,6 @@
-//! Writes on all members of a group, beside writes on all nodes of a MariaDB Galera cluster: sysbench's
-//! `oltp_write_only`, in turns. Both have three servers with the same share of a processor each.
+//! Writes on all members of a group, beside writes on all nodes of a MariaDB Galera cluster:
+//! sysbench's `oltp_write_only`, in turns. Both have three servers with the same share of a
+//! processor each.
 
 #[path = "../comparison.rs"]
 mod comparison;

@@ -1,5 +1,5 @@
-//! What replication adds to the instructions of a session: of a TPC-B-like transaction of pgbench in a group
-//! of one, the part that is spent in calls into the library, counted by callgrind.
+//! What replication adds to the instructions of a session: of a TPC-B-like transaction of pgbench
+//! in a group of one, the part that is spent in calls into the library, counted by callgrind.
 
 use postgres_r::local_group::server::{StopMode, wait_for};
 use postgres_r::local_group::{LocalGroup, Server, UpOptions};
@@ -61,7 +61,8 @@ pub fn measure(bin: &Path) -> Option<Capture> {
     })
 }
 
-/// Runs a short and a long session on the server below callgrind: their profiles, the shorter first.
+/// Runs a short and a long session on the server below callgrind: their profiles, the shorter
+/// first.
 fn sessions(server: &Server) -> Vec<Profile> {
     let files = server.data.join("callgrind");
     let mut below = server

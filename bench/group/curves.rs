@@ -1,5 +1,5 @@
-//! Curves of contention: what comes of throughput, and how many attempts fail, as all clients update
-//! fewer and fewer rows.
+//! Curves of contention: what comes of throughput, and how many attempts fail, as all clients
+//! update fewer and fewer rows.
 
 use crate::measure::Script;
 use crate::report::{COLOURS, Row};

@@ -1,8 +1,8 @@
 //! What replication costs, as ratios against stock PostgreSQL measured in the same run.
 //!
 //! Five set-ups stand side by side and take turns, several rounds of each, so that what else the
-//! machine does hits all alike. Each server has the same share of a processor, as if it had a machine
-//! of its own. bench/README.md lists what can be set.
+//! machine does hits all alike. Each server has the same share of a processor, as if it had a
+//! machine of its own. bench/README.md lists what can be set.
 
 mod capture;
 #[path = "../comparison.rs"]

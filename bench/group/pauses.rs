@@ -63,7 +63,8 @@ pub struct Pause {
     pub migration: &'static str,
     pub setup: &'static str,
     pub took_ms: u64,
-    /// The longest that a change of one row took, retries included: of the same table, of another one.
+    /// The longest that a change of one row took, retries included: of the same table, of another
+    /// one.
     pub waits_ms: [u64; 2],
 }
 
@@ -194,9 +195,10 @@ fn of(setups: &Setups, subject: &Subject) -> Vec<Pause> {
     })
 }
 
-/// Runs all migrations on the group, on a stock server, and on as many stock servers at once as the group has members.
-/// Each of those has the same share of the machine as a member. CPU quotas would give them equal shares, too, but a
-/// server stands still when its quota is used up, which would be measured instead.
+/// Runs all migrations on the group, on a stock server, and on as many stock servers at once as the
+/// group has members. Each of those has the same share of the machine as a member. CPU quotas would
+/// give them equal shares, too, but a server stands still when its quota is used up, which would be
+/// measured instead.
 pub fn measure(setups: &mut Setups) -> Vec<Pause> {
     setups.lift_quotas();
     let writers = |name: &str| {

@@ -1,7 +1,8 @@
-//! How many keys the certifier judges, enters and purges a second of CPU time (so that a busy machine
-//! matters less), and how many are read out of changesets: `cargo bench --bench certifier`.
+//! How many keys the certifier judges, enters and purges a second of CPU time (so that a busy
+//! machine matters less), and how many are read out of changesets: `cargo bench --bench certifier`.
 //!
-//! Without `--bench` (as `cargo test --benches` runs it) it does a small round, so that it can't rot.
+//! Without `--bench` (as `cargo test --benches` runs it) it does a small round, so that it can't
+//! rot.
 
 use nix::time::{ClockId, clock_gettime};
 use postgres_r::certifier::{Certifier, Config, Verdict};

@@ -1,7 +1,9 @@
-//! A group under pressure: many clients on all members, while one member is paused and resumed again and again. Prints the
-//! transactions of each second, what the host took and the members logged in slow ones, and the memory of the coordinators.
+//! A group under pressure: many clients on all members, while one member is paused and resumed
+//! again and again. Prints the transactions of each second, what the host took and the members
+//! logged in slow ones, and the memory of the coordinators.
 //!
-//! Adjustable: `BENCH_SECONDS` (600), `BENCH_CLIENTS` (200, on all members together), `BENCH_PAUSED` (the member, 3).
+//! Adjustable: `BENCH_SECONDS` (600), `BENCH_CLIENTS` (200, on all members together),
+//! `BENCH_PAUSED` (the member, 3).
 
 #[path = "../comparison.rs"]
 #[allow(dead_code, reason = "nothing else is compared here")]
@@ -177,8 +179,8 @@ fn logged(server: &Server, second: u64) -> Vec<String> {
         .collect()
 }
 
-/// Counts the transactions that ended in each second, and returns the first second, too. (What pgbench says every second is
-/// late when the machine is busy.)
+/// Counts the transactions that ended in each second, and returns the first second, too. (What
+/// pgbench says every second is late when the machine is busy.)
 fn count(dir: &Path) -> (u64, Vec<f64>) {
     let mut ended: BTreeMap<u64, f64> = BTreeMap::new();
     let files = std::fs::read_dir(dir).expect("the group's folder");

@@ -62,7 +62,8 @@ pub fn set_stage(stage: Stage) {
     STAGE.set(stage);
 }
 
-/// Returns an error if the current transaction is applied early, and must not wait for a lock of another one.
+/// Returns an error if the current transaction is applied early, and must not wait for a lock of
+/// another one.
 pub fn check_may_wait() -> Result<()> {
     match STAGE.get() {
         Stage::Placed => Ok(()),

@@ -12,9 +12,9 @@ use crate::pg::index::{Computed, Target, UniqueCheck};
 use crate::pg::relation;
 use crate::pg::tuple::check;
 
-/// Inserts index entries for the rows in the table's first slots, or adds them to `sorted`. The heap has these rows already.
-/// `said` has the computed entries of each row that came with it. `changed` marks the columns that
-/// an update changed; it is `None` for new rows.
+/// Inserts index entries for the rows in the table's first slots, or adds them to `sorted`. The
+/// heap has these rows already. `said` has the computed entries of each row that came with it.
+/// `changed` marks the columns that an update changed; it is `None` for new rows.
 pub(super) fn insert_index_entries(
     (table, sorted): (&mut Table, &mut SortedEntries),
     said: &[Option<IndexEntries<'_>>],
@@ -83,8 +83,8 @@ fn insert(
     computed: Option<&[Computed<'_>]>,
     changed: Option<&[bool]>,
 ) -> Result<()> {
-    // An unchanged key can't belong to another row. A transaction that wants it waits for this row, or
-    // has been told to abort by now.
+    // An unchanged key can't belong to another row. A transaction that wants it waits for this row,
+    // or has been told to abort by now.
     let unchanged = changed.is_some_and(|c| index.keeps_key(c));
     // The origin checked a deferrable constraint at the end of the transaction, and certification
     // covers the time since that check. Until the end, two rows may share a key here as they did

@@ -20,7 +20,8 @@ pub(super) type Request = ApplyRequest<Bytes>;
 /// How often a helper looks whether the coordinator has taken its results.
 const ROOM_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Places that a message needs in the queue of results. The last one is kept for the end of this process.
+/// Places that a message needs in the queue of results. The last one is kept for the end of this
+/// process.
 const ROOM_NEEDED: usize = 2;
 
 thread_local! {
@@ -28,8 +29,8 @@ thread_local! {
     static INBOX: RefCell<VecDeque<ToHelper<Bytes>>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Calls `f` with all messages that have come, and frees their shared memory, which a lower GID may need. What was sent to an
-/// earlier process in this slot is skipped.
+/// Calls `f` with all messages that have come, and frees their shared memory, which a lower GID may
+/// need. What was sent to an earlier process in this slot is skipped.
 fn with_inbox<T>(f: impl FnOnce(&mut VecDeque<ToHelper<Bytes>>) -> T) -> T {
     INBOX.with_borrow_mut(|inbox| {
         while let Some(words) = slot().requests_down.pop() {
@@ -56,7 +57,8 @@ pub(super) fn is_empty() -> bool {
     with_inbox(|inbox| inbox.is_empty())
 }
 
-/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs that are `wanted`.
+/// Returns `first`, and takes the next messages as long as they are changesets of consecutive GIDs
+/// that are `wanted`.
 pub(super) fn consecutive(
     first: Request,
     mut wanted: impl FnMut(&Request) -> bool,
@@ -84,8 +86,9 @@ pub(super) fn put_back(requests: &[Request]) {
     });
 }
 
-/// Tells the coordinator that `gid` is blocked, and leaves the changesets behind it to other helpers. This does not wait,
-/// because it runs within a wait for a lock. If the queue of results is full, the next call does it.
+/// Tells the coordinator that `gid` is blocked, and leaves the changesets behind it to other
+/// helpers. This does not wait, because it runs within a wait for a lock. If the queue of results
+/// is full, the next call does it.
 pub(super) fn hand_on(gid: Gid) -> Result<()> {
     if slot().replies_up.room() < ROOM_NEEDED {
         wake::wake(control());

@@ -4,8 +4,9 @@
 //! that fails is set aside on this member: no plan uses it, and it gets no entries until it is
 //! rebuilt. So is a new index of a large table.
 //!
-//! The index of a CREATE INDEX CONCURRENTLY is built by all members at the same time. Each tells the
-//! others when it has the index, or why not. Then the session that creates it makes it valid on all.
+//! The index of a CREATE INDEX CONCURRENTLY is built by all members at the same time. Each tells
+//! the others when it has the index, or why not. Then the session that creates it makes it valid on
+//! all.
 
 use super::current;
 use super::visible::shown;
@@ -157,8 +158,8 @@ fn has_stopped() -> bool {
     control().database.load(Ordering::SeqCst) == 0
 }
 
-/// Tries to build all indexes that are not finished here. Returns the time until there is more to do,
-/// unless all are built.
+/// Tries to build all indexes that are not finished here. Returns the time until there is more to
+/// do, unless all are built.
 fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<Duration>> {
     let (mut wait, mut last) = (None, 0);
     let mut try_again = |after: Duration| wait = Some(wait.unwrap_or(after).min(after));
@@ -212,7 +213,8 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
     Ok(wait)
 }
 
-/// Tells all members which new indexes this one has. An earlier process can have ended before it did.
+/// Tells all members which new indexes this one has. An earlier process can have ended before it
+/// did.
 fn answer_again(memory: &heap::Context) -> Result<()> {
     let mut last = 0;
     while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {

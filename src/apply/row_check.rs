@@ -12,7 +12,8 @@ use crate::shmem::SlotNo;
 use crate::shmem::row_check::Question;
 use std::time::{Duration, Instant};
 
-/// How long the order of commits waits for the snapshot. The process is there already, so it needs much less.
+/// How long the order of commits waits for the snapshot. The process is there already, so it needs
+/// much less.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_millis(200);
 /// How long it waits for a session that also locks all tables, and reads all sequences.
 const COPY_PATIENCE: Duration = Duration::from_secs(2);

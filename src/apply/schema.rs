@@ -302,7 +302,8 @@ impl Applier<'_> {
             } => with_open(table.0, sys::ShareLock, |table| {
                 with_open(index.0, sys::AccessExclusiveLock, |handle| {
                     let is_unbuilt = set_aside::is_unbuilt(index.0);
-                    // Nothing would keep writers of an unlogged table from adding duplicates meanwhile.
+                    // Nothing would keep writers of an unlogged table from adding duplicates
+                    // meanwhile.
                     let form = relation::index_form(handle);
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
                         || !form.indisunique && !form.indisexclusion;

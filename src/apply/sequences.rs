@@ -48,8 +48,9 @@ pub(super) fn change(
 /// lock, and is not in the way: its new storage doesn't count before our turn is over, and it no
 /// longer reads the old one.
 ///
-/// A request of this member does not abort the holder of the lock. That is the session which waits for the
-/// answer, for example after ALTER SEQUENCE OWNER TO, unless it has given up and nobody needs the answer.
+/// A request of this member does not abort the holder of the lock. That is the session which waits
+/// for the answer, for example after ALTER SEQUENCE OWNER TO, unless it has given up and nobody
+/// needs the answer.
 fn open(oid: Oid, gid: Gid, is_own_request: bool) -> Result<Option<Handle>> {
     let mode = sys::RowExclusiveLock as i32;
     let tag = locks::relation_tag(backend::database(), oid.0);
@@ -64,8 +65,8 @@ fn open(oid: Oid, gid: Gid, is_own_request: bool) -> Result<Option<Handle>> {
                 || is_own_request && wait_rule::action(slot, local.id, gid) == Action::Abort
         };
         if !blockers.prepared && blockers.running.iter().all(is_later) {
-            // Without a holder, the helper would queue behind a waiter. That one may wait for a session which
-            // needs this helper.
+            // Without a holder, the helper would queue behind a waiter. That one may wait for a
+            // session which needs this helper.
             return relation::open_unlocked(oid.0);
         }
         blocked::look(&tag, mode)?;
@@ -119,8 +120,8 @@ fn tag(gid: Gid) -> u32 {
     (gid.0 % u64::from(u32::MAX)) as u32 + 1
 }
 
-/// Whether the current incarnation of this member sent the changeset. What an earlier one has asked for, it may also
-/// have used.
+/// Whether the current incarnation of this member sent the changeset. What an earlier one has asked
+/// for, it may also have used.
 pub(super) fn is_ours(header: &Header) -> bool {
     u32::from(header.origin.0) == control().member.load(Ordering::Relaxed)
         && header.incarnation.0 == control().incarnation.load(Ordering::SeqCst)

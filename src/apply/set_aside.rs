@@ -1,5 +1,5 @@
-//! Remembers which index could not take an entry or could not be built, and whether indexes are left
-//! to be built in the background.
+//! Remembers which index could not take an entry or could not be built, and whether indexes are
+//! left to be built in the background.
 
 use crate::pg::guard::Result;
 use std::cell::{Cell, RefCell};

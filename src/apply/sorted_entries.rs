@@ -1,9 +1,10 @@
-//! Entries of B-trees that wait until many can be inserted in the order of their index. Then neighbours share a descent, a
-//! lock of their leaf, and often its WAL record.
+//! Entries of B-trees that wait until many can be inserted in the order of their index. Then
+//! neighbours share a descent, a lock of their leaf, and often its WAL record.
 //!
-//! Only an index that checks nothing, and in which the helper finds no rows, may lack entries for a while. Other processes
-//! can't see these rows yet. So the entries must be inserted before the transaction runs anything else than changes of
-//! rows: a trigger could search the index, and a schema change could drop it.
+//! Only an index that checks nothing, and in which the helper finds no rows, may lack entries for a
+//! while. Other processes can't see these rows yet. So the entries must be inserted before the
+//! transaction runs anything else than changes of rows: a trigger could search the index, and a
+//! schema change could drop it.
 
 use super::set_aside::{self, Failed};
 use crate::pg::guard::Result;

@@ -1,7 +1,7 @@
 //! What a fragment needs before it can be applied ahead of its transaction's turn.
 //!
-//! Locks are taken only if they are free, all of them or none. Somebody who waits for a strong lock holds up
-//! everybody who comes later. Only a schema change waits, as it does at its origin.
+//! Locks are taken only if they are free, all of them or none. Somebody who waits for a strong lock
+//! holds up everybody who comes later. Only a schema change waits, as it does at its origin.
 
 use super::changeset::damaged;
 use crate::capture::message::is_reserved;
@@ -115,8 +115,8 @@ impl Needs {
         Ok(StreamLock::Locked)
     }
 
-    /// Locks the TOAST tables of truncated relations, which maintenance can use alone. Triggers fire at
-    /// the transaction's turn.
+    /// Locks the TOAST tables of truncated relations, which maintenance can use alone. Triggers
+    /// fire at the transaction's turn.
     fn lock_truncated(&self, locked: &mut Tentative) -> Result<StreamLock> {
         for oid in &self.truncated {
             let Some(rel) = relation::open(*oid, 0)?.filter(|rel| is_truncated(*rel)) else {

@@ -7,14 +7,15 @@
 //! begin again; at the latest, it is applied at its turn like any other transaction. It also begins
 //! again if its origin has rolled back changes that were applied here.
 //!
-//! A schema change is one transaction that all later ones wait for, so it must have little to do at its turn.
-//! Sessions wait for the tables that it has locked, as they do at the origin. It waits for sessions that use its
-//! tables, too. After `deadlock_timeout` they give way, as they would have to at its turn. Only a transaction with
-//! a place in the order makes it give way at once, even while it builds an index.
+//! A schema change is one transaction that all later ones wait for, so it must have little to do at
+//! its turn. Sessions wait for the tables that it has locked, as they do at the origin. It waits
+//! for sessions that use its tables, too. After `deadlock_timeout` they give way, as they would
+//! have to at its turn. Only a transaction with a place in the order makes it give way at once,
+//! even while it builds an index.
 //!
-//! So it is never part of a deadlock: whoever waits for it and holds a lock that it needs gives way, or has a
-//! place in the order. Its early work is correct, because it gives way to every transaction that certification
-//! puts before it and that meets it.
+//! So it is never part of a deadlock: whoever waits for it and holds a lock that it needs gives
+//! way, or has a place in the order. Its early work is correct, because it gives way to every
+//! transaction that certification puts before it and that meets it.
 
 use super::applier::Applier;
 use super::changeset::{self, apply_entries, change_sequences, damaged, open_fragment};
@@ -71,8 +72,8 @@ struct Blocked {
 }
 
 impl Helper {
-    /// Applies the transaction of member `origin` whose first fragment has position `first`, and commits it at
-    /// its turn.
+    /// Applies the transaction of member `origin` whose first fragment has position `first`, and
+    /// commits it at its turn.
     pub(super) fn apply_stream(&mut self, first: u64, origin: MemberId) -> Result<()> {
         let mut turn = None;
         current::set_stage(Stage::StreamingState);
@@ -276,8 +277,8 @@ fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<StreamE
     }
 }
 
-/// Returns an error if somebody waits for this transaction. If it `keeps_tables`, those who wait for a table
-/// don't count.
+/// Returns an error if somebody waits for this transaction. If it `keeps_tables`, those who wait
+/// for a table don't count.
 fn give_way_if_awaited(keeps_tables: bool) -> Result<()> {
     if transaction::is_awaited()? || !keeps_tables && locks::is_exclusive_awaited()? {
         Err(gives_way())

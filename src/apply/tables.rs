@@ -309,7 +309,8 @@ impl Tables {
         context.within(|| search.next(found))
     }
 
-    /// Completes the indexes, and releases all buffers. Must be called before the end of a transaction.
+    /// Completes the indexes, and releases all buffers. Must be called before the end of a
+    /// transaction.
     pub fn rest(&mut self) -> Result<()> {
         self.sorted.insert()?;
         let tables = self.open.values_mut().map(|kept| &mut kept.table);

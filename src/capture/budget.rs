@@ -1,9 +1,11 @@
 //! How transactions share the memory for their changesets.
 //!
-//! A transaction may stay idle for any time, and keeps its memory meanwhile. So each one takes at most half of what the
-//! others have left, and sends the rest ahead. The last memory is kept for small changesets.
+//! A transaction may stay idle for any time, and keeps its memory meanwhile. So each one takes at
+//! most half of what the others have left, and sends the rest ahead. The last memory is kept for
+//! small changesets.
 
-/// Changesets up to this size are small. Nothing of them is sent ahead of COMMIT, unless an index must be built.
+/// Changesets up to this size are small. Nothing of them is sent ahead of COMMIT, unless an index
+/// must be built.
 pub const SMALL_BYTES: usize = 64 << 10;
 /// One part in this many of all memory is kept for small changesets.
 const KEPT_FOR_SMALL: usize = 16;
@@ -22,8 +24,8 @@ impl Budget {
         ((self.free + own).saturating_sub(self.kept()) / 2).max(SMALL_BYTES)
     }
 
-    /// Whether a changeset of this size has memory that is kept for small ones. It is sent ahead only before the next change,
-    /// so a small changeset may grow by a change that is small, too.
+    /// Whether a changeset of this size has memory that is kept for small ones. It is sent ahead
+    /// only before the next change, so a small changeset may grow by a change that is small, too.
     #[must_use]
     pub fn is_exceeded(self, own: usize) -> bool {
         own > 2 * SMALL_BYTES && self.free < self.kept()

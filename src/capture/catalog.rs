@@ -28,8 +28,8 @@ pub fn is_statistics(catalog: u32) -> bool {
     [sys::StatisticRelationId, sys::StatisticExtDataRelationId].contains(&catalog)
 }
 
-/// Whether a change is sent. If so, the changeset gets the steps that must come before it. `changed`
-/// marks the columns that an update has changed.
+/// Whether a change is sent. If so, the changeset gets the steps that must come before it.
+/// `changed` marks the columns that an update has changed.
 pub(super) fn is_sent(
     rel: Handle,
     change: Change,
@@ -57,7 +57,8 @@ pub(super) fn is_sent(
         Change::Update(old, _) => Some(Row::of(rel, old)?),
         _ => None,
     };
-    // The entry for a large object stands for its references to roles, and for what is dropped with it.
+    // The entry for a large object stands for its references to roles, and for what is dropped with
+    // it.
     let is_of_large_object = row.owners().any(|o| o.class == sys::LargeObjectRelationId);
     if is_of_large_object && (catalog == sys::SharedDependRelationId || is_deleted && !is_announced)
         || !server_objects::is_replicated(&row)
@@ -82,7 +83,8 @@ pub(super) fn is_sent(
         obstacles::check_row(old.as_ref(), &row)?;
         if catalog == sys::RelationRelationId {
             name_files(old.as_ref(), &row)?;
-            // pg_repack wants only one snapshot of SERIALIZABLE. Its log has what others write meanwhile.
+            // pg_repack wants only one snapshot of SERIALIZABLE. Its log has what others write
+            // meanwhile.
             if old.is_none() && serializable::is_tracked() && extensions::is_repack_copy(&row)? {
                 serializable::ignore();
             }
@@ -91,7 +93,8 @@ pub(super) fn is_sent(
     Ok(true)
 }
 
-/// Refuses a row that would tie an object of all members to one of this member, or turn one into the other.
+/// Refuses a row that would tie an object of all members to one of this member, or turn one into
+/// the other.
 fn check_references(locality: Locality, old: Option<&Row>, new: &Row) -> Result<()> {
     let is_dependency = new.catalog() == sys::DependRelationId;
     let needs = match (locality, old) {
@@ -169,8 +172,8 @@ fn mark(changed: &mut [bool], columns: &[u32], value: bool) {
     }
 }
 
-/// Whether an update outside of a schema change means anything to other members. A temporary child or
-/// trigger sets a hint of its permanent table. Helpers set these hints by themselves.
+/// Whether an update outside of a schema change means anything to other members. A temporary child
+/// or trigger sets a hint of its permanent table. Helpers set these hints by themselves.
 fn has_news(catalog: u32, changed: &mut [bool]) -> bool {
     if catalog == sys::RelationRelationId {
         let hints = [

@@ -40,7 +40,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 thread_local! {
-    /// The last transaction failed because a unique index is being built. The next one waits for it.
+    /// The last transaction failed because a unique index is being built. The next one waits for
+    /// it.
     static AWAITS_INDEX: Cell<bool> = const { Cell::new(false) };
 }
 

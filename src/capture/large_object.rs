@@ -1,4 +1,5 @@
-//! Choice of OIDs for new objects. The OID counters of all members began alike, so each uses only its own share.
+//! Choice of OIDs for new objects. The OID counters of all members began alike, so each uses only
+//! its own share.
 
 use super::oid_share::Share;
 use crate::pg::large_object::METADATA;

@@ -1,7 +1,7 @@
 //! Tells the objects that all members have from those that only this one has.
 //!
-//! The origin uses this to leave its own objects out of a changeset. A helper uses it to find the objects
-//! that the origin could not know.
+//! The origin uses this to leave its own objects out of a changeset. A helper uses it to find the
+//! objects that the origin could not know.
 
 use super::relation::FIRST_NORMAL_OID;
 use crate::pg::catalog::{self, Row};
@@ -24,8 +24,8 @@ pub enum Locality {
 }
 
 thread_local! {
-    /// The objects that the transaction has met. Catalogs can't answer for an object that the current command
-    /// creates, nor for one that is half dropped.
+    /// The objects that the transaction has met. Catalogs can't answer for an object that the
+    /// current command creates, nor for one that is half dropped.
     static KNOWN: ManuallyDrop<RefCell<BTreeMap<Object, Locality>>> =
         const { ManuallyDrop::new(RefCell::new(BTreeMap::new())) };
 }
@@ -65,7 +65,8 @@ pub fn of_row(row: &Row) -> Result<Locality> {
     if let Some(locality) = known(object) {
         return Ok(locality);
     }
-    // Objects refer to each other, as a type and its array do. The preliminary answer ends such a cycle.
+    // Objects refer to each other, as a type and its array do. The preliminary answer ends such a
+    // cycle.
     KNOWN.with(|known| known.borrow_mut().insert(object, Locality::Group));
     let found = by_content(row);
     KNOWN.with(|known| match found {

@@ -1,7 +1,7 @@
 //! Refuses to create what START REPLICATION refuses.
 //!
-//! Only the rows that a transaction writes are examined. So what an earlier release has let in does not
-//! block other changes, and can be dropped.
+//! Only the rows that a transaction writes are examined. So what an earlier release has let in does
+//! not block other changes, and can be dropped.
 
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
@@ -98,8 +98,9 @@ fn check_inheritance(row: &Row, persistence: impl Fn(u32) -> Result<u8>) -> Resu
     refuse(&what, CHILD, "Make both tables permanent.")
 }
 
-/// Checks the foreign keys of a table that has become logged or unlogged. This waits for COMMIT, because
-/// PostgreSQL lets two related tables change only in an order that passes through the refused state.
+/// Checks the foreign keys of a table that has become logged or unlogged. This waits for COMMIT,
+/// because PostgreSQL lets two related tables change only in an order that passes through the
+/// refused state.
 pub fn check_foreign_keys(table: u32) -> Result<()> {
     catalog::foreign_keys(table)?
         .iter()

@@ -1,7 +1,8 @@
 //! Divides OIDs among the members of a view, so that no two choose the same one.
 //!
-//! Every member computes this from the members' numbers alone. A member has the class of its number, as in earlier
-//! releases, unless an older member has that class. A join changes no other share until all classes are taken.
+//! Every member computes this from the members' numbers alone. A member has the class of its
+//! number, as in earlier releases, unless an older member has that class. A join changes no other
+//! share until all classes are taken.
 
 use crate::ids::MemberId;
 
@@ -36,8 +37,8 @@ impl Share {
         Share { class, part, parts }
     }
 
-    /// Whether a new row of a catalog may get this OID. Every share has even and odd ones, because labels of enums need
-    /// both.
+    /// Whether a new row of a catalog may get this OID. Every share has even and odd ones, because
+    /// labels of enums need both.
     #[must_use]
     pub fn has_object(self, oid: u32) -> bool {
         self.has_large_object(oid >> 1)

@@ -28,8 +28,8 @@ use std::rc::Rc;
 /// are replicated.
 pub const FIRST_NORMAL_OID: u32 = 16384;
 
-/// `FirstUnpinnedObjectId`: lower ones are PostgreSQL's catalogs. Those between the two belong to what
-/// initdb makes by SQL, such as the tables of `information_schema`, which can be altered.
+/// `FirstUnpinnedObjectId`: lower ones are PostgreSQL's catalogs. Those between the two belong to
+/// what initdb makes by SQL, such as the tables of `information_schema`, which can be altered.
 pub const FIRST_UNPINNED_OID: u32 = 12000;
 
 /// What a change of a relation means for replication.
@@ -626,7 +626,8 @@ fn digest(
         .finish()
 }
 
-/// Number (from 0) and type of the columns in which users may store roles. Catalogs send their own roles by name.
+/// Number (from 0) and type of the columns in which users may store roles. Catalogs send their own
+/// roles by name.
 fn role_columns(relation: &Relation, columns: &[Column]) -> Result<Vec<(usize, u32)>> {
     let is_of_user = |i: usize| match relation.oid {
         sys::AttributeRelationId => i + 1 == sys::Anum_pg_attribute_attmissingval as usize,

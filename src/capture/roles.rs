@@ -1,4 +1,5 @@
-//! Finds the roles that new values name by their OIDs. `worker/roles.rs` checks that all members agree on them.
+//! Finds the roles that new values name by their OIDs. `worker/roles.rs` checks that all members
+//! agree on them.
 
 use super::relation::{FIRST_NORMAL_OID, Relation};
 use crate::pg::guard::Result;
@@ -12,7 +13,8 @@ thread_local! {
     static NAMED: ManuallyDrop<Cell<Option<BTreeSet<u32>>>> = const { ManuallyDrop::new(Cell::new(None)) };
 }
 
-/// Notes the roles in the new values of a row. Those that initdb made have the same OIDs everywhere.
+/// Notes the roles in the new values of a row. Those that initdb made have the same OIDs
+/// everywhere.
 #[inline]
 pub(super) fn note(
     relation: &Relation,

@@ -1,4 +1,5 @@
-//! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums (`shmem/row_hashes.rs`).
+//! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums
+//! (`shmem/row_hashes.rs`).
 
 use super::relation::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
@@ -24,8 +25,9 @@ fn counts(relation: u32) -> bool {
     relation >= FIRST_NORMAL_OID
 }
 
-/// Hash of a row that a change replaces or deletes; 0 if it does not count. It is the same on all members, however they
-/// store the row. `change` has the row's identity and its new values, as they are in the changeset.
+/// Hash of a row that a change replaces or deletes; 0 if it does not count. It is the same on all
+/// members, however they store the row. `change` has the row's identity and its new values, as they
+/// are in the changeset.
 pub fn hash<'a>(
     relation: u32,
     attrs: &Attrs,

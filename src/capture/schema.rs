@@ -1,5 +1,5 @@
-//! Captures what goes with the rows of catalogs in a schema change: keys of objects, and steps for files,
-//! indexes and locks.
+//! Captures what goes with the rows of catalogs in a schema change: keys of objects, and steps for
+//! files, indexes and locks.
 
 use super::locality::{self, Locality};
 use super::relation::{FIRST_NORMAL_OID, Relation};
@@ -67,8 +67,8 @@ pub fn transaction_ended() {
     locality::forget();
 }
 
-/// Must be called before a change of the schema is captured. If no statement has announced one, it begins here,
-/// with the locks that the transaction has taken so far.
+/// Must be called before a change of the schema is captured. If no statement has announced one, it
+/// begins here, with the locks that the transaction has taken so far.
 pub(super) fn enter() -> Result<()> {
     if scope::current() != Scope::Open {
         return Ok(());
@@ -91,8 +91,9 @@ fn sends(relation: u32) -> Result<bool> {
     Ok(true)
 }
 
-/// Whether the transaction has met an object as one of this member. Catalogs can't be read while a lock is being
-/// taken or a cache invalidated, and other members accept these steps for objects that they lack.
+/// Whether the transaction has met an object as one of this member. Catalogs can't be read while a
+/// lock is being taken or a cache invalidated, and other members accept these steps for objects
+/// that they lack.
 fn is_known_local(object: Object) -> bool {
     locality::known(object).is_some_and(|locality| locality != Locality::Group)
 }
@@ -160,11 +161,13 @@ fn named_key<'n>(class: u32, names: impl IntoIterator<Item = &'n CStr>) -> u64 {
     hash.finish()
 }
 
-/// Adds the keys by which changes of the same role, membership or setting conflict, whatever OIDs members have for it.
+/// Adds the keys by which changes of the same role, membership or setting conflict, whatever OIDs
+/// members have for it.
 fn name_row(relation: u32, row: Tuple, roles: &[Object], mode: LockMode) -> Result<()> {
     let mut names = Vec::new();
     match relation {
-        // The columns are `oid` and `rolname`. A role that is being renamed has its old name here, too.
+        // The columns are `oid` and `rolname`. A role that is being renamed has its old name here,
+        // too.
         sys::AuthIdRelationId => {
             let data = tuple::row(row).data;
             let new = data
@@ -363,8 +366,8 @@ pub fn sequence_filled(rel: Handle, row: Tuple) -> Result<()> {
     })
 }
 
-/// Captures that all rows of a table will have all columns. Here they may have them already, and not
-/// on other members.
+/// Captures that all rows of a table will have all columns. Here they may have them already, and
+/// not on other members.
 pub fn missing_cleared(table: u32) -> Result<()> {
     if !sends(table)? {
         return Ok(());
@@ -386,9 +389,9 @@ pub fn invalidated(relation: u32) -> Result<()> {
     Ok(())
 }
 
-/// Called before a row of a catalog is sent. Adds the key of the row's object, and names the roles and
-/// tablespaces in the row. Returns false if a step stands for the row. `new` says that the row is inserted, or that
-/// this is the new version of a row.
+/// Called before a row of a catalog is sent. Adds the key of the row's object, and names the roles
+/// and tablespaces in the row. Returns false if a step stands for the row. `new` says that the row
+/// is inserted, or that this is the new version of a row.
 pub(super) fn takes(
     rel: Handle,
     relation: &Relation,

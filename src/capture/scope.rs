@@ -1,7 +1,7 @@
 //! Says how changes of catalogs and files are treated at this moment.
 //!
-//! They are sent unless they are known to be local. So only code that is known to do local work, such
-//! as VACUUM, opens a [`Scope::Local`]. Scopes nest like the statements that open them.
+//! They are sent unless they are known to be local. So only code that is known to do local work,
+//! such as VACUUM, opens a [`Scope::Local`]. Scopes nest like the statements that open them.
 
 use super::{transaction as captured, trigger};
 use crate::coordinator::message::feature;
@@ -16,9 +16,11 @@ use std::sync::atomic::Ordering;
 /// How changes of catalogs and files are treated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// The default. The first change of an object that all members have makes it [`Scope::Implicit`].
+    /// The default. The first change of an object that all members have makes it
+    /// [`Scope::Implicit`].
     Open,
-    /// A function has changed the schema without a statement. From there on, locks are captured too.
+    /// A function has changed the schema without a statement. From there on, locks are captured
+    /// too.
     Implicit,
     /// A statement changes the schema. Its locks are captured from its beginning.
     Schema,
@@ -93,7 +95,8 @@ pub fn within<T>(scope: Scope, f: impl FnOnce() -> Result<T>) -> Result<T> {
     result
 }
 
-/// Replaces the innermost scope. Outside of all scopes, [`Scope::Local`] lasts as long as the process.
+/// Replaces the innermost scope. Outside of all scopes, [`Scope::Local`] lasts as long as the
+/// process.
 pub fn replace(scope: Scope) {
     change(|frames| match frames.last_mut() {
         Some(frame) => frame.scope = scope,
@@ -114,8 +117,9 @@ fn reopened(scope: Scope) -> Scope {
     }
 }
 
-/// Closes the scopes of a subtransaction that was rolled back, and of its children. The rollback may have
-/// cut off the locks that [`Scope::Implicit`] began with, so the next change captures them again.
+/// Closes the scopes of a subtransaction that was rolled back, and of its children. The rollback
+/// may have cut off the locks that [`Scope::Implicit`] began with, so the next change captures them
+/// again.
 pub fn subtransaction_aborted(ended: u32) {
     BASE.set(reopened(BASE.get()));
     change(|frames| {
@@ -164,7 +168,8 @@ pub fn check_schema_change() -> Result<()> {
             "Try again when all members run this release.",
         )
     } else if shmem::server().lacks_views.load(Ordering::SeqCst) != 0 && !COMPLETES_UPGRADE.get() {
-        // Until the OIDs of indexes are settled, a new object could have that of another member's index.
+        // Until the OIDs of indexes are settled, a new object could have that of another member's
+        // index.
         (
             "The replication group is completing its upgrade.",
             "Try again in a moment.",

@@ -1,5 +1,5 @@
-//! Roles, tablespaces and databases belong to a whole server, so each member can have other OIDs for
-//! them. This finds the references to them in rows of catalogs.
+//! Roles, tablespaces and databases belong to a whole server, so each member can have other OIDs
+//! for them. This finds the references to them in rows of catalogs.
 
 use super::relation::FIRST_NORMAL_OID;
 use crate::pg::catalog::Row;
@@ -119,7 +119,8 @@ pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, Part) -> u32) -> 
 }
 
 /// Roles and tablespaces that a row of a catalog refers to, without those that every server has.
-/// They come in the order of the columns: keys are made of their names, and must not depend on OIDs.
+/// They come in the order of the columns: keys are made of their names, and must not depend on
+/// OIDs.
 pub(super) fn of_row(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
     let (mut objects, mut seen) = (Vec::new(), HashSet::new());
     replace(&mut Values::of(catalog, tuple), |object, _| {

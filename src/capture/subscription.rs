@@ -38,9 +38,9 @@ pub fn is_captured(catalog: u32) -> bool {
         && control().features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
 }
 
-/// Called when a row of `pg_subscription_rel` changes, with its old and new values. A worker may write
-/// only the state that follows. Otherwise another member has gone on with the table, and this worker
-/// would repeat what is done.
+/// Called when a row of `pg_subscription_rel` changes, with its old and new values. A worker may
+/// write only the state that follows. Otherwise another member has gone on with the table, and this
+/// worker would repeat what is done.
 pub(super) fn check_state(old: (&[Span], &[u8]), new: (&[Span], &[u8])) -> Result<()> {
     let state = |(spans, data): (&[Span], _)| spans[STATE].of(data)?.first().copied();
     let change = state(old).zip(state(new));

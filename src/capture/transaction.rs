@@ -188,8 +188,8 @@ fn start() -> Result<()> {
     Ok(())
 }
 
-/// Publishes the local id of the transaction, and the lowest `lock_gid` that its keys can have. This
-/// happens once in a transaction, before the first `lock_gid` is read.
+/// Publishes the local id of the transaction, and the lowest `lock_gid` that its keys can have.
+/// This happens once in a transaction, before the first `lock_gid` is read.
 pub fn announce() -> Result<()> {
     let id = transaction::local_id();
     if ANNOUNCED.get() == id {
@@ -225,7 +225,8 @@ pub fn has_changed_schema() -> bool {
     with(|state| state.changes_schema)
 }
 
-/// Appends a key. The lock that it stands for must be held, because its `lock_gid` is the current GID.
+/// Appends a key. The lock that it stands for must be held, because its `lock_gid` is the current
+/// GID.
 pub fn key(relation: u32, hash: u64, usage: KeyUse) -> Result<()> {
     key_locked_at(relation, hash, usage, now())
 }

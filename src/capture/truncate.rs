@@ -79,8 +79,8 @@ pub fn truncated(
     oids.into_iter().try_for_each(make_indexes_valid)
 }
 
-/// Every member has built the indexes of the empty table, also those of a failed CREATE INDEX CONCURRENTLY.
-/// PostgreSQL makes them valid, unless they enforce a constraint.
+/// Every member has built the indexes of the empty table, also those of a failed CREATE INDEX
+/// CONCURRENTLY. PostgreSQL makes them valid, unless they enforce a constraint.
 fn make_indexes_valid(table: u32) -> Result<()> {
     for row in catalog::rows(sys::IndexRelationId, sys::IndexIndrelidIndexId, &[table])? {
         let index = row.number(sys::Anum_pg_index_indexrelid);

@@ -95,8 +95,8 @@ pub fn key(table: u32, lock_gid: Gid, flags: u8) -> Key {
     }
 }
 
-/// Refuses a change of `pg_class` that would replace the unlogged rows of other members, or make them
-/// replicated ones, unless ALTER TABLE has dealt with these rows.
+/// Refuses a change of `pg_class` that would replace the unlogged rows of other members, or make
+/// them replicated ones, unless ALTER TABLE has dealt with these rows.
 pub(super) fn check_row(old: &Row, new: &Row, keeps_rows: bool) -> Result<()> {
     let [was, is] = [old, new].map(|row| row.letter(sys::Anum_pg_class_relpersistence) == b'u');
     let is_table = new.letter(sys::Anum_pg_class_relkind) == b'r'

@@ -135,8 +135,8 @@ impl Certifier {
         verdict
     }
 
-    /// Stores a member's report: it has committed everything up to `horizon`, and none of its windows
-    /// will begin below. Unknown members and lower reports are ignored.
+    /// Stores a member's report: it has committed everything up to `horizon`, and none of its
+    /// windows will begin below. Unknown members and lower reports are ignored.
     pub fn report_horizon(&mut self, member: MemberId, horizon: Gid) {
         let last = self.last_gid();
         if let Some(known) = self.horizons.get_mut(&member) {
@@ -328,8 +328,8 @@ impl Certifier {
         }
     }
 
-    /// Removes at most `count` of the oldest entries at or below the floor. If it takes much less time to
-    /// index the others again, it removes all of them.
+    /// Removes at most `count` of the oldest entries at or below the floor. If it takes much less
+    /// time to index the others again, it removes all of them.
     fn purge(&mut self, count: usize) {
         let (old, retained) = self.history.split_at(self.floor);
         if old >= REBUILD_FROM && old >= 2 * retained {

@@ -206,7 +206,8 @@ fn flags_of(choice: u8) -> u8 {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A changeset: origin, age of its snapshot GID, and keys (hash, mode, flags, age of `lock_gid`).
+    /// A changeset: origin, age of its snapshot GID, and keys (hash, mode, flags, age of
+    /// `lock_gid`).
     Certify(u16, u64, Vec<(u64, usize, u8, u64)>),
     /// A changeset of a broken origin: its snapshot GID is above the last GID, by this much.
     Ahead(u16, u64),

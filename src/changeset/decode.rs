@@ -57,7 +57,8 @@ impl<'a> Changeset<'a> {
         Self::split(checked, Some(outline))
     }
 
-    /// Reads what follows the checksum. Keys and entries are checked unless their outline is `known`.
+    /// Reads what follows the checksum. Keys and entries are checked unless their outline is
+    /// `known`.
     fn split(bytes: &'a [u8], known: Option<Outline>) -> Result<Self, DecodeError> {
         let (header, are_blocks, keys_bytes, rest) =
             Header::decode(bytes).ok_or(DecodeError::Header)?;

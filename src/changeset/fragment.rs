@@ -79,8 +79,8 @@ pub fn decode_header(header: &[u8; FRAGMENT_HEADER_BYTES], len: usize) -> Option
     })
 }
 
-/// Whether the first entries of a fragment contain a step of a schema change. This is a hint only: steps
-/// can come later, too.
+/// Whether the first entries of a fragment contain a step of a schema change. This is a hint only:
+/// steps can come later, too.
 #[must_use]
 pub fn begins_schema_change(fragment: &[u8]) -> bool {
     let beginning = fragment_head(fragment).and_then(|head| {

@@ -1,5 +1,5 @@
-//! What a changeset has beside rows, and where. The coordinator finds that when it checks the changeset, and passes it on.
-//! So no helper has to check or search the same bytes again.
+//! What a changeset has beside rows, and where. The coordinator finds that when it checks the
+//! changeset, and passes it on. So no helper has to check or search the same bytes again.
 
 use super::entry::{Entries, Entry, ReplOrigin};
 use super::error::DecodeError;
@@ -10,8 +10,8 @@ use crate::limits::CHANGESET_BYTES_MAX;
 const PLACE_BITS: u32 = 31;
 const _: () = assert!(CHANGESET_BYTES_MAX < 1 << PLACE_BITS);
 
-/// The outline of one changeset. A place is the number of bytes from an entry to the end of the changeset, or 0 if there
-/// is no such entry. By default, it has only rows.
+/// The outline of one changeset. A place is the number of bytes from an entry to the end of the
+/// changeset, or 0 if there is no such entry. By default, it has only rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Outline {
     replorigin: u32,
@@ -41,7 +41,8 @@ impl Outline {
         }
     }
 
-    /// Whether the changeset has all its entries itself, and only changes rows. It may have a replication origin.
+    /// Whether the changeset has all its entries itself, and only changes rows. It may have a
+    /// replication origin.
     #[must_use]
     pub fn has_only_rows(self) -> bool {
         !self.has_more && self.fragments == 0

@@ -67,8 +67,8 @@ pub enum SchemaStep<'a> {
         /// OID of the relation.
         relation: Oid,
     },
-    /// Name of a role or tablespace that what follows refers to. Such an object belongs to the whole
-    /// server, and can have another OID on each member.
+    /// Name of a role or tablespace that what follows refers to. Such an object belongs to the
+    /// whole server, and can have another OID on each member.
     ServerObject {
         /// Catalog with the object's row.
         class: Oid,
@@ -96,8 +96,8 @@ pub enum SchemaStep<'a> {
     },
     /// A member has done its part of a task, or could not.
     Answer {
-        /// OID of the index that all members build, or the number of another task, which is below that
-        /// of any index of users.
+        /// OID of the index that all members build, or the number of another task, which is below
+        /// that of any index of users.
         task: Oid,
         /// Number of the member.
         member: u16,

@@ -145,8 +145,8 @@ pub(super) fn row<'a>(natts: u16, bitmap: Option<&'a [u8]>, data: &'a [u8]) -> T
     }
 }
 
-/// Keys of every form: with and without a new relation and a new `lock_gid`, with rare flags, and with
-/// hashes that follow from the relation.
+/// Keys of every form: with and without a new relation and a new `lock_gid`, with rare flags, and
+/// with hashes that follow from the relation.
 fn example_keys() -> Vec<Key> {
     let key = |hash, relation, lock_gid, mode, flags| Key {
         hash,

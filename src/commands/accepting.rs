@@ -1,10 +1,10 @@
-//! `ALTER DATABASE d ACCEPT REPLICATION FROM GROUP g`: this server takes the database of a group. Its other databases
-//! stay as they are.
+//! `ALTER DATABASE d ACCEPT REPLICATION FROM GROUP g`: this server takes the database of a group.
+//! Its other databases stay as they are.
 //!
-//! The copy has the same schema, with the same OIDs, and the same rows. The database may have another OID here, and so may
-//! roles whose name or OID this server has already.
-//! While it is made, nobody can connect to the database. What belongs to the whole server, such as roles, is taken over
-//! by its name. Then the server joins the group as any other copy does.
+//! The copy has the same schema, with the same OIDs, and the same rows. The database may have
+//! another OID here, and so may roles whose name or OID this server has already. While it is made,
+//! nobody can connect to the database. What belongs to the whole server, such as roles, is taken
+//! over by its name. Then the server joins the group as any other copy does.
 
 use super::provider;
 use super::start_stop::{self, Claim};
@@ -38,7 +38,8 @@ const SETTINGS: &str =
     "SET search_path = pg_catalog; SET statement_timeout = 0; SET lock_timeout = 0;
     SET transaction_timeout = 0; SET idle_in_transaction_session_timeout = 0";
 
-/// What must be the same for indexes and values to agree, and so decides how the database must be created.
+/// What must be the same for indexes and values to agree, and so decides how the database must be
+/// created.
 const ALIKE: &str = "SELECT format('ENCODING %L LOCALE_PROVIDER %s LC_COLLATE %L LC_CTYPE %L',
         pg_encoding_to_char(encoding), CASE datlocprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END,
         datcollate, datctype)
@@ -102,7 +103,8 @@ impl Stream {
         Ok(Stream(remote))
     }
 
-    /// Calls `take` with the rows of a relation, piece by piece. The memory is reset for each piece.
+    /// Calls `take` with the rows of a relation, piece by piece. The memory is reset for each
+    /// piece.
     fn each(
         &self,
         relation: u32,

@@ -1,7 +1,9 @@
-//! Gives a copy of the replicated database to another server, which runs ACCEPT REPLICATION (`accepting.rs`).
+//! Gives a copy of the replicated database to another server, which runs ACCEPT REPLICATION
+//! (`accepting.rs`).
 //!
-//! A session of that server asks for a snapshot. As for a comparison of rows, a helper keeps the order of commits at a
-//! GID until the snapshot is there. Other sessions then read tables with it, piece by piece.
+//! A session of that server asks for a snapshot. As for a comparison of rows, a helper keeps the
+//! order of commits at a GID until the snapshot is there. Other sessions then read tables with it,
+//! piece by piece.
 
 use super::stat::{Rows, null, some};
 use crate::coordinator::row_check::Content;
@@ -47,8 +49,8 @@ struct Begun {
     sequences: String,
 }
 
-/// SQL function `pg_replication_copy_start`. Tables can't be dropped, truncated or rewritten before the end of the
-/// transaction.
+/// SQL function `pg_replication_copy_start`. Tables can't be dropped, truncated or rewritten before
+/// the end of the transaction.
 ///
 /// # Safety
 /// `call` must be the call data of the SQL function.
@@ -129,8 +131,8 @@ fn begin() -> Result<Begun> {
     })
 }
 
-/// SQL function `pg_replication_copy_rows`. Returns the position of the piece's end, and the rows after `after`, as the
-/// snapshot shows them.
+/// SQL function `pg_replication_copy_rows`. Returns the position of the piece's end, and the rows
+/// after `after`, as the snapshot shows them.
 pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
     check_superuser()?;
     let mode = sys::AccessShareLock as i32;

@@ -1,5 +1,5 @@
-//! `ALTER DATABASE ... REMOVE MEMBER NUMBER n`: the group goes on without a member that won't come back,
-//! and no longer counts its vote.
+//! `ALTER DATABASE ... REMOVE MEMBER NUMBER n`: the group goes on without a member that won't come
+//! back, and no longer counts its vote.
 
 use super::start_stop::{not_in_block, privileged, replicated};
 use crate::group_state::GroupState;

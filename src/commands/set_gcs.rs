@@ -1,4 +1,5 @@
-//! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap (`src/coordinator/swap`).
+//! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap
+//! (`src/coordinator/swap`).
 
 use super::start_stop::{Claim, not_in_block, privileged, replicated};
 use crate::coordinator::message::feature;
@@ -42,7 +43,8 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
 
 fn await_swap() -> Result<()> {
     let request = &control().swap;
-    // After the decision a cancel would tell the client what is not so. The coordinator bounds that time.
+    // After the decision a cancel would tell the client what is not so. The coordinator bounds that
+    // time.
     let mut held = None;
     loop {
         let has_coordinator = matches!(

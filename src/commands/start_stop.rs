@@ -141,7 +141,8 @@ pub(super) fn check_no_group() -> Result<()> {
     .hint("ALTER DATABASE ... STOP REPLICATION ends its membership."))
 }
 
-/// Commits the transaction of a statement that can't run in a transaction block, and begins another.
+/// Commits the transaction of a statement that can't run in a transaction block, and begins
+/// another.
 pub fn next_transaction() -> Result<()> {
     // SAFETY: not in a transaction block; nothing of the transaction is used any more.
     guard::call0(|e| unsafe { sys::pgr_shim_next_transaction(e) })
@@ -212,8 +213,8 @@ pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
     })
 }
 
-/// ALTER DATABASE `name` ABANDON REPLICATION. The majority is lost for good, and this server goes on
-/// with what it has.
+/// ALTER DATABASE `name` ABANDON REPLICATION. The majority is lost for good, and this server goes
+/// on with what it has.
 pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
     privileged("abandon")?;
     not_in_block(top_level, c"ALTER DATABASE ... ABANDON REPLICATION")?;
@@ -232,7 +233,8 @@ pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
     Ok(())
 }
 
-/// Does the same for the data of a member on a server without `replication_gcs`, which has no coordinator.
+/// Does the same for the data of a member on a server without `replication_gcs`, which has no
+/// coordinator.
 fn leave_unconfigured() -> Result<()> {
     let _claim = Claim::take()?;
     left::leave(None).map_err(|e| {
@@ -243,8 +245,8 @@ fn leave_unconfigured() -> Result<()> {
     })
 }
 
-/// Whether no other member's server runs, as far as their hosts say. Then nobody goes on with the group. A host that
-/// does not answer says nothing.
+/// Whether no other member's server runs, as far as their hosts say. Then nobody goes on with the
+/// group. A host that does not answer says nothing.
 fn others_are_down() -> bool {
     let control = shmem::shared().control();
     let me = control.member.load(Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! Functions of the statistics views: `pg_stat_replication_group`, `pg_stat_replication_members`,
-//! `pg_stat_replication_health`, `pg_stat_replication_conflicts` and `pg_stat_replication_open_transactions`.
+//! `pg_stat_replication_health`, `pg_stat_replication_conflicts` and
+//! `pg_stat_replication_open_transactions`.
 
 use crate::group_state::GroupState;
 use crate::ids::Gid;

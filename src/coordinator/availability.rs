@@ -58,7 +58,8 @@ impl Availability {
         self.lost_ticks >= self.quorum_ticks
     }
 
-    /// Whether the majority has been missing for so long that a member which has just started opens for reads without it.
+    /// Whether the majority has been missing for so long that a member which has just started opens
+    /// for reads without it.
     pub fn is_long_lost(&self) -> bool {
         self.lost_ticks / 2 >= self.quorum_ticks
     }

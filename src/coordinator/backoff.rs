@@ -7,8 +7,8 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The last pause, and its end.
 pub type Last = Option<(Duration, Instant)>;
 
-/// Each pause is twice as long as the last one. After a member has worked for longer than the longest pause, they begin
-/// anew.
+/// Each pause is twice as long as the last one. After a member has worked for longer than the
+/// longest pause, they begin anew.
 #[must_use]
 pub fn next(last: Last, longest: Duration, now: Instant) -> Duration {
     let recent = last.filter(|(_, end)| now.saturating_duration_since(*end) <= longest);

@@ -1,9 +1,9 @@
 //! Slows commits a little while a member falls behind.
 //!
-//! A commit needs a majority. So a member that applies changes more slowly than the others make them
-//! would fall ever further behind, until it needs a new copy. While its backlog grows, the sessions of
-//! all members pause after each commit, when they hold nothing. The pause grows slowly, and is never
-//! longer than the commit took. So no member can stop the others.
+//! A commit needs a majority. So a member that applies changes more slowly than the others make
+//! them would fall ever further behind, until it needs a new copy. While its backlog grows, the
+//! sessions of all members pause after each commit, when they hold nothing. The pause grows slowly,
+//! and is never longer than the commit took. So no member can stop the others.
 
 use crate::gcs::TICK_MS;
 use crate::ids::{Gid, MemberId};

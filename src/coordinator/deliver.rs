@@ -187,7 +187,8 @@ impl Coordinator {
     ) {
         let ticket = own.as_ref().map(|own| own.ticket);
         let (origin, digest_gids) = (delivery.id.member, self.config.parameters.digest_gids);
-        // A changeset that can't be decoded gets no GID on any member. Compressed rows are the exception: only helpers decode them.
+        // A changeset that can't be decoded gets no GID on any member. Compressed rows are the
+        // exception: only helpers decode them.
         let Some(changeset) = self.open(&bytes, delivery.id) else {
             return self.verdict(ticket, Outcome::Malformed, out);
         };

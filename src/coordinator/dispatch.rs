@@ -10,14 +10,16 @@
 //! each other in the queue. It may commit those with consecutive GIDs together. For that, small
 //! changesets that are only in the log are read while helpers are busy.
 //!
-//! A helper that is busy with small changesets gets the next small ones behind them, even if another
-//! helper is free. It commits them together, and nobody needs to be woken. They could not commit
-//! earlier elsewhere. A helper has its changesets in GID order, so the lowest GID that is not committed
-//! is still with a worker, first in line with a helper, or in the queue, where helper 0 takes it.
+//! A helper that is busy with small changesets gets the next small ones behind them, even if
+//! another helper is free. It commits them together, and nobody needs to be woken. They could not
+//! commit earlier elsewhere. A helper has its changesets in GID order, so the lowest GID that is
+//! not committed is still with a worker, first in line with a helper, or in the queue, where helper
+//! 0 takes it.
 //!
-//! A helper that waits long for a lock hands on what it has behind, and gets no more until that changeset
-//! is done. Others apply those meanwhile. They enter the queue like the changeset of a worker that gives
-//! up, and each helper keeps its own in GID order. So this makes no circle of waits either.
+//! A helper that waits long for a lock hands on what it has behind, and gets no more until that
+//! changeset is done. Others apply those meanwhile. They enter the queue like the changeset of a
+//! worker that gives up, and each helper keeps its own in GID order. So this makes no circle of
+//! waits either.
 
 use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
@@ -72,11 +74,12 @@ struct Room {
     bytes: usize,
 }
 
-/// Largest changeset that may wait behind others. It takes one block of shared memory until the helper
-/// has time for it. There are blocks for that beside those that a lower GID may need.
+/// Largest changeset that may wait behind others. It takes one block of shared memory until the
+/// helper has time for it. There are blocks for that beside those that a lower GID may need.
 const BEHIND_BYTES_MAX: usize = POOL_BLOCK_BYTES - run::HEADER_BYTES;
 
-/// Changesets for each helper that are read from the log before it is free. Every event looks at all of them.
+/// Changesets for each helper that are read from the log before it is free. Every event looks at
+/// all of them.
 const READ_AHEAD_MAX: usize = 32;
 
 /// Where the bytes of a changeset are.
@@ -149,7 +152,8 @@ pub struct Dispatch {
 
 impl Dispatch {
     /// Creates an empty queue for `helpers` ordinary helpers and helper 0. At most about
-    /// `bytes_max` bytes of changesets wait in memory. A busy helper has up to `small_max` small ones.
+    /// `bytes_max` bytes of changesets wait in memory. A busy helper has up to `small_max` small
+    /// ones.
     pub fn new(helpers: u32, bytes_max: usize, small_max: usize) -> Dispatch {
         assert!(helpers >= 1, "changesets of other members need a helper");
         assert!(helpers as usize <= HELPERS_MAX);
@@ -271,7 +275,8 @@ impl Dispatch {
         self.change(helper, gid, |given| finished(given, gid))
     }
 
-    /// Records that a helper waits long at `gid`. The changesets that it has dropped are queued again.
+    /// Records that a helper waits long at `gid`. The changesets that it has dropped are queued
+    /// again.
     pub fn blocked(&mut self, helper: u32, gid: Gid, dropped: Option<(Gid, Gid)>) {
         let behind: Vec<_> = self.change(helper, gid, |given| {
             given.get_mut(gid).expect("just seen").was_blocked = true;
@@ -472,8 +477,8 @@ impl Dispatch {
             .map(|h| h as u32)
     }
 
-    /// Reads changesets at the head of the queue that are only in the log. It reads several for each
-    /// helper as far as memory allows, and in any case the first `at_least`.
+    /// Reads changesets at the head of the queue that are only in the log. It reads several for
+    /// each helper as far as memory allows, and in any case the first `at_least`.
     fn read_ahead(&mut self, at_least: usize, out: &mut Vec<Effect>) {
         let ordinary = self.helpers.len() - 1;
         let room = self.bytes_max.min(ordinary * HELPER_RUN_BYTES);

@@ -285,7 +285,8 @@ pub enum Event {
     AbandonGroup,
     /// An administrator removes another member, which is not running.
     RemoveMember(MemberId),
-    /// A message of a hot swap for all members. It is dropped unless this member is online or a witness.
+    /// A message of a hot swap for all members. It is dropped unless this member is online or a
+    /// witness.
     Swap(Bytes),
     /// The member leaves the group. The core refuses new multicasts and waits for those in flight.
     StopGroup,

@@ -1,4 +1,5 @@
-//! An ordered map for GIDs that mostly come at the end and go from the front. Both take constant time.
+//! An ordered map for GIDs that mostly come at the end and go from the front. Both take constant
+//! time.
 
 use crate::ids::Gid;
 use std::collections::VecDeque;

@@ -5,8 +5,8 @@
 //! ends with the session's changeset, or by a message if there is none. A reservation that lasts
 //! too long is ended too, because its member may be gone.
 //!
-//! After a reservation, a member must leave the others as many transactions as they could not make. A session that
-//! asks meanwhile, and holds nothing yet, waits for that.
+//! After a reservation, a member must leave the others as many transactions as they could not make.
+//! A session that asks meanwhile, and holds nothing yet, waits for that.
 
 use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::Ticket;
@@ -128,8 +128,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the request that waits, if it has waited for long enough. If this member still may not reserve
-    /// anything, the reservation is not granted.
+    /// Sends the request that waits, if it has waited for long enough. If this member still may not
+    /// reserve anything, the reservation is not granted.
     fn begin_after_rest(&mut self) {
         let rests = self.replicated.rest(self.config.me) > 0;
         let is_due = |r: &mut DeferredReservation| {

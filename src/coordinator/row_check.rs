@@ -105,8 +105,8 @@ pub enum Finding {
     Undecided,
 }
 
-/// Judges the answers; `own` is the digest of this member. `voters` has the members that count, each with whether it is
-/// connected.
+/// Judges the answers; `own` is the digest of this member. `voters` has the members that count,
+/// each with whether it is connected.
 #[must_use]
 pub fn judge(own: u64, answers: &[(MemberId, u64)], voters: &[(MemberId, bool)]) -> Finding {
     let digest = |member: MemberId| answers.iter().find(|a| a.0 == member).map(|a| a.1);

@@ -324,7 +324,8 @@ impl Coordinator {
             self.refuse_held(out);
             self.refuse_readers(out);
             if self.is_witness() && self.availability.is_lost() {
-                // No majority can remove this member, and its database must not stay closed for that.
+                // No majority can remove this member, and its database must not stay closed for
+                // that.
                 return self.left(out);
             }
             let is_idle = self.in_flight.is_idle() && self.state == GroupState::Online;
@@ -351,7 +352,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether a member that has started and finds no majority has all that it can know to be committed.
+    /// Whether a member that has started and finds no majority has all that it can know to be
+    /// committed.
     fn opens_for_reads(&self) -> bool {
         matches!(self.state, GroupState::Recovering | GroupState::Joining)
             && self.has_joined()

@@ -10,8 +10,8 @@
 //! does so at once, unless the wasted work is longer than the transaction, and the origin waits for
 //! it.
 //!
-//! A schema change is one transaction that all later ones wait for. So it may take any helper, and the next
-//! one that is free if all are busy.
+//! A schema change is one transaction that all later ones wait for. So it may take any helper, and
+//! the next one that is free if all are busy.
 //!
 //! The position of its first fragment identifies a transaction.
 
@@ -126,8 +126,8 @@ impl Dispatch {
     /// Handles a fragment of another member's transaction, the last one of `fragments`.
     ///
     /// The helper that waits for the fragment gets it. If no helper streams the transaction and
-    /// `may_begin` is true, a free one begins. At most half of the helpers stream rows, so that others
-    /// remain for other work.
+    /// `may_begin` is true, a free one begins. At most half of the helpers stream rows, so that
+    /// others remain for other work.
     pub fn stream_fragment(
         &mut self,
         origin: MemberId,
@@ -284,8 +284,8 @@ impl Dispatch {
         (!apply.behind).then_some(applied)
     }
 
-    /// Counts a tick. Returns the transactions whose origins wait for a busy helper and have heard nothing for a
-    /// while, each with the number of applied fragments.
+    /// Counts a tick. Returns the transactions whose origins wait for a busy helper and have heard
+    /// nothing for a while, each with the number of applied fragments.
     pub fn streams_to_report(&mut self) -> Vec<(u64, u32)> {
         let mut due = Vec::new();
         for (first, apply) in &mut self.streamed.applies {

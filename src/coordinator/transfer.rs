@@ -4,7 +4,8 @@
 //! memory, and delays the engine's frames only by that window. A frame that is lost with its
 //! connection ends the transfer.
 //!
-//! A frame is [`FIRST_BYTE`], its kind u8, the transfer u64, a number u64, and bytes; little endian.
+//! A frame is [`FIRST_BYTE`], its kind u8, the transfer u64, a number u64, and bytes; little
+//! endian.
 
 use crate::gcs::TICK_MS;
 use crate::ids::Gid;

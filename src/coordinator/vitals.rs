@@ -1,9 +1,10 @@
 //! What members tell each other of their health, and who should lead.
 //!
-//! These frames go beside the total order, so that a member is heard whose disk or majority is gone. Nothing that
-//! members must agree on depends on them. Earlier releases drop them.
+//! These frames go beside the total order, so that a member is heard whose disk or majority is
+//! gone. Nothing that members must agree on depends on them. Earlier releases drop them.
 //!
-//! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later releases may append more.
+//! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later
+//! releases may append more.
 
 mod lag;
 #[cfg(test)]
@@ -187,7 +188,8 @@ impl Monitor {
         self.told.clear();
     }
 
-    /// Records this member's vitals, except for term and elections. Returns the frames that are due for the `connected` members.
+    /// Records this member's vitals, except for term and elections. Returns the frames that are due
+    /// for the `connected` members.
     pub fn tick(
         &mut self,
         own: Vitals,
@@ -263,7 +265,8 @@ impl Monitor {
         }
     }
 
-    /// The collation libraries of which a member with data has last had another version than this one.
+    /// The collation libraries of which a member with data has last had another version than this
+    /// one.
     #[must_use]
     pub fn differing_collations(&self) -> ByLibrary<bool> {
         [0, 1].map(|i| {
@@ -304,7 +307,8 @@ impl Monitor {
         }
     }
 
-    /// Those of the connected `voters` that should lead in place of this member; none if it should go on.
+    /// Those of the connected `voters` that should lead in place of this member; none if it should
+    /// go on.
     #[must_use]
     pub fn successors(&self, voters: &[MemberId], is_stopping: bool, now: Time) -> Vec<MemberId> {
         let heard = voters

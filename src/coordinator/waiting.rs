@@ -2,8 +2,8 @@
 //! group acknowledged before they began. Writers may wait until their commit is visible on all
 //! members.
 //!
-//! The engine tells when everything is delivered that was acknowledged at the time of a question. One
-//! question serves all readers that came before it.
+//! The engine tells when everything is delivered that was acknowledged at the time of a question.
+//! One question serves all readers that came before it.
 //!
 //! Other sessions wait until earlier messages of this member are ordered. Any later message of this
 //! member tells that.
@@ -25,8 +25,8 @@ pub struct Waiting {
     question: u64,
     /// Readers that wait for its answer.
     asked: Vec<Ticket>,
-    /// Sessions that wait for the order, each with the lowest number of an own message that serves it;
-    /// ascending.
+    /// Sessions that wait for the order, each with the lowest number of an own message that serves
+    /// it; ascending.
     ordered: VecDeque<(u64, Ticket)>,
     /// Writers by the GID that must be visible on all other members.
     writers: BTreeMap<Gid, Vec<Ticket>>,
@@ -101,8 +101,8 @@ impl Coordinator {
         }
     }
 
-    /// Lets a session wait until all messages that this member has sent are ordered. The delivery of
-    /// a message that it sends from now on tells that.
+    /// Lets a session wait until all messages that this member has sent are ordered. The delivery
+    /// of a message that it sends from now on tells that.
     pub(super) fn order_barrier(&mut self, who: Ticket, out: &mut Vec<Effect>) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(who), Outcome::NotPrimary, out);
@@ -124,8 +124,8 @@ impl Coordinator {
         }
     }
 
-    /// Asks for readers, answers writers, and sends a status message if sessions here or writers of other
-    /// members need one.
+    /// Asks for readers, answers writers, and sends a status message if sessions here or writers of
+    /// other members need one.
     pub(super) fn serve_waiting(&mut self, out: &mut Vec<Effect>) {
         if self.waiting.asked.is_empty() && !self.waiting.readers.is_empty() {
             self.waiting.asked = std::mem::take(&mut self.waiting.readers);

@@ -1,8 +1,9 @@
 //! Counts the crashes of helpers, so that a changeset can't restart the server again and again.
 //!
-//! Each helper keeps a [`Mark`] of its work in `pg_group/applying`, which it has mapped into memory.
-//! It clears the mark when it is done, and when it is told to end. So a mark that is left belongs to a
-//! helper that has crashed or was killed. The next coordinator moves it to `pg_group/crashes`.
+//! Each helper keeps a [`Mark`] of its work in `pg_group/applying`, which it has mapped into
+//! memory. It clears the mark when it is done, and when it is told to end. So a mark that is left
+//! belongs to a helper that has crashed or was killed. The next coordinator moves it to
+//! `pg_group/crashes`.
 
 use super::group_file::{DIR, replace};
 use crate::ids::Gid;

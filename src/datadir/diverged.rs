@@ -1,5 +1,5 @@
-//! `pg_group/diverged`: why this copy of the data can't be used any more. A new copy lacks the file, because base
-//! backups leave out the folder.
+//! `pg_group/diverged`: why this copy of the data can't be used any more. A new copy lacks the
+//! file, because base backups leave out the folder.
 
 use super::group_file::{DIR, replace};
 use std::fs;

@@ -159,7 +159,8 @@ pub fn exists(data_dir: &Path) -> bool {
     data_dir.join(NAME).exists()
 }
 
-/// Removes the file, and the name of the database, because the data directory no longer belongs to a group.
+/// Removes the file, and the name of the database, because the data directory no longer belongs to
+/// a group.
 pub fn remove(data_dir: &Path) -> io::Result<()> {
     for name in [DATABASE, NAME] {
         match fs::remove_file(data_dir.join(name)) {
@@ -170,11 +171,12 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     File::open(data_dir)?.sync_all()
 }
 
-/// File with the name of the replicated database. Sessions ask for a database by its name, also while no process can
-/// read the catalogs yet.
+/// File with the name of the replicated database. Sessions ask for a database by its name, also
+/// while no process can read the catalogs yet.
 const DATABASE: &str = "pg_group.database";
 
-/// Reads the name of the replicated database. It is empty if an earlier release has written the data.
+/// Reads the name of the replicated database. It is empty if an earlier release has written the
+/// data.
 #[must_use]
 pub fn database_name(data_dir: &Path) -> String {
     fs::read_to_string(data_dir.join(DATABASE)).unwrap_or_default()

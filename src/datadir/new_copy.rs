@@ -11,7 +11,8 @@
 //!
 //! Every step can be repeated, so a crash in between does no harm.
 //!
-//! Invariant: there are always a `PG_VERSION` and a `global/pg_control`, without which the server does not start.
+//! Invariant: there are always a `PG_VERSION` and a `global/pg_control`, without which the server
+//! does not start.
 
 pub mod archive;
 pub mod conninfo;
@@ -47,7 +48,8 @@ const VERSION: &str = "PG_VERSION";
 const GLOBAL: &str = "global";
 const CONTROL_FILE: &str = "pg_control";
 
-/// What is replaced. The rest of a data directory is configuration, or belongs to the server as it runs.
+/// What is replaced. The rest of a data directory is configuration, or belongs to the server as it
+/// runs.
 const DATA: [&str; 24] = [
     VERSION,
     GLOBAL,

@@ -1,14 +1,15 @@
 //! A timeline of WAL that no other member has.
 //!
-//! Members write different WAL. PostgreSQL tells histories apart by their timelines: in the names of segments, in
-//! backup manifests, for standbys and in pg_rewind. So a copy leaves the timeline of its provider when its recovery ends.
-//! It keeps the system identifier, because backup tools take another one for another server, and stop.
+//! Members write different WAL. PostgreSQL tells histories apart by their timelines: in the names
+//! of segments, in backup manifests, for standbys and in pg_rewind. So a copy leaves the timeline
+//! of its provider when its recovery ends. It keeps the system identifier, because backup tools
+//! take another one for another server, and stop.
 //!
-//! The timeline is random, because copies of one backup start without knowing of each other. It is far from its parent,
-//! because `recovery_target_timeline = latest` follows consecutive numbers.
+//! The timeline is random, because copies of one backup start without knowing of each other. It is
+//! far from its parent, because `recovery_target_timeline = latest` follows consecutive numbers.
 //!
-//! Invariant: the reason for a switch lasts until the control file has the new timeline. After a crash in between,
-//! the next start takes yet another one.
+//! Invariant: the reason for a switch lasts until the control file has the new timeline. After a
+//! crash in between, the next start takes yet another one.
 
 use super::group_file::{self, DIR};
 use super::new_copy::files::{found, list, name, sync};
@@ -24,7 +25,8 @@ const REQUEST: &str = "new_timeline";
 pub const GAP: u32 = 1024;
 /// Programs and SQL functions read a timeline as a signed number.
 const LAST: u32 = i32::MAX as u32;
-/// A switch chooses from this part of the remaining numbers, so that copies of copies don't use them up.
+/// A switch chooses from this part of the remaining numbers, so that copies of copies don't use
+/// them up.
 const SHARE: u32 = 256;
 /// The name of a file in `pg_wal` begins with its timeline.
 const TIMELINE_DIGITS: usize = 8;
@@ -38,12 +40,13 @@ pub struct Timeline(pub u32);
 pub struct Start {
     /// Timeline of the checkpoint.
     pub checkpoint: Timeline,
-    /// Timeline of the minimum recovery point. A backup label sets that point, as does the recovery of a standby.
-    /// The first checkpoint that the server makes itself clears it.
+    /// Timeline of the minimum recovery point. A backup label sets that point, as does the recovery
+    /// of a standby. The first checkpoint that the server makes itself clears it.
     pub recovery_point: Option<Timeline>,
 }
 
-/// Returns whether the server must take a new timeline. If its WAL is another server's, that is kept out of the archive.
+/// Returns whether the server must take a new timeline. If its WAL is another server's, that is
+/// kept out of the archive.
 pub fn prepare(data_dir: &Path, start: Start) -> io::Result<bool> {
     if !group_file::exists(data_dir) {
         return Ok(false);
@@ -52,7 +55,8 @@ pub fn prepare(data_dir: &Path, start: Start) -> io::Result<bool> {
     let is_member = own.join(IDENTITY_FILE).try_exists()?;
     let is_requested = own.join(REQUEST).try_exists()?;
     let is_copy = match start.recovery_point {
-        // A server that was promoted, and began a group before its next checkpoint, has its timeline already.
+        // A server that was promoted, and began a group before its next checkpoint, has its
+        // timeline already.
         Some(timeline) => !(is_member && timeline > start.checkpoint),
         None => is_requested && !is_member,
     };
@@ -70,12 +74,14 @@ pub fn choose(
     random: u64,
 ) -> io::Result<Timeline> {
     let switch = parse(segment).map_or("", |(_, position)| position);
-    // What these segments have of the history is in the new timeline, too. Later timelines are left from a crash.
+    // What these segments have of the history is in the new timeline, too. Later timelines are left
+    // from a crash.
     never_archive(data_dir, |timeline, rest| {
         let is_segment = rest.len() == switch.len();
         timeline > parent || is_segment && rest >= switch
     })?;
-    // Backup tools take a higher timeline for a later one, so it follows all that this server has had.
+    // Backup tools take a higher timeline for a later one, so it follows all that this server has
+    // had.
     let files = list(&data_dir.join(WAL))?;
     let known = files.iter().filter_map(|file| parse(name(file)));
     let histories = known.filter(|(_, rest)| *rest == HISTORY);
@@ -127,7 +133,8 @@ mod tests {
         "00000002000000000000000B",
     ];
 
-    /// A data directory on timeline 2 with these other files. Its first segment waits for the archiver.
+    /// A data directory on timeline 2 with these other files. Its first segment waits for the
+    /// archiver.
     struct Data(PathBuf);
 
     impl Data {

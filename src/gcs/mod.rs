@@ -137,7 +137,8 @@ pub enum Event {
     Removed,
     /// Everything in this member's log is delivered, after [`Gcs::abandon`].
     Abandoned,
-    /// This member has forgotten what it had told the others, so it must never vote under its number again.
+    /// This member has forgotten what it had told the others, so it must never vote under its
+    /// number again.
     LostLog(String),
     /// The engine can't continue. This member leaves the group.
     Fatal(String),
@@ -204,12 +205,13 @@ pub trait Gcs {
     /// incarnation. The engine sends an accepted message again until it is delivered, even if the
     /// leader or connections change.
     fn multicast(&mut self, payload: Chunks) -> Result<MessageId, Refused>;
-    /// Asks for [`Event::ReadBarrier`] with this number. A later call replaces an earlier one. There is
-    /// no answer while this member knows no leader.
+    /// Asks for [`Event::ReadBarrier`] with this number. A later call replaces an earlier one.
+    /// There is no answer while this member knows no leader.
     fn read_barrier(&mut self, number: u64);
     /// The messages that are not delivered yet.
     fn backlog(&self) -> Backlog;
-    /// How many answers and ends of writes must still come before this member can commit an entry. Fewer change nothing.
+    /// How many answers and ends of writes must still come before this member can commit an entry.
+    /// Fewer change nothing.
     fn answers_missing(&self) -> usize;
     /// Whether messages wait from now on, so that more of them share an entry of the log.
     fn hold(&mut self, holds: bool);
@@ -225,22 +227,23 @@ pub trait Gcs {
     fn stable(&mut self, own: Gid, all: Gid);
     /// Asks the group to remove a member, for STOP REPLICATION or by an administrator.
     fn remove(&mut self, member: MemberId);
-    /// If this member leads, lets one of these members lead instead, as soon as one is in step. To be
-    /// repeated at each tick.
+    /// If this member leads, lets one of these members lead instead, as soon as one is in step. To
+    /// be repeated at each tick.
     fn hand_over(&mut self, to: &[MemberId]);
-    /// Has the others reach this member at `address`, if they know another one. To be repeated at each tick until [`Event::View`] shows
-    /// it. All members must be able to read this change.
+    /// Has the others reach this member at `address`, if they know another one. To be repeated at
+    /// each tick until [`Event::View`] shows it. All members must be able to read this change.
     fn settle_at(&mut self, address: &str);
     /// This member goes on alone, because the majority is lost for good. It delivers its whole log,
-    /// including messages of which it can't know whether a majority had them: one of them may have been
-    /// acknowledged. It takes no part in the group any more.
+    /// including messages of which it can't know whether a majority had them: one of them may have
+    /// been acknowledged. It takes no part in the group any more.
     fn abandon(&mut self);
     /// The current membership.
     fn view(&self) -> &View;
     /// Whether this member is the leader, which does what only one member should do. While members
     /// fail or return, there may be no leader, or two for a moment.
     fn leads(&self) -> bool;
-    /// Sets the collation libraries whose versions must be equal on a server that joins. At first these are both.
+    /// Sets the collation libraries whose versions must be equal on a server that joins. At first
+    /// these are both.
     fn require_collations(&mut self, used: egcs::kind::ByLibrary<bool>);
     /// The leader and its term.
     fn leadership(&self) -> Leadership;

@@ -260,7 +260,8 @@ pub fn parse(value: &str) -> Result<Option<Options>, OptionsError> {
     parse_for(value, 0, DEFAULT_SECRET)
 }
 
-/// Parses a value, with defaults for `node` and `secret`. With a `node` of 0 that option has no default.
+/// Parses a value, with defaults for `node` and `secret`. With a `node` of 0 that option has no
+/// default.
 pub fn parse_for(value: &str, node: u16, secret: &str) -> Result<Option<Options>, OptionsError> {
     let value = value.trim();
     if value.is_empty() {

@@ -1,8 +1,8 @@
 //! Streams of bytes between servers, on top of a system that carries messages to all of them.
 //!
-//! The system is taken at its word for nothing. A message that gets lost, changes, or comes twice or late ends the stream
-//! at the latest when its reader can't authenticate what it reads. Each stream has a window, so a slow reader holds up
-//! nobody else.
+//! The system is taken at its word for nothing. A message that gets lost, changes, or comes twice
+//! or late ends the stream at the latest when its reader can't authenticate what it reads. Each
+//! stream has a window, so a slow reader holds up nobody else.
 
 use bytes::{Buf, Bytes};
 use std::collections::{BTreeMap, VecDeque};
@@ -62,8 +62,8 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Without any stream. `first` numbers the first one that is opened here; a server that starts again must not repeat
-    /// the numbers of its last streams.
+    /// Without any stream. `first` numbers the first one that is opened here; a server that starts
+    /// again must not repeat the numbers of its last streams.
     #[must_use]
     pub fn new(me: Node, first: u32) -> Streams {
         Streams {

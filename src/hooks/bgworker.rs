@@ -98,8 +98,8 @@ pub fn gate() -> Result<()> {
     Ok(())
 }
 
-/// Does the same for a client that has only named its database. The name is not known at all times, so
-/// [`gate`] follows.
+/// Does the same for a client that has only named its database. The name is not known at all times,
+/// so [`gate`] follows.
 pub fn early_gate(database: &str) -> Result<()> {
     let Some(control) = shmem::try_shared().map(Shared::control) else {
         return Ok(());

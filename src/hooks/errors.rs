@@ -1,8 +1,8 @@
 //! Looks at errors before they are reported.
 //!
 //! Under REPEATABLE READ, the executor raises 40001 in many places if a row was changed after the
-//! transaction's snapshot. And a session that began without a majority is read-only, but PostgreSQL can't
-//! say why. `emit_log_hook` gets the errors that end a statement, if the server logs errors
+//! transaction's snapshot. And a session that began without a majority is read-only, but PostgreSQL
+//! can't say why. `emit_log_hook` gets the errors that end a statement, if the server logs errors
 //! (`log_min_messages`). If it misses one, only fairness and an explanation suffer.
 
 use crate::pg::guard::{boundary_nofail, pack_sqlstate};
@@ -21,12 +21,14 @@ pub fn install() {
 }
 
 unsafe extern "C" fn emitted(error: *mut sys::ErrorData) {
-    // SAFETY: PostgreSQL passes the error that it is about to report, and this process has one thread.
+    // SAFETY: PostgreSQL passes the error that it is about to report, and this process has one
+    // thread.
     let (error, is_read_only) = unsafe { (&mut *error, sys::pgr_is_read_only) };
     if error.sqlerrcode == SERIALIZATION_FAILURE && membership::enabled() {
         boundary_nofail(fairness::overtaken);
     }
-    // PostgreSQL frees the texts of warnings one by one, but those of errors with their memory context.
+    // PostgreSQL frees the texts of warnings one by one, but those of errors with their memory
+    // context.
     let is_error = error.elevel == sys::ERROR as i32;
     if error.sqlerrcode == READ_ONLY_TRANSACTION
         && is_read_only

@@ -1,4 +1,5 @@
-//! Gives a copy a timeline of its own when its recovery ends. `postgres_r_timeline.h` declares these functions.
+//! Gives a copy a timeline of its own when its recovery ends. `postgres_r_timeline.h` declares
+//! these functions.
 
 use crate::datadir::timeline::{self, Start, Timeline};
 use crate::pg::guard::{PgError, boundary};

@@ -77,8 +77,8 @@ fn startup() -> Result<()> {
     Ok(())
 }
 
-/// Parts from the group whose data this server has. It was restored from a backup, perhaps to an earlier time, or
-/// was a standby. If it joined, it would get what its administrator wants to undo.
+/// Parts from the group whose data this server has. It was restored from a backup, perhaps to an
+/// earlier time, or was a standby. If it joined, it would get what its administrator wants to undo.
 fn archive_recovery_ends(control: &Control) -> Result<()> {
     let database = Oid(control.database.load(Ordering::SeqCst));
     if database == Oid(0) {

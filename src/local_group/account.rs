@@ -85,8 +85,8 @@ impl Account {
         command
     }
 
-    /// If this process is root's, replaces it with the same command under the account. Passwords and certificates are
-    /// then the account's, as with `sudo -u`.
+    /// If this process is root's, replaces it with the same command under the account. Passwords
+    /// and certificates are then the account's, as with `sudo -u`.
     pub fn assume(&self) -> Result<()> {
         let Some((uid, gid)) = self.ids else {
             return Ok(());

@@ -1,14 +1,14 @@
 //! Compares the schemas of all members: the rows of PostgreSQL's catalogs.
 //!
-//! Some columns belong to a server, such as the number of a file. Roles are compared by name. What is
-//! in temporary schemas belongs to a session.
+//! Some columns belong to a server, such as the number of a file. Roles are compared by name. What
+//! is in temporary schemas belongs to a session.
 
 use super::libpq::{Connection, Error, Row};
 use super::{LocalGroupError, Result};
 
 /// Returns a row for each catalog: its name, the columns that all members have in common, and those
-/// that can name a temporary object. Maintenance changes the other columns on one member. Some say that a table may have an index, a rule or a
-/// trigger; VACUUM corrects these.
+/// that can name a temporary object. Maintenance changes the other columns on one member. Some say
+/// that a table may have an index, a rule or a trigger; VACUUM corrects these.
 const CATALOGS: &str = "
 SELECT c.relname::text,
        string_agg(quote_ident(a.attname) || CASE WHEN role.is_array THEN '::regrole[]' WHEN role.is_array IS NULL THEN '' ELSE '::regrole' END,
@@ -30,8 +30,8 @@ WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.
 GROUP BY 1 ORDER BY 1";
 
 /// All temporary objects: schemas, what is in them, and what belongs to a relation there. An index
-/// that a failed REINDEX CONCURRENTLY has left belongs to its member, too. Each is one number of its catalog and its
-/// OID, because a replicated object in another catalog may have the same OID.
+/// that a failed REINDEX CONCURRENTLY has left belongs to its member, too. Each is one number of
+/// its catalog and its OID, because a replicated object in another catalog may have the same OID.
 const TEMPORARY: &str = "
 schema AS MATERIALIZED (SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_(toast_)?temp_'),
 relation AS MATERIALIZED (SELECT oid FROM pg_class WHERE relnamespace IN (TABLE schema)

@@ -1,9 +1,9 @@
 //! Compares what indexes find on all members, where amcheck can't tell whether they lack entries.
 //!
 //! The entries of an index with expressions or a predicate were computed once, in the session that
-//! wrote the row. So equal rows don't prove that the entries are equal everywhere. Such B-trees, and
-//! all hash indexes, are searched for every value that their keys have now. GiST, SP-GiST and GIN
-//! indexes are searched once, with a condition that reads them as a whole.
+//! wrote the row. So equal rows don't prove that the entries are equal everywhere. Such B-trees,
+//! and all hash indexes, are searched for every value that their keys have now. GiST, SP-GiST and
+//! GIN indexes are searched once, with a condition that reads them as a whole.
 
 use super::group::quote;
 use super::libpq::{self, Connection, Row};
@@ -90,8 +90,9 @@ fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
     Ok(rows.chunk_by(is_same).map(index).collect())
 }
 
-/// Queries that search an index for each of its values. The digest has no text of a value: equal values may look
-/// different, and DISTINCT keeps any one of them. The second query is for types without a hash function.
+/// Queries that search an index for each of its values. The digest has no text of a value: equal
+/// values may look different, and DISTINCT keeps any one of them. The second query is for types
+/// without a hash function.
 fn probes(table: &str, keys: &[&str], predicate: &str) -> Vec<String> {
     let numbered = || keys.iter().enumerate();
     let values: Vec<String> = numbered()

@@ -326,8 +326,8 @@ fn alive(pid: Pid) -> bool {
     stat(pid.as_raw(), 0).is_some_and(|state| state != "Z")
 }
 
-/// Stops a postmaster, so that it starts no more processes and the list of them is complete. A signal does not end a fork
-/// that has begun, so wait until it has stopped.
+/// Stops a postmaster, so that it starts no more processes and the list of them is complete. A
+/// signal does not end a fork that has begun, so wait until it has stopped.
 fn stop(postmaster: Pid) {
     let _ = kill(postmaster, Signal::SIGSTOP);
     wait_for(Duration::from_secs(30), || {

@@ -1,7 +1,8 @@
-//! Checks the tables and B-trees of one member with amcheck: equal rows prove nothing about index entries and XID horizons.
+//! Checks the tables and B-trees of one member with amcheck: equal rows prove nothing about index
+//! entries and XID horizons.
 //!
-//! The database need not have the extension. Its functions are declared as temporary ones, in a transaction that is rolled
-//! back.
+//! The database need not have the extension. Its functions are declared as temporary ones, in a
+//! transaction that is rolled back.
 
 use super::libpq::{Connection, Error};
 use super::verify::Report;
@@ -13,7 +14,8 @@ const DECLARE: &str = "SET LOCAL event_triggers = off;
         OUT blkno int8, OUT offnum int4, OUT attnum int4, OUT msg text) RETURNS SETOF record
         LANGUAGE c AS '$libdir/amcheck', 'verify_heapam'";
 
-/// Expressions and predicates were computed with the settings of the writer, which amcheck lacks. `indexes.rs` has these.
+/// Expressions and predicates were computed with the settings of the writer, which amcheck lacks.
+/// `indexes.rs` has these.
 const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i'
     FROM pg_class c LEFT JOIN pg_index ON indexrelid = c.oid JOIN pg_am m ON m.oid = relam
     WHERE (c.oid >= 16384 OR relname ^@ 'pg_largeobject') AND relpersistence <> 't' AND relkind IN ('r', 'm', 't', 'i')

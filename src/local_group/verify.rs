@@ -1,5 +1,5 @@
-//! Compares all members: the schema; the rows of each table, whatever their physical order; the values
-//! of sequences; and what indexes find. Then checks the storage of each.
+//! Compares all members: the schema; the rows of each table, whatever their physical order; the
+//! values of sequences; and what indexes find. Then checks the storage of each.
 
 use super::group::quote;
 use super::libpq::{self, Connection};
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 /// Most differing rows that are reported for one table.
 const DIFFERENCES_SHOWN: usize = 10;
 
-/// Settings for long reads, whatever a member has configured. Functions of indexes may read the last ones.
+/// Settings for long reads, whatever a member has configured. Functions of indexes may read the
+/// last ones.
 const SETTINGS: [(&str, &str); 9] = [
     ("statement_timeout", "0"),
     ("transaction_timeout", "0"),
@@ -104,8 +105,8 @@ pub fn verify(group: &LocalGroup, timeout: Duration) -> Result<Report> {
     })
 }
 
-/// Waits until all members show the same GID. Then compares every table and sequence of the replicated database on
-/// the first member with each other member.
+/// Waits until all members show the same GID. Then compares every table and sequence of the
+/// replicated database on the first member with each other member.
 pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
     let Members {
         numbers,
@@ -224,7 +225,8 @@ fn compare_sequences(
     Ok((lists[0].len(), differences))
 }
 
-/// Begins a read-only transaction, and returns the GID of its snapshot. `None` if commits happened meanwhile.
+/// Begins a read-only transaction, and returns the GID of its snapshot. `None` if commits happened
+/// meanwhile.
 fn snapshot(client: &mut Connection) -> libpq::Result<Option<i64>> {
     let gid = "SELECT last_committed_gid, last_ordered_gid FROM pg_stat_get_replication_group()";
     let before = client.query_one(gid)?.number(0);

@@ -1,5 +1,6 @@
-//! What base backups have of the group's secret. The secret allows anything on every member, and backups are kept
-//! for long. So they have an invitation in its place. With that a copy asks a member for the secret when it joins.
+//! What base backups have of the group's secret. The secret allows anything on every member, and
+//! backups are kept for long. So they have an invitation in its place. With that a copy asks a
+//! member for the secret when it joins.
 
 use super::trust;
 use crate::coordinator::message::feature;
@@ -75,7 +76,8 @@ pub fn invite(secret: &Path) -> Result<String> {
     text.map_err(|e| failed(e.to_string()))
 }
 
-/// If this copy has an invitation and not the secret: with what it asks for the secret, and until when.
+/// If this copy has an invitation and not the secret: with what it asks for the secret, and until
+/// when.
 pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String> {
     let unusable = |why: &str| {
         format!(
@@ -102,7 +104,8 @@ pub fn invited(secret: &str) -> std::result::Result<Option<(Trust, u32)>, String
     Ok(Some((trust, found.until)))
 }
 
-/// Takes an invitation in place of a secret that is left from another group. A file outside of the data directory stays.
+/// Takes an invitation in place of a secret that is left from another group. A file outside of the
+/// data directory stays.
 pub fn accept(secret: &str, invitation: &str) -> io::Result<()> {
     forget(secret)?;
     group_file::replace(
@@ -120,8 +123,8 @@ pub fn keep(secret: &str, secrets: &[Secret]) -> std::result::Result<(), String>
         .map_err(|e| format!("could not remove file \"{INVITATION}\": {e}"))
 }
 
-/// Removes the secret of a group that goes on without this server. A file outside of the data directory is not this
-/// server's.
+/// Removes the secret of a group that goes on without this server. A file outside of the data
+/// directory is not this server's.
 pub fn forget(secret: &str) -> io::Result<()> {
     remove(Path::new(INVITATION))?;
     place(secret).map_or(Ok(()), |secret| remove(&secret))

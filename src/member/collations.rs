@@ -1,7 +1,9 @@
-//! Which collation libraries the replicated database uses. Only of those, members must have the same version.
+//! Which collation libraries the replicated database uses. Only of those, members must have the
+//! same version.
 //!
-//! A process looks that up after the start and after schema changes. `pg_group.collations` keeps the result, a letter
-//! for each provider, because members connect before the database opens. Without the file, both libraries count.
+//! A process looks that up after the start and after schema changes. `pg_group.collations` keeps
+//! the result, a letter for each provider, because members connect before the database opens.
+//! Without the file, both libraries count.
 
 use crate::coordinator::Stats;
 use crate::datadir::group_file::replace;
@@ -23,7 +25,8 @@ const LETTERS: ByLibrary<char> = ['c', 'i'];
 /// Shortest time between two surveys.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The providers of the collations in use that have a version. `pg_depend` lacks the uses of "unicode", which is pinned.
+/// The providers of the collations in use that have a version. `pg_depend` lacks the uses of
+/// "unicode", which is pinned.
 const PROVIDERS: &str = "SELECT pg_catalog.string_agg(provider::pg_catalog.text, '') FROM (
     SELECT datlocprovider FROM pg_catalog.pg_database
     WHERE datname OPERATOR(pg_catalog.=) pg_catalog.current_database() AND datcollversion IS NOT NULL

@@ -188,8 +188,8 @@ fn idle(control: &Control) -> Result<()> {
     }
 }
 
-/// Waits after the member has ended: until it may try again, or until an administrator acts. Only STOP REPLICATION
-/// is possible.
+/// Waits after the member has ended: until it may try again, or until an administrator acts. Only
+/// STOP REPLICATION is possible.
 fn rest(control: &Control, pause: Option<Duration>) -> Result<()> {
     let begun = Instant::now();
     while control.database.load(Ordering::SeqCst) != 0 && !ending() {
@@ -218,8 +218,8 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
     control.row_hashes.clear();
 }
 
-/// Makes this server one that has a copy of a group's database, and has not joined yet. The coordinator goes on from
-/// there.
+/// Makes this server one that has a copy of a group's database, and has not joined yet. The
+/// coordinator goes on from there.
 pub fn enter(state: &State, invitation: &str) -> Result<()> {
     let control = shmem::shared().control();
     let data_dir = Path::new(shmem::DATA_DIR);
@@ -424,8 +424,8 @@ fn fails(
     )
 }
 
-/// Waits after the member has ended because its data can't be used any more. If an administrator has named members to
-/// copy, takes a copy, and restarts the server with it.
+/// Waits after the member has ended because its data can't be used any more. If an administrator
+/// has named members to copy, takes a copy, and restarts the server with it.
 fn replace_data(control: &Control, reason: &str) -> Result<()> {
     let mut next = Some(Instant::now());
     while control.database.load(Ordering::SeqCst) != 0 && !ending() {
@@ -642,8 +642,8 @@ fn begin_and_run(
     }
 }
 
-/// If this copy has an invitation in place of the group's secret, asks the group for that. Returns `None` if the process
-/// must end.
+/// If this copy has an invitation in place of the group's secret, asks the group for that. Returns
+/// `None` if the process must end.
 fn fetch_secret(control: &Control, group: GroupId) -> std::result::Result<Option<()>, String> {
     let options = configured()?;
     let Some((trust, until)) = backup::invited(&options.secret)? else {
@@ -660,7 +660,8 @@ fn fetch_secret(control: &Control, group: GroupId) -> std::result::Result<Option
     backup::keep(&options.secret, &secrets).map(Some)
 }
 
-/// Mends what keeps the member from starting, if that is possible. Returns `None` if the process must end.
+/// Mends what keeps the member from starting, if that is possible. Returns `None` if the process
+/// must end.
 fn come_back(
     control: &Control,
     site: &Site,

@@ -26,7 +26,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Folders that a commit needs. Each may be on a disk of its own.
 const FOLDERS: [&str; 4] = [shmem::DATA_DIR, "base", "pg_wal", "pg_group/log"];
 
-/// Starts the thread that probes the disks while this server is a member. Called once in the coordinator's process.
+/// Starts the thread that probes the disks while this server is a member. Called once in the
+/// coordinator's process.
 pub fn watch_disks() -> Result<()> {
     let control = control();
     control.disks.probe_since.store(0, Relaxed);

@@ -85,7 +85,8 @@ impl Helpers {
         self.start_due();
     }
 
-    /// Ends all helpers, starts none again, and ignores what they still send. Returns their numbers.
+    /// Ends all helpers, starts none again, and ignores what they still send. Returns their
+    /// numbers.
     pub fn stop(&mut self) -> std::ops::Range<u32> {
         stop_all();
         let all = self.helpers.len() as u32;

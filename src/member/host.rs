@@ -350,7 +350,8 @@ impl PgHost {
         }
     }
 
-    /// The bytes of a worker's chain. Returns `None` if the chain is no longer valid; then its worker doesn't wait any more.
+    /// The bytes of a worker's chain. Returns `None` if the chain is no longer valid; then its
+    /// worker doesn't wait any more.
     fn accept(&self, chain: Chain) -> Option<Chunks> {
         let chain = self.shared.pool().accept(chain, shmem::my_slot())?;
         Some(self.lender.bytes(chain))
@@ -402,7 +403,8 @@ impl PgHost {
         }
     }
 
-    /// Stores where the others are, in case this member loses its log. Called while it is in step with them.
+    /// Stores where the others are, in case this member loses its log. Called while it is in step
+    /// with them.
     fn remember_members(&mut self, stats: &Stats, me: u32) {
         let others = stats
             .members

@@ -1,5 +1,5 @@
-//! Moves a running member to another address or network: with its group in a hot swap (`src/coordinator/swap`), or alone
-//! after its `replication_gcs` has changed.
+//! Moves a running member to another address or network: with its group in a hot swap
+//! (`src/coordinator/swap`), or alone after its `replication_gcs` has changed.
 
 mod trial;
 
@@ -42,7 +42,8 @@ pub struct Moving {
     reloads: u32,
 }
 
-/// Reads the member's record before it starts. If it ended with its new setting and its old identity, completes that move.
+/// Reads the member's record before it starts. If it ended with its new setting and its old
+/// identity, completes that move.
 pub fn recover(site: &Site, network: &Network) -> Result<Record, String> {
     let file = site.dir.join(RECORD_FILE);
     let record = match std::fs::read(&file) {
@@ -168,8 +169,9 @@ impl Moving {
         }
     }
 
-    /// Makes a network that was entered the member's own. In a hot swap, a crash between any two steps leaves a member that
-    /// starts, and that the others find. After a reload, it needs its former setting to start until the last step is done.
+    /// Makes a network that was entered the member's own. In a hot swap, a crash between any two
+    /// steps leaves a member that starts, and that the others find. After a reload, it needs its
+    /// former setting to start until the last step is done.
     fn move_to(
         &mut self,
         network: &Network,

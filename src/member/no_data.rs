@@ -12,7 +12,8 @@ use std::path::Path;
 
 const NAME: &str = "pg_group.no_data";
 
-/// Makes or removes the file. Called before `pg_group.state` is written, which makes a removal durable.
+/// Makes or removes the file. Called before `pg_group.state` is written, which makes a removal
+/// durable.
 pub fn set(has_no_data: bool) -> Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
     let done = match has_no_data {

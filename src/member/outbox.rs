@@ -161,8 +161,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Puts the first message into shared memory; if it is a changeset, together with the next ones of the same helper.
-    /// Returns their number, too. `None` if there is no room.
+    /// Puts the first message into shared memory; if it is a changeset, together with the next ones
+    /// of the same helper. Returns their number, too. `None` if there is no room.
     fn place_first(&self) -> Option<(HelperWork, usize)> {
         let first = self.work.front()?;
         let mut requests = self.work.iter().map_while(|work| match &work.message {

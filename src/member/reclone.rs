@@ -1,4 +1,5 @@
-//! Takes a new copy of the data from another member, because this server's own can't be used any more.
+//! Takes a new copy of the data from another member, because this server's own can't be used any
+//! more.
 
 use crate::datadir::group_file::DIR;
 use crate::datadir::new_copy::{self, Terms, conninfo};
@@ -32,8 +33,8 @@ impl<E: std::fmt::Display> From<E> for NoCopy {
     }
 }
 
-/// Copies a member, which the connection string names. The next start of this server uses the copy. `go_on` is called
-/// again and again with how much has been copied, in percent.
+/// Copies a member, which the connection string names. The next start of this server uses the copy.
+/// `go_on` is called again and again with how much has been copied, in percent.
 pub fn take(provider: &str, go_on: &mut dyn FnMut(u32) -> bool) -> Result<(), NoCopy> {
     let data_dir = Path::new(shmem::DATA_DIR);
     check_replaceable(data_dir)?;
@@ -86,7 +87,8 @@ fn check_replaceable(data_dir: &Path) -> Result<(), NoCopy> {
     }
 }
 
-/// Removes a copy that is not wanted any more. A thread does that, because the member must go on voting.
+/// Removes a copy that is not wanted any more. A thread does that, because the member must go on
+/// voting.
 pub fn discard() {
     let data_dir = Path::new(shmem::DATA_DIR);
     if !new_copy::has_remains(data_dir) {

@@ -12,8 +12,8 @@ use crate::pg::schema::{self, File, Object};
 use crate::pg::{backend, sys};
 use std::collections::BTreeSet;
 
-/// Owns nothing, and may do no more than any other role. Functions run with the rights of their owner,
-/// so it takes the place of a role that this server lacks.
+/// Owns nothing, and may do no more than any other role. Functions run with the rights of their
+/// owner, so it takes the place of a role that this server lacks.
 const POWERLESS_ROLE: u32 = sys::ROLE_PG_USE_RESERVED_CONNECTIONS;
 
 const SHARED_DEPENDENCIES: u32 = sys::SharedDependRelationId;
@@ -30,8 +30,8 @@ pub struct ServerObject {
     pub local: u32,
 }
 
-/// Privileges for a role that this server lacks are left out. A tablespace that it lacks becomes that
-/// of the database. Rows of the origin are about one database at most: the replicated one.
+/// Privileges for a role that this server lacks are left out. A tablespace that it lacks becomes
+/// that of the database. Rows of the origin are about one database at most: the replicated one.
 fn local_oid(object: Object, part: Part, known: &[ServerObject]) -> u32 {
     if object.class == sys::DatabaseRelationId {
         return backend::database();

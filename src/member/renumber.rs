@@ -28,7 +28,8 @@ pub fn decide(site: &Site, group: GroupId, error: &StartError) -> Result<Way, St
                 "{error}, and it answers there: this is a copy of its directory; remove it, and let a new server join"
             ));
         }
-        // A copy of the directory could vote under the same number. But a group of two can't drop a member that is away.
+        // A copy of the directory could vote under the same number. But a group of two can't drop a
+        // member that is away.
         if others.is_some_and(|others| others.iter().filter(|m| m.voter).count() < 2) {
             start::settle(&site.dir, &site.address).map_err(|e| e.to_string())?;
             elog::log(

@@ -1,14 +1,16 @@
 //! Finds members whose rows differ from those of the others.
 //!
-//! Every `replication_check_interval`, the member that leads asks all members for a digest of each table, one after the
-//! other. A question and its answers are changesets that helpers apply on every member (`apply/row_check.rs`). Each member
-//! reads the table as of the question's GID, in a process of its own, which ends when no questions come.
+//! Every `replication_check_interval`, the member that leads asks all members for a digest of each
+//! table, one after the other. A question and its answers are changesets that helpers apply on
+//! every member (`apply/row_check.rs`). Each member reads the table as of the question's GID, in a
+//! process of its own, which ends when no questions come.
 //!
-//! More often, the members compare what they have added to the hashes of their tables (`shmem/row_hashes.rs`). This shows
-//! at once that a transaction has met other rows on some member. All members then read the tables that may differ.
+//! More often, the members compare what they have added to the hashes of their tables
+//! (`shmem/row_hashes.rs`). This shows at once that a transaction has met other rows on some
+//! member. All members then read the tables that may differ.
 //!
-//! A member that a majority contradicts takes no part any more, and says so again after a restart. What a majority
-//! can't decide is only reported.
+//! A member that a majority contradicts takes no part any more, and says so again after a restart.
+//! What a majority can't decide is only reported.
 
 use crate::capture::message::CHECKS;
 use crate::changeset::header::FLAG_SCHEMA;
@@ -42,10 +44,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 const START_PAUSE: Duration = Duration::from_secs(1);
 /// After so much time without a question, a process ends.
 const IDLE: Duration = Duration::from_secs(60);
-/// After a table, its reader rests for this many times as long. So comparisons take 3 % of a processor.
+/// After a table, its reader rests for this many times as long. So comparisons take 3 % of a
+/// processor.
 const REST: u32 = 33;
-/// The hashes of changed rows are compared this many times as often as all rows are read, but not more than once a
-/// second.
+/// The hashes of changed rows are compared this many times as often as all rows are read, but not
+/// more than once a second.
 const CHANGES_PER_PASS: u32 = 1440;
 /// How long a member is waited for, beside ten times as long as this one needed.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -227,7 +230,8 @@ impl Checker<'_> {
         say(Content::Answer { gid, digest })
     }
 
-    /// Judges the answers to the last question. `None` if there is none, or if it is judged already.
+    /// Judges the answers to the last question. `None` if there is none, or if it is judged
+    /// already.
     fn judge(&mut self) -> Result<Option<Finding>> {
         let Some(own) = self.own.as_mut().filter(|own| !own.is_judged) else {
             return Ok(None);
@@ -296,7 +300,8 @@ pub fn tell_changes(gid: Gid, since: Gid, sums: Sums) -> Result<()> {
     say(Content::Changes { gid, since, sums })
 }
 
-/// Compares that with what this member has added, if it leads. `between` has the GIDs of the last two questions.
+/// Compares that with what this member has added, if it leads. `between` has the GIDs of the last
+/// two questions.
 pub fn compare_changes(member: MemberId, between: (Gid, Gid), sums: &Sums) {
     let (gid, since) = between;
     if leads() && control().row_hashes.compare(gid, since, sums) {

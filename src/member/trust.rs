@@ -5,8 +5,8 @@ use crate::pg::guc;
 use crate::runtime::secret::{self, SecretError};
 use std::path::{Path, PathBuf};
 
-/// Reads the secret from this file, and the certificates from those that the settings name. The secret is created if
-/// it is missing and `makes_secret` is set.
+/// Reads the secret from this file, and the certificates from those that the settings name. The
+/// secret is created if it is missing and `makes_secret` is set.
 ///
 /// # Errors
 /// The text says which file can't be used, and why.

@@ -7,8 +7,8 @@ use super::sys;
 use std::ffi::{CStr, c_int};
 use std::ptr;
 
-/// A copy of the small values in a row of a catalog. Columns are named by their `Anum_` constants. A
-/// null reads as 0.
+/// A copy of the small values in a row of a catalog. Columns are named by their `Anum_` constants.
+/// A null reads as 0.
 #[derive(Clone, Copy)]
 pub struct Row(sys::PgrRow);
 
@@ -98,7 +98,8 @@ fn collect(
     }
 }
 
-/// The rows with these OIDs or integers in the first columns of an index, without the changes of the current command.
+/// The rows with these OIDs or integers in the first columns of an index, without the changes of
+/// the current command.
 pub fn rows(catalog: u32, index: u32, keys: &[u32]) -> Result<Vec<Row>> {
     // SAFETY: a slice with its length.
     collect(|out, e| unsafe {
@@ -111,8 +112,8 @@ pub fn row(object: Object) -> Result<Option<Row>> {
     Ok(rows(object.class, 0, &[object.oid])?.pop())
 }
 
-/// The rows that have a unique key in common with a new row. For an update, `old` has the identity of
-/// the row, and marks the columns that it takes from `values`.
+/// The rows that have a unique key in common with a new row. For an update, `old` has the identity
+/// of the row, and marks the columns that it takes from `values`.
 pub fn duplicates(
     catalog: Handle,
     old: Option<(Tuple, &[bool])>,
@@ -160,7 +161,8 @@ pub fn foreign_keys(table: u32) -> Result<Vec<Row>> {
     Ok(keys)
 }
 
-/// All indexes of a table, even dead ones. The table is not opened, so its definition may be incomplete.
+/// All indexes of a table, even dead ones. The table is not opened, so its definition may be
+/// incomplete.
 pub fn indexes(table: u32) -> Result<Vec<u32>> {
     let found = rows(sys::IndexRelationId, sys::IndexIndrelidIndexId, &[table])?;
     let oid = |row: &Row| row.number(sys::Anum_pg_index_indexrelid);

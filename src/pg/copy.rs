@@ -1,4 +1,5 @@
-//! What a server needs that gives a copy of its database to another server, and what that one needs.
+//! What a server needs that gives a copy of its database to another server, and what that one
+//! needs.
 
 use super::guard::{self, PgError, Result};
 use super::heap::Snapshot;
@@ -27,7 +28,8 @@ pub fn whole(tuple: Tuple, rel: Handle) -> Result<Tuple> {
     Ok(out)
 }
 
-/// Takes a snapshot that other sessions can use until the end of this transaction, and returns its name.
+/// Takes a snapshot that other sessions can use until the end of this transaction, and returns its
+/// name.
 pub fn export_snapshot() -> Result<String> {
     // SAFETY: in a transaction.
     let name = guard::call(ptr::null(), |out, e| unsafe {
@@ -68,7 +70,8 @@ pub fn new_oid(catalog: Handle) -> Result<u32> {
     })
 }
 
-/// Closes the database of this session to others, from the end of the transaction on. Fails if others are connected.
+/// Closes the database of this session to others, from the end of the transaction on. Fails if
+/// others are connected.
 pub fn close_database() -> Result<()> {
     // SAFETY: in a transaction.
     guard::call0(|e| unsafe { sys::pgr_shim_close_database(e) })
@@ -120,7 +123,8 @@ impl Remote {
         Ok(Remote(remote))
     }
 
-    /// The values of all rows that a query returns, in the current memory context. `None` stands for a null.
+    /// The values of all rows that a query returns, in the current memory context. `None` stands
+    /// for a null.
     fn query(&self, sql: &str, columns: usize, as_bytes: bool) -> Result<Vec<Option<&[u8]>>> {
         let sql = c_string(sql)?;
         let (mut first, mut n) = (ptr::null_mut(), 0);

@@ -1,4 +1,5 @@
-//! A helper's mark of its work, which outlives only a crash of that helper; see [`crate::datadir::crashes`].
+//! A helper's mark of its work, which outlives only a crash of that helper; see
+//! [`crate::datadir::crashes`].
 
 use super::guard::{self, PgError, Result};
 use super::{shmem, sys};
@@ -34,7 +35,8 @@ pub fn attach(number: u32) -> Result<()> {
     })
 }
 
-/// Replaces PostgreSQL's handler of SIGQUIT, which tells of another process's crash or of a shutdown.
+/// Replaces PostgreSQL's handler of SIGQUIT, which tells of another process's crash or of a
+/// shutdown.
 extern "C" fn on_quit(_signal: c_int) {
     clear();
     // SAFETY: as in SignalHandlerForCrashExit.

@@ -1,4 +1,5 @@
-//! Recognizes the objects of extensions that rely on being on one server. `docs/extensions.md` says what is done for them.
+//! Recognizes the objects of extensions that rely on being on one server. `docs/extensions.md` says
+//! what is done for them.
 
 use super::guard::Result;
 use super::relation::{self, Handle};
@@ -13,7 +14,8 @@ pub fn is_repack_session() -> bool {
     unsafe { CStr::from_ptr(sys::application_name) == c"pg_repack" }
 }
 
-/// Whether a relation is the sequence of a change log of pg_repack, which replays changes in the order of its values.
+/// Whether a relation is the sequence of a change log of pg_repack, which replays changes in the
+/// order of its values.
 pub fn is_repack_log(sequence: Handle) -> Result<bool> {
     Ok(relation::name(sequence).starts_with("log_")
         && is_repack_schema(relation::form(sequence).relnamespace)?)
@@ -34,8 +36,9 @@ fn is_repack_schema(oid: u32) -> Result<bool> {
     Ok(extensions.iter().any(|row| row.raw_name() == c"pg_repack"))
 }
 
-/// The column (from 0) in which pg_ivm stores the XID that last changed a view. It looks that XID up in
-/// snapshots, so each member stores its own. `row/text.rs` leaves the column out of comparisons.
+/// The column (from 0) in which pg_ivm stores the XID that last changed a view. It looks that XID
+/// up in snapshots, so each member stores its own. `row/text.rs` leaves the column out of
+/// comparisons.
 #[must_use]
 pub fn own_xid_column(table: Handle) -> Option<usize> {
     if relation::name(table) != "pg_ivm_immv" {

@@ -34,14 +34,16 @@ unsafe fn text(value: *const c_char) -> String {
         .into_owned()
 }
 
-/// `replication_gcs`. `None` if it was empty when the server started; the server then joins no group.
+/// `replication_gcs`. `None` if it was empty when the server started; the server then joins no
+/// group.
 #[must_use]
 pub fn gcs() -> Option<String> {
     // SAFETY: each process of the server has one thread that reads and writes settings.
     unsafe { pgr_takes_part.then(|| text(sys::replication_gcs)) }
 }
 
-/// Called when `replication_gcs` gets a value. A server that has started keeps what it has for groups, or has nothing.
+/// Called when `replication_gcs` gets a value. A server that has started keeps what it has for
+/// groups, or has nothing.
 pub fn gcs_assigned(is_set: bool) {
     if !HAS_STARTED.get() {
         // SAFETY: as in `gcs`.
@@ -293,7 +295,8 @@ pub fn check_gcs_is_alterable() -> std::result::Result<(), &'static str> {
     }
 }
 
-/// Lets `write` change `postgresql.auto.conf` while no other process does. Then the server reloads its configuration.
+/// Lets `write` change `postgresql.auto.conf` while no other process does. Then the server reloads
+/// its configuration.
 pub fn alter_system(write: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<()> {
     // SAFETY: this process has a PGPROC and holds no other lightweight lock.
     unsafe { sys::pgr_shim_alter_system_begin() };

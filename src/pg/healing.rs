@@ -59,7 +59,8 @@ pub fn backup_stop() -> Result<String> {
     text(|out, e| unsafe { sys::pgr_shim_backup_stop(out, e) }).map(Option::unwrap_or_default)
 }
 
-/// The name of the backup's nth WAL segment; `None` after the last. Fails if any was recycled by now.
+/// The name of the backup's nth WAL segment; `None` after the last. Fails if any was recycled by
+/// now.
 pub fn backup_segment(nth: u64) -> Result<Option<String>> {
     // SAFETY: reads the state of the backup.
     text(|out, e| unsafe { sys::pgr_shim_backup_segment(nth, out, e) })

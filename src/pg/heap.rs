@@ -130,7 +130,8 @@ pub fn flat(value: &[u8]) -> Result<&[u8]> {
     }
 }
 
-/// The row with all `natts` columns that its table has now. It is a copy if the row is older than the newest column.
+/// The row with all `natts` columns that its table has now. It is a copy if the row is older than
+/// the newest column.
 pub fn expand(tuple: Tuple, rel: Handle, natts: usize) -> Result<Tuple> {
     if tuple::row(tuple).natts >= natts {
         return Ok(tuple);
@@ -253,7 +254,8 @@ fn needed(indexes: sys::TU_UpdateIndexes) -> Indexes {
     }
 }
 
-/// A value for each of the rows that are written together. Those of small transactions need no allocation.
+/// A value for each of the rows that are written together. Those of small transactions need no
+/// allocation.
 pub type PerRow<T> = SmallVec<[T; 4]>;
 
 /// Result of updating many rows.

@@ -125,8 +125,8 @@ impl Computer {
     }
 
     /// Computes the expressions of one index (numbered from 0) for a row. The slices must have room
-    /// for the values. Returns false if the row doesn't meet the predicate. `goes` says that the row is
-    /// being deleted, or is the old version of an updated one.
+    /// for the values. Returns false if the row doesn't meet the predicate. `goes` says that the
+    /// row is being deleted, or is the old version of an updated one.
     pub fn compute(
         &self,
         which: usize,
@@ -192,8 +192,8 @@ impl UniqueCheck {
     }
 }
 
-/// An entry of a B-tree that is formed and not inserted yet. Its `prefix` usually ascends as the entries
-/// do in their index, if that [has prefixes](has_prefixes).
+/// An entry of a B-tree that is formed and not inserted yet. Its `prefix` usually ascends as the
+/// entries do in their index, if that [has prefixes](has_prefixes).
 pub type SortEntry = sys::PgrSortEntry;
 
 /// Whether the entries of an open B-tree can be sorted by their prefixes.
@@ -244,8 +244,8 @@ impl Target {
         Ok(())
     }
 
-    /// Appends the entries of these rows in a B-tree, and returns their size. They lie in the current memory context.
-    /// They have prefixes only if the caller `sorts` them.
+    /// Appends the entries of these rows in a B-tree, and returns their size. They lie in the
+    /// current memory context. They have prefixes only if the caller `sorts` them.
     pub fn form_entries(
         &self,
         rows: &[Slot],
@@ -278,8 +278,9 @@ impl Target {
         Ok(bytes)
     }
 
-    /// Inserts entries into a B-tree, neighbours together. Their memory must not have been reset since they were formed.
-    /// `check` must be `Now`, or `No` if no other row can have these keys. Allocates in the current memory context.
+    /// Inserts entries into a B-tree, neighbours together. Their memory must not have been reset
+    /// since they were formed. `check` must be `Now`, or `No` if no other row can have these keys.
+    /// Allocates in the current memory context.
     pub fn insert_formed(&self, entries: &[SortEntry]) -> Result<()> {
         if entries.is_empty() {
             return Ok(());
@@ -336,8 +337,8 @@ impl RowValues {
         self.nulls.resize(shape.attrs.len(), true);
     }
 
-    /// Computes the values for the row in `slot`. `goes` is explained in [`Computer::compute`]. `wanted`
-    /// selects definitions by their number; the others count as having no entry.
+    /// Computes the values for the row in `slot`. `goes` is explained in [`Computer::compute`].
+    /// `wanted` selects definitions by their number; the others count as having no entry.
     pub fn compute(
         &mut self,
         shape: &Shape,

@@ -1,4 +1,5 @@
-//! What only this server has: leftovers of concurrent builds, temporary objects, statistics and caches.
+//! What only this server has: leftovers of concurrent builds, temporary objects, statistics and
+//! caches.
 
 use super::guard::{self, Result};
 use super::{catalog, relation, sys};
@@ -33,13 +34,15 @@ pub fn drop_temporary(schema: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_local_drop_temporary(schema, e) })
 }
 
-/// Drops a temporary schema, with its objects and its schema for TOAST tables. `schema` is either of the two.
+/// Drops a temporary schema, with its objects and its schema for TOAST tables. `schema` is either
+/// of the two.
 pub fn drop_temporary_schemas(schema: u32) -> Result<()> {
     // SAFETY: a plain integer.
     guard::call0(|e| unsafe { sys::pgr_shim_local_drop_temporary_schemas(schema, e) })
 }
 
-/// PID of another process of this database that would get this temporary schema, whether it uses it or not.
+/// PID of another process of this database that would get this temporary schema, whether it uses it
+/// or not.
 pub fn slot_process(schema: u32) -> Result<Option<i32>> {
     // SAFETY: a plain integer.
     let pid = guard::call(0, |out, e| unsafe {
@@ -69,9 +72,9 @@ pub fn drop_extended_statistics(oid: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_local_drop_extended_statistics(oid, e) })
 }
 
-/// Lets the relation cache forget that this transaction gave a relation a new file. The cache rebuilds
-/// such an entry after every command, which fails while the relation's rows in catalogs are
-/// incomplete. Only `wal_level = minimal` depends on the mark.
+/// Lets the relation cache forget that this transaction gave a relation a new file. The cache
+/// rebuilds such an entry after every command, which fails while the relation's rows in catalogs
+/// are incomplete. Only `wal_level = minimal` depends on the mark.
 pub fn unpin(relation: u32) -> Result<()> {
     // SAFETY: a plain integer.
     guard::call0(|e| unsafe { sys::pgr_shim_local_unpin(relation, e) })

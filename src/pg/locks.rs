@@ -36,8 +36,8 @@ pub fn release(lock: RelationLock, mode: i32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_release_relation(database, relation, mode, e) })
 }
 
-/// Locks of relations that the transaction did not hold before. They can be released together, unless
-/// the transaction keeps them.
+/// Locks of relations that the transaction did not hold before. They can be released together,
+/// unless the transaction keeps them.
 #[derive(Debug, Default)]
 pub struct Tentative(Vec<(u32, i32)>);
 

@@ -9,8 +9,8 @@ pub fn swap_index_files(new: u32, old: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_swap_index_files(new, old, e) })
 }
 
-/// Tells event triggers that REINDEX CONCURRENTLY has rebuilt an index. PostgreSQL tells them of the new
-/// index, which is dropped here.
+/// Tells event triggers that REINDEX CONCURRENTLY has rebuilt an index. PostgreSQL tells them of
+/// the new index, which is dropped here.
 pub fn report_reindexed(index: u32) -> Result<()> {
     // SAFETY: a plain integer.
     guard::call0(|e| unsafe { sys::pgr_shim_report_reindexed(index, e) })
@@ -27,8 +27,8 @@ pub unsafe fn mark_clustered(statement: *mut sys::ClusterStmt) -> Result<bool> {
     })
 }
 
-/// Commits the transaction and begins another one. Only for a statement that runs by itself, outside
-/// of a transaction block.
+/// Commits the transaction and begins another one. Only for a statement that runs by itself,
+/// outside of a transaction block.
 pub fn commit_and_go_on() -> Result<()> {
     // SAFETY: the caller runs a utility statement.
     guard::call0(|e| unsafe { sys::pgr_shim_commit_and_go_on(e) })

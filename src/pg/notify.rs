@@ -16,9 +16,9 @@ pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_notify(channel.as_ptr(), payload.as_ptr(), e) })
 }
 
-/// Queues the notifications of a transaction of the group whose turn to commit has come. Listeners read them when
-/// the transaction is visible. The queue's files may be out of order for a while: after an error the rest can be tried
-/// again, for `queued` counts those that are in the queue.
+/// Queues the notifications of a transaction of the group whose turn to commit has come. Listeners
+/// read them when the transaction is visible. The queue's files may be out of order for a while:
+/// after an error the rest can be tried again, for `queued` counts those that are in the queue.
 pub fn queue_ordered(queued: &mut c_int) -> Result<()> {
     // SAFETY: in a transaction, at its end; it holds no locks of PostgreSQL's own structures.
     guard::call0(|e| unsafe { sys::pgr_shim_queue_notifies(true, queued, e) })

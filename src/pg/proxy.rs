@@ -13,8 +13,9 @@ pub fn is_plain() -> Result<bool> {
     })
 }
 
-/// Writes the commit record of the plain transaction `xid` with the GID of [`super::commit_gid`], and returns its end.
-/// Checkpoints wait until [`publish`]. The process in `slot` must leave its transaction alone until then.
+/// Writes the commit record of the plain transaction `xid` with the GID of [`super::commit_gid`],
+/// and returns its end. Checkpoints wait until [`publish`]. The process in `slot` must leave its
+/// transaction alone until then.
 pub fn record(slot: SlotNo, xid: u64) -> u64 {
     // SAFETY: a slot's number is below the number of PGPROCs. The call raises nothing.
     unsafe { sys::pgr_shim_proxy_record(slot.0, xid) }
@@ -26,7 +27,8 @@ pub fn publish(slots: &[SlotNo], end: u64) {
     unsafe { sys::pgr_shim_proxy_publish(slots.as_ptr().cast(), slots.len() as c_int, end) };
 }
 
-/// Lets the current transaction end without a commit record, because another process has written it up to `end`.
+/// Lets the current transaction end without a commit record, because another process has written it
+/// up to `end`.
 pub fn committed(end: u64) {
     // SAFETY: variables of this process.
     unsafe { sys::pgr_shim_proxy_committed(end) };

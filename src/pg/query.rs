@@ -17,8 +17,8 @@ pub fn system(sql: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_system_sql(sql.as_ptr(), e) })
 }
 
-/// Likewise for several statements. If one of them fails, none has an effect, and the transaction can
-/// go on.
+/// Likewise for several statements. If one of them fails, none has an effect, and the transaction
+/// can go on.
 pub fn system_apart(sql: &str) -> Result<()> {
     let sql = c_string(sql)?;
     // SAFETY: a C string.

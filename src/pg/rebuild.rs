@@ -49,8 +49,8 @@ pub fn next_unfinished(after: u32) -> Result<Option<(u32, Unfinished)>> {
     })
 }
 
-/// Makes this server build all new indexes again. For a copy of a server that may have been at work on
-/// them.
+/// Makes this server build all new indexes again. For a copy of a server that may have been at work
+/// on them.
 pub fn build_again() -> Result<()> {
     // SAFETY: called outside of a transaction.
     guard::call0(|e| unsafe { sys::pgr_shim_build_again(e) })
@@ -85,12 +85,12 @@ pub fn finish_new(index: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_finish_new(index, e) })
 }
 
-/// An index that members build together, and that is not valid yet. Its `file` and the `xmin` of its row
-/// in `pg_class` change with each build.
+/// An index that members build together, and that is not valid yet. Its `file` and the `xmin` of
+/// its row in `pg_class` change with each build.
 pub type NewIndex = sys::PgrNewIndex;
 
-/// Returns the next index after `after` that members build together. Unlike [`next_unfinished`], it is
-/// called in a transaction.
+/// Returns the next index after `after` that members build together. Unlike [`next_unfinished`], it
+/// is called in a transaction.
 pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
     // SAFETY: writes to a live local.
     let next = guard::call(NewIndex::default(), |out, e| unsafe {
@@ -99,8 +99,8 @@ pub fn next_new(after: u32) -> Result<Option<NewIndex>> {
     Ok((next.index != 0).then_some(next))
 }
 
-/// Makes an index valid that all members have built. Transactions with an older snapshot don't use it if
-/// it `settles`. Returns false if this member has lost the index meanwhile.
+/// Makes an index valid that all members have built. Transactions with an older snapshot don't use
+/// it if it `settles`. Returns false if this member has lost the index meanwhile.
 pub fn make_valid(index: u32, settles: bool) -> Result<bool> {
     // SAFETY: called in a transaction.
     guard::call(false, |out, e| unsafe {

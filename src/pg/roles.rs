@@ -1,4 +1,5 @@
-//! Roles that values and statements name, and rows of shared catalogs that the transaction has written.
+//! Roles that values and statements name, and rows of shared catalogs that the transaction has
+//! written.
 
 use super::guard::{self, Result};
 use super::{relation, sys};

@@ -35,7 +35,8 @@ pub struct Server {
     pub lacks_views: AtomicU32,
     /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
     pub lacks_initial_privileges: AtomicU32,
-    /// 1 if the replicated database may lack `pg_stat_replication_health`. That holds up no schema change either.
+    /// 1 if the replicated database may lack `pg_stat_replication_health`. That holds up no schema
+    /// change either.
     pub lacks_health_view: AtomicU32,
     /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.
     pub used_collations: AtomicU32,

@@ -120,7 +120,8 @@ impl Triggers {
             Event::Delete(old) => (old.0, ptr::null_mut(), ptr::null()),
             Event::Truncate => (ptr::null_mut(), ptr::null_mut(), ptr::null()),
         };
-        // SAFETY: tuples of the relation, and a flag for each of its columns, alive during the call.
+        // SAFETY: tuples of the relation, and a flag for each of its columns, alive during the
+        // call.
         let failure = guard::call(ptr::null_mut(), |out, e| unsafe {
             sys::pgr_shim_trigger_fire(self.0, n, bits, old, new, changed, limit, out, e)
         })?;

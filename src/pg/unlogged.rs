@@ -49,8 +49,8 @@ impl Heap {
         Heap { table, layout }
     }
 
-    /// Visits the hash and the `xmin` of each row in physical order, until `visit` returns false. Rows
-    /// of the current command count.
+    /// Visits the hash and the `xmin` of each row in physical order, until `visit` returns false.
+    /// Rows of the current command count.
     pub fn scan(self, mut visit: impl FnMut(u64, u32) -> bool) -> Result<()> {
         // SAFETY: an open table, and null or its layout.
         let scan = guard::call(ptr::null_mut(), |out, e| unsafe {

@@ -23,13 +23,15 @@ thread_local! {
 /// coordinator.
 pub const GROUP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Likewise for a turn that is far. While a member catches up, it comes near within a fraction of a second.
+/// Likewise for a turn that is far. While a member catches up, it comes near within a fraction of a
+/// second.
 const FAR_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// `None` if it is the turn of `gid`. Otherwise this process's latch is set at that turn, and it sleeps no longer than this
-/// before it asks again.
+/// `None` if it is the turn of `gid`. Otherwise this process's latch is set at that turn, and it
+/// sleeps no longer than this before it asks again.
 pub fn until_turn(turn: &Turn, gid: Gid) -> Option<Duration> {
-    // If the turn comes near only after the wait has begun, another process may still have this one's place.
+    // If the turn comes near only after the wait has begun, another process may still have this
+    // one's place.
     let interval = if turn.is_far(gid) {
         FAR_RECHECK_INTERVAL
     } else {
@@ -52,7 +54,8 @@ pub fn enter(first: Gid, last: Gid) {
 /// a critical section, so it may use only atomics and a latch.
 pub fn logged(end: u64) {
     let next = pass_logged(FIRST.get(), commit_gid::get(), end);
-    // The next process would have to sleep again until this one is visible. And this one may commit for it.
+    // The next process would have to sleep again until this one is visible. And this one may commit
+    // for it.
     if control().visible.is(FIRST.get()) {
         NEXT.set(next);
     } else if let Some(next) = next {
@@ -60,7 +63,8 @@ pub fn logged(end: u64) {
     }
 }
 
-/// Passes the turn of a commit record that ends at `end`. Returns the process that waits for the next one.
+/// Passes the turn of a commit record that ends at `end`. Returns the process that waits for the
+/// next one.
 fn pass_logged(first: Gid, last: Gid, end: u64) -> Option<SlotNo> {
     shmem::server().logged_lsn.store(end, Ordering::Relaxed);
     control().logged.pass_all(first, last).map(SlotNo)
@@ -74,8 +78,8 @@ pub fn wait_visible() {
     }
 }
 
-/// Called when the commit is visible. Commits the transactions that are offered behind it, moves `last_committed_gid`, and
-/// wakes the processes that wait for any of this.
+/// Called when the commit is visible. Commits the transactions that are offered behind it, moves
+/// `last_committed_gid`, and wakes the processes that wait for any of this.
 pub fn visible() {
     let own = commit_gid::get();
     pass_visible(FIRST.get(), own);

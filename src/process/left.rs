@@ -16,8 +16,8 @@ pub fn database() -> u32 {
     shmem::try_shared().map_or(0, |s| s.control().left.load(Ordering::SeqCst))
 }
 
-/// Ends the membership of this server. If others go on with the group, `left` describes it, and the database takes
-/// no writes.
+/// Ends the membership of this server. If others go on with the group, `left` describes it, and the
+/// database takes no writes.
 pub fn leave(left: Option<&Left>) -> io::Result<()> {
     let (control, data_dir) = (shmem::shared().control(), Path::new(shmem::DATA_DIR));
     shmem::with_state_lock(|| {

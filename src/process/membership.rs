@@ -21,7 +21,8 @@ pub static mut pgr_epoch: *const u32 = &raw const NO_EPOCH;
 pub static mut pgr_epoch_seen: u32 = 0;
 
 thread_local! {
-    /// The replicated database, while a transaction in another one changes what belongs to all members.
+    /// The replicated database, while a transaction in another one changes what belongs to all
+    /// members.
     static ENTERED: Cell<u32> = const { Cell::new(0) };
 }
 

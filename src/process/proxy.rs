@@ -1,8 +1,9 @@
-//! Commits by proxy: the process that has the turn also commits the transactions of the workers behind it.
+//! Commits by proxy: the process that has the turn also commits the transactions of the workers
+//! behind it.
 //!
-//! Otherwise each worker would have to be woken and get a processor before the next GID could commit. A worker whose commit
-//! record has nothing but the GID offers its transaction while it sleeps. It wakes up committed, and only has to release
-//! what it holds.
+//! Otherwise each worker would have to be woken and get a processor before the next GID could
+//! commit. A worker whose commit record has nothing but the GID offers its transaction while it
+//! sleeps. It wakes up committed, and only has to release what it holds.
 
 use super::channel::{self, control, slot};
 use crate::ids::Gid;
@@ -22,7 +23,8 @@ pub struct Plain {
     pub sums: Sums,
 }
 
-/// Sleeps as [`latch::sleep`], and offers the transaction meanwhile. Returns true if a proxy has committed it.
+/// Sleeps as [`latch::sleep`], and offers the transaction meanwhile. Returns true if a proxy has
+/// committed it.
 pub fn sleep_offering(transaction: &Plain, timeout: Duration, wait_event: u32) -> bool {
     let offer = &slot().offer;
     offer.open(channel::ticket(), transaction.xid, &transaction.sums);
@@ -41,8 +43,8 @@ pub fn sleep_offering(transaction: &Plain, timeout: Duration, wait_event: u32) -
     }
 }
 
-/// Called when the process exits, which it does in its sleep if the postmaster dies. A transaction that a proxy has must
-/// not be rolled back, so the process then ends as in a crash.
+/// Called when the process exits, which it does in its sleep if the postmaster dies. A transaction
+/// that a proxy has must not be rolled back, so the process then ends as in a crash.
 pub fn leave() {
     if slot().offer.withdraw() != Withdrawal::Withdrawn {
         // SAFETY: ends the process.
@@ -60,8 +62,9 @@ pub struct Run {
 }
 
 impl Run {
-    /// Commits the offered transactions behind `last`, which is visible. `waiter` waits for the next turn to write a commit
-    /// record, and was not woken. They are visible in PostgreSQL afterwards; the caller must pass their turn of visibility.
+    /// Commits the offered transactions behind `last`, which is visible. `waiter` waits for the
+    /// next turn to write a commit record, and was not woken. They are visible in PostgreSQL
+    /// afterwards; the caller must pass their turn of visibility.
     pub fn commit(
         last: Gid,
         waiter: Option<SlotNo>,
@@ -111,7 +114,8 @@ impl Run {
 /// Takes the offer of a worker, if it is for the transaction that has passed with `gid`.
 fn take(worker: SlotNo, gid: Gid) -> Option<(u64, Sums)> {
     let slot = shmem::shared().slot(worker);
-    // The coordinator writes these in the opposite order, and no later verdict while the offer for this ticket stands.
+    // The coordinator writes these in the opposite order, and no later verdict while the offer for
+    // this ticket stands.
     let ticket = slot.passed_ticket.load(Ordering::SeqCst);
     let has_passed = slot.passed_gid.load(Ordering::SeqCst) == gid.0;
     has_passed.then(|| slot.offer.take(ticket))?

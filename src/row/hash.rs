@@ -12,8 +12,9 @@ pub const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Bytes of a change that choose whether it counts.
 const HEAD_BYTES: usize = 32;
 
-/// Whether the old row of a change is hashed. Of a table with many columns only some are, so that hashes never cost much
-/// of a change. `change` has bytes that members have in common, and that differ from one change of a row to the next.
+/// Whether the old row of a change is hashed. Of a table with many columns only some are, so that
+/// hashes never cost much of a change. `change` has bytes that members have in common, and that
+/// differ from one change of a row to the next.
 #[must_use]
 pub fn is_chosen(attrs: &Attrs, change: [&[u8]; 2]) -> bool {
     let one_in = attrs.movable().div_ceil(2) as u64;
@@ -21,8 +22,8 @@ pub fn is_chosen(attrs: &Attrs, change: [&[u8]; 2]) -> bool {
     one_in <= 1 || (head(change[0]) ^ head(change[1]).rotate_left(32)).is_multiple_of(one_in)
 }
 
-/// Hash of a row with all attributes of its table. It is the same however the values are stored. `flat` returns the content
-/// of values that are compressed or stored out of line.
+/// Hash of a row with all attributes of its table. It is the same however the values are stored.
+/// `flat` returns the content of values that are compressed or stored out of line.
 ///
 /// # Errors
 /// If the row does not fit its table, or `flat` has an error.

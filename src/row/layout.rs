@@ -78,8 +78,8 @@ impl std::fmt::Display for Malformed {
     }
 }
 
-/// The attributes of a table. The first ones have the same places in all rows, as long as their sizes are fixed and none is
-/// null.
+/// The attributes of a table. The first ones have the same places in all rows, as long as their
+/// sizes are fixed and none is null.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Attrs {
     all: Vec<Attr>,

@@ -1,7 +1,8 @@
 //! Rows of a table, one after the other, for a server that takes a copy of the table.
 //!
-//! Each row, little endian: number of attributes (u16), whether there is a null bitmap (u8), length of the data (u32),
-//! the bitmap, the data. All rows together are one LZ4 block after their length (u32).
+//! Each row, little endian: number of attributes (u16), whether there is a null bitmap (u8), length
+//! of the data (u32), the bitmap, the data. All rows together are one LZ4 block after their length
+//! (u32).
 
 use super::tuple::{TupleBytes, bitmap_bytes};
 use lz4_flex::block;

@@ -1,7 +1,8 @@
 //! SQL that prints a row alike on all members, for comparisons.
 //!
-//! `reg*` types and `aclitem` print names from the catalogs, and some names belong to one member: those of temporary
-//! objects, and of its own roles. So such values are printed by their OIDs, wherever they are nested.
+//! `reg*` types and `aclitem` print names from the catalogs, and some names belong to one member:
+//! those of temporary objects, and of its own roles. So such values are printed by their OIDs,
+//! wherever they are nested.
 
 /// Settings that decide how values look as text.
 pub const SETTINGS: [(&str, &str); 8] = [

@@ -145,8 +145,8 @@ pub trait Backend {
     fn submit(&mut self, token: Token, op: Op);
     /// Requests an early end of an operation. The operation still completes, perhaps successfully.
     fn cancel(&mut self, token: Token);
-    /// Says that fewer completions than this are probably no reason to wake up. The next [`Backend::wait`] may then hold
-    /// back the first ones for a fraction of a millisecond.
+    /// Says that fewer completions than this are probably no reason to wake up. The next
+    /// [`Backend::wait`] may then hold back the first ones for a fraction of a millisecond.
     fn expect(&mut self, _completions: usize) {}
     /// Passes all submitted operations to the kernel. Then waits for a completion, the timeout or a
     /// signal, and appends the completions.

@@ -1,17 +1,19 @@
 //! Group commit for servers that are short of processor time.
 //!
-//! An entry of the log costs every member a flush and several wake-ups, however many changesets it has. While processes wait
-//! for a processor anyway, it is quicker for all to let more sessions reach their COMMIT first. With processor time to spare, or
-//! with few sessions, a delay would only add latency, so there is none.
+//! An entry of the log costs every member a flush and several wake-ups, however many changesets it
+//! has. While processes wait for a processor anyway, it is quicker for all to let more sessions
+//! reach their COMMIT first. With processor time to spare, or with few sessions, a delay would only
+//! add latency, so there is none.
 
 use crate::coordinator::event::Contention;
 use crate::gcs::Backlog;
 use std::time::{Duration, Instant};
 
-/// The server is short of processor time if the coordinator waits for it for this part of the time, or if this part of the
-/// periods of its CPU quota is throttled.
+/// The server is short of processor time if the coordinator waits for it for this part of the time,
+/// or if this part of the periods of its CPU quota is throttled.
 const STARVED_FROM: f64 = 0.1;
-/// If this part of all transactions meets others, commits wait half as long. The sessions that are missing may wait for their locks.
+/// If this part of all transactions meets others, commits wait half as long. The sessions that are
+/// missing may wait for their locks.
 const CONTENDED_FROM: f64 = 0.05;
 /// With fewer commits at a time, none is delayed.
 const SIBLINGS_MIN: usize = 3;
@@ -61,7 +63,8 @@ impl CommitDelay {
         self.peaks = [0, self.peaks[0]];
     }
 
-    /// Whether a [`Shortage`] would matter: the setting allows a delay, and enough commits have been under way lately.
+    /// Whether a [`Shortage`] would matter: the setting allows a delay, and enough commits have
+    /// been under way lately.
     #[must_use]
     pub fn may_wait(&self) -> bool {
         !self.longest.is_zero() && self.peak() >= SIBLINGS_MIN
@@ -76,8 +79,8 @@ impl CommitDelay {
         (self.until).get_or_insert(now + self.longest.saturating_sub(age));
     }
 
-    /// How many more messages the next batch waits for, and for how long. `None` if it does not wait. An empty batch waits
-    /// too, so that its first commit need not wake the coordinator.
+    /// How many more messages the next batch waits for, and for how long. `None` if it does not
+    /// wait. An empty batch waits too, so that its first commit need not wake the coordinator.
     pub fn awaits(&mut self, backlog: Backlog, now: Instant) -> Option<(usize, Duration)> {
         self.peaks[0] = self.peaks[0].max(backlog.waiting + backlog.under_way);
         if backlog.waiting == 0 {
@@ -98,8 +101,9 @@ impl CommitDelay {
 fn batch_size(peak: usize, backlog: Backlog) -> usize {
     // The other sessions keep the processors busy while the entry is ordered.
     let entry = peak * 4 / 5;
-    // A message that a follower holds back keeps the leader's entry waiting, and so the sessions of all members. Holding
-    // it saves only one frame. Sessions whose messages are under way can't send more.
+    // A message that a follower holds back keeps the leader's entry waiting, and so the sessions of
+    // all members. Holding it saves only one frame. Sessions whose messages are under way can't
+    // send more.
     if backlog.is_forwarded {
         entry.div_ceil(2).min(peak - backlog.under_way).max(1)
     } else {

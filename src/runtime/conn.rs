@@ -22,7 +22,8 @@ use std::rc::Rc;
 
 /// Maximum number of bytes that one operation receives.
 const RECV_BYTES: usize = 64 << 10;
-/// Received payloads up to this size are copied. Otherwise a short one would keep a large buffer in memory.
+/// Received payloads up to this size are copied. Otherwise a short one would keep a large buffer in
+/// memory.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// Bytes after which no more is encrypted at once.
 const SEAL_BYTES: usize = 256 << 10;

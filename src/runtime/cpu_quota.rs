@@ -1,5 +1,5 @@
-//! The CPU quota of this process's control group, as containers have one. The files are those of the kernel's
-//! `admin-guide/cgroup-v2` and `scheduler/sched-bwc`.
+//! The CPU quota of this process's control group, as containers have one. The files are those of
+//! the kernel's `admin-guide/cgroup-v2` and `scheduler/sched-bwc`.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -23,7 +23,8 @@ pub struct CpuQuota {
     until_survey: u32,
 }
 
-/// Periods of a quota in which the control group has run, and those in which it has used the quota up.
+/// Periods of a quota in which the control group has run, and those in which it has used the quota
+/// up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Periods {
     all: u64,
@@ -31,7 +32,8 @@ struct Periods {
 }
 
 impl CpuQuota {
-    /// Takes a sample. Returns the part of the periods since the last one in which the quota was used up.
+    /// Takes a sample. Returns the part of the periods since the last one in which the quota was
+    /// used up.
     pub fn throttled(&mut self) -> Option<f64> {
         if self.until_survey == 0 {
             self.until_survey = SAMPLES_PER_SURVEY;
@@ -59,8 +61,8 @@ impl CpuQuota {
     }
 }
 
-/// The smallest quota of the control group that `membership` names and of those above it, with its folder. A container may
-/// see its own group at the top, and the folders below it not at all.
+/// The smallest quota of the control group that `membership` names and of those above it, with its
+/// folder. A container may see its own group at the top, and the folders below it not at all.
 fn smallest_quota(root: &Path, membership: &str) -> Option<(Share, PathBuf)> {
     let path_for = |controller: &str| {
         membership.lines().find_map(|line| {

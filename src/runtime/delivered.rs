@@ -1,7 +1,8 @@
 //! `pg_group/delivered`: a recent entry that this member has delivered.
 //!
-//! The log learns that an entry is committed only with the next one. With this file, a member that restarts without a
-//! majority also shows its last commits. It is a hint: never flushed, and ignored unless the log has that entry.
+//! The log learns that an entry is committed only with the next one. With this file, a member that
+//! restarts without a majority also shows its last commits. It is a hint: never flushed, and
+//! ignored unless the log has that entry.
 //!
 //! The file has the index u64, the term u64 and their CRC32; little endian.
 

@@ -5,8 +5,8 @@
 //! because the lower one may not know of it. This happens if the lower one was away when the other
 //! one joined.
 //!
-//! If the address of one of the two changes, the lower one dials again while they are still connected, and its new
-//! connection replaces the old one.
+//! If the address of one of the two changes, the lower one dials again while they are still
+//! connected, and its new connection replaces the old one.
 
 use super::resolve::Lookup;
 use crate::gcs::View;
@@ -98,7 +98,8 @@ impl Dials {
     pub fn tick(&mut self, now: &mut Vec<(MemberId, SocketAddr)>) {
         let mut failed = Vec::new();
         for (id, target) in &mut self.targets {
-            // An attempt at the old address ends first, or its connection could replace the new one.
+            // An attempt at the old address ends first, or its connection could replace the new
+            // one.
             if !matches!(target.state, State::Dialling) && std::mem::take(&mut target.is_stale) {
                 target.state = State::Pausing(0);
             }

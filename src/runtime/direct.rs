@@ -9,7 +9,8 @@ use std::path::Path;
 /// Unit and alignment of direct writes.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Fails if the file system has no direct I/O. A read shows whether the device takes blocks of this size.
+/// Fails if the file system has no direct I/O. A read shows whether the device takes blocks of this
+/// size.
 pub fn open(path: &Path) -> io::Result<File> {
     let file = File::options()
         .read(true)

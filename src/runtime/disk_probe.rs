@@ -1,4 +1,5 @@
-//! Finds out whether a file system takes writes, the way that WAL is written: in place, with a flush.
+//! Finds out whether a file system takes writes, the way that WAL is written: in place, with a
+//! flush.
 
 use nix::sys::statvfs::fstatvfs;
 use std::fs::{self, File};

@@ -48,15 +48,15 @@ pub trait Host {
     /// changesets wait for a free helper, so helpers must also wake the loop. Of the next `commits`
     /// sessions that commit, only the last one does.
     fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool;
-    /// Sends the work of this turn, and wakes the processes that got messages. Any earlier, they would take the processor from the loop, and
-    /// find only the first of their messages.
+    /// Sends the work of this turn, and wakes the processes that got messages. Any earlier, they
+    /// would take the processor from the loop, and find only the first of their messages.
     fn flush(&mut self) {}
     /// Longest time for which a commit waits for others ([`CommitDelay`]).
     fn commit_delay(&self) -> Duration {
         Duration::ZERO
     }
-    /// Announces that the loop is awake, so senders need not wake it. If commits have come without waking it, returns the
-    /// age of the first.
+    /// Announces that the loop is awake, so senders need not wake it. If commits have come without
+    /// waking it, returns the age of the first.
     fn awake(&mut self) -> Option<Duration>;
     /// Appends the events of workers, helpers and the server in their order. Where the core needs
     /// current positions, an [`Event::Progress`] goes before the event.
@@ -84,7 +84,8 @@ pub trait Host {
     }
     /// Called at each tick, before [`Host::tick`], and during a hand-over.
     fn engine(&mut self, _leadership: Leadership, _flushes: Flushes) {}
-    /// The members that should lead in place of this one; none if it should go on. Called on the leader.
+    /// The members that should lead in place of this one; none if it should go on. Called on the
+    /// leader.
     fn successors(&mut self, _is_stopping: bool) -> Vec<MemberId> {
         Vec::new()
     }
@@ -102,12 +103,13 @@ pub trait Host {
     fn new_trust(&mut self) -> Option<Trust> {
         None
     }
-    /// The collation libraries that the database uses and the features that all members have, if either has changed.
+    /// The collation libraries that the database uses and the features that all members have, if
+    /// either has changed.
     fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {
         None
     }
-    /// Called at each tick, so that the member can listen elsewhere. Returns its address if it has moved. It must then start
-    /// there, too.
+    /// Called at each tick, so that the member can listen elsewhere. Returns its address if it has
+    /// moved. It must then start there, too.
     fn relocate(&mut self, _listeners: &mut Listeners) -> Option<String> {
         None
     }
@@ -273,7 +275,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.end.clone()
     }
 
-    /// Lets another member lead, because this one stops. Returns whether it must go on for that: its successor may need its vote.
+    /// Lets another member lead, because this one stops. Returns whether it must go on for that:
+    /// its successor may need its vote.
     fn hands_over(&mut self) -> bool {
         if !self.gcs.leads() && self.stopping_since.is_none() {
             return false;
@@ -371,7 +374,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.drain_with(|this| &mut this.effects, Self::carry_out);
     }
 
-    /// Handles the items of a buffer in order, also those that are added meanwhile. The buffer keeps its memory.
+    /// Handles the items of a buffer in order, also those that are added meanwhile. The buffer
+    /// keeps its memory.
     fn drain_with<T>(
         &mut self,
         buffer: impl Fn(&mut Self) -> &mut Vec<T>,

@@ -98,7 +98,8 @@ pub fn join(
     enter(site, seeds, identity, former.map(|p| p.member), gid, go_on)
 }
 
-/// Makes this server, which was the member `former`, a new one; see [`rejoin`]. Otherwise as [`join`].
+/// Makes this server, which was the member `former`, a new one; see [`rejoin`]. Otherwise as
+/// [`join`].
 pub fn again(
     site: &Site,
     seeds: Seeds<'_>,
@@ -115,7 +116,8 @@ pub fn again(
         nonce: nonce.map_err(|e| StartError::Io("read randomness".into(), e))?,
         address: site.address.clone(),
     };
-    // A request whose member has lived must not be repeated: the server would be that member again, with an empty log.
+    // A request whose member has lived must not be repeated: the server would be that member again,
+    // with an empty log.
     let is_same =
         |p: &Identity| former.is_some() && (p.member, &p.address) == (fresh.member, &fresh.address);
     let request = rejoin::pending(&site.dir).filter(is_same).unwrap_or(fresh);
@@ -131,7 +133,8 @@ pub fn again(
     )
 }
 
-/// Asks the group until it accepts `identity`, and stores that with its new number and an empty log.
+/// Asks the group until it accepts `identity`, and stores that with its new number and an empty
+/// log.
 fn enter(
     site: &Site,
     seeds: Seeds<'_>,
@@ -174,8 +177,8 @@ fn enter(
     }
 }
 
-/// Asks members for the group's secret. `site` has the trust of an invitation, which ends at `until`. `go_on` is as for
-/// [`join`].
+/// Asks members for the group's secret. `site` has the trust of an invitation, which ends at
+/// `until`. `go_on` is as for [`join`].
 pub fn secrets(
     site: &Site,
     seeds: Seeds<'_>,
@@ -199,8 +202,8 @@ pub fn secrets(
     }
 }
 
-/// Whether a member of this group answers at an address. A server that knows no secret any more can't tell
-/// the group from another one.
+/// Whether a member of this group answers at an address. A server that knows no secret any more
+/// can't tell the group from another one.
 pub fn answers(site: &Site, address: &str, group: GroupId) -> bool {
     let Ok(nonces) = Nonces::new() else {
         return false;
@@ -413,8 +416,8 @@ impl<'a> Asking<'a> {
         })
     }
 
-    /// Receives until `found` has a result. Meanwhile it sends empty frames, so that the other end knows that this
-    /// one is alive.
+    /// Receives until `found` has a result. Meanwhile it sends empty frames, so that the other end
+    /// knows that this one is alive.
     fn wait<T>(
         &mut self,
         wire: &mut Wire,

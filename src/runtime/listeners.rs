@@ -50,7 +50,8 @@ impl Listeners {
         self.main
     }
 
-    /// Listens on an address, too. Returns it, with the port that the system has chosen in place of 0.
+    /// Listens on an address, too. Returns it, with the port that the system has chosen in place
+    /// of 0.
     ///
     /// # Errors
     /// If the address can't be used.
@@ -91,8 +92,8 @@ impl Listeners {
         }
     }
 
-    /// Notes the end of an accept operation. A failure is temporary: the other end has already gone, or no descriptor
-    /// is left.
+    /// Notes the end of an accept operation. A failure is temporary: the other end has already
+    /// gone, or no descriptor is left.
     pub(super) fn completed(&mut self, number: u64, has_failed: bool) {
         if let Some(listener) = self.all.iter_mut().find(|l| l.number == number) {
             listener.state = if has_failed {

@@ -1,8 +1,9 @@
 //! The segment of the group log that is being written.
 //!
-//! An append is one write with `O_DIRECT | O_DSYNC`, for which io_uring needs no worker thread, and the kernel no new pages. Large
-//! entries go through the page cache, because fragments are read again soon. Either way whole blocks are written once the last one
-//! is known. So what reaches the disk never depends on a cached page that a direct write has outdated.
+//! An append is one write with `O_DIRECT | O_DSYNC`, for which io_uring needs no worker thread, and
+//! the kernel no new pages. Large entries go through the page cache, because fragments are read
+//! again soon. Either way whole blocks are written once the last one is known. So what reaches the
+//! disk never depends on a cached page that a direct write has outdated.
 
 use super::backend::{Flush, Op};
 use super::direct::{self, BLOCK_BYTES};
@@ -24,7 +25,8 @@ pub struct OpenSegment {
     buffered: Rc<File>,
     /// `None` if the file system has no direct I/O of such blocks.
     direct: Option<Rc<File>>,
-    /// Where the last append ended, and the bytes of its last block up to there, as far as they are known.
+    /// Where the last append ended, and the bytes of its last block up to there, as far as they are
+    /// known.
     end: u64,
     tail: Bytes,
     /// Whether all earlier appends are durable. A direct write makes only itself so.
@@ -50,7 +52,8 @@ impl OpenSegment {
         })
     }
 
-    /// The operation for an append, whose largest entry has `entry_bytes`. The one before it must have succeeded.
+    /// The operation for an append, whose largest entry has `entry_bytes`. The one before it must
+    /// have succeeded.
     pub fn append(
         &mut self,
         mut offset: u64,

@@ -32,7 +32,8 @@ pub enum Notice {
     Down(MemberId, String),
     /// A server with an invitation got the group's secret. The text is its address.
     Invited(String),
-    /// A connection was refused before the other end was authenticated. The text names that end and the reason.
+    /// A connection was refused before the other end was authenticated. The text names that end and
+    /// the reason.
     Refused(String),
 }
 
@@ -67,7 +68,8 @@ pub struct Peers {
     half_open: VecDeque<ConnId>,
     /// Connections of servers that ask to join, oldest first.
     joining: VecDeque<ConnId>,
-    /// Connections of earlier incarnations, which are only told so, with the ticks until they are closed.
+    /// Connections of earlier incarnations, which are only told so, with the ticks until they are
+    /// closed.
     superseded: BTreeMap<ConnId, u32>,
     dials: Dials,
     /// Newest known incarnation of each member. Earlier ones are refused.
@@ -76,8 +78,8 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Listens on an address. `takes_plain` says that members may be of an earlier release, which does not
-    /// encrypt.
+    /// Listens on an address. `takes_plain` says that members may be of an earlier release, which
+    /// does not encrypt.
     ///
     /// # Errors
     /// If the address can't be used, or the system has no random numbers.
@@ -261,7 +263,8 @@ impl Peers {
         let mut now = Vec::new();
         self.dials.tick(&mut now);
         for (member, address) in now {
-            // It was connected before a view had it. A second connection would be refused, again and again.
+            // It was connected before a view had it. A second connection would be refused, again
+            // and again.
             if member < self.local.member && self.connected(member) {
                 self.dials.up(member);
             } else if self.dial(member, address, backend).is_err() {

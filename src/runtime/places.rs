@@ -1,4 +1,5 @@
-//! The networks in which a member can be reached: its own, and while members move also the next and former ones.
+//! The networks in which a member can be reached: its own, and while members move also the next and
+//! former ones.
 
 use super::listeners::Listeners;
 use super::resolve;
@@ -9,7 +10,8 @@ use crate::transport::quiet_thread::Task;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::task::Poll;
 
-/// Ticks for which a member stays in a network that it needs no more, while new connections replace those there.
+/// Ticks for which a member stays in a network that it needs no more, while new connections replace
+/// those there.
 const LINGER_TICKS: u32 = 10;
 /// Ticks between two attempts to join a network.
 const PAUSE_TICKS: u32 = 10;
@@ -74,8 +76,8 @@ impl Places {
         &self.0[0].network
     }
 
-    /// Joins a network, and stays in it as long as this is called at each tick. Returns the member's address there. A
-    /// failure is returned for one tick, and another attempt follows.
+    /// Joins a network, and stays in it as long as this is called at each tick. Returns the
+    /// member's address there. A failure is returned for one tick, and another attempt follows.
     pub fn enter(&mut self, network: &Network) -> Attempt<String> {
         let Some(presence) = self.0.iter_mut().find(|p| p.network.is_same_place(network)) else {
             let there = network.clone();
@@ -100,7 +102,8 @@ impl Places {
         self.0.sort_by_key(|p| !p.network.is_same_place(network));
     }
 
-    /// Counts a tick: listens in the networks that were joined, and leaves those that are not needed.
+    /// Counts a tick: listens in the networks that were joined, and leaves those that are not
+    /// needed.
     pub fn tick(&mut self, listeners: &mut Listeners) {
         for presence in &mut self.0[1..] {
             presence.tick(listeners);

@@ -1,7 +1,8 @@
 //! A member that can't keep its number joins again under a new one, with the data that it has.
 //!
-//! Invariant: the old identity and its log stay until the group has accepted the new member. By then it has removed the
-//! old one, so the two never vote at once. If the cause goes away before, the server is the old member again.
+//! Invariant: the old identity and its log stay until the group has accepted the new member. By
+//! then it has removed the old one, so the two never vote at once. If the cause goes away before,
+//! the server is the old member again.
 //!
 //! | file | content |
 //! |---|---|

@@ -2,7 +2,8 @@
 //!
 //! A numeric address needs no lookup. For a name, the system's resolver can block for seconds if a
 //! name server is unreachable. In this time the member could lose its leadership. So a separate
-//! thread looks up each name. Members that use a system such as Corosync have an address of their own kind there.
+//! thread looks up each name. Members that use a system such as Corosync have an address of their
+//! own kind there.
 
 use crate::transport::Server;
 use crate::transport::quiet_thread::Task;

@@ -1,5 +1,6 @@
-//! The group's secret: a file with 64 hexadecimal digits. More lines are secrets that are accepted as well, while the
-//! group changes its secret. The rules for the file's mode are those of PostgreSQL for `ssl_key_file`.
+//! The group's secret: a file with 64 hexadecimal digits. More lines are secrets that are accepted
+//! as well, while the group changes its secret. The rules for the file's mode are those of
+//! PostgreSQL for `ssl_key_file`.
 
 use super::nonce::Nonces;
 use crate::gcs::egcs::auth::Secret;

@@ -107,7 +107,8 @@ impl fmt::Display for StartError {
 impl std::error::Error for StartError {}
 
 impl StartError {
-    /// Whether the member's own files are lost or damaged, so that the server can only join under a new number.
+    /// Whether the member's own files are lost or damaged, so that the server can only join under a
+    /// new number.
     #[must_use]
     pub fn is_loss(&self) -> bool {
         match self {

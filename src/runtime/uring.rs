@@ -191,7 +191,8 @@ impl Backend for Uring {
             (wanted, args) = (expected, args.min_wait_usec(GATHER_WAIT.as_micros() as u32));
         }
         let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
-        // Receives are always pending, so the kernel would count all idle time as a wait for the disk.
+        // Receives are always pending, so the kernel would count all idle time as a wait for the
+        // disk.
         flags.set(
             EnterFlags::NO_IOWAIT,
             self.ring.params().is_feature_no_iowait(),

@@ -7,8 +7,8 @@ use crate::ids::MemberId;
 use crate::limits::MEMBERS_MAX;
 use std::time::Duration;
 
-/// Since when something has waited for a disk, in µs of the monotonic clock; 0 while nothing does. Readers
-/// compare with the clock themselves, because the writers may be among those that wait.
+/// Since when something has waited for a disk, in µs of the monotonic clock; 0 while nothing does.
+/// Readers compare with the clock themselves, because the writers may be among those that wait.
 #[repr(C)]
 #[derive(Debug)]
 pub struct Disks {

@@ -10,9 +10,9 @@ pub const NONE: u64 = u64::MAX;
 /// Announces that keys of the transaction that begins now have this GID or a later one as their
 /// `lock_gid`.
 ///
-/// The loop makes [`of_member`] right. Suppose the coordinator read `last_committed` = c and then missed
-/// the store below. Then the load after the store returns c or more, so the announced GID is not
-/// below c.
+/// The loop makes [`of_member`] right. Suppose the coordinator read `last_committed` = c and then
+/// missed the store below. Then the load after the store returns c or more, so the announced GID is
+/// not below c.
 pub fn publish(control: &Control, slot: &ProcSlot) -> Gid {
     loop {
         let gid = control.visible.passed();

@@ -38,8 +38,8 @@ impl Build {
     }
 }
 
-/// The latest builds. Written by the helper that applies a schema change; there is one at a time. Only
-/// what this member has told is written by the process that builds its indexes.
+/// The latest builds. Written by the helper that applies a schema change; there is one at a time.
+/// Only what this member has told is written by the process that builds its indexes.
 #[repr(C)]
 #[derive(Debug)]
 pub struct IndexBuilds {

@@ -80,17 +80,18 @@ pub struct Control {
     /// Size in kilobytes of the largest changeset that all members have room for, as far as they
     /// have reported it. Written by the coordinator.
     pub changeset_kb: AtomicU32,
-    /// How long a session pauses after a commit, in µs, because a member falls behind. Written by the
-    /// coordinator.
+    /// How long a session pauses after a commit, in µs, because a member falls behind. Written by
+    /// the coordinator.
     pub pause_us: AtomicU32,
     /// Changesets that wait for a helper or are being applied. Written by the coordinator.
     pub apply_queue: AtomicU32,
     /// Multicasts of this member that have no verdict yet. Written by the coordinator.
     pub in_flight: AtomicU32,
-    /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See `wake.rs`.
+    /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See
+    /// `wake.rs`.
     pub coordinator_sleeping: AtomicU32,
-    /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock; 0 if none did.
-    /// Written by that worker, and reset by the coordinator (relaxed).
+    /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock;
+    /// 0 if none did. Written by that worker, and reset by the coordinator (relaxed).
     pub unnoticed_since: AtomicU64,
     /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
     pub work_waits: AtomicU32,
@@ -108,9 +109,11 @@ pub struct Control {
     pub database_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text<64>,
-    /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the coordinator.
+    /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the
+    /// coordinator.
     pub engine_problem: Text,
-    /// Why this server is still joining; empty if there is no reason yet. Written by the coordinator.
+    /// Why this server is still joining; empty if there is no reason yet. Written by the
+    /// coordinator.
     pub join_problem: Text,
     /// Whether this server's disks take writes.
     pub disks: Disks,
@@ -363,8 +366,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The shape for this number of processes, of bytes in the pool, and of helpers. Half of the pool
-    /// is reserved for apply.
+    /// The shape for this number of processes, of bytes in the pool, and of helpers. Half of the
+    /// pool is reserved for apply.
     #[must_use]
     pub fn new(slots: u32, pool_bytes: usize, helpers: u32) -> Shape {
         let blocks = u32::try_from(pool_bytes / POOL_BLOCK_BYTES)
@@ -577,7 +580,8 @@ pub(crate) mod tests {
             // SAFETY: the size is not 0.
             let base = unsafe { alloc_zeroed(layout) };
             assert!(!base.is_null());
-            // SAFETY: fresh memory of the right size; a test keeps the region as long as it uses it.
+            // SAFETY: fresh memory of the right size; a test keeps the region as long as it uses
+            // it.
             let shared = unsafe { Shared::init(base, shape) };
             Region {
                 base,

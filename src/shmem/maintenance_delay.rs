@@ -8,8 +8,8 @@ use super::sync::{AtomicU64, Ordering};
 
 /// Waiting for one moment is paid back after this many moments without waiting.
 const REST: u64 = 10;
-/// A waiting helper calls [`MaintenanceDelayBudget::waits`] at least this often, in microseconds. A longer pause
-/// means that nobody waited.
+/// A waiting helper calls [`MaintenanceDelayBudget::waits`] at least this often, in microseconds. A
+/// longer pause means that nobody waited.
 const PAUSE: u64 = 500_000;
 
 /// One for each server, in microseconds. Waiting helpers write it; a race between two loses one

@@ -1,6 +1,7 @@
 //! A worker's offer to let another process commit its transaction (`process/proxy.rs`).
 //!
-//! The offer stands only while the worker sleeps. Either the worker withdraws it, or one proxy takes it.
+//! The offer stands only while the worker sleeps. Either the worker withdraws it, or one proxy
+//! takes it.
 
 use super::row_hashes::{GROUPS, Sums};
 use super::sync::{AtomicU64, Ordering};
@@ -18,10 +19,12 @@ const COMMITTED: u64 = 3;
 pub struct Offer {
     /// Written by the worker, and by the proxy from `TAKEN` to `COMMITTED`.
     state: AtomicU64,
-    /// The transaction's full id, and its hashes of rows. Written by the worker before the offer is open.
+    /// The transaction's full id, and its hashes of rows. Written by the worker before the offer is
+    /// open.
     xid: AtomicU64,
     sums: [AtomicU64; GROUPS],
-    /// A WAL position at or after the end of the commit record. Written by the proxy before `COMMITTED`.
+    /// A WAL position at or after the end of the commit record. Written by the proxy before
+    /// `COMMITTED`.
     wal_end: AtomicU64,
 }
 
@@ -46,7 +49,8 @@ impl Offer {
         }
     }
 
-    /// Offers the transaction with this ticket. Until the offer is withdrawn, the worker must not touch it.
+    /// Offers the transaction with this ticket. Until the offer is withdrawn, the worker must not
+    /// touch it.
     pub fn open(&self, ticket: u64, xid: u64, sums: &Sums) {
         self.xid.store(xid, Ordering::Relaxed);
         for (shared, sum) in self.sums.iter().zip(sums) {
@@ -66,7 +70,8 @@ impl Offer {
         }
     }
 
-    /// Takes the offer if it is open for this ticket, and returns the transaction's id and hashes. The caller must commit it.
+    /// Takes the offer if it is open for this ticket, and returns the transaction's id and hashes.
+    /// The caller must commit it.
     pub fn take(&self, ticket: u64) -> Option<(u64, Sums)> {
         let (open, taken) = (state(ticket, OPEN), state(ticket, TAKEN));
         (self.state)

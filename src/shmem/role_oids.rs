@@ -28,7 +28,8 @@ pub enum Agreement {
 pub struct Key(u64);
 
 impl Key {
-    /// Some bits of the group count, because a later group of this server has the same numbers for other members.
+    /// Some bits of the group count, because a later group of this server has the same numbers for
+    /// other members.
     #[must_use]
     pub fn new(group: GroupId, member: MemberId, role: u32) -> Key {
         Key(u64::from(role) << 32 | u64::from(member.0) << 16 | group.0 & 0xffff & !STATE)

@@ -1,8 +1,8 @@
 //! Comparisons of a table's rows by all members (`member/row_check.rs`).
 //!
-//! A question has a GID. Its helper keeps the order of commits at that GID until the process that reads the rows has
-//! its snapshot. So all members compare the same state. A session that gives a copy of the database to another server
-//! gets its snapshot in the same way.
+//! A question has a GID. Its helper keeps the order of commits at that GID until the process that
+//! reads the rows has its snapshot. So all members compare the same state. A session that gives a
+//! copy of the database to another server gets its snapshot in the same way.
 
 use super::layout::SlotNo;
 use super::members::Words;
@@ -14,12 +14,13 @@ use crate::limits::MEMBERS_MAX;
 #[repr(C)]
 #[derive(Debug)]
 pub struct Question {
-    /// Slot + 1 of the helper. This field and the next one are written by the helper, before `open`.
+    /// Slot + 1 of the helper. This field and the next one are written by the helper, before
+    /// `open`.
     helper: AtomicU32,
     /// A table, or the slot of the process that is to take the snapshot.
     about: AtomicU32,
-    /// GID of the question while the helper waits, otherwise 0. Whoever sets it to 0 first decides whether the snapshot
-    /// came in time.
+    /// GID of the question while the helper waits, otherwise 0. Whoever sets it to 0 first decides
+    /// whether the snapshot came in time.
     open: AtomicU64,
 }
 
@@ -27,12 +28,13 @@ pub struct Question {
 #[repr(C)]
 #[derive(Debug)]
 pub struct Checks {
-    /// Slot + 1 of the process that reads the rows on this server, 0 while there is none. Written by that process.
+    /// Slot + 1 of the process that reads the rows on this server, 0 while there is none. Written
+    /// by that process.
     process: AtomicU32,
     /// The question.
     pub question: Question,
-    /// The last answer of each member: its number, the GID of the question, and the digest. Written by the helper that
-    /// applies an answer; there is one at a time.
+    /// The last answer of each member: its number, the GID of the question, and the digest. Written
+    /// by the helper that applies an answer; there is one at a time.
     answers: [Words<3>; MEMBERS_MAX],
 }
 

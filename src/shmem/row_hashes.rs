@@ -1,7 +1,7 @@
 //! Hashes of changed rows, which members compare (`member/row_check.rs`).
 //!
-//! Members with equal tables replace and delete equal rows. So each adds up the hashes of the rows that go, and a sum that
-//! differs shows that tables did. Tables share a few sums.
+//! Members with equal tables replace and delete equal rows. So each adds up the hashes of the rows
+//! that go, and a sum that differs shows that tables did. Tables share a few sums.
 
 use super::members::Words;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
@@ -27,8 +27,8 @@ pub struct RowHashes {
     sums: [AtomicU64; GROUPS],
     /// GID of the last question. 0 if changes after it are missing here. Written by any process.
     since: AtomicU64,
-    /// The last question: its GID, the one before it, and the sums in between. Written by the helper that applies
-    /// questions.
+    /// The last question: its GID, the one before it, and the sums in between. Written by the
+    /// helper that applies questions.
     last: Words<{ GROUPS + 2 }>,
     /// Groups whose tables are to be read, one bit for each.
     unread: AtomicU32,
@@ -44,7 +44,8 @@ impl RowHashes {
         }
     }
 
-    /// Adds the changes of a transaction. Only atomics are used, because the caller is in a critical section.
+    /// Adds the changes of a transaction. Only atomics are used, because the caller is in a
+    /// critical section.
     pub fn add(&self, changes: &Sums) {
         for (sum, change) in self.sums.iter().zip(changes).filter(|(_, c)| **c != 0) {
             sum.fetch_add(*change, Ordering::Relaxed);
@@ -63,8 +64,8 @@ impl RowHashes {
         }
     }
 
-    /// Ends the sums at the question with this GID, when all lower ones are visible and no higher one is. Returns them
-    /// with the GID of the question before it, unless changes are missing.
+    /// Ends the sums at the question with this GID, when all lower ones are visible and no higher
+    /// one is. Returns them with the GID of the question before it, unless changes are missing.
     pub fn end(&self, gid: Gid) -> Option<(Gid, Sums)> {
         let sums: Sums = std::array::from_fn(|i| self.sums[i].swap(0, Ordering::Relaxed));
         let since = self.since.swap(gid.0, Ordering::Relaxed);
@@ -75,8 +76,8 @@ impl RowHashes {
         (since != 0).then_some((Gid(since), sums))
     }
 
-    /// Compares the sums of another member with those of this one. Returns whether they differ; the tables are then to
-    /// be read. They can't be compared if one of the two has missed something.
+    /// Compares the sums of another member with those of this one. Returns whether they differ; the
+    /// tables are then to be read. They can't be compared if one of the two has missed something.
     pub fn compare(&self, gid: Gid, since: Gid, theirs: &Sums) -> bool {
         let last = self.last.load();
         if last[..2] != [gid.0, since.0] {

@@ -1,4 +1,5 @@
-//! `ALTER DATABASE ... SET REPLICATION GCS`, between its session and the coordinator. Only one session runs it at a time.
+//! `ALTER DATABASE ... SET REPLICATION GCS`, between its session and the coordinator. Only one
+//! session runs it at a time.
 
 use super::members::Text;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
@@ -69,7 +70,8 @@ impl SwapRequest {
 
     /// Begins the next request.
     pub fn ask(&self, settings: &BTreeMap<MemberId, String>) {
-        // If the coordinator still reads the settings of the last request, nobody decides for what it has read.
+        // If the coordinator still reads the settings of the last request, nobody decides for what
+        // it has read.
         self.end();
         let mut settings = settings.iter();
         for (member, text) in self.members.iter().zip(&self.settings) {

@@ -10,8 +10,8 @@ const ANSWERS: usize = 256;
 const SETS: usize = 509;
 const WAYS: usize = 16;
 
-/// Written by the helper that applies a schema change; there is one at a time. Only [`Unlogged::unwatch`] is
-/// called by others.
+/// Written by the helper that applies a schema change; there is one at a time. Only
+/// [`Unlogged::unwatch`] is called by others.
 #[repr(C)]
 #[derive(Debug)]
 pub struct Unlogged {

@@ -1,5 +1,5 @@
-//! Sockets, and the group communication systems that carry connections: those that this process has joined, and the
-//! addresses of servers in them.
+//! Sockets, and the group communication systems that carry connections: those that this process has
+//! joined, and the addresses of servers in them.
 
 pub mod carrier;
 pub(crate) mod gather;
@@ -16,8 +16,8 @@ use tunnel::Tunnel;
 
 type Joined = Vec<(Network, Arc<Tunnel>)>;
 
-/// What this process has joined, the preferred system first. No lock is held while it joins, because the coordinator's
-/// loop must not wait.
+/// What this process has joined, the preferred system first. No lock is held while it joins,
+/// because the coordinator's loop must not wait.
 static JOINED: Mutex<Joined> = Mutex::new(Vec::new());
 
 fn joined() -> MutexGuard<'static, Joined> {
@@ -49,8 +49,8 @@ impl Server {
         Some(Server { engine, node })
     }
 
-    /// Returns an address at which the server can be reached: in this network, or else in the first one of its engine
-    /// that has it.
+    /// Returns an address at which the server can be reached: in this network, or else in the first
+    /// one of its engine that has it.
     ///
     /// # Errors
     /// If it is not there.

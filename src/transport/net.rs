@@ -19,8 +19,8 @@ pub fn listen(address: SocketAddr, nonblocking: bool) -> io::Result<TcpListener>
 }
 
 /// Creates a socket for a connection to `address`. Its local address is `own`, the address on which
-/// this member listens, if that is a single address of the same family and network. So a firewall can
-/// identify the member.
+/// this member listens, if that is a single address of the same family and network. So a firewall
+/// can identify the member.
 ///
 /// # Errors
 /// If descriptors or memory are exhausted, or `own` no longer exists.

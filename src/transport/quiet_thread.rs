@@ -1,4 +1,5 @@
-//! Threads beside the coordinator's loop. They have all signals blocked, and must use nothing of the server.
+//! Threads beside the coordinator's loop. They have all signals blocked, and must use nothing of
+//! the server.
 
 use nix::sys::signal::{SigSet, SigmaskHow, pthread_sigmask};
 use std::io;

@@ -1,8 +1,10 @@
-//! Connections between members through a group communication system that the machines have, such as Corosync.
+//! Connections between members through a group communication system that the machines have, such as
+//! Corosync.
 //!
-//! Members connect to a thread of their own server, and the threads pass the bytes on (`gcs/streams.rs`). So connections
-//! are encrypted and authenticated as ever, and the order of messages does not depend on what the system promises. The
-//! thread has all signals blocked and uses nothing of the server.
+//! Members connect to a thread of their own server, and the threads pass the bytes on
+//! (`gcs/streams.rs`). So connections are encrypted and authenticated as ever, and the order of
+//! messages does not depend on what the system promises. The thread has all signals blocked and
+//! uses nothing of the server.
 
 use super::carrier::{Arrival, Carrier};
 use super::{net, quiet_thread};
@@ -299,8 +301,8 @@ impl Worker {
         }
     }
 
-    /// Accepts connections of this server's member to another one. If that has gone, nobody would end them, so they are
-    /// closed at once.
+    /// Accepts connections of this server's member to another one. If that has gone, nobody would
+    /// end them, so they are closed at once.
     fn accept(&mut self, node: Node, door: &TcpListener, is_there: bool) {
         while let Ok((socket, _)) = door.accept() {
             if let Some(link) = Link::new(socket).ok().filter(|_| is_there) {

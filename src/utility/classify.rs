@@ -1,7 +1,8 @@
-//! Decides how a statement is replicated, and refuses those that are not, before they change anything.
+//! Decides how a statement is replicated, and refuses those that are not, before they change
+//! anything.
 //!
-//! Statements come through `ProcessUtility_hook`. Most of them change the schema, and are captured by
-//! what they do (`capture/catalog.rs`). `verdict.rs` names the others.
+//! Statements come through `ProcessUtility_hook`. Most of them change the schema, and are captured
+//! by what they do (`capture/catalog.rs`). `verdict.rs` names the others.
 
 mod by_hand;
 mod explain;
@@ -227,8 +228,9 @@ fn utility(
     }
 }
 
-/// Drops the leftovers of REINDEX CONCURRENTLY that a statement would make indexes of all members: ALTER
-/// TABLE creates the indexes of a changed column again, and CREATE INDEX adopts those of partitions.
+/// Drops the leftovers of REINDEX CONCURRENTLY that a statement would make indexes of all members:
+/// ALTER TABLE creates the indexes of a changed column again, and CREATE INDEX adopts those of
+/// partitions.
 fn drop_leftovers(statement: *mut sys::Node) -> Result<()> {
     // SAFETY: a node begins with its tag; each cast is to what the tag says.
     let (recreates, adopts) = unsafe {

@@ -47,8 +47,8 @@ pub fn begin(is_unique: bool) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to do `what` while a member is away. For a unique index, it would accept duplicates between
-/// its return and the end of its build. `instead` says what else can be done.
+/// Refuses to do `what` while a member is away. For a unique index, it would accept duplicates
+/// between its return and the end of its build. `instead` says what else can be done.
 pub(super) fn check_present(what: &str, instead: &str) -> Result<()> {
     let begun = Instant::now();
     while let Some(away) = others().into_iter().find(|m| !m.answers()) {
@@ -111,8 +111,8 @@ pub(super) enum Stage {
     Asked(Gid),
 }
 
-/// Waits for the other members. After a question, the wait ends when the index is dropped, or another
-/// session has made it valid: then members no longer answer.
+/// Waits for the other members. After a question, the wait ends when the index is dropped, or
+/// another session has made it valid: then members no longer answer.
 pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result<()> {
     let since = match stage {
         Stage::Asked(gid) => gid,

@@ -11,7 +11,8 @@ use crate::capture::transaction;
 use crate::member::collations;
 use crate::pg::guard::Result;
 
-/// Checks what a transaction's changes of the schema need from other members, before it is multicast.
+/// Checks what a transaction's changes of the schema need from other members, before it is
+/// multicast.
 pub fn before_commit() -> Result<()> {
     libraries::check()?;
     if transaction::has_changed_schema() {

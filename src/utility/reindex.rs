@@ -1,8 +1,8 @@
 //! REINDEX of indexes that are not valid.
 //!
 //! A CREATE INDEX CONCURRENTLY that failed leaves an index that no member uses. All members try to
-//! build it, and keep what they have. REINDEX builds it here and then asks the others for it. If all
-//! have it, it becomes valid on all together.
+//! build it, and keep what they have. REINDEX builds it here and then asks the others for it. If
+//! all have it, it becomes valid on all together.
 
 use super::index_builds::{Stage, await_answers, check_present, uniqueness};
 use super::maintenance;
@@ -32,8 +32,8 @@ fn new_indexes() -> Result<Vec<NewIndex>> {
     Ok(all)
 }
 
-/// Whether an index keeps its flags when it is rebuilt. Other members lack a leftover, and no longer
-/// maintain an index that DROP INDEX CONCURRENTLY has marked as dead.
+/// Whether an index keeps its flags when it is rebuilt. Other members lack a leftover, and no
+/// longer maintain an index that DROP INDEX CONCURRENTLY has marked as dead.
 pub fn stays_invalid(index: u32) -> Result<bool> {
     if local::is_leftover(index)? {
         return Ok(true);
@@ -66,8 +66,8 @@ pub fn end(by_itself: bool, settles: bool) -> Result<()> {
     }
     for new in new_indexes()? {
         let is_same = |old: &NewIndex| (old.index, old.file) == (new.index, new.file);
-        // VACUUM FULL writes unique indexes anew without looking for duplicates, so these don't count
-        // as built. Another session may have built the index meanwhile, and completes it.
+        // VACUUM FULL writes unique indexes anew without looking for duplicates, so these don't
+        // count as built. Another session may have built the index meanwhile, and completes it.
         let is_ours = new.is_built && maintenance::has_written(new.xmin)?;
         if !is_ours || before.iter().any(is_same) {
             continue;

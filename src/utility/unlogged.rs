@@ -1,11 +1,13 @@
 //! Schema changes that read the rows of an unlogged table: rewrites, and checks of new constraints.
 //!
-//! Each member has its own rows, and the origin's result says nothing about those of the others. So the origin
-//! asks them for a digest, and goes on only if its result covers their rows. It asks again at COMMIT. That
-//! answer is binding: the member reports its next write (`worker/unlogged.rs`).
+//! Each member has its own rows, and the origin's result says nothing about those of the others. So
+//! the origin asks them for a digest, and goes on only if its result covers their rows. It asks
+//! again at COMMIT. That answer is binding: the member reports its next write
+//! (`worker/unlogged.rs`).
 //!
-//! SET UNLOGGED sends its rows, so that every member keeps them. Their digest is stored as the table's
-//! baseline. A member that still has exactly these has written nothing that a rewrite could lose.
+//! SET UNLOGGED sends its rows, so that every member keeps them. Their digest is stored as the
+//! table's baseline. A member that still has exactly these has written nothing that a rewrite could
+//! lose.
 
 use super::index_builds::{check_present, others};
 use crate::capture::scope::{self, Scope};
@@ -41,8 +43,8 @@ fn is_unlogged(table: Handle) -> bool {
         && scope::current() != Scope::Local
 }
 
-/// Called before the rows of a table are checked against a new constraint. What holds for all rows holds
-/// for some of them, but a foreign key also depends on the rows of its other table.
+/// Called before the rows of a table are checked against a new constraint. What holds for all rows
+/// holds for some of them, but a foreign key also depends on the rows of its other table.
 pub fn before_check(table: Handle, is_foreign_key: bool) -> Result<()> {
     if !is_unlogged(table) {
         return Ok(());
@@ -84,7 +86,8 @@ fn check_replaced(old: Heap, stays_unlogged: bool) -> Result<bool> {
     if stays_unlogged && !are_equal && !catalog::foreign_keys(oid)?.is_empty() {
         return Err(has_own_rows(table, first));
     }
-    // A crash or a new copy empties the table. That must not spread to the members that have its rows.
+    // A crash or a new copy empties the table. That must not spread to the members that have its
+    // rows.
     let baseline = baseline(oid)?.filter(|_| own.rows > 0);
     if let Some((member, _)) = uncovered.iter().find(|(_, rows)| Some(*rows) != baseline) {
         return Err(has_own_rows(table, *member));
@@ -121,7 +124,8 @@ pub fn after_rewrite(old: Handle, new: Handle) -> Result<()> {
     set_baseline(oid, sent)
 }
 
-/// Called at COMMIT. Fails if the rows of another member are no longer those that the transaction relied on.
+/// Called at COMMIT. Fails if the rows of another member are no longer those that the transaction
+/// relied on.
 pub fn before_commit() -> Result<()> {
     for Remote {
         table,
@@ -156,8 +160,8 @@ pub fn before_commit() -> Result<()> {
     Ok(())
 }
 
-/// Removes the members whose rows are known to be among those here, and returns the digest of these. Rows
-/// that all members got are the first ones that the writer of the first row wrote.
+/// Removes the members whose rows are known to be among those here, and returns the digest of
+/// these. Rows that all members got are the first ones that the writer of the first row wrote.
 fn remove_covered(heap: Heap, members: &mut Rows) -> Result<Digest> {
     let (mut all, mut oldest, mut writer) = (Digest::default(), Digest::default(), None);
     if members.is_empty() {

@@ -48,8 +48,8 @@ pub fn last_gid() -> Gid {
 }
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
-/// because its turn has come or it needs none, or if a proxy has committed it. Returns false if its local work must be rolled back,
-/// because a helper commits it.
+/// because its turn has come or it needs none, or if a proxy has committed it. Returns false if its
+/// local work must be rolled back, because a helper commits it.
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
     let Some(mut pending) = captured::take() else {
@@ -110,7 +110,8 @@ pub fn pre_commit() -> Result<bool> {
     Ok(commits)
 }
 
-/// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail for certain.
+/// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail
+/// for certain.
 fn await_disk() -> Result<()> {
     if !disks::is_stalled() {
         return Ok(());
@@ -128,7 +129,8 @@ fn await_disk() -> Result<()> {
     Ok(())
 }
 
-/// Whether a commit has waited longer than its session allows. At this point PostgreSQL's own statement timer is off.
+/// Whether a commit has waited longer than its session allows. At this point PostgreSQL's own
+/// statement timer is off.
 fn is_overdue(since: Instant) -> bool {
     let limits = [guc::statement_timeout(), guc::commit_timeout()];
     limits

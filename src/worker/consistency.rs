@@ -35,8 +35,9 @@ thread_local! {
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they look up names. And a
-/// lock would be in the way of the very commits that the transaction is to see.
+/// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they
+/// look up names. And a lock would be in the way of the very commits that the transaction is to
+/// see.
 pub fn before_statement_without_snapshot() -> Result<()> {
     if !transaction::has_snapshot() {
         before_snapshot()
@@ -78,8 +79,8 @@ pub fn before_snapshot() -> Result<()> {
     transaction::accept_invalidations()
 }
 
-/// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits once, because its
-/// functions and foreign keys may take a snapshot for each row.
+/// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits
+/// once, because its functions and foreign keys may take a snapshot for each row.
 pub fn before_later_snapshot() -> Result<()> {
     let before = guc::consistent_before() && !query::has_waited();
     let reads_after = backend::reads_after();
@@ -109,8 +110,9 @@ fn last_acknowledged() -> Result<Gid> {
     ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(unordered)
 }
 
-/// Whether a helper waits for this transaction, which aborts only later: after the deferred triggers of its COMMIT, or
-/// after the statement is prepared. To wait for that helper would be a deadlock.
+/// Whether a helper waits for this transaction, which aborts only later: after the deferred
+/// triggers of its COMMIT, or after the statement is prepared. To wait for that helper would be a
+/// deadlock.
 pub fn defers_abort() -> bool {
     (backend::is_ending() || backend::is_preparing()) && victim::abort_requested()
 }
@@ -260,16 +262,16 @@ pub fn await_visible_everywhere(gid: Gid) {
     backend::set_awaits_shown(true);
 }
 
-/// Makes the session pause after its commit, because a member falls behind. It pauses no longer than
-/// the commit takes.
+/// Makes the session pause after its commit, because a member falls behind. It pauses no longer
+/// than the commit takes.
 pub fn pause_after_commit(began: Instant) {
     PAUSES.set(Some(began));
     backend::set_awaits_shown(true);
 }
 
-/// Waits after the commit, when the transaction holds nothing any more: for a moment if a member falls
-/// behind, and for all members if the session wants that. The transaction is committed, so this
-/// function raises no error.
+/// Waits after the commit, when the transaction holds nothing any more: for a moment if a member
+/// falls behind, and for all members if the session wants that. The transaction is committed, so
+/// this function raises no error.
 pub fn after_commit() {
     backend::set_awaits_shown(false);
     if let Some(began) = PAUSES.take() {

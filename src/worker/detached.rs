@@ -1,4 +1,5 @@
-//! Changesets that belong to no transaction. Helpers commit them on every member, this one included.
+//! Changesets that belong to no transaction. Helpers commit them on every member, this one
+//! included.
 
 use super::commit::{self, state};
 use crate::capture::transaction::{self as captured, ChainBuilder};
@@ -74,8 +75,8 @@ pub fn send(
     })
 }
 
-/// Sends a helper's answer to a question of another member. The session that asks waits a limited time, so
-/// an answer that can't be sent is only logged.
+/// Sends a helper's answer to a question of another member. The session that asks waits a limited
+/// time, so an answer that can't be sent is only logged.
 pub fn answer(step: SchemaStep<'_>) {
     // These are about earlier answers.
     while channel::receive().is_some() {}

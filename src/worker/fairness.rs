@@ -1,6 +1,6 @@
-//! Fairness for sessions that lose several times in a row, and for changes of busy tables. Before the first snapshot of the next
-//! transaction, the member reserves the relations of the conflicts. From then on, no transaction
-//! of another member can win there.
+//! Fairness for sessions that lose several times in a row, and for changes of busy tables. Before
+//! the first snapshot of the next transaction, the member reserves the relations of the conflicts.
+//! From then on, no transaction of another member can win there.
 
 use super::{consistency, fragments};
 use crate::capture::table_lock;
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 /// A member is in step if it shows what was ordered within this time.
 const IN_STEP: Duration = Duration::from_millis(100);
-/// A member may never get in step. Its session gets through after it has waited so often for what was ordered.
+/// A member may never get in step. Its session gets through after it has waited so often for what
+/// was ordered.
 const CATCH_UP_ROUNDS: u32 = 5;
 
 /// History of the session's transactions.
@@ -122,7 +123,8 @@ pub fn ask() -> Result<Option<Gid>> {
     })
 }
 
-/// Waits while this member lags. With a reservation, the writers of all other members would wait for that, too.
+/// Waits while this member lags. With a reservation, the writers of all other members would wait
+/// for that, too.
 fn await_in_step() -> Result<()> {
     for _ in 0..CATCH_UP_ROUNDS {
         let Some(gid) = consistency::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {

@@ -1,8 +1,9 @@
 //! Refuses `regrole` and `aclitem` values that would mean another role, or none, on another member.
 //!
-//! Rows travel as bytes, and their keys are hashes of the values, so OIDs in them can't be translated. But a server that
-//! came by ACCEPT may have other OIDs for roles, and any server may have roles of its own. So when a member first stores
-//! a role, it asks the others, and remembers their answers.
+//! Rows travel as bytes, and their keys are hashes of the values, so OIDs in them can't be
+//! translated. But a server that came by ACCEPT may have other OIDs for roles, and any server may
+//! have roles of its own. So when a member first stores a role, it asks the others, and remembers
+//! their answers.
 
 use super::{commit, consistency, detached};
 use crate::capture::message::ROLES;
@@ -118,7 +119,8 @@ fn differs(name: &CStr, member: MemberId) -> PgError {
     .hint("Store the role's name as text, or create the role anew in the replicated database.")
 }
 
-/// Helpers handle the message after all earlier commits, so they know the roles that the sender knew.
+/// Helpers handle the message after all earlier commits, so they know the roles that the sender
+/// knew.
 fn send(kind: u8, flag: bool, role: u32, rest: &[u8]) -> Result<detached::Sent> {
     let content = [&[kind, flag.into()], &role.to_le_bytes()[..], rest].concat();
     detached::send(FLAG_SCHEMA, with_ranges(Ranges::ticket), |builder, _| {

@@ -140,7 +140,8 @@ pub fn restarted(rel: Handle) -> Result<()> {
     Ok(())
 }
 
-/// Called when the transaction creates a sequence. Only its session can take values until the commit.
+/// Called when the transaction creates a sequence. Only its session can take values until the
+/// commit.
 pub fn created(rel: Handle) {
     if relation::form(rel).relpersistence != PERMANENT {
         return;

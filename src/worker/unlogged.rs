@@ -1,7 +1,7 @@
 //! Reports the first write to an unlogged table after this member has told another one of its rows.
 //!
-//! That member is committing a schema change which relies on them. If the report is ordered first, the
-//! change fails certification. Otherwise the change is applied before the writer goes on.
+//! That member is committing a schema change which relies on them. If the report is ordered first,
+//! the change fails certification. Otherwise the change is applied before the writer goes on.
 
 use super::detached::{self, Sent};
 use super::{commit, consistency};

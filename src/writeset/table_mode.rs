@@ -162,7 +162,8 @@ mod tests {
         })
     }
 
-    /// Certifies a lock of one member, and then a lock of another member that was taken at `lock_gid`.
+    /// Certifies a lock of one member, and then a lock of another member that was taken at
+    /// `lock_gid`.
     fn second(first: i32, mode: i32, lock_gid: u64) -> Verdict {
         let mut certifier = Certifier::new(Config { keys_max: 100 });
         let verdict = certifier.certify(MemberId(1), Gid(0), writeset(first, 0));

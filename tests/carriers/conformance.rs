@@ -1,4 +1,5 @@
-//! What the tunnel needs of every system. Real daemons are slow to start, so all cases share one group of three.
+//! What the tunnel needs of every system. Real daemons are slow to start, so all cases share one
+//! group of three.
 
 use crate::daemons::Daemons;
 use crate::server::{PATIENCE, SHORT, Server, refusal, run_until};

@@ -1,4 +1,5 @@
-//! A carrier, driven as the tunnel drives it. One thread drives all, so a call that waits for another server hangs.
+//! A carrier, driven as the tunnel drives it. One thread drives all, so a call that waits for
+//! another server hangs.
 
 use bytes::Bytes;
 use nix::poll::{PollFd, PollFlags, poll};

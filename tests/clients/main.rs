@@ -1,7 +1,9 @@
-//! Drivers that applications use, beside conflicts, cancels, sessions that are ended and a server that is killed: what
-//! each client was told is so, and each of its connections goes on. See README.md.
+//! Drivers that applications use, beside conflicts, cancels, sessions that are ended and a server
+//! that is killed: what each client was told is so, and each of its connections goes on. See
+//! README.md.
 //!
-//! `PGR_BINDIR` names the programs, `PGR_CLIENTS` the folder of `scripts/client-drivers`. `CLIENTS_SECONDS` (6).
+//! `PGR_BINDIR` names the programs, `PGR_CLIENTS` the folder of `scripts/client-drivers`.
+//! `CLIENTS_SECONDS` (6).
 
 mod installed;
 #[allow(dead_code, reason = "shared with the tests of groups")]
@@ -20,7 +22,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use support::{PATIENCE, TestGroup, group};
 
-/// What a client says of one of its transactions: its name, the transaction's number, what came of it.
+/// What a client says of one of its transactions: its name, the transaction's number, what came of
+/// it.
 type Line = (String, i32, String);
 
 /// Connections of each driver: two to each of two members.
@@ -122,7 +125,8 @@ fn start(mut command: Command, say: &Sender<Line>) -> std::process::Child {
     child
 }
 
-/// Cancels, ends sessions, and kills a member once, as long as clients are at work; what they said meanwhile.
+/// Cancels, ends sessions, and kills a member once, as long as clients are at work; what they said
+/// meanwhile.
 fn disturb(group: &mut TestGroup, time: Duration, said: &Receiver<Line>) -> Vec<Line> {
     let (start, mut killed, mut lines) = (Instant::now(), false, Vec::new());
     let mut round = 0;

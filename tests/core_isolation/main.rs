@@ -1,5 +1,5 @@
-//! PostgreSQL's own isolation suite, its tester and its expected files, on a member whose database is
-//! replicated. Speaks TAP. See `README.md`.
+//! PostgreSQL's own isolation suite, its tester and its expected files, on a member whose database
+//! is replicated. Speaks TAP. See `README.md`.
 
 mod head;
 #[path = "../group/support.rs"]

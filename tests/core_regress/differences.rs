@@ -68,8 +68,8 @@ impl Differences {
     }
 }
 
-/// Takes apart what pg_regress wrote with `diff -U0`, by script. Numbers of lines are left out: they differ
-/// between releases of PostgreSQL.
+/// Takes apart what pg_regress wrote with `diff -U0`, by script. Numbers of lines are left out:
+/// they differ between releases of PostgreSQL.
 pub fn parse(diffs: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for section in diffs

@@ -1,5 +1,5 @@
-//! PostgreSQL's own regression suites, with unchanged expected files, on a member of a group. Speaks TAP.
-//! See `README.md`.
+//! PostgreSQL's own regression suites, with unchanged expected files, on a member of a group.
+//! Speaks TAP. See `README.md`.
 
 mod differences;
 #[path = "../random/members/mod.rs"]
@@ -50,7 +50,8 @@ fn main() {
     options
         .configuration
         .push_str("max_prepared_transactions = 2\n");
-    // As initdb sets it: plans depend on how far COPY extends a table, which depends on the buffers of each backend.
+    // As initdb sets it: plans depend on how far COPY extends a table, which depends on the buffers
+    // of each backend.
     (options.configuration).push_str("shared_buffers = 128MB\n");
     // The scripts of postgres_fdw connect to their own server by the default folder of sockets.
     if name == "postgres_fdw" {

@@ -1,4 +1,5 @@
-//! Gives the members on which no script runs a past, with the objects that the scripts have made so far.
+//! Gives the members on which no script runs a past, with the objects that the scripts have made so
+//! far.
 
 use crate::members::Checked;
 use crate::members::past::{self, Past};

@@ -1,5 +1,5 @@
-//! Real daemons of Corosync for a local group, in the network namespace of a test. Each member shares `/run` and `/tmp` with a daemon
-//! of its own, at the member's loopback address.
+//! Real daemons of Corosync for a local group, in the network namespace of a test. Each member
+//! shares `/run` and `/tmp` with a daemon of its own, at the member's loopback address.
 
 #![allow(dead_code, reason = "each test target uses a part")]
 
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Makes a machine of the folder `$0`, which still sees the other folders that are named. The file in `/etc` has Corosync's
-/// sockets lie in `/run` or `/tmp`, not in the network namespace.
+/// Makes a machine of the folder `$0`, which still sees the other folders that are named. The file
+/// in `/etc` has Corosync's sockets lie in `/run` or `/tmp`, not in the network namespace.
 const MACHINE: &str = r#"set -e
     mount --make-rprivate /
     mount -t overlay -o "lowerdir=$0/etc:/etc" none /etc

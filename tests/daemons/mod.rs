@@ -1,4 +1,5 @@
-//! Daemons of Spread, Ensemble and Appia for tests, one for each machine: fakes in this process, or the real programs.
+//! Daemons of Spread, Ensemble and Appia for tests, one for each machine: fakes in this process, or
+//! the real programs.
 //!
 //! The fakes share no code with the clients, so that a mistake in an encoder does not cancel out.
 
@@ -41,11 +42,12 @@ impl Daemons {
         Daemons::start_all(engine, Box::new(fake::Fake::new(dialect)), ports(machines))
     }
 
-    /// `None` unless `SPREAD_BIN`, `ENSEMBLED_BIN` or `APPIA_CP` names the engine's program. The daemons take clients at
-    /// once, but need some seconds to find each other.
+    /// `None` unless `SPREAD_BIN`, `ENSEMBLED_BIN` or `APPIA_CP` names the engine's program. The
+    /// daemons take clients at once, but need some seconds to find each other.
     ///
     /// # Panics
-    /// Outside of a network namespace with only loopback: these programs also listen at other addresses.
+    /// Outside of a network namespace with only loopback: these programs also listen at other
+    /// addresses.
     pub fn real(engine: &str, machines: usize) -> Option<Daemons> {
         let ports = ports(machines);
         let system = real::Real::new(engine, &ports)?;

@@ -9,7 +9,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Port {
     pub address: SocketAddr,
-    /// The kernel gives out no port that has a connection, but a listener with `SO_REUSEADDR` can ask for it.
+    /// The kernel gives out no port that has a connection, but a listener with `SO_REUSEADDR` can
+    /// ask for it.
     _connection: [TcpStream; 2],
 }
 

@@ -16,7 +16,8 @@ pub fn timeline(server: &Server) -> i32 {
     query_one(server, "postgres", sql).expect(sql)
 }
 
-/// Waits until the archive has all that a server has written, and asserts that no attempt has failed.
+/// Waits until the archive has all that a server has written, and asserts that no attempt has
+/// failed.
 pub fn await_archived(server: &Server) {
     let switch = "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_create_restore_point('p')";
     let last: String = query_one(server, "postgres", switch).expect(switch);
@@ -41,7 +42,8 @@ pub fn base_backup(server: &Server, name: &str, more: &[&str]) -> Result<String>
 pub struct Restored(pub Server);
 
 impl Restored {
-    /// Starts it with this signal file and these settings, on a port that no test gives to a member.
+    /// Starts it with this signal file and these settings, on a port that no test gives to a
+    /// member.
     pub fn start(of: &Server, backup: &str, signal: &str, settings: &str) -> Restored {
         let server = Restored(Server {
             data: of.data.with_file_name("restored"),

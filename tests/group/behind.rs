@@ -17,8 +17,8 @@ ALTER TABLE watched ENABLE ALWAYS TRIGGER see;
 INSERT INTO t SELECT i, 0, i FROM generate_series(1, 20) i;
 ";
 
-/// Stops member 2 while `work` runs, then lets it catch up; how many transactions its processes committed
-/// for those that the order brought.
+/// Stops member 2 while `work` runs, then lets it catch up; how many transactions its processes
+/// committed for those that the order brought.
 fn behind(group: &TestGroup, work: impl FnOnce()) -> (i64, i64) {
     let server = group.member(2).expect("member");
     group.wait_in_step(PATIENCE).expect("in step");
@@ -79,7 +79,8 @@ fn what_waits_is_applied_together_and_ends_the_same() {
     });
     assert!(group.assert_identical() > 200);
     assert!(transactions > 700, "{transactions}");
-    // Not one by one; how many together depends on who was faster. Those that were given up count twice.
+    // Not one by one; how many together depends on who was faster. Those that were given up count
+    // twice.
     assert!(local < transactions / 2, "{local} of {transactions}");
 }
 

@@ -1,4 +1,5 @@
-//! Nothing grows without bound, and nobody takes everything: the group's log, memory for changesets, tables of helpers.
+//! Nothing grows without bound, and nobody takes everything: the group's log, memory for
+//! changesets, tables of helpers.
 
 use crate::support::{PATIENCE, TestGroup, group, group_with, options};
 use nix::sys::signal::Signal;
@@ -66,7 +67,8 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     group.start(2);
     group.assert_identical();
 
-    // One that was away for longer takes a new copy, and so does a copy that was not started for as long.
+    // One that was away for longer takes a new copy, and so does a copy that was not started for as
+    // long.
     group.execute(1, "TRUNCATE t");
     group.name_providers();
     let fourth = group.prepare_join(&mut |_| {}).expect("a copy");
@@ -143,8 +145,8 @@ fn a_large_transaction_gets_through_the_memory_that_others_have_left() {
     let mut options = options(2);
     options.configuration += "replication_imessage_buffers = 16MB\n";
     let group = group_with("memory-left", options, TABLES);
-    // Each row takes nearly half of what is left, and stays there. In the end that is less than twice what is kept for small
-    // transactions.
+    // Each row takes nearly half of what is left, and stays there. In the end that is less than
+    // twice what is kept for small transactions.
     let idle = [3900, 2000, 1000, 450].map(|kilobytes| {
         let mut client = group.client(1);
         let sql = format!("BEGIN; {}", row(kilobytes));

@@ -1,5 +1,5 @@
-//! What is applied puts entries into B-trees many at a time: the trees are those that PostgreSQL itself
-//! would accept, and WAL makes the same of them again.
+//! What is applied puts entries into B-trees many at a time: the trees are those that PostgreSQL
+//! itself would accept, and WAL makes the same of them again.
 
 use crate::support::{
     PATIENCE, TestGroup, check_trees, group_with, is_serialization_failure, options,
@@ -23,7 +23,8 @@ CREATE TABLE later (id int4 PRIMARY KEY, n int4 UNIQUE DEFERRABLE);
 CREATE TABLE composed (x text, y int4, z int4, PRIMARY KEY (x, y));
 ";
 
-/// A row numbered `i`: `a` scattered, `b` of few values and null at times, `c` long, `f` mostly null.
+/// A row numbered `i`: `a` scattered, `b` of few values and null at times, `c` long, `f` mostly
+/// null.
 const ROW: &str = "i, (i % 100003) * 7919 % 100003, CASE WHEN i % 11 = 0 THEN NULL ELSE i % 10 END, repeat(md5((i % 500)::text), 12) || i,
     chr(65 + i % 50) || i, (i % 700) / 3.0, CASE WHEN i % 5 = 0 THEN i END";
 
@@ -146,7 +147,8 @@ fn check_around_a_crash(group: &TestGroup, trees: i64) -> u64 {
     rows
 }
 
-/// First columns that are compared without their operator class. Bytes and the collation disagree about the names.
+/// First columns that are compared without their operator class. Bytes and the collation disagree
+/// about the names.
 #[test]
 fn keys_of_each_type_find_their_place_while_pages_split_and_go() {
     let tables = "CREATE EXTENSION amcheck;

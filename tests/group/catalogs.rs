@@ -56,7 +56,8 @@ fn a_grant_on_two_databases_is_replicated_for_one() {
     assert_eq!((seen(1), seen(2)), (2, 1));
 }
 
-/// ANALYZE notes that a table has no children any more, while a GRANT of another member reaches the same row.
+/// ANALYZE notes that a table has no children any more, while a GRANT of another member reaches the
+/// same row.
 #[test]
 fn analyze_and_helpers_change_the_same_rows() {
     let group = group("catalogs-analyze", 2, "CREATE TABLE parent (id int4);");

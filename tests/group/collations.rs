@@ -1,4 +1,5 @@
-//! Another version of a collation library keeps a member out only while the database uses that library.
+//! Another version of a collation library keeps a member out only while the database uses that
+//! library.
 
 use crate::support::{PATIENCE, TestGroup, assert_refused, await_state, group};
 use postgres_r::local_group::server::{StopMode, wait_for};

@@ -19,8 +19,8 @@ fn session(group: &TestGroup, member: usize, compression: &str) -> Client {
     group.client_with(member, "replication_compression", compression)
 }
 
-/// Changes rows of one kind, beginning with a key. Of two large ones at a time one may have to begin again: their keys
-/// are those of the whole table.
+/// Changes rows of one kind, beginning with a key. Of two large ones at a time one may have to
+/// begin again: their keys are those of the whole table.
 fn change(client: &mut Client, kind: &str, from: i32) {
     let sql = match kind {
         "wide" => format!(

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 const STORM: Duration = Duration::from_secs(6);
 
-/// A storm with its invariant, in a group with more tables; enough of its transactions must have changed
-/// something.
+/// A storm with its invariant, in a group with more tables; enough of its transactions must have
+/// changed something.
 fn rage_beside(storm: &dyn Storm, more: &str) -> TestGroup {
     let group = group(storm.name(), 3, &format!("{} {more}", storm.tables()));
     let length = Length::Time(STORM * scale());
@@ -52,7 +52,8 @@ fn a_loser_hears_which_relation_and_which_member_won() {
     let mut open = one.transaction().expect("begin");
     open.execute("UPDATE t SET v = 1 WHERE id = 1", &[])
         .expect("update");
-    // The other member's transaction is ordered first, and its helper needs the row that is locked here.
+    // The other member's transaction is ordered first, and its helper needs the row that is locked
+    // here.
     group.execute(2, "UPDATE t SET v = 2 WHERE id = 1");
     group
         .wait_in_step(PATIENCE)

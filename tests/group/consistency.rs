@@ -265,7 +265,8 @@ fn every_statement_sees_acknowledged_rows_and_functions() {
     };
     let group = group("before-each", 2, &format!("{TABLE} {}", function(0)));
     let (mut writer, mut version) = (group.client(1), 0);
-    // A table's lock would make the session read invalidations, unless its transaction has the lock already.
+    // A table's lock would make the session read invalidations, unless its transaction has the lock
+    // already.
     for (begin, query) in [
         ("", "SELECT f()"),
         ("BEGIN", "SELECT least(f(), count(*)) FROM t"),
@@ -328,7 +329,8 @@ fn a_later_statement_gives_way_to_what_it_waits_for() {
         session
             .batch_execute("BEGIN; UPDATE t SET v = 1; INSERT INTO child VALUES (1)")
             .expect("a locked row");
-        // Nothing is applied beside a schema change, so the conflict comes when the session waits already.
+        // Nothing is applied beside a schema change, so the conflict comes when the session waits
+        // already.
         let held = Held::on(&group, 2);
         group.execute(1, &format!("CREATE TABLE u{i} ()"));
         group.execute(1, "UPDATE t SET v = v + 2");

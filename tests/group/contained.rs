@@ -88,7 +88,8 @@ fn a_lack_of_lock_memory_passes() {
     assert_eq!((rows, &group.state(2).state[..]), (9, "online"));
 }
 
-/// A type whose indexes call a function that fails while there is a row in an unlogged table; so it can on one member.
+/// A type whose indexes call a function that fails while there is a row in an unlogged table; so it
+/// can on one member.
 const BROKEN: &str = "
 CREATE UNLOGGED TABLE broken (why text);
 CREATE FUNCTION diff(a float8, b float8) RETURNS float8 LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN

@@ -63,7 +63,8 @@ impl Ledger {
         });
     }
 
-    /// Every acknowledged row is on every member; the counters count exactly the rows that are there.
+    /// Every acknowledged row is on every member; the counters count exactly the rows that are
+    /// there.
     fn check(&self, group: &TestGroup) {
         group.assert_identical();
         for server in group.running() {

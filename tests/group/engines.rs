@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 pub const TABLE: &str = "CREATE TABLE t (member int4, n int8)";
 
-/// Has a client of each member write while `work` runs. No write may fail or get lost. Returns the longest one.
+/// Has a client of each member write while `work` runs. No write may fail or get lost. Returns the
+/// longest one.
 pub fn while_writing(group: &TestGroup, work: impl FnOnce()) -> Duration {
     let stop = AtomicBool::new(false);
     let write = |member: usize| {

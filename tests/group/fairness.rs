@@ -1,5 +1,5 @@
-//! A long transaction against a stream of short ones of another member, which change the same rows and
-//! are always ordered before it.
+//! A long transaction against a stream of short ones of another member, which change the same rows
+//! and are always ordered before it.
 
 use crate::support::{PATIENCE, Stop, TestGroup, group, is_serialization_failure};
 use postgres::error::SqlState;
@@ -182,7 +182,8 @@ fn a_member_that_lags_catches_up_before_it_reserves() {
     group.assert_identical();
 }
 
-/// A session that has lost until its member has the table reserved, and is in the transaction for which.
+/// A session that has lost until its member has the table reserved, and is in the transaction for
+/// which.
 fn reserve(group: &TestGroup, stream: &Stream) -> Client {
     let mut client = group.client(1);
     for _ in 0..LOSSES_BEFORE_RESERVATION {

@@ -13,7 +13,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
 
-/// Twenty rows; a table without any; one whose index waits for the advisory lock 77 when maintenance builds it.
+/// Twenty rows; a table without any; one whose index waits for the advisory lock 77 when
+/// maintenance builds it.
 const TABLES: &str = "
     CREATE EXTENSION injection_points;
     CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 20) i;
@@ -34,7 +35,8 @@ fn lost(error: &Error) -> String {
     detail
 }
 
-/// Changes rows on member 2 and waits until the others have that, so whoever held them has given way.
+/// Changes rows on member 2 and waits until the others have that, so whoever held them has given
+/// way.
 fn change_elsewhere(group: &TestGroup, sql: &str) {
     group.execute(2, sql);
     group
@@ -193,7 +195,8 @@ fn nothing_that_a_session_does_keeps_it_in_the_way() {
     holder
         .batch_execute("COMMIT")
         .expect("nobody needed what it holds");
-    // One cursor outlives the transaction that made it, and the next transaction; the other has none.
+    // One cursor outlives the transaction that made it, and the next transaction; the other has
+    // none.
     let mut client = group.client(1);
     client
         .batch_execute("DECLARE old CURSOR WITH HOLD FOR SELECT id FROM t WHERE id < 4 ORDER BY id")

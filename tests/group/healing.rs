@@ -6,8 +6,9 @@ use postgres_r::local_group::server::{StopMode, wait_for};
 use postgres_r::local_group::{Server, status};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
-/// A helper that applies a row of `poison` meets an error at the injection point that the row names.
-/// So the fault outlives restarts, and spares the origin's session. An error at the commit turn is a crash.
+/// A helper that applies a row of `poison` meets an error at the injection point that the row
+/// names. So the fault outlives restarts, and spares the origin's session. An error at the commit
+/// turn is a crash.
 const TABLES: &str = "CREATE EXTENSION injection_points;
     CREATE TABLE t (id int8 PRIMARY KEY, v text);
     CREATE TABLE poison (point text);
@@ -51,8 +52,8 @@ fn await_copies(group: &TestGroup, server: &Server, copies: usize) {
     group.await_new_copy(server, server.number as i32);
 }
 
-/// Runs `fault` while these members insert rows, and checks that all members end with those that were
-/// acknowledged. Returns how many inserts have failed on member 1.
+/// Runs `fault` while these members insert rows, and checks that all members end with those that
+/// were acknowledged. Returns how many inserts have failed on member 1.
 fn under_load(group: &TestGroup, writers: &[usize], fault: impl FnOnce()) -> usize {
     static NEXT: AtomicI64 = AtomicI64::new(1000);
     let stop = AtomicBool::new(false);

@@ -135,7 +135,8 @@ fn clients_find_a_member_that_they_can_use() {
     assert_eq!(chosen(&group, "read-write"), "");
     assert_eq!(chosen(&group, "read-only"), port(1));
 
-    // A server that has started alone is closed. libpq goes on to the next one, or says that it is not ready.
+    // A server that has started alone is closed. libpq goes on to the next one, or says that it is
+    // not ready.
     group.start_quietly(2);
     group.await_online(2);
     group.await_online(1);

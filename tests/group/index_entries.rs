@@ -1,11 +1,12 @@
-//! Entries of indexes with expressions or a predicate are those of the origin, on all members; and what a member computes
-//! of a table, it computes as the table's owner.
+//! Entries of indexes with expressions or a predicate are those of the origin, on all members; and
+//! what a member computes of a table, it computes as the table's owner.
 
 use crate::support::{PATIENCE, TestGroup, group};
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::verify;
 
-/// Indexes whose functions need what only a session has: its `search_path`, a setting, a time zone, a privilege.
+/// Indexes whose functions need what only a session has: its `search_path`, a setting, a time zone,
+/// a privilege.
 const BY_SESSION: &str = "
 CREATE ROLE app LOGIN; CREATE ROLE own; CREATE ROLE shop LOGIN;
 CREATE FUNCTION fold(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower($1)';
@@ -95,8 +96,8 @@ fn what_a_session_computes_is_what_all_members_store() {
     assert_eq!(report.differences.len(), 1);
 }
 
-/// Functions of a role that say in the log who runs them: of a predicate, whose arguments are constant; of a type in an
-/// index that has neither expressions nor a predicate; and of a trigger.
+/// Functions of a role that say in the log who runs them: of a predicate, whose arguments are
+/// constant; of a type in an index that has neither expressions nor a predicate; and of a trigger.
 const WHO: &str = "
 CREATE ROLE bob LOGIN; CREATE SCHEMA bob AUTHORIZATION bob; SET SESSION AUTHORIZATION bob;
 CREATE FUNCTION bob.say(what text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
@@ -111,7 +112,8 @@ INSERT INTO bob.g SELECT i, bob.r(i, i + 1) FROM generate_series(1, 300) i;";
 fn what_a_member_computes_of_a_table_it_computes_as_its_owner() {
     let group = group("owner", 2, WHO);
     let member = group.member(2).expect("member");
-    // Settings that are made in a block of another database are each server's own. None is for who applies changes.
+    // Settings that are made in a block of another database are each server's own. None is for who
+    // applies changes.
     let settings = "ALTER DATABASE app SET role = 'bob'; ALTER DATABASE app SET exit_on_error = on; ALTER DATABASE app SET search_path = 'bob';
         ALTER ROLE postgres SET application_name = 'set by the role'; ALTER ROLE postgres IN DATABASE app SET default_transaction_read_only = on";
     let on_this_server = |sql: &str| {

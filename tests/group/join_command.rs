@@ -6,7 +6,8 @@ use postgres_r::local_group::Server;
 use postgres_r::local_group::server::{StopMode, wait_for};
 use std::fs;
 
-/// Runs a command that makes the group's next server from member 1. The group stops that server at its end.
+/// Runs a command that makes the group's next server from member 1. The group stops that server at
+/// its end.
 pub fn add(group: &mut TestGroup, command: &str, more: &[&str]) -> (bool, String) {
     let (source, number) = (group.servers[0].clone(), group.servers.len() + 1);
     let name = format!("m{number}");

@@ -145,8 +145,8 @@ fn a_large_transaction_commits_as_a_whole_among_small_ones() {
 
 const OPEN: &str = "SELECT count(*) FROM pg_stat_replication_open_transactions";
 
-/// A member has no room for large transactions: those on it fail, and nothing else does. Everybody sees which
-/// are open.
+/// A member has no room for large transactions: those on it fail, and nothing else does. Everybody
+/// sees which are open.
 fn no_room(group: &TestGroup) {
     let mut here = large(group, 1);
     let mut there = large(group, 2);

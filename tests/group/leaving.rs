@@ -1,4 +1,5 @@
-//! A server that leaves its group loses nothing: its database takes no writes until that is what its owner wants.
+//! A server that leaves its group loses nothing: its database takes no writes until that is what
+//! its owner wants.
 
 use crate::support::{PATIENCE, TestGroup, group};
 use nix::sys::signal::Signal;

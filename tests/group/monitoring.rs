@@ -1,4 +1,5 @@
-//! What Prometheus and a browser make of `pgr health`. These tests need other programs; `.ci/run` installs them.
+//! What Prometheus and a browser make of `pgr health`. These tests need other programs; `.ci/run`
+//! installs them.
 
 use crate::health::Health;
 use crate::support::{TestGroup, group_with, options};

@@ -120,7 +120,8 @@ fn all_listeners_hear_what_was_committed_in_its_order_and_once() {
         .expect("NOTIFY");
     assert_eq!(payloads(&mut elsewhere, 1), ["here"]);
 
-    // To oneself, in the transaction that begins to listen; the others hear nothing of that channel.
+    // To oneself, in the transaction that begins to listen; the others hear nothing of that
+    // channel.
     let own = pid(&mut client);
     client
         .batch_execute("BEGIN; LISTEN other; NOTIFY other, 'self'; NOTIFY news, 'end'; COMMIT")

@@ -54,7 +54,8 @@ fn local_objects_from_before_the_share_give_way() {
             AS $$ BEGIN RETURN $1 / coalesce(current_setting('test.divisor', true)::int4, 1); END $$;
         CREATE TABLE t AS SELECT 1 AS v; CREATE INDEX i ON t (f(v));";
     let group = quiet_group("oid-collisions", init);
-    // What member 2 makes for itself, what member 1 makes with the same OID, and the catalog of both.
+    // What member 2 makes for itself, what member 1 makes with the same OID, and the catalog of
+    // both.
     let cases = [
         (
             "CREATE TEMP TABLE mine (v text)",

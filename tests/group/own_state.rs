@@ -60,7 +60,8 @@ fn assert_refused(group: &TestGroup, member: usize, sql: &str, words: &str) {
     assert!(is_refusal, "{sql}: {error:?}");
 }
 
-/// Asserts that members are equal, that their tables and indexes are intact, and that catalogs have no orphans.
+/// Asserts that members are equal, that their tables and indexes are intact, and that catalogs have
+/// no orphans.
 fn assert_sound(group: &TestGroup) {
     group.assert_identical();
     let faults = "

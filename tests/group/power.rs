@@ -12,7 +12,8 @@ const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE t (id int8 PRIMARY 
     ALTER TABLE t ALTER v SET STORAGE EXTERNAL";
 const ROWS_A_ROUND: usize = 300;
 
-/// Inserts rows of one to many sectors until the member is gone, with a schema change or a checkpoint now and then.
+/// Inserts rows of one to many sectors until the member is gone, with a schema change or a
+/// checkpoint now and then.
 fn write(group: &TestGroup, member: usize, stop: &AtomicBool, acknowledged: &Mutex<Vec<i64>>) {
     static NEXT: AtomicI64 = AtomicI64::new(1);
     let mut client = group.client(member);

@@ -10,7 +10,8 @@ use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::wait_for;
 use std::thread::JoinHandle;
 
-/// Commits on member 1 while its turn can't come, and stops the session's process once the transaction has a GID.
+/// Commits on member 1 while its turn can't come, and stops the session's process once the
+/// transaction has a GID.
 fn commit_and_stop(group: &TestGroup, sql: &str) -> (Stopped, JoinHandle<Result<(), Error>>) {
     let mut client = group.client(1);
     let row = client.query_one("SELECT pg_backend_pid()", &[]);

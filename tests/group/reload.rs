@@ -1,5 +1,5 @@
-//! Tables that are truncated and filled anew in one large transaction, which other members apply before it
-//! commits.
+//! Tables that are truncated and filled anew in one large transaction, which other members apply
+//! before it commits.
 
 use crate::large::{SCHEMA, check, insert, large};
 use crate::streaming::{at_work, await_given_up};
@@ -14,7 +14,8 @@ const TRUNCATED: &str = "SELECT count(DISTINCT pid) FROM pg_locks
 const WAITING: &str =
     "SELECT count(*) FROM pg_locks WHERE relation = 'big'::regclass AND NOT granted";
 
-/// Whether the files of the database have so many bytes, what is not committed among them. Locks no table.
+/// Whether the files of the database have so many bytes, what is not committed among them. Locks no
+/// table.
 fn has_bytes(bytes: u64) -> String {
     format!(
         "SELECT (sum((pg_stat_file('base/' || d.oid || '/' || f, true)).size) >= {bytes})::int4::int8

@@ -1,4 +1,5 @@
-//! A member that has lost its log, or its address, comes back by itself. It never votes again under its old number.
+//! A member that has lost its log, or its address, comes back by itself. It never votes again under
+//! its old number.
 
 use crate::support::{PATIENCE, TestGroup, await_state, group};
 use postgres_r::local_group::Server;

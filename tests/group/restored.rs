@@ -1,5 +1,5 @@
-//! Copies of a member that are to stay by themselves: restored backups, promoted standbys, and servers without
-//! `replication_gcs`.
+//! Copies of a member that are to stay by themselves: restored backups, promoted standbys, and
+//! servers without `replication_gcs`.
 
 use crate::leaving::takes_no_writes;
 use crate::support::{PATIENCE, TestGroup, group};

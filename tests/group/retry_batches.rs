@@ -79,8 +79,8 @@ impl Scene {
         );
     }
 
-    /// From here on what changes row 1 loses when it is certified, against what is not visible before
-    /// [`Scene::let_on`].
+    /// From here on what changes row 1 loses when it is certified, against what is not visible
+    /// before [`Scene::let_on`].
     fn hold_back(&self) -> JoinHandle<()> {
         let mut first = self.group.client(1);
         first
@@ -196,7 +196,8 @@ fn a_batch_that_lost_is_answered_as_if_it_had_not() {
         .expect(&[Parsed, Bound, complete("UPDATE 1"), Ready('I')]);
     assert_eq!(s.outcome(5), (4, 101));
 
-    // It loses when it commits, twice; the second time to a transaction that met it as it ran again.
+    // It loses when it commits, twice; the second time to a transaction that met it as it ran
+    // again.
     let held = s.hold_back();
     bind_gated(&mut s.session, "", "named", 1);
     s.session.execute().sync().send();

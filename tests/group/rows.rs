@@ -109,7 +109,8 @@ fn what_is_compressed_travels_compressed() {
         2,
         "CREATE TABLE big (id int4 PRIMARY KEY, packed text, note text);",
     );
-    // In line it takes little more than a needle; out of line, the part that can't be compressed too.
+    // In line it takes little more than a needle; out of line, the part that can't be compressed
+    // too.
     let long = "repeat('needle-', 2000)";
     let out_of_line = "(SELECT string_agg(md5(j::text), '') FROM generate_series(1, 200) j) || repeat('needle-', 2000)";
     group.execute(

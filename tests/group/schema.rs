@@ -105,8 +105,9 @@ fn a_schema_change_is_part_of_its_transaction() {
     group.assert_identical();
 }
 
-/// What two members do at the same time. One of them is told 40001, unless there is nothing to be told
-/// when it tries again: what the first is told then, and what the second is told. "" is success.
+/// What two members do at the same time. One of them is told 40001, unless there is nothing to be
+/// told when it tries again: what the first is told then, and what the second is told. "" is
+/// success.
 const RACES: &[(&str, &str, Option<[&str; 2]>)] = &[
     (
         "CREATE TABLE x (a int4)",
@@ -383,7 +384,8 @@ fn roles_and_tablespaces_are_known_by_name() {
         group.assert_identical();
         group.wait_in_step(PATIENCE).expect("in step");
     }
-    // What a member has elsewhere, because it lacked the tablespace, stays where it is or moves as a whole.
+    // What a member has elsewhere, because it lacked the tablespace, stays where it is or moves as
+    // a whole.
     let make = |number: usize| {
         let server = group.member(number).expect("member");
         let mut client = server.connect("postgres").unwrap_or_else(|e| panic!("{e}"));

@@ -1,5 +1,5 @@
-//! Large schema changes, which other members apply before their turn, so that they don't hold up changes of
-//! other tables.
+//! Large schema changes, which other members apply before their turn, so that they don't hold up
+//! changes of other tables.
 
 use crate::large::{SCHEMA, check, insert};
 use crate::streaming::at_work;

@@ -1,5 +1,5 @@
-//! One sequence for the whole group: no value twice, whoever asks for it, and where it was set everybody
-//! goes on from there.
+//! One sequence for the whole group: no value twice, whoever asks for it, and where it was set
+//! everybody goes on from there.
 
 use crate::support::{
     PATIENCE, Stop, TestGroup, group, group_with, is_serialization_failure, options,
@@ -378,7 +378,8 @@ fn a_restart_is_part_of_its_transaction() {
     assert_eq!(group.assert_identical(), 3);
 }
 
-/// Takes values of a member as long as it answers, and again when it is back; all of them were handed out.
+/// Takes values of a member as long as it answers, and again when it is back; all of them were
+/// handed out.
 fn take_until(group: &TestGroup, number: usize, stop: &AtomicBool, seen: &Mutex<Vec<i64>>) {
     let mut client = None;
     while !stop.load(Ordering::Relaxed) {

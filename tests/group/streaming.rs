@@ -4,12 +4,13 @@ use crate::large::{SCHEMA, check, insert, large};
 use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
 use postgres::Client;
 
-/// Helpers that have begun to apply something on `big`, which no session of their member has locked.
+/// Helpers that have begun to apply something on `big`, which no session of their member has
+/// locked.
 const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks
      WHERE relation = 'big'::regclass AND mode = 'RowExclusiveLock' AND granted";
 
-/// Begins a large transaction on member 1 with these statements, and waits until the others have applied a
-/// good part of it.
+/// Begins a large transaction on member 1 with these statements, and waits until the others have
+/// applied a good part of it.
 fn begun(group: &TestGroup, sql: &str, pages: u32) -> Client {
     let mut client = large(group, 1);
     client

@@ -1,5 +1,5 @@
-//! Subscriptions that feed a replicated database: one member runs them, another goes on when it is gone, and
-//! every transaction of the publisher is in the group once.
+//! Subscriptions that feed a replicated database: one member runs them, another goes on when it is
+//! gone, and every transaction of the publisher is in the group once.
 
 use crate::processes::{Stopped, processes, signal};
 use crate::support::{
@@ -208,7 +208,8 @@ fn what_is_published_is_on_all_members() {
         fed.publish("DELETE FROM keyed WHERE id % 5 = 0; UPDATE plain SET note = 'new' WHERE a < 5; DELETE FROM plain WHERE a = 7");
         fed.publish("BEGIN; SAVEPOINT a; INSERT INTO log VALUES (-1); ROLLBACK TO a; INSERT INTO log VALUES (-2); COMMIT");
         fed.assert_equal(&all);
-        // Larger than what a publisher keeps until the commit, and than what a changeset may have in one piece.
+        // Larger than what a publisher keeps until the commit, and than what a changeset may have
+        // in one piece.
         fed.publish("INSERT INTO log SELECT i FROM generate_series(1, 200000) i");
         fed.publish("BEGIN; INSERT INTO log SELECT i FROM generate_series(1, 20000) i; ROLLBACK");
         fed.publish(
@@ -370,8 +371,8 @@ fn who_has_left_the_group_receives_nothing() {
         .await_value(server, "SELECT count(*) FROM log WHERE n = -1", 1);
 }
 
-/// A worker has received a transaction, and stands still while another member takes its part; when it goes
-/// on, the transaction is there already.
+/// A worker has received a transaction, and stands still while another member takes its part; when
+/// it goes on, the transaction is there already.
 #[test]
 fn a_worker_that_comes_late_applies_nothing_twice() {
     let fed = fed("fed-late", "streaming = off", HOT);
@@ -405,8 +406,8 @@ fn a_worker_that_comes_late_applies_nothing_twice() {
     fed.group.await_value(server, once, 1);
 }
 
-/// What tools do by SQL: of two members that go on with one origin at a time one fails, no position goes
-/// back, and origins that a member does not know are made there.
+/// What tools do by SQL: of two members that go on with one origin at a time one fails, no position
+/// goes back, and origins that a member does not know are made there.
 #[test]
 fn origins_of_sessions_are_replicated() {
     let mut options = options(3);

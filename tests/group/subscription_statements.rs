@@ -1,4 +1,5 @@
-//! CREATE, ALTER and DROP SUBSCRIPTION in a group that runs, and the copy of tables that they begin.
+//! CREATE, ALTER and DROP SUBSCRIPTION in a group that runs, and the copy of tables that they
+//! begin.
 
 use crate::processes::{Stopped, processes};
 use crate::subscription::{Fed, HOT, UNREADY, text};
@@ -9,7 +10,8 @@ use postgres_r::local_group::Server;
 use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::AtomicBool;
 
-/// What all members must have in common about subscriptions. `verify` compares `pg_subscription_rel`.
+/// What all members must have in common about subscriptions. `verify` compares
+/// `pg_subscription_rel`.
 const SUBSCRIPTIONS: &str = "SELECT coalesce(string_agg(s::text || ' ' || coalesce(obj_description(s.oid, 'pg_subscription'), '') || ' ' || coalesce(d.refobjid::regrole::text, ''), ',' ORDER BY s.oid), '')
     FROM pg_subscription s LEFT JOIN pg_shdepend d ON d.objid = s.oid AND d.classid = 'pg_subscription'::regclass";
 
@@ -39,7 +41,8 @@ impl Fed {
         }
     }
 
-    /// Waits until all members have the same subscriptions and replication origins, and returns both.
+    /// Waits until all members have the same subscriptions and replication origins, and returns
+    /// both.
     fn subscriptions(&self) -> [String; 2] {
         [SUBSCRIPTIONS, ORIGINS].map(|sql| {
             let mut last = Vec::new();
@@ -247,7 +250,8 @@ fn a_table_catches_up_if_the_member_that_copied_it_is_lost_at_its_last_commit() 
     let other = fed.others(runner).next().expect("another");
     fed.create(other.number, "enabled = true");
     await_copy(&fed, server);
-    // Otherwise the apply worker may wait for a commit of another table, and never come to this one.
+    // Otherwise the apply worker may wait for a commit of another table, and never come to this
+    // one.
     fed.group.await_value(server, UNREADY, 1);
     let state = |state: &str| {
         format!(

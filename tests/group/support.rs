@@ -313,8 +313,8 @@ pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
     })
 }
 
-/// Checks all B-trees of tables in `public`, entry for entry against the heap and from the root; how many.
-/// The database has amcheck.
+/// Checks all B-trees of tables in `public`, entry for entry against the heap and from the root;
+/// how many. The database has amcheck.
 pub fn check_trees(server: &Server) -> i64 {
     let sql = "SELECT count(*) FROM (SELECT bt_index_parent_check(i.indexrelid, true, true, true), pg_relation_size(i.indexrelid)
          FROM pg_index i JOIN pg_class t ON t.oid = i.indrelid JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
@@ -393,7 +393,8 @@ impl TestGroup {
         back.unwrap_or_else(|| panic!("no new copy:\n{}", server.log_tail(60)));
     }
 
-    /// Does `work` while a member runs as an ordinary server. That ends with a crash, which the result of `work` outlives.
+    /// Does `work` while a member runs as an ordinary server. That ends with a crash, which the
+    /// result of `work` outlives.
     pub fn outside_of_group<T>(&self, number: usize, work: impl FnOnce() -> T) {
         use postgres_r::local_group::server::StopMode;
         let server = self.member(number).expect("member");

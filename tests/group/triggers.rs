@@ -1,11 +1,12 @@
-//! Triggers: those of the origin fire there, ENABLE ALWAYS and ENABLE REPLICA ones where it is applied.
+//! Triggers: those of the origin fire there, ENABLE ALWAYS and ENABLE REPLICA ones where it is
+//! applied.
 
 use crate::support::{PATIENCE, TestGroup, group, until_committed};
 use postgres::Client;
 use std::collections::BTreeMap;
 
-/// A table of each kind with triggers of each kind, that say in an unlogged table that they have fired. Their
-/// names begin with how they are enabled.
+/// A table of each kind with triggers of each kind, that say in an unlogged table that they have
+/// fired. Their names begin with how they are enabled.
 const SEEN: &str = "
 CREATE UNLOGGED TABLE seen (enabled text, relation text, event text, old text, new text, who text);
 CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -159,7 +160,8 @@ DO $$ DECLARE t record; BEGIN
   FOR t IN SELECT tgname, tgrelid::regclass AS rel FROM pg_trigger WHERE NOT tgisinternal LOOP EXECUTE format('ALTER TABLE %s ENABLE REPLICA TRIGGER %I', t.rel, t.tgname); END LOOP;
 END $$;
 ";
-/// How many of these fail for a row that is inserted with a value of 5, `bad_when` and `late` among them.
+/// How many of these fail for a row that is inserted with a value of 5, `bad_when` and `late` among
+/// them.
 const FAIL: u64 = 19;
 
 #[test]

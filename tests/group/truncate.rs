@@ -231,8 +231,8 @@ fn a_publication_of_a_member_has_what_others_changed() {
     group.assert_identical();
 }
 
-/// TRUNCATE, DROP and LOCK TABLE take one lock after the other. What others commit meanwhile doesn't make them too
-/// old.
+/// TRUNCATE, DROP and LOCK TABLE take one lock after the other. What others commit meanwhile
+/// doesn't make them too old.
 #[test]
 fn a_lock_may_be_long_before_the_change() {
     let group = group(

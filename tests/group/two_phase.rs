@@ -1,4 +1,5 @@
-//! PREPARE TRANSACTION: refused where it would keep anything that is replicated, as ever where it does not.
+//! PREPARE TRANSACTION: refused where it would keep anything that is replicated, as ever where it
+//! does not.
 
 use crate::support::{PATIENCE, TestGroup, group_with, options};
 use postgres::Client;

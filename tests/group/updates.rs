@@ -1,5 +1,5 @@
-//! Consecutive updates are applied together. The pages are sound, WAL makes the same of them again, and sessions
-//! that have a row locked are waited for or aborted.
+//! Consecutive updates are applied together. The pages are sound, WAL makes the same of them again,
+//! and sessions that have a row locked are waited for or aborted.
 
 use crate::support::{PATIENCE, TestGroup, check_trees, group_with, options};
 use nix::sys::signal::Signal;

@@ -1,4 +1,5 @@
-//! Nobody waits for ever where changes are applied: for what a certified transaction has read, for autovacuum.
+//! Nobody waits for ever where changes are applied: for what a certified transaction has read, for
+//! autovacuum.
 
 use crate::support::{PATIENCE, TestGroup, group};
 use nix::sys::signal::{Signal, kill};
@@ -11,8 +12,8 @@ const TABLES: &str = "CREATE TABLE t (id int4 GENERATED ALWAYS AS IDENTITY PRIMA
     CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other SELECT i, 'x' FROM generate_series(1, 100) i;
     CREATE SEQUENCE s; CREATE TABLE large (id int4, v text); INSERT INTO large SELECT i, repeat('x', 500) FROM generate_series(1, 50000) i;";
 
-/// Runs `first` on member 1 while the coordinator of member 2 is stopped; so there COMMIT of what `session` does is
-/// ordered behind it, and passes before it is applied.
+/// Runs `first` on member 1 while the coordinator of member 2 is stopped; so there COMMIT of what
+/// `session` does is ordered behind it, and passes before it is applied.
 fn behind(group: &TestGroup, session: &str, first: &str) -> (Client, Result<(), postgres::Error>) {
     let server = group.member(2).expect("member");
     let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication coordinator'";

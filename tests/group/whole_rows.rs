@@ -60,8 +60,8 @@ fn of_equal_rows_exactly_one_goes_whichever_index_there_is() {
     assert_eq!(group.assert_identical(), 0);
 }
 
-/// The same rows lie otherwise on each member: compressed or not, elsewhere or not, with a short header
-/// or a long one, with what is left of a dropped column, and without one that was added.
+/// The same rows lie otherwise on each member: compressed or not, elsewhere or not, with a short
+/// header or a long one, with what is left of a dropped column, and without one that was added.
 #[test]
 fn a_row_is_known_however_it_is_stored() {
     let group = group(

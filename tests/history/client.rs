@@ -8,8 +8,8 @@ use crate::session_state::SessionState;
 use crate::wire::{Answer, Failure, Session};
 use crate::workload::Step;
 
-/// Classes of SQLSTATEs that neither a conflict nor a fault explains: unsupported feature, invalid data,
-/// violated constraint, unknown name, internal error.
+/// Classes of SQLSTATEs that neither a conflict nor a fault explains: unsupported feature, invalid
+/// data, violated constraint, unknown name, internal error.
 const UNEXPECTED: [&str; 5] = ["0A", "22", "23", "42", "XX"];
 
 /// A session, and what must hold for it beside the isolation level.

@@ -1,5 +1,5 @@
-//! What must be judged wrong: two stock servers that replicate to each other, each with what began on
-//! it (origin = none), without any agreement about what meets.
+//! What must be judged wrong: two stock servers that replicate to each other, each with what began
+//! on it (origin = none), without any agreement about what meets.
 
 use crate::PATIENCE;
 use crate::members::{CONFIGURATION, folder, programs, schema};

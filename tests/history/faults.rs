@@ -1,5 +1,6 @@
-//! What is done to members while clients work: killed, paused, cut off. Each lasts for some progress
-//! of the others, not for some time, so that it matters on a slow machine as on a fast one.
+//! What is done to members while clients work: killed, paused, cut off. Each lasts for some
+//! progress of the others, not for some time, so that it matters on a slow machine as on a fast
+//! one.
 
 use crate::PATIENCE;
 use crate::load::Load;
@@ -67,8 +68,8 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// So many times every kind of fault, each time on any member. Once is the short run, which has no
-    /// time for restarts of the whole group and for two faults at a time.
+    /// So many times every kind of fault, each time on any member. Once is the short run, which has
+    /// no time for restarts of the whole group and for two faults at a time.
     pub fn rounds(&mut self, rounds: u32) {
         let long = rounds > 1;
         for _ in 0..rounds {
@@ -200,8 +201,8 @@ impl<'a> Faults<'a> {
         members.try_for_each(|member| status::wait_online(member, PATIENCE))
     }
 
-    /// Clients of a member that knows that it has no majority cancel what they wait for: a COMMIT that
-    /// was sent before ends with an unknown outcome.
+    /// Clients of a member that knows that it has no majority cancel what they wait for: a COMMIT
+    /// that was sent before ends with an unknown outcome.
     fn give_up_waiting(&self, server: &Server) -> Result<(), LocalGroupError> {
         let alone = || {
             status::group_state(server)

@@ -121,8 +121,8 @@ impl<'a> Load<'a> {
             .unwrap_or_else(|| panic!("not {wanted} commits in time: {}", self.recorder.tally()));
     }
 
-    /// A client of one member. It comes back to it as the same session: what it saw before the member
-    /// failed, it must see again.
+    /// A client of one member. It comes back to it as the same session: what it saw before the
+    /// member failed, it must see again.
     fn settled(&self, server: &Server, mut rng: Rng) {
         let process = self.recorder.process(server.number);
         while let Some((_, mut client)) = self.client(PATIENCE, || server) {

@@ -1,7 +1,8 @@
 //! Histories of transactions under faults, judged by adya. README.md says what is promised.
 //!
-//! `PGR_BINDIR` and `PGR_STOCK_BINDIR` name the programs, `ADYA` the judge. `HISTORY_LEVELS` chooses
-//! isolation levels, `HISTORY_SEED` repeats the choices of a run, `PGR_TEST_SCALE` multiplies faults.
+//! `PGR_BINDIR` and `PGR_STOCK_BINDIR` name the programs, `ADYA` the judge. `HISTORY_LEVELS`
+//! chooses isolation levels, `HISTORY_SEED` repeats the choices of a run, `PGR_TEST_SCALE`
+//! multiplies faults.
 
 mod client;
 mod control;

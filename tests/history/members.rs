@@ -13,8 +13,8 @@ pub fn schema() -> String {
     [list, &reload::schema(), sequence::SCHEMA].join("\n")
 }
 
-/// For every server here. Clients lock lists in any order, and should not stand still for it; those that
-/// have given up should not leave sessions behind that wait for a lock.
+/// For every server here. Clients lock lists in any order, and should not stand still for it; those
+/// that have given up should not leave sessions behind that wait for a lock.
 pub const CONFIGURATION: &str = "shared_buffers = 64MB\nmax_connections = 60\ndeadlock_timeout = 100ms\nclient_connection_check_interval = 1s\nlog_line_prefix = '%m [%p] %q%a '\n";
 
 /// The programs that a variable names, or those of a build here.

@@ -1,5 +1,5 @@
-//! Small histories, lawful and not, whose verdicts are known: what the judge overlooks here, or what is
-//! lost on the way to it, it would overlook in a real one.
+//! Small histories, lawful and not, whose verdicts are known: what the judge overlooks here, or
+//! what is lost on the way to it, it would overlook in a real one.
 
 use crate::judge::{Verdict, judge};
 use crate::level::{Consistency, Isolation, Level};

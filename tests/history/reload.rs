@@ -1,5 +1,5 @@
-//! A table that is truncated and loaded again while others use it. Readers see all of one batch, whose
-//! identity column starts at 1 again.
+//! A table that is truncated and loaded again while others use it. Readers see all of one batch,
+//! whose identity column starts at 1 again.
 
 use crate::level::{Isolation, Level};
 use crate::wire::{Failure, Session};

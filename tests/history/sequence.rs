@@ -1,5 +1,5 @@
-//! A sequence that is restarted while others take values of it. No value may come twice. Starts are far
-//! apart, so a value tells which restart it follows.
+//! A sequence that is restarted while others take values of it. No value may come twice. Starts are
+//! far apart, so a value tells which restart it follows.
 
 use crate::recorder::Outcome;
 use crate::wire::{Failure, Session};

@@ -1,5 +1,5 @@
-//! A setting, a temporary table and advisory locks of a session. They must be what the outcomes of its
-//! transactions say.
+//! A setting, a temporary table and advisory locks of a session. They must be what the outcomes of
+//! its transactions say.
 
 use crate::recorder::Outcome;
 use crate::wire::{Failure, Session};
@@ -8,8 +8,8 @@ use std::fmt;
 
 const OPENING: &str = "SET history.setting = 0; CREATE TEMP TABLE temporary (n int8)";
 
-/// The state as [`State`] prints it. It has all advisory locks of the session, so one that outlives its
-/// transaction is found.
+/// The state as [`State`] prints it. It has all advisory locks of the session, so one that outlives
+/// its transaction is found.
 const READ: &str = "SELECT format('setting %s, rows %s, locks %s', current_setting('history.setting'), \
     (SELECT coalesce(array_agg(n ORDER BY n), '{}') FROM temporary), \
     (SELECT coalesce(array_agg(objid ORDER BY objid), '{}') FROM pg_locks \
@@ -80,7 +80,8 @@ impl SessionState {
         Ok(SessionState::default())
     }
 
-    /// Reads the state at the begin of a transaction, unless nothing has changed it. Returns a violation.
+    /// Reads the state at the begin of a transaction, unless nothing has changed it. Returns a
+    /// violation.
     pub fn check(&mut self, session: &mut Session) -> Result<Option<String>, Failure> {
         let mut violation = None;
         if !self.is_checked {
@@ -155,8 +156,8 @@ impl SessionState {
         }
     }
 
-    /// The transaction is over. Unless COMMIT succeeds, the state is as before, even if the replicated
-    /// changes are committed.
+    /// The transaction is over. Unless COMMIT succeeds, the state is as before, even if the
+    /// replicated changes are committed.
     pub fn end(&mut self, outcome: &Outcome) {
         if let Outcome::Committed(_) = outcome {
             self.current = self.next.clone();

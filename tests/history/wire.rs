@@ -1,6 +1,7 @@
 //! A session that tells apart what a recorder must tell apart: an answer, a refusal, and silence.
 //!
-//! The tag of COMMIT matters: in a failed block the server answers it with ROLLBACK, not with an error.
+//! The tag of COMMIT matters: in a failed block the server answers it with ROLLBACK, not with an
+//! error.
 
 use bytes::BytesMut;
 use postgres::fallible_iterator::FallibleIterator;

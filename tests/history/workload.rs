@@ -1,5 +1,5 @@
-//! Which transactions are tried: reads of lists, appends to them, and other things that sessions do,
-//! chosen at random.
+//! Which transactions are tried: reads of lists, appends to them, and other things that sessions
+//! do, chosen at random.
 
 use crate::rng::Rng;
 use crate::{reload, sequence, session_state};

@@ -4,7 +4,8 @@ mod circles;
 
 use std::path::{Path, PathBuf};
 
-/// From the bottom up. What stands on one line does not use each other either, but for files of the crate itself.
+/// From the bottom up. What stands on one line does not use each other either, but for files of the
+/// crate itself.
 const LAYERS: &[&str] = &[
     "ids",
     "limits",

@@ -51,7 +51,8 @@ impl Compare {
         }
     }
 
-    /// Differences in the schemas that are like the pattern: of each table a text. Nothing is being written.
+    /// Differences in the schemas that are like the pattern: of each table a text. Nothing is being
+    /// written.
     pub fn differences(&mut self, pattern: &str) -> Vec<(String, String)> {
         let clients = self.members.iter_mut().chain([&mut self.alone]);
         let mut all: Vec<Contents> = std::thread::scope(|scope| {

@@ -1,5 +1,5 @@
-//! What is not as usual: `refused.txt`, `fails.txt`. A cell that no line is about ends as it does on one
-//! server, without an error.
+//! What is not as usual: `refused.txt`, `fails.txt`. A cell that no line is about ends as it does
+//! on one server, without an error.
 
 use crate::cell::Cell;
 

@@ -157,7 +157,8 @@ impl Kinds {
 }
 
 impl Kind {
-    /// Of the kind of this number. DISCARD ALL, which runs on the first kind, takes a session's temporary tables.
+    /// Of the kind of this number. DISCARD ALL, which runs on the first kind, takes a session's
+    /// temporary tables.
     pub fn lane(&self, number: usize) -> usize {
         if self.temporary { 1 } else { number }
     }

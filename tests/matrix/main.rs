@@ -1,5 +1,5 @@
-//! Every type by index and operation, every statement by kind of table: each cell ends as it does on one
-//! server and the same on all members, or is refused. Speaks TAP. See `README.md`.
+//! Every type by index and operation, every statement by kind of table: each cell ends as it does
+//! on one server and the same on all members, or is refused. Speaks TAP. See `README.md`.
 
 mod cell;
 mod compare;
@@ -115,7 +115,8 @@ fn configured() -> String {
 
 /// A group of three with all tables, and a copy of the database that is not replicated.
 fn make(types: &[Type], kinds: &Kinds) -> TestGroup {
-    // In transactions of a few tables each: what a command costs grows with what its transaction made.
+    // In transactions of a few tables each: what a command costs grows with what its transaction
+    // made.
     let mut init = String::from("SET synchronous_commit = off;\n");
     init.push_str(include_str!("objects.sql"));
     for one in types {
@@ -220,7 +221,8 @@ impl Lane {
     }
 }
 
-/// Unlogged and temporary tables are of one member, whose sessions left in them what they do on one server.
+/// Unlogged and temporary tables are of one member, whose sessions left in them what they do on one
+/// server.
 fn local_tables(kinds: &Kinds, lanes: &mut [Lane], report: &mut Report) {
     let n = lanes.len();
     for (number, kind) in kinds.kinds.iter().enumerate().filter(|(_, k)| k.local) {

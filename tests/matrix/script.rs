@@ -1,4 +1,5 @@
-//! SQL files in sections: lines `-- word` and `-- word: value` between the statements; `---` is a comment.
+//! SQL files in sections: lines `-- word` and `-- word: value` between the statements; `---` is a
+//! comment.
 
 /// A statement, with the rows of a COPY FROM STDIN.
 #[derive(Clone, Debug)]

@@ -113,7 +113,8 @@ const fn operation(
     Operation { name, on, sql }
 }
 
-/// Reads `types.txt`: types, and the names of those that servers with these options of configure have not.
+/// Reads `types.txt`: types, and the names of those that servers with these options of configure
+/// have not.
 pub fn read(configured: &str) -> (Vec<Type>, Vec<String>) {
     let mut types: Vec<Type> = Vec::new();
     let mut left_out = Vec::new();
@@ -149,7 +150,8 @@ pub fn read(configured: &str) -> (Vec<Type>, Vec<String>) {
     (types, left_out)
 }
 
-/// What is built in: each is in `types.txt` or can be no column. Arrays are there with types that they are of.
+/// What is built in: each is in `types.txt` or can be no column. Arrays are there with types that
+/// they are of.
 pub fn check_all(
     client: &mut Client,
     types: &[Type],

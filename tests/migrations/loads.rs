@@ -32,7 +32,8 @@ const LOADS: [Load; 3] = [
     },
 ];
 
-/// `pgbench -i` on all members: tables without rows first, then again with rows, which drops the first ones.
+/// `pgbench -i` on all members: tables without rows first, then again with rows, which drops the
+/// first ones.
 pub fn pgbench(group: &TestGroup) -> Result<&'static str, String> {
     let first = group.member(1).expect("member");
     for load in &LOADS {
@@ -97,7 +98,8 @@ pub fn restore(group: &TestGroup) -> Result<&'static str, String> {
     Ok("by each member")
 }
 
-/// Restores a dump. Over partitioned tables, `--clean` can't drop some constraints first, and goes on.
+/// Restores a dump. Over partitioned tables, `--clean` can't drop some constraints first, and goes
+/// on.
 fn errors_of_restore(
     server: &Server,
     database: &str,

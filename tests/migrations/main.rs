@@ -1,5 +1,5 @@
-//! Deployments on a running group: tools that migrate a schema, on three members at once, and loads and restores. What
-//! they make is what they make on one server. See README.md.
+//! Deployments on a running group: tools that migrate a schema, on three members at once, and loads
+//! and restores. What they make is what they make on one server. See README.md.
 
 #[allow(dead_code, reason = "shared with the tests of clients")]
 #[path = "../clients/installed.rs"]
@@ -95,7 +95,8 @@ fn in_step(group: &TestGroup) -> Result<(), String> {
     gid.map(drop).map_err(|e| e.to_string())
 }
 
-/// Whether a schema is the same on the group as on the one server. The group's is read on its last member.
+/// Whether a schema is the same on the group as on the one server. The group's is read on its last
+/// member.
 fn same_schema(group: &TestGroup, schema: &str, what: &[&str]) -> Result<(), String> {
     in_step(group)?;
     let dump = |number: usize, database: &str| {
@@ -115,7 +116,8 @@ fn same_schema(group: &TestGroup, schema: &str, what: &[&str]) -> Result<(), Str
     }
 }
 
-/// SQLSTATEs of class XX in the logs, which no client should see, however it is told to start again.
+/// SQLSTATEs of class XX in the logs, which no client should see, however it is told to start
+/// again.
 fn internal_errors(group: &TestGroup) -> Result<(), String> {
     let logs = group.running().map(|server| {
         let log = std::fs::read(&server.log).expect("the server's log");

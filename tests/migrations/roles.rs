@@ -1,5 +1,5 @@
-//! Roles that a deployment has made in a transaction block of another database, so that one member has
-//! them alone.
+//! Roles that a deployment has made in a transaction block of another database, so that one member
+//! has them alone.
 
 use crate::support::TestGroup;
 use crate::{execute, in_step};

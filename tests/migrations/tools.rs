@@ -1,4 +1,5 @@
-//! Tools that migrate a schema: two releases of an application, each deployed to three members at once.
+//! Tools that migrate a schema: two releases of an application, each deployed to three members at
+//! once.
 
 use crate::installed::Installed;
 use crate::support::TestGroup;
@@ -24,7 +25,8 @@ pub struct Tool {
     runtime: Runtime,
     /// The table of customers, which both releases change.
     customers: &'static str,
-    /// Whether it must make its own tables before it can run several times at once, also on one server.
+    /// Whether it must make its own tables before it can run several times at once, also on one
+    /// server.
     begins_alone: bool,
 }
 

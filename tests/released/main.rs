@@ -270,7 +270,8 @@ fn dumps_without_its_views(group: &TestGroup) {
     run("pg_restore", &["-1", "-d", &server.url("restored"), "dump"]);
 }
 
-/// Members of earlier releases share a timeline. A backup from before the step leads up to it, and beyond it.
+/// Members of earlier releases share a timeline. A backup from before the step leads up to it, and
+/// beyond it.
 fn takes_a_timeline_and_keeps_its_backups(group: &TestGroup) {
     let server = group.member(3).expect("member");
     let restart = || {

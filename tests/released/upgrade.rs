@@ -16,8 +16,8 @@ const WRITERS: i32 = 3;
 /// Numbers of writers in the table, above those of clients that wrote to the stored group.
 const FIRST_WRITER: i32 = 1000;
 
-/// Writes rows 1, 2, 3… until it is told to stop, each until it is acknowledged, on whichever member answers. Returns
-/// the longest time that a row took.
+/// Writes rows 1, 2, 3… until it is told to stop, each until it is acknowledged, on whichever
+/// member answers. Returns the longest time that a row took.
 fn write(
     servers: &[Server],
     table: &str,

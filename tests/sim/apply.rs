@@ -1,5 +1,5 @@
-//! Helpers at work, as `src/apply` has them: in parallel as dependencies allow, several changesets in one
-//! transaction, and the commit gate.
+//! Helpers at work, as `src/apply` has them: in parallel as dependencies allow, several changesets
+//! in one transaction, and the commit gate.
 
 use crate::database::Owner;
 use crate::helper::Attempt;
@@ -46,8 +46,8 @@ impl Server {
         }
     }
 
-    /// A transaction begins. One that is for a single changeset does so when all that this depends on
-    /// is visible; one for several waits as it comes to each.
+    /// A transaction begins. One that is for a single changeset does so when all that this depends
+    /// on is visible; one for several waits as it comes to each.
     fn begin(&mut self, ctx: &mut Context, number: u32) {
         let (me, committed) = (self.me(), self.db.committed);
         let Some(running) = &mut self.running else {
@@ -107,8 +107,8 @@ impl Server {
         self.wake_helper(ctx, number, 2);
     }
 
-    /// An error, or the end of its process. An error is no reason to speak of while several are applied
-    /// together.
+    /// An error, or the end of its process. An error is no reason to speak of while several are
+    /// applied together.
     fn helper_fails(&mut self, ctx: &mut Context, number: u32) {
         let me = self.me();
         if ctx.rng.per_mille(500) {
@@ -231,7 +231,8 @@ impl Server {
         self.wake_helper(ctx, number, max);
     }
 
-    /// It waits for a lock. If that takes long, it hands on what it has behind, as far as that has come.
+    /// It waits for a lock. If that takes long, it hands on what it has behind, as far as that has
+    /// come.
     fn blocked(&mut self, ctx: &mut Context, number: u32, gid: Gid) {
         let me = self.me();
         self.wake_helper(ctx, number, 2);
@@ -249,8 +250,8 @@ impl Server {
         self.tell_coordinator(ctx, 1000 + number, event);
     }
 
-    /// A lock that no key stands for, so that nobody waits before he meets the holder: then the one rule
-    /// for waiting decides. False: it is not there yet.
+    /// A lock that no key stands for, so that nobody waits before he meets the holder: then the one
+    /// rule for waiting decides. False: it is not there yet.
     fn takes_unkeyed(&mut self, ctx: &mut Context, owner: Owner, gid: Gid, change: Change) -> bool {
         let (lock, mode) = (unkeyed_lock(change.row()), LockMode::Update);
         let holders = self.db.in_the_way(owner, lock, mode);
@@ -348,8 +349,8 @@ impl Attempt {
     }
 }
 
-/// What must be visible before the changeset of `gid` is applied by who commits `first` to `last`. It
-/// depends on more than the highest, of which others may be before the first.
+/// What must be visible before the changeset of `gid` is applied by who commits `first` to `last`.
+/// It depends on more than the highest, of which others may be before the first.
 fn needs(plant: Plant, first: Gid, last: Gid, gid: Gid, depends_on: Gid) -> Gid {
     match plant {
         Plant::NoDependencies => Gid::ZERO,

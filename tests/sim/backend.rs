@@ -86,8 +86,8 @@ impl Server {
         self.tell_coordinator(ctx, slot, Event::ReadBarrier { worker, ticket });
     }
 
-    /// Wishes for relations that only this member writes until the transaction is over. It doesn't wait
-    /// for them: what it gains is not what is tested, but that all members agree.
+    /// Wishes for relations that only this member writes until the transaction is over. It doesn't
+    /// wait for them: what it gains is not what is tested, but that all members agree.
     fn reserve(&mut self, ctx: &mut Context, slot: u32) {
         let Some(running) = &mut self.running else {
             return;
@@ -190,8 +190,8 @@ impl Server {
         (transaction, &mut self.db)
     }
 
-    /// What a large transaction has changed so far travels ahead of its commit, but for a little that may be
-    /// rolled back to `open`.
+    /// What a large transaction has changed so far travels ahead of its commit, but for a little
+    /// that may be rolled back to `open`.
     fn send_ahead(&mut self, ctx: &mut Context, slot: u32, open: Option<Mark>) {
         let running = self.running.as_mut().expect("it runs");
         let session = &mut running.sessions[slot as usize];
@@ -299,9 +299,9 @@ impl Server {
 
     /// A session has a lock that a helper needs; `keyed` if certification knows of it.
     ///
-    /// A local transaction is waited for if its GID is lower, or it has none yet and was multicast: then
-    /// some don't wait for their verdicts, roll back, and learn of their outcome later. Any other is
-    /// aborted.
+    /// A local transaction is waited for if its GID is lower, or it has none yet and was multicast:
+    /// then some don't wait for their verdicts, roll back, and learn of their outcome later. Any
+    /// other is aborted.
     pub fn make_way(&mut self, ctx: &mut Context, slot: u32, for_gid: Gid, keyed: bool) {
         let me = self.me();
         let Some(running) = &mut self.running else {

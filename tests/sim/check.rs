@@ -303,7 +303,8 @@ impl Checker {
         self.state(by, gid, hash);
     }
 
-    /// Commits: without a gap, each GID once. Several at once are few, and have only changes of rows.
+    /// Commits: without a gap, each GID once. Several at once are few, and have only changes of
+    /// rows.
     pub fn commits(&mut self, by: MemberId, first: Gid, last: Gid) {
         let before = self.visible.insert(by, last).unwrap_or_default();
         assert!(
@@ -321,7 +322,8 @@ impl Checker {
         }
     }
 
-    /// States: the same at the same GID everywhere. What a member commits together has one state, the last.
+    /// States: the same at the same GID everywhere. What a member commits together has one state,
+    /// the last.
     pub fn state(&self, by: MemberId, gid: Gid, hash: u64) {
         let expected = match gid.0 {
             0 => return,
@@ -400,7 +402,8 @@ fn crc(bytes: &[u8]) -> u64 {
     u64::from(crc32fast::hash(bytes)) << 32 | u64::from(crc32fast::hash(&bytes[half..]))
 }
 
-/// Those that count, as the parts themselves say before their changeset comes; `None` if not all are there.
+/// Those that count, as the parts themselves say before their changeset comes; `None` if not all
+/// are there.
 fn said(parts: &[Option<Bytes>]) -> Option<Vec<fragment::Counted>> {
     let mut list: Vec<fragment::Counted> = Vec::new();
     for part in parts {

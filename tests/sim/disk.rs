@@ -56,8 +56,9 @@ impl SimDisk {
         }
     }
 
-    /// Whether the next sync of a file fails as the kernel's do: what should have been written counts
-    /// as written from then on, so that reads show it and later syncs succeed, and is not on the medium.
+    /// Whether the next sync of a file fails as the kernel's do: what should have been written
+    /// counts as written from then on, so that reads show it and later syncs succeed, and is not on
+    /// the medium.
     pub fn fail_sync(&self, fail: bool) {
         self.0.borrow_mut().fail_sync = fail;
     }

@@ -169,7 +169,8 @@ impl World {
         self.ctx.later(10, Happening::AskToJoin { site, life });
     }
 
-    /// A witness restarts with its log: with a copy of a member that is past it, or with its own data.
+    /// A witness restarts with its log: with a copy of a member that is past it, or with its own
+    /// data.
     pub fn heal_witness(&mut self, site: usize, life: u64) {
         let running = self.servers[site].running.as_ref();
         let Some(witness) = running.and_then(|r| r.core.stats().witness) else {

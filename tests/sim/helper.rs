@@ -102,8 +102,8 @@ impl Helper {
         wants
     }
 
-    /// What it is told of a transaction that it may apply as a stream, of which it only takes and reads the
-    /// fragments; which it wants then. `None`: it stops.
+    /// What it is told of a transaction that it may apply as a stream, of which it only takes and
+    /// reads the fragments; which it wants then. `None`: it stops.
     pub fn stream(&mut self, message: &ToHelper<Bytes>) -> Option<u32> {
         assert!(
             self.requests.is_empty(),
@@ -158,8 +158,8 @@ impl Helper {
         Owner::Helper(self.number)
     }
 
-    /// How many of its requests, from the first on, may be applied together: those of consecutive GIDs that
-    /// have only changes of rows (`src/apply/run.rs`).
+    /// How many of its requests, from the first on, may be applied together: those of consecutive
+    /// GIDs that have only changes of rows (`src/apply/run.rs`).
     pub fn length(&self) -> usize {
         let mut length = 0;
         for request in &self.requests {
@@ -192,7 +192,8 @@ impl Helper {
         done
     }
 
-    /// Drops up to so many requests behind the transaction that is under way; the first and the last GID of them.
+    /// Drops up to so many requests behind the transaction that is under way; the first and the
+    /// last GID of them.
     pub fn drop_behind(&mut self, most: usize) -> Option<(Gid, Gid)> {
         let from = self.attempt.as_ref()?.length;
         let until = self.requests.len().min(from + most);

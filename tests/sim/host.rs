@@ -1,5 +1,5 @@
-//! The loop round one server's engine and coordinator: what goes in, and what comes out carried out.
-//! It keeps the contract of the real one (`src/coordinator/README.md`).
+//! The loop round one server's engine and coordinator: what goes in, and what comes out carried
+//! out. It keeps the contract of the real one (`src/coordinator/README.md`).
 
 use crate::scenario::Plant;
 use crate::server::{Server, lane};

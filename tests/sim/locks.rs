@@ -1,6 +1,7 @@
-//! Heavyweight locks where changes are applied: certified transactions of this server wait for their turn with all that they
-//! have locked, and helpers with lower GIDs need locks. Whoever is asked answers by the rule of the product; the lowest GID
-//! must always get on, and no session may lose its own effects but for what only a helper can put right.
+//! Heavyweight locks where changes are applied: certified transactions of this server wait for
+//! their turn with all that they have locked, and helpers with lower GIDs need locks. Whoever is
+//! asked answers by the rule of the product; the lowest GID must always get on, and no session may
+//! lose its own effects but for what only a helper can put right.
 
 use crate::rng::Rng;
 use postgres_r::process::wait_rule::{Answer, answer};
@@ -29,7 +30,8 @@ struct Transaction {
 
 type Rule = fn(bool, bool, bool) -> Answer;
 
-/// What certification looks at: writes and TRUNCATE of tables. Sequences have an order of their own.
+/// What certification looks at: writes and TRUNCATE of tables. Sequences have an order of their
+/// own.
 fn certified_conflict(a: &Transaction, b: &Transaction) -> bool {
     (0..TABLES).any(|t| {
         let (a, b) = (a.locks[t], b.locks[t]);
@@ -157,7 +159,8 @@ fn run(rule: Rule) -> Result<(u32, u32), String> {
 #[test]
 fn the_lowest_gid_always_gets_on() {
     let (replaced, lost) = run(answer).unwrap_or_else(|why| panic!("{why}"));
-    // Sequences that were restarted, and sessions without effects of their own that use unlogged tables: nothing else.
+    // Sequences that were restarted, and sessions without effects of their own that use unlogged
+    // tables: nothing else.
     assert!(
         replaced > lost && lost > 0,
         "{replaced} replaced, {lost} lost"

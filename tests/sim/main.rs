@@ -147,8 +147,8 @@ fn seeds_over(transport: Transport) {
     );
 }
 
-/// `SEED=n cargo test --profile assert --test sim replay -- --nocapture` shows what happened; without
-/// SEED it shows that a seed is one history.
+/// `SEED=n cargo test --profile assert --test sim replay -- --nocapture` shows what happened;
+/// without SEED it shows that a seed is one history.
 #[test]
 fn replay() {
     if let Some(seed) = variable("SEED") {

@@ -81,7 +81,8 @@ impl World {
         }
     }
 
-    /// A connection breaks, or the daemon of `a` ends. Some of what is under way still arrives, in both directions.
+    /// A connection breaks, or the daemon of `a` ends. Some of what is under way still arrives, in
+    /// both directions.
     pub fn disconnect(&mut self, a: usize, b: usize) {
         self.lose_daemon(a);
         self.break_up(a, b, true);

@@ -1,5 +1,5 @@
-//! Certification as its rules say it, slow and on its own: everything that ever passed is kept, and every
-//! changeset is held against all of it.
+//! Certification as its rules say it, slow and on its own: everything that ever passed is kept, and
+//! every changeset is held against all of it.
 
 use postgres_r::changeset::Key;
 use postgres_r::changeset::decode::Changeset;
@@ -162,8 +162,8 @@ mod tests {
         encode(Builder::new(Vec::new(), Vec::new()), &outgoing)
     }
 
-    /// What is judged, in this order: the key of a changeset with snapshot GID and `lock_gid` 0, whether it
-    /// passed.
+    /// What is judged, in this order: the key of a changeset with snapshot GID and `lock_gid` 0,
+    /// whether it passed.
     fn judge(verdicts: &[(LockMode, u8, bool)]) {
         let mut reference = Reference::new(100_000);
         let mut last = 0;

@@ -85,7 +85,8 @@ pub struct Scenario {
     pub large: u64,
     /// Helpers that fail, per mille of changesets.
     pub helper_failures: u64,
-    /// Milliseconds that a helper of some members takes for a change while faults happen; a bit a site.
+    /// Milliseconds that a helper of some members takes for a change while faults happen; a bit a
+    /// site.
     pub apply_max: u64,
     pub slow_sites: u64,
     /// Which members take checkpoints beside those that all do; a bit a site.

@@ -1,5 +1,6 @@
-//! A group communication system that is as bad as a real one, or worse. It makes nothing durable and knows no majority: each
-//! part of a partition goes on delivering, and a merge reconciles nothing.
+//! A group communication system that is as bad as a real one, or worse. It makes nothing durable
+//! and knows no majority: each part of a partition goes on delivering, and a merge reconciles
+//! nothing.
 
 use crate::server::lane;
 use crate::world::{Happening, World};
@@ -19,7 +20,8 @@ pub struct Flaws {
     ejects: bool,
     /// Messages before which delivery stands still for up to two seconds, per mille.
     stalls: u64,
-    /// Messages that come a second time, or from another part of a partition, much later; per mille.
+    /// Messages that come a second time, or from another part of a partition, much later; per
+    /// mille.
     repeats: u64,
 }
 

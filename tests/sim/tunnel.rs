@@ -1,5 +1,6 @@
-//! Connections of members through a simulated system, with the production code of streams, handshakes and frames. Frames are
-//! signed rather than encrypted, because TLS does not replay from a seed.
+//! Connections of members through a simulated system, with the production code of streams,
+//! handshakes and frames. Frames are signed rather than encrypted, because TLS does not replay from
+//! a seed.
 
 use crate::model::GROUP;
 use crate::scenario::Plant;
@@ -193,7 +194,8 @@ impl Tunnel {
         }
     }
 
-    /// Takes out the messages for the system. As with a socket, their ends need not be those of frames.
+    /// Takes out the messages for the system. As with a socket, their ends need not be those of
+    /// frames.
     fn messages(&mut self, ctx: &mut Context) -> Vec<Bytes> {
         for (&id, connection) in &mut self.connections {
             while let most @ 1.. = self.streams.room(id).min(connection.unsent.len()) {

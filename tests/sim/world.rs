@@ -184,8 +184,8 @@ impl Context {
         Some(self.xid)
     }
 
-    /// While faults happen a helper may fail on a changeset a few times; not so often that its member
-    /// gives up.
+    /// While faults happen a helper may fail on a changeset a few times; not so often that its
+    /// member gives up.
     pub fn may_fail(&mut self, site: usize, gid: Gid) -> bool {
         let n = self.failures.entry((site, gid)).or_default();
         *n += 1;

@@ -1,4 +1,5 @@
-//! Strings that a collation holds equal, under unique indexes of types that carry one: each is taken once.
+//! Strings that a collation holds equal, under unique indexes of types that carry one: each is
+//! taken once.
 
 use super::{Session, Storm};
 use postgres::error::SqlState;

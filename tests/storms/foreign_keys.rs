@@ -1,4 +1,5 @@
-//! Children come on all members while their parents go and change their keys: there is never an orphan.
+//! Children come on all members while their parents go and change their keys: there is never an
+//! orphan.
 
 use super::{Session, Storm};
 use postgres::error::SqlState;

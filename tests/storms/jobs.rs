@@ -1,4 +1,5 @@
-//! A job queue: workers on all members take jobs with SKIP LOCKED, file new ones, and none is done twice.
+//! A job queue: workers on all members take jobs with SKIP LOCKED, file new ones, and none is done
+//! twice.
 
 use super::{Session, Storm, Tally};
 use postgres::{Error, Transaction};

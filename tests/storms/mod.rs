@@ -1,5 +1,5 @@
-//! Storms: transactions from sessions on all members at once, and what must hold of the rows all the
-//! time. Tests run them for seconds, `bench/storms` for minutes. README.md has the list.
+//! Storms: transactions from sessions on all members at once, and what must hold of the rows all
+//! the time. Tests run them for seconds, `bench/storms` for minutes. README.md has the list.
 
 mod bank;
 mod collations;

@@ -1,6 +1,6 @@
 //! Rings of three at SERIALIZABLE: each place raises its flag unless it finds the next one's up, so
-//! the last to rise would have found one, and no ring ever has all three up. Under snapshot isolation
-//! each may look before the next one acts.
+//! the last to rise would have found one, and no ring ever has all three up. Under snapshot
+//! isolation each may look before the next one acts.
 
 use super::{Session, Storm};
 use postgres::error::SqlState;

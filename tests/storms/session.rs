@@ -1,5 +1,6 @@
-//! Sessions with effects of their own: settings, temporary tables, advisory locks; beside TRUNCATE of a table that all of
-//! them read, and sequences that start again. A member on which any of these got in the way of the others would stop.
+//! Sessions with effects of their own: settings, temporary tables, advisory locks; beside TRUNCATE
+//! of a table that all of them read, and sequences that start again. A member on which any of these
+//! got in the way of the others would stop.
 
 use super::{Session, Storm};
 use postgres::error::SqlState;

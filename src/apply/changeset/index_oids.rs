@@ -79,8 +79,8 @@ fn numbers<const N: usize>(line: &str) -> Result<[u32; N]> {
     numbers.ok_or_else(|| internal("the list of indexes is damaged"))
 }
 
-/// A query for the indexes that have another OID here. Each line has the OID here, that of the list,
-/// the index's table, and the table whose TOAST table that is.
+/// A query for the indexes that have another OID here. Each line has the OID here, that of the
+/// list, the index's table, and the table whose TOAST table that is.
 fn differing(list: &[u8]) -> Result<String> {
     let damaged = || internal("the list of indexes is damaged");
     let mut wanted = Vec::new();

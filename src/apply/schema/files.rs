@@ -1,7 +1,7 @@
 //! The files of this member that take the place of the origin's during a schema change.
 //!
-//! What this member knows of a file's content moves with the file: the XID horizons of a table, and whether
-//! an index has all entries.
+//! What this member knows of a file's content moves with the file: the XID horizons of a table, and
+//! whether an index has all entries.
 
 use super::super::set_aside;
 use crate::pg::guard::Result;
@@ -37,7 +37,8 @@ impl LocalFile {
 pub(super) struct Files {
     /// By the origin's numbers.
     local: HashMap<u32, LocalFile>,
-    /// New files that no relation has got, as happens when the origin rebuilds a leftover of its own.
+    /// New files that no relation has got, as happens when the origin rebuilds a leftover of its
+    /// own.
     unused: HashMap<u32, File>,
     /// Relations that have got other content.
     replaced: HashSet<u32>,
@@ -117,7 +118,8 @@ impl Files {
         Ok(local.file)
     }
 
-    /// Keeps indexes that lack entries from being used. Must be called before rows of tables change.
+    /// Keeps indexes that lack entries from being used. Must be called before rows of tables
+    /// change.
     pub fn repair_indexes(&mut self) -> Result<()> {
         for index in std::mem::take(&mut self.incomplete) {
             if relation::persistence_and_kind(index)?.1 != b'i' {
@@ -157,7 +159,8 @@ fn is_unlogged_sequence(rel: Handle) -> bool {
     (form.relkind as u8, form.relpersistence as u8) == (b'S', b'u')
 }
 
-/// Lets a sequence that is still unlogged go on from this member's last value, if the new limits allow it.
+/// Lets a sequence that is still unlogged go on from this member's last value, if the new limits
+/// allow it.
 fn restore(oid: u32, state: State) -> Result<()> {
     let Some(rel) = relation::open(oid, sys::AccessExclusiveLock as i32)? else {
         return Ok(());

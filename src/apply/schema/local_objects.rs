@@ -1,8 +1,9 @@
 //! What a schema change of another member does to objects that only this member has.
 //!
-//! The origin could not know them, and its change has passed. So they give way: statistics and leftovers of
-//! REINDEX CONCURRENTLY are dropped, and so are the temporary objects of a session, which is ended. Each
-//! check comes before the change of the row, while the object can still be opened.
+//! The origin could not know them, and its change has passed. So they give way: statistics and
+//! leftovers of REINDEX CONCURRENTLY are dropped, and so are the temporary objects of a session,
+//! which is ended. Each check comes before the change of the row, while the object can still be
+//! opened.
 
 use super::temporary_schema;
 use crate::capture::catalog::column;
@@ -45,7 +46,8 @@ impl LocalObjects {
                 self.childless.insert(row.number(sys::Anum_pg_class_oid));
                 Ok(())
             }
-            // A row type comes before its relation, and would be dropped with a local relation of that OID.
+            // A row type comes before its relation, and would be dropped with a local relation of
+            // that OID.
             sys::TypeRelationId => {
                 self.evict(Object::relation(row.number(sys::Anum_pg_type_typrelid)))
             }
@@ -103,10 +105,12 @@ impl LocalObjects {
         }
     }
 
-    /// Called before the row with this identity is deleted. For relations, see [`Self::before_drop`].
+    /// Called before the row with this identity is deleted. For relations, see
+    /// [`Self::before_drop`].
     pub fn before_delete(&mut self, identity: &Row) -> Result<()> {
         if identity.catalog() == sys::IndexRelationId {
-            // DROP INDEX CONCURRENTLY takes no lock that would have removed the copies of the index.
+            // DROP INDEX CONCURRENTLY takes no lock that would have removed the copies of the
+            // index.
             return drop_leftovers_beside(identity.number(sys::Anum_pg_index_indexrelid));
         }
         let Some(object) = identity.object() else {
@@ -138,8 +142,8 @@ impl LocalObjects {
         Ok(())
     }
 
-    /// Ends the sessions that have lost their objects, just before the commit. Their buffers have no files
-    /// then, and their statements would find permanent tables of the same names.
+    /// Ends the sessions that have lost their objects, just before the commit. Their buffers have
+    /// no files then, and their statements would find permanent tables of the same names.
     pub fn finish(&self) -> Result<()> {
         for schema in &self.sessions {
             if let Some(pid) = local::session(*schema)? {
@@ -182,8 +186,9 @@ impl LocalObjects {
         Ok(())
     }
 
-    /// Evicts the relations that store values of a type, however deep in arrays, domains, ranges and rows.
-    /// The origin has searched its own in the same way, by find_composite_type_dependencies().
+    /// Evicts the relations that store values of a type, however deep in arrays, domains, ranges
+    /// and rows. The origin has searched its own in the same way, by
+    /// find_composite_type_dependencies().
     fn evict_stored(&mut self, stored: Object) -> Result<()> {
         let (mut types, mut seen) = (vec![stored], HashSet::new());
         while let Some(next) = types.pop() {

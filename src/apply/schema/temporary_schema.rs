@@ -1,20 +1,22 @@
 //! Drops a temporary schema whose OID another member has given to a new schema.
 //!
-//! A session empties its temporary schema by OID, at the first use and at its end. So no session may know that OID
-//! when the new schema is committed.
+//! A session empties its temporary schema by OID, at the first use and at its end. So no session
+//! may know that OID when the new schema is committed.
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, latch, local, relation, sys, transaction, victim};
 use std::time::{Duration, Instant};
 
 const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// The session may need a lock of this helper to end. It gets it when the helper rolls back and tries again.
+/// The session may need a lock of this helper to end. It gets it when the helper rolls back and
+/// tries again.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Drops both temporary schemas of the process slot to which this one belongs.
 pub(super) fn remove(schema: u32) -> Result<()> {
     end_process(schema)?;
-    // Until the commit, the next process in the slot can't look up the schema. One may have come already.
+    // Until the commit, the next process in the slot can't look up the schema. One may have come
+    // already.
     relation::lock(sys::NamespaceRelationId, sys::AccessExclusiveLock as i32)?;
     end_process(schema)?;
     transaction::next_command()?;

@@ -19,7 +19,8 @@ const WAITING_MAX: usize = 64;
 /// A member is in step if it has to apply no more transactions than this.
 const IN_STEP_MAX: i64 = 1000;
 
-/// Whether new sessions of the replicated database are read-only. Settings of this session's own role or database don't count.
+/// Whether new sessions of the replicated database are read-only. Settings of this session's own
+/// role or database don't count.
 const IS_READ_ONLY: &str = "coalesce(
     (SELECT split_part(setting, '=', 2)::bool FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
      WHERE setrole = 0 AND datname = g.database AND setting ^@ 'default_transaction_read_only='),

@@ -109,7 +109,8 @@ fn exchange(stream: &TcpStream, answer: &impl Fn(&str) -> Response) -> io::Resul
     io::copy(&mut client, &mut io::sink()).map(drop)
 }
 
-/// A connection with one deadline for all calls. A timeout of zero is an error, which ends the exchange.
+/// A connection with one deadline for all calls. A timeout of zero is an error, which ends the
+/// exchange.
 struct Timed<'s> {
     stream: &'s TcpStream,
     deadline: Instant,

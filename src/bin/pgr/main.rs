@@ -58,7 +58,8 @@ enum Command {
     Join {
         #[command(flatten)]
         dir: Dir,
-        /// Connection to a member on another machine; DIR is then the data directory of the new server
+        /// Connection to a member on another machine; DIR is then the data directory of the new
+        /// server
         #[arg(long, requires = "listen")]
         from: Option<String>,
         /// Address of the new server for other members, as HOST:PORT
@@ -121,7 +122,8 @@ enum Command {
         /// Folder of the group
         #[arg(short = 'D', required_unless_present = "connection")]
         dir: Option<PathBuf>,
-        /// Connection to any member instead; the others are expected at the same port of their hosts, unless it names all
+        /// Connection to any member instead; the others are expected at the same port of their
+        /// hosts, unless it names all
         #[arg(conflicts_with = "dir")]
         connection: Option<String>,
         /// Seconds to wait until all members are at one GID
@@ -158,8 +160,8 @@ enum Command {
         #[arg(short = 'D')]
         dir: Option<PathBuf>,
     },
-    /// Answer HTTP requests about a member: /writable, /readable and /in-step with 200 or 503, /metrics for
-    /// Prometheus, and /status for browsers
+    /// Answer HTTP requests about a member: /writable, /readable and /in-step with 200 or 503,
+    /// /metrics for Prometheus, and /status for browsers
     Health {
         /// Address on which to listen
         #[arg(short, long, default_value = "127.0.0.1:8008")]
@@ -187,7 +189,8 @@ struct Dir {
 
 #[derive(clap::Args)]
 struct NewServer {
-    /// Address at which other members reach the new server, as HOST:PORT, if it is not that of --listen
+    /// Address at which other members reach the new server, as HOST:PORT, if it is not that of
+    /// --listen
     #[arg(long, requires = "from")]
     advertise: Option<String>,
     /// Port of the new server for clients; by default that of the member at --from

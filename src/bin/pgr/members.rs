@@ -7,8 +7,8 @@ use postgres_r::local_group::verify::Members;
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::collections::BTreeMap;
 
-/// Connects to the replicated database of every member that has data. Those that the string doesn't name are looked for
-/// on the hosts of their addresses, at the same port.
+/// Connects to the replicated database of every member that has data. Those that the string doesn't
+/// name are looked for on the hosts of their addresses, at the same port.
 pub fn reach(connection: &str) -> Result<Members> {
     let named = connect(connection)?.conninfo().servers();
     let (mut found, mut failures, mut group) = (BTreeMap::new(), Vec::new(), None);

@@ -5,7 +5,8 @@ use postgres_r::group_state::GroupState;
 use postgres_r::local_group::libpq::{Connection, Result};
 use std::fmt::Write as _;
 
-/// A metric: the end of its name, its SQL expression, and its help. A name that ends with `_total` is a counter's.
+/// A metric: the end of its name, its SQL expression, and its help. A name that ends with `_total`
+/// is a counter's.
 type Metric = (&'static str, &'static str, &'static str);
 
 #[rustfmt::skip]
@@ -60,8 +61,8 @@ const STATE: Metric = (
 );
 const ROLE: Metric = ("role", "1", "The member's role.");
 
-/// All metrics, or `None` for a server without a group. They come from functions, because the views are in the
-/// replicated database, which may be closed.
+/// All metrics, or `None` for a server without a group. They come from functions, because the views
+/// are in the replicated database, which may be closed.
 pub fn collect(server: &mut Connection) -> Result<Option<String>> {
     let (group, members) = ("pg_stat_get_replication_group()", members_source(server)?);
     let states = format!(
@@ -114,7 +115,8 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
     Ok(Some(text))
 }
 
-/// Metrics with a sample for each row of `source`, but none for NULL. A label is a name and an SQL expression.
+/// Metrics with a sample for each row of `source`, but none for NULL. A label is a name and an SQL
+/// expression.
 fn family(
     server: &mut Connection,
     prefix: &str,

@@ -34,7 +34,8 @@ pub struct Member {
     pub flush_seconds: Option<f64>,
 }
 
-/// Text after FROM with a row for each member. With a server of an earlier release, the columns of health are NULL.
+/// Text after FROM with a row for each member. With a server of an earlier release, the columns of
+/// health are NULL.
 pub fn members_source(server: &mut Connection) -> libpq::Result<String> {
     let exists = "SELECT to_regproc('pg_stat_get_replication_health') IS NOT NULL";
     let health = if server.query_one(exists)?.is_true(0) {
@@ -74,7 +75,8 @@ impl Member {
         if !self.is_connected {
             return Some("is not connected".into());
         }
-        // A member that is online may be known as `recovering` for a moment more. A long recovery shows as lag.
+        // A member that is online may be known as `recovering` for a moment more. A long recovery
+        // shows as lag.
         if let Some(state @ ("stalled" | "failed" | "no_quorum")) = self.state.as_deref() {
             return Some(format!("is {state}"));
         }

@@ -1,7 +1,8 @@
 //! Replaces the catalogs of a new database by those of the provider's database.
 //!
-//! Both servers have the same release, so most rows are equal, and stay. Other rows are deleted here, and inserted as
-//! they are there. Only then do they become visible, all together. Tables are empty at first, and indexes are not built.
+//! Both servers have the same release, so most rows are equal, and stay. Other rows are deleted
+//! here, and inserted as they are there. Only then do they become visible, all together. Tables are
+//! empty at first, and indexes are not built.
 
 use super::Stream;
 use crate::capture::catalog::{FILE, keep_replicated};
@@ -201,8 +202,9 @@ impl Copy<'_> {
         Ok(rows)
     }
 
-    /// Takes over what belongs to the whole server: roles with their memberships and settings, privileges for parameters,
-    /// and the properties of the database. Objects are known by their names.
+    /// Takes over what belongs to the whole server: roles with their memberships and settings,
+    /// privileges for parameters, and the properties of the database. Objects are known by their
+    /// names.
     fn server_wide(&mut self) -> Result<()> {
         let class = sys::TableSpaceRelationId;
         let tablespaces = "SELECT oid, spcname FROM pg_tablespace WHERE oid >= 16384";
@@ -311,8 +313,8 @@ impl Copy<'_> {
         }
     }
 
-    /// A role that this server has keeps its OID. A new one gets that of the provider if it is free, and otherwise
-    /// none that is `wanted` by another role.
+    /// A role that this server has keeps its OID. A new one gets that of the provider if it is
+    /// free, and otherwise none that is `wanted` by another role.
     fn rename_role(
         &mut self,
         catalog: &Catalog,
@@ -448,7 +450,8 @@ impl Copy<'_> {
         self.spans[number as usize - 1]
     }
 
-    /// Makes an empty file for the relation that a row of `pg_class` describes, if it has one at the provider.
+    /// Makes an empty file for the relation that a row of `pg_class` describes, if it has one at
+    /// the provider.
     fn new_file(&self, row: &Row) -> Result<File> {
         let number = |column: u32| {
             let bytes = self.column(column).of(&row.data);

@@ -16,8 +16,8 @@ const COLUMN: &str = "WITH RECURSIVE part(whole, part) AS (
     SELECT format('%s.%I', c.oid::regclass, attname) FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
     WHERE c.oid >= 16384 AND relkind IN ('r', 'm') AND relpersistence = 'p' AND atttypid IN (TABLE with_roles) LIMIT 1";
 
-/// Fails if the group stores OIDs of roles, and one of its roles can't get its OID here. Roles of this server keep
-/// theirs, because other databases refer to them.
+/// Fails if the group stores OIDs of roles, and one of its roles can't get its OID here. Roles of
+/// this server keep theirs, because other databases refer to them.
 pub(super) fn check(remote: &Remote) -> Result<()> {
     let Some([column]) = remote.rows(COLUMN)?.pop() else {
         return Ok(());

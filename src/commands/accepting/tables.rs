@@ -105,7 +105,8 @@ pub fn main() -> Result<()> {
     Ok(())
 }
 
-/// Copies the rows of a table, and then builds its indexes. The rows of unlogged tables belong to their server.
+/// Copies the rows of a table, and then builds its indexes. The rows of unlogged tables belong to
+/// their server.
 fn fill(stream: &Stream, table: u32, memory: &Context) -> Result<()> {
     let gone = || internal(format!("table {table} is not here any more"));
     let rel = relation::open(table, sys::AccessExclusiveLock as i32)?.ok_or_else(gone)?;

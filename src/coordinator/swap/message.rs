@@ -97,7 +97,8 @@ impl Message {
 pub const RECORD_FILE: &str = "swap";
 const RECORD_VERSION: u8 = 1;
 
-/// The last swap that was decided, as far as a member knows, and the networks in which others may still look for it.
+/// The last swap that was decided, as far as a member knows, and the networks in which others may
+/// still look for it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
     /// 0 if there was none.

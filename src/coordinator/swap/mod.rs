@@ -1,4 +1,5 @@
-//! Hot swap: a running group moves to another engine, or to other settings of the same. See `README.md`.
+//! Hot swap: a running group moves to another engine, or to other settings of the same. See
+//! `README.md`.
 
 pub mod message;
 pub mod plan;
@@ -21,7 +22,8 @@ pub type Attempt<T> = Poll<Result<T, String>>;
 pub trait Server {
     /// The members of the group, and whether this one is connected with each. It is with itself.
     fn members(&self) -> BTreeMap<MemberId, bool>;
-    /// Joins the network of this member's setting, beside the others that it is in. Returns its address there.
+    /// Joins the network of this member's setting, beside the others that it is in. Returns its
+    /// address there.
     fn join(&mut self, settings: &Settings) -> Attempt<String>;
     /// Finds out whether the other members answer in that network.
     fn reach(
@@ -164,7 +166,8 @@ impl Swap {
         self.own = None;
     }
 
-    /// Handles a delivered message. A member that is not online may read old ones, and answers none.
+    /// Handles a delivered message. A member that is not online may read old ones, and answers
+    /// none.
     pub fn delivered(&mut self, seq: u64, from: MemberId, message: Message, is_online: bool) {
         match message {
             Message::Prepare {

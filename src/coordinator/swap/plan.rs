@@ -84,7 +84,8 @@ fn parse(value: &str, member: MemberId) -> Result<Options, PlanError> {
     }
 }
 
-/// A member's network. Without seeds it gets the others as its seeds, which it needs if it ever takes a new copy.
+/// A member's network. Without seeds it gets the others as its seeds, which it needs if it ever
+/// takes a new copy.
 pub fn network(settings: &Settings, me: MemberId) -> Result<Network, String> {
     let of = |member| match settings.get(&member) {
         Some(value) => parse(value, member)

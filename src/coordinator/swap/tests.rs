@@ -1,7 +1,8 @@
 use super::*;
 use proptest::prelude::*;
 
-/// A server that can join every network but "closed to NUMBER", and finds the others in all but "split".
+/// A server that can join every network but "closed to NUMBER", and finds the others in all but
+/// "split".
 struct Machine {
     me: MemberId,
     up: [bool; 3],

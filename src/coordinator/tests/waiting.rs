@@ -1,5 +1,5 @@
-//! Readers that wait for everything acknowledged, sessions that wait for the order, and writers that
-//! wait until all members show their commit.
+//! Readers that wait for everything acknowledged, sessions that wait for the order, and writers
+//! that wait until all members show their commit.
 
 use super::bench::*;
 use crate::changeset::header::FLAG_AWAITED;

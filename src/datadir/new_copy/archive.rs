@@ -1,7 +1,7 @@
 //! The data of a server as a stream of records, and how the stream becomes a copy.
 //!
-//! A record is its kind u8, its length u32 (little endian), and its content. Only a stream that ends
-//! with [`END`] is whole.
+//! A record is its kind u8, its length u32 (little endian), and its content. Only a stream that
+//! ends with [`END`] is whole.
 
 use super::files::{found, list, name, sync};
 use super::{DATA, HISTORY, SPARE_TABLESPACES, STAGED, TABLESPACES, WAL, folder, version_folders};
@@ -62,7 +62,8 @@ impl<W: Write> Packer<'_, W> {
         self.out.write_all(content)
     }
 
-    /// Adds all data but WAL. A base backup must be running, whose WAL mends what changes meanwhile.
+    /// Adds all data but WAL. A base backup must be running, whose WAL mends what changes
+    /// meanwhile.
     pub fn data(&mut self, tablespaces: &Tablespaces) -> io::Result<()> {
         for top in DATA {
             if EMPTY.contains(&top) || top == TABLESPACES {

@@ -7,15 +7,16 @@
 //! then each frame     length | payload
 //! ```
 //!
-//! Connections are encrypted ([`super::tls`]), and all of this is their content. Proofs use the group's secret as
-//! their key, and cover a value that only the two ends of the encrypted connection know. So nobody is in between.
+//! Connections are encrypted ([`super::tls`]), and all of this is their content. Proofs use the
+//! group's secret as their key, and cover a value that only the two ends of the encrypted
+//! connection know. So nobody is in between.
 //!
-//! A copy that knows no secret has an [invitation](super::invitation). It names the end of that in place of an
-//! incarnation, and both ends use its key in place of the secret.
+//! A copy that knows no secret has an [invitation](super::invitation). It names the end of that in
+//! place of an incarnation, and both ends use its key in place of the secret.
 //!
-//! Release 0.1.0 does not encrypt. Its frames have a longer header: length, counter, MAC. Their key belongs to
-//! the connection and the direction, and depends on both nonces. If a counter is not the next one, the connection
-//! ends. So frames can't be replayed, reordered or left out.
+//! Release 0.1.0 does not encrypt. Its frames have a longer header: length, counter, MAC. Their key
+//! belongs to the connection and the direction, and depends on both nonces. If a counter is not the
+//! next one, the connection ends. So frames can't be replayed, reordered or left out.
 
 use super::invitation;
 use crate::ids::{GroupId, Incarnation, MemberId};
@@ -42,7 +43,8 @@ pub struct Local {
     pub group: GroupId,
     /// This member's number. 0 for a server that wants to become a member.
     pub member: MemberId,
-    /// This member's incarnation. For a server that has an invitation, when that ends, in seconds since 1970.
+    /// This member's incarnation. For a server that has an invitation, when that ends, in seconds
+    /// since 1970.
     pub incarnation: Incarnation,
     /// What the other end must have; see [`super::kind`].
     pub kind: u64,
@@ -109,9 +111,11 @@ impl std::error::Error for AuthError {}
 pub struct Session {
     /// The member at the other end. 0 for a server that asks to join.
     pub peer: MemberId,
-    /// The incarnation of that member. For a server that asks to join: 0, or when its invitation ends.
+    /// The incarnation of that member. For a server that asks to join: 0, or when its invitation
+    /// ends.
     pub incarnation: Incarnation,
-    /// Signs frames to the other end, and checks those from it. `None` if the connection is encrypted.
+    /// Signs frames to the other end, and checks those from it. `None` if the connection is
+    /// encrypted.
     signed: Option<(Sealer, Opener)>,
 }
 
@@ -135,7 +139,8 @@ impl Session {
         }
     }
 
-    /// Size of the payload after a header. It is checked before memory is allocated for the payload.
+    /// Size of the payload after a header. It is checked before memory is allocated for the
+    /// payload.
     pub fn length(&self, header: &[u8]) -> Result<usize, AuthError> {
         if let Some((_, opener)) = &self.signed {
             return opener.length(header.first_chunk().ok_or(AuthError::Protocol)?);
@@ -233,8 +238,8 @@ impl Handshake {
         }
     }
 
-    /// Binds the handshake to the encrypted connection on which it takes place. Must come before the first
-    /// message from the other end.
+    /// Binds the handshake to the encrypted connection on which it takes place. Must come before
+    /// the first message from the other end.
     pub fn bind(&mut self, binding: [u8; 32]) {
         self.binding = Some(binding);
     }
@@ -256,8 +261,8 @@ impl Handshake {
     }
 
     /// Processes a message of [`Handshake::wants`] bytes. `known` returns the newest known
-    /// incarnation of a member, and for number 0 the time. After an error, the caller must close the
-    /// connection.
+    /// incarnation of a member, and for number 0 the time. After an error, the caller must close
+    /// the connection.
     pub fn take(
         &mut self,
         message: &[u8],

@@ -1,9 +1,10 @@
 //! Read barriers: where in the order everything lies that was acknowledged until now.
 //!
-//! The leader knows the answer, because it commits all entries. But it may have been replaced without
-//! knowing. Usually Raft finds out by a round of heartbeats. In a group of three the question itself
-//! is enough. Both the leader and the member that asks are in the same term. So when the question was
-//! sent, neither had voted in a later one, and no later leader could have a majority.
+//! The leader knows the answer, because it commits all entries. But it may have been replaced
+//! without knowing. Usually Raft finds out by a round of heartbeats. In a group of three the
+//! question itself is enough. Both the leader and the member that asks are in the same term. So
+//! when the question was sent, neither had voted in a later one, and no later leader could have a
+//! majority.
 
 use super::node::{Node, RETRY_TICKS};
 use crate::gcs::Event;

@@ -43,7 +43,8 @@ impl Tail {
         }
     }
 
-    /// A GID that nothing in the log exceeds. `may_get_gid` says of a message whether it may get one.
+    /// A GID that nothing in the log exceeds. `may_get_gid` says of a message whether it may get
+    /// one.
     pub fn gid_bound(&self, may_get_gid: impl Fn(&Bytes) -> bool) -> Gid {
         let messages = (self.batches.values())
             .flat_map(|batch| wire::decode_batch(batch.clone()).unwrap_or_default());

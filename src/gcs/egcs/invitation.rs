@@ -1,5 +1,5 @@
-//! Invitations. A base backup has one in place of the group's secret. For some days, a member gives the secret to who
-//! shows it.
+//! Invitations. A base backup has one in place of the group's secret. For some days, a member gives
+//! the secret to who shows it.
 //!
 //! ```text
 //! until SECONDS     since 1970
@@ -22,7 +22,8 @@ pub struct Invitation {
     pub credentials: Credentials,
 }
 
-/// The key of invitations that end at this time. It tells nothing about the secret, or about the keys of others.
+/// The key of invitations that end at this time. It tells nothing about the secret, or about the
+/// keys of others.
 #[must_use]
 pub fn key(secret: &Secret, until: u32) -> Secret {
     let mut hasher = blake3::Hasher::new_keyed(secret);

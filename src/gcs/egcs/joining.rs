@@ -227,7 +227,8 @@ impl Node {
         self.abstains && id == self.config.me || self.peers.get(&id).is_some_and(|p| p.abstains)
     }
 
-    /// Takes the vote from a member that wants none, if the voters that remain have a majority here.
+    /// Takes the vote from a member that wants none, if the voters that remain have a majority
+    /// here.
     pub(super) fn demote(&mut self) {
         if !self.is_leader() {
             return;
@@ -287,7 +288,8 @@ impl Node {
         let raft = &self.raft.raft;
         let in_step = members.iter().filter_map(|id| {
             let progress = raft.prs().get(id.0.into())?;
-            // `recent_active` is false for a moment after each check of the quorum. Then it must owe no answer.
+            // `recent_active` is false for a moment after each check of the quorum. Then it must
+            // owe no answer.
             let follows = progress.state == ProgressState::Replicate && self.peers.get(id)?.up;
             let follows = follows && (progress.recent_active || progress.ins.count() == 0);
             let is_close = progress.matched + IN_STEP_ENTRIES_MAX >= raft.raft_log.committed;

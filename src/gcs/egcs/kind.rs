@@ -1,7 +1,8 @@
 //! Whether two servers are of a kind that can form a group.
 //!
-//! A fingerprint ends in the versions of two collation libraries. A version counts only while the database of one of the
-//! two servers uses that library. So each end says what it needs, and checks what the other one needs.
+//! A fingerprint ends in the versions of two collation libraries. A version counts only while the
+//! database of one of the two servers uses that library. So each end says what it needs, and checks
+//! what the other one needs.
 
 /// Stands for both versions on a server without data, to which they don't matter.
 pub const ANY: &str = "any";
@@ -54,7 +55,8 @@ pub fn versions(fingerprint: &str) -> ByLibrary<u16> {
     })
 }
 
-/// What a member sends in the handshake if all have this release: hashes of the rest, and of the versions that it needs.
+/// What a member sends in the handshake if all have this release: hashes of the rest, and of the
+/// versions that it needs.
 #[must_use]
 pub fn needs(fingerprint: &str, used: ByLibrary<bool>) -> u64 {
     let versions = versions(fingerprint);

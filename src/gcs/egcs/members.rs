@@ -140,7 +140,8 @@ pub struct JoinRequest {
     pub address: String,
     /// Versions and architecture, which must be equal on all members.
     pub fingerprint: String,
-    /// The member that this server was at another address. Earlier releases refuse a request that has one.
+    /// The member that this server was at another address. Earlier releases refuse a request that
+    /// has one.
     pub replaces: Option<MemberId>,
 }
 

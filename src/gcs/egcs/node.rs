@@ -142,7 +142,8 @@ pub struct Node {
     pub(super) announced: u64,
     /// Term and leader to which own messages were last sent.
     pub(super) sent_to: (u64, u64),
-    /// Term whose leader was told, since the last tick, that this member has the log up to this index.
+    /// Term whose leader was told, since the last tick, that this member has the log up to this
+    /// index.
     pub(super) acknowledged: (u64, u64),
     pub(super) frames: u32,
     pub(super) primary: bool,
@@ -282,7 +283,8 @@ impl Node {
         self.abstains = true;
     }
 
-    /// Tells that an earlier incarnation has delivered this entry. The log alone may not show that it is committed.
+    /// Tells that an earlier incarnation has delivered this entry. The log alone may not show that
+    /// it is committed.
     pub fn recall(&mut self, delivered: Position) {
         let log = &mut self.raft.raft.raft_log;
         if delivered.term != 0 && log.match_term(delivered.index, delivered.term) {
@@ -375,9 +377,9 @@ impl Node {
         }
     }
 
-    /// Whether a message only tells the leader again that this member has the log. Raft answers every
-    /// announcement of a commit index in this way. Each tick forgets what was told, because an answer
-    /// can be lost with its connection.
+    /// Whether a message only tells the leader again that this member has the log. Raft answers
+    /// every announcement of a commit index in this way. Each tick forgets what was told, because
+    /// an answer can be lost with its connection.
     fn is_known(&mut self, m: &Message) -> bool {
         let is_answer = m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject;
         if !is_answer || m.to != self.raft.raft.leader_id {

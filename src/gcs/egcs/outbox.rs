@@ -187,8 +187,8 @@ impl Proposals {
             batch.extend(self.queue.pop_front());
         }
         self.under_way = batch.len();
-        // The others apply and commit consecutive changesets of a member together. Members keep the order in which they
-        // came, because the first one wins a conflict.
+        // The others apply and commit consecutive changesets of a member together. Members keep the
+        // order in which they came, because the first one wins a conflict.
         let mut members = Vec::new();
         for (id, _) in &batch {
             if !members.contains(&id.member) {

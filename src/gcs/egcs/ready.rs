@@ -15,7 +15,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, Messa
 
 /// Length of the context of [`Node::ask_position`].
 const POSITION_CONTEXT_BYTES: usize = 14;
-/// With so many outputs, further ones wait until these are handled. So a backlog is worked off within the processor's cache.
+/// With so many outputs, further ones wait until these are handled. So a backlog is worked off
+/// within the processor's cache.
 const OUTPUTS_MAX: usize = 256;
 
 impl Node {

@@ -168,7 +168,8 @@ impl Store {
         self.marks.clear();
     }
 
-    /// Removes delivered and durable entries up to `index` from memory while it has more than `bytes`.
+    /// Removes delivered and durable entries up to `index` from memory while it has more than
+    /// `bytes`.
     pub fn trim(&mut self, index: u64, bytes: usize) {
         while self.cache_bytes > bytes && self.cache.front().is_some_and(|e| e.index <= index) {
             self.cache_bytes -= self.cache.pop_front().map_or(0, |e| entry_bytes(&e));

@@ -1,8 +1,9 @@
 //! Encryption of connections between members: TLS 1.3, in which both ends show a certificate.
 //!
-//! The group's secret is the seed of a certificate authority's key. So every member signs a certificate for
-//! itself when it starts, and accepts those of all who know the secret. Instead, certificates can come from files.
-//! Then who connects must show both, such a certificate and the secret.
+//! The group's secret is the seed of a certificate authority's key. So every member signs a
+//! certificate for itself when it starts, and accepts those of all who know the secret. Instead,
+//! certificates can come from files. Then who connects must show both, such a certificate and the
+//! secret.
 
 use super::auth::{AuthError, Secret};
 use bytes::{Bytes, BytesMut};
@@ -94,7 +95,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 impl Credentials {
-    /// Signs a new certificate for this server with the first secret. Those of the others are accepted.
+    /// Signs a new certificate for this server with the first secret. Those of the others are
+    /// accepted.
     ///
     /// # Errors
     /// If the system has no random numbers.
@@ -108,7 +110,8 @@ impl Credentials {
         Credentials::new(roots, vec![certificate.into()], key.into()).map_err(io::Error::other)
     }
 
-    /// Reads a text in PEM format: the certificate of this server, those of the authorities, and its private key.
+    /// Reads a text in PEM format: the certificate of this server, those of the authorities, and
+    /// its private key.
     ///
     /// # Errors
     /// Something is missing, or can't be used.
@@ -230,8 +233,8 @@ fn authority(secret: &Secret) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen
     CertifiedIssuer::self_signed(params, key)
 }
 
-/// Accepts every name in a certificate. Members are told apart by their numbers, which they say later, and a
-/// member's certificate may name its host or anything else.
+/// Accepts every name in a certificate. Members are told apart by their numbers, which they say
+/// later, and a member's certificate may name its host or anything else.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 
@@ -318,8 +321,8 @@ impl Channel {
         self.0.export_keying_material([0; 32], label, None).ok()
     }
 
-    /// Processes received bytes, and appends their content to `content`. Then, and after an error, there
-    /// may be something to [send](Channel::seal).
+    /// Processes received bytes, and appends their content to `content`. Then, and after an error,
+    /// there may be something to [send](Channel::seal).
     pub fn open(&mut self, mut bytes: &[u8], content: &mut BytesMut) -> Result<(), AuthError> {
         while !bytes.is_empty() {
             match self.0.read_tls(&mut bytes) {
@@ -350,7 +353,8 @@ impl Channel {
         })
     }
 
-    /// Encrypts content, and writes what must be sent now. What `out` does not take comes first in the next call.
+    /// Encrypts content, and writes what must be sent now. What `out` does not take comes first in
+    /// the next call.
     pub fn seal(&mut self, content: &[Bytes], out: &mut dyn Write) {
         let bytes: usize = content.iter().map(Bytes::len).sum();
         if bytes > 0 {

@@ -29,7 +29,8 @@ pub struct Connection {
     raw: NonNull<PGconn>,
 }
 
-// SAFETY: any thread may use a connection, as long as only one does at a time. This type is not `Sync`.
+// SAFETY: any thread may use a connection, as long as only one does at a time. This type is not
+// `Sync`.
 unsafe impl Send for Connection {}
 
 extern "C" fn ignore_notice(_: *mut c_void, _: *const c_char) {}
@@ -116,7 +117,8 @@ impl Connection {
             .ok_or_else(|| Error::new("the server has returned no row"))
     }
 
-    /// Runs statements within a transaction, and undoes them. An error leaves the transaction usable.
+    /// Runs statements within a transaction, and undoes them. An error leaves the transaction
+    /// usable.
     pub fn query_and_undo(&mut self, sql: &str) -> Result<Vec<Row>> {
         self.execute("SAVEPOINT undo")?;
         let rows = self.query(sql);
@@ -235,7 +237,8 @@ impl Iterator for CopyOut<'_> {
         let connection = self.0.take()?;
         let (libpq, raw) = (connection.libpq, connection.raw.as_ptr());
         let mut buffer = ptr::null_mut();
-        // SAFETY: the connection exists. A positive result is the length of a buffer that the caller frees.
+        // SAFETY: the connection exists. A positive result is the length of a buffer that the
+        // caller frees.
         unsafe {
             if let Ok(length @ 1..) =
                 usize::try_from((libpq.PQgetCopyData)(raw, &raw mut buffer, 0))

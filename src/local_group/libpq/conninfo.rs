@@ -14,7 +14,8 @@ const SECRETS: [&str; 5] = [
     "scram_server_key",
 ];
 
-/// Options by their keywords. libpq takes missing ones from a service or the environment, but not empty ones.
+/// Options by their keywords. libpq takes missing ones from a service or the environment, but not
+/// empty ones.
 #[derive(Clone)]
 pub struct Conninfo {
     pub(super) libpq: &'static Libpq,
@@ -33,7 +34,8 @@ impl Conninfo {
             return Ok(conninfo.with("dbname", string));
         }
         let (string, mut message) = (c_string(string)?, std::ptr::null_mut());
-        // SAFETY: the string lives during the call. The caller of the function owns the array and the message.
+        // SAFETY: the string lives during the call. The caller of the function owns the array and
+        // the message.
         unsafe {
             let options = (libpq.PQconninfoParse)(string.as_ptr(), &raw mut message);
             if options.is_null() {

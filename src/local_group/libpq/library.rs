@@ -39,10 +39,12 @@ macro_rules! functions {
 
         impl Libpq {
             fn open(file: &Path) -> std::result::Result<Libpq, libloading::Error> {
-                // SAFETY: libpq and the libraries that it needs ask nothing of a program that loads them.
+                // SAFETY: libpq and the libraries that it needs ask nothing of a program that loads
+                // them.
                 let library = unsafe { Library::new(file) }?;
                 Ok(Libpq {
-                    // SAFETY: the type is that of libpq-fe.h, and the library stays loaded as long as the pointer exists.
+                    // SAFETY: the type is that of libpq-fe.h, and the library stays loaded as long
+                    // as the pointer exists.
                     $($name: *unsafe { library.get(stringify!($name).as_bytes()) }?,)*
                     _library: library,
                 })
@@ -81,7 +83,8 @@ functions! {
 }
 
 impl Libpq {
-    /// Loads the library that belongs to a folder of programs, or else the system's. A process keeps the first one.
+    /// Loads the library that belongs to a folder of programs, or else the system's. A process
+    /// keeps the first one.
     pub fn beside(bin: &Path) -> Result<&'static Libpq> {
         static LOADED: OnceLock<Result<Libpq>> = OnceLock::new();
         let load = || {
@@ -99,7 +102,8 @@ impl Libpq {
     /// `options` is null, or an array from this library that nobody uses afterwards.
     pub(super) unsafe fn take(&self, options: *mut PQconninfoOption) -> Vec<(String, String)> {
         let (mut found, mut next) = (Vec::new(), options);
-        // SAFETY: the array ends with an option without a keyword, and its strings live until it is freed.
+        // SAFETY: the array ends with an option without a keyword, and its strings live until it is
+        // freed.
         unsafe {
             while let Some(option) = next.as_ref()
                 && let Some(keyword) = text(option.keyword)

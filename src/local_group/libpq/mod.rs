@@ -1,6 +1,7 @@
 //! PostgreSQL's own client library, so that connection strings mean what they mean to `psql`.
 //!
-//! The library is loaded at run time: `pgr` is built without PostgreSQL, and works wherever its folder is moved.
+//! The library is loaded at run time: `pgr` is built without PostgreSQL, and works wherever its
+//! folder is moved.
 
 mod connection;
 mod conninfo;

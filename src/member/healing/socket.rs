@@ -136,7 +136,8 @@ impl Read for ToCoordinator {
 
 impl Write for ToCoordinator {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // A write that is larger than the socket's buffer would wait before it wakes the coordinator.
+        // A write that is larger than the socket's buffer would wait before it wakes the
+        // coordinator.
         let part = &bytes[..bytes.len().min(CHUNK_BYTES)];
         self.wait(|mut stream| stream.write(part))
     }

@@ -26,7 +26,8 @@ const POSTGRES: u32 = 5;
 const PAUSE_TICKS: u32 = 50;
 const PAUSE_TICKS_MAX: u32 = 36_000;
 
-/// These are created only when all members have the function's code. Until then they hold up no schema change.
+/// These are created only when all members have the function's code. Until then they hold up no
+/// schema change.
 const HEALTH_VIEW: &CStr = c"pg_stat_replication_health";
 const HEALTH_FUNCTION: &str = "pg_stat_get_replication_health";
 
@@ -63,7 +64,8 @@ const VIEWS: [View; 6] = [
     create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_indexes_aside AS SELECT i.indrelid AS relid, i.indexrelid, n.nspname AS schemaname, t.relname, c.relname AS indexrelname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_class t ON t.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE i.indislive AND NOT i.indisready AND NOT i.indisvalid AND c.relname !~ '_cc(new|old)[0-9]*$'",
 }];
 
-/// A function of this library, as `pg_proc.dat` has it. Data of stock PostgreSQL and of earlier releases lacks some.
+/// A function of this library, as `pg_proc.dat` has it. Data of stock PostgreSQL and of earlier
+/// releases lacks some.
 struct Function {
     name: &'static str,
     arguments: &'static str,
@@ -144,8 +146,8 @@ fn add_functions(with_health: bool) -> Result<()> {
     Ok(())
 }
 
-/// Lists all permanent indexes of the database, a line each: its OID, that of its table, and its name
-/// in hexadecimal.
+/// Lists all permanent indexes of the database, a line each: its OID, that of its table, and its
+/// name in hexadecimal.
 const INDEXES: &str = "
 SELECT string_agg(concat_ws(' ', i.indexrelid, i.indrelid, encode(convert_to(c.relname::text, getdatabaseencoding()), 'hex')), E'\\n')
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
@@ -156,8 +158,8 @@ const INDEXED: &str = "
 SELECT string_agg(DISTINCT i.indrelid::text, ' ') FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid
 WHERE i.indrelid >= 16384 AND c.relpersistence <> 't'";
 
-/// Tells the other members which OIDs indexes have here. Releases that lack a view could give an index
-/// another OID on each member (`apply/changeset/index_oids.rs`).
+/// Tells the other members which OIDs indexes have here. Releases that lack a view could give an
+/// index another OID on each member (`apply/changeset/index_oids.rs`).
 fn tell_index_oids() -> Result<()> {
     // With these locks, the transaction fails if another member drops an index before it.
     let tables = query::first(INDEXED)?.unwrap_or_default();
@@ -183,8 +185,8 @@ pub fn statements() -> impl Iterator<Item = CString> {
         .chain([record_privileges()])
 }
 
-/// Selects the rows of `pg_init_privs` that the views lack. Without them pg_dump writes a GRANT for each view,
-/// which fails in a database that is not replicated.
+/// Selects the rows of `pg_init_privs` that the views lack. Without them pg_dump writes a GRANT for
+/// each view, which fails in a database that is not replicated.
 fn unrecorded_privileges() -> String {
     let names = VIEWS.map(|view| view.name.to_string_lossy()).join(",");
     format!(
@@ -211,8 +213,8 @@ fn lacks_privileges() -> Result<bool> {
 }
 
 impl View {
-    /// Whether the database of this process has the view, and pg_monitor may read it. Must be called outside of
-    /// transactions.
+    /// Whether the database of this process has the view, and pg_monitor may read it. Must be
+    /// called outside of transactions.
     fn found(&self) -> Result<(bool, bool)> {
         let (mut exists, mut is_readable) = (false, false);
         // SAFETY: a C string, and live locals.
@@ -234,8 +236,9 @@ impl View {
     }
 }
 
-/// Creates missing functions and views, and lets everybody read all of these views, in one transaction. Before that, other members
-/// get the OIDs of indexes, because an index there may have the OID of a new view.
+/// Creates missing functions and views, and lets everybody read all of these views, in one
+/// transaction. Before that, other members get the OIDs of indexes, because an index there may have
+/// the OID of a new view.
 fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
     transaction::begin()?;
     tell_index_oids()?;
@@ -250,8 +253,8 @@ fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
     transaction::commit()
 }
 
-/// The views that the database of this process lacks, or that not everybody can read, each with whether it exists.
-/// Must be called outside of transactions.
+/// The views that the database of this process lacks, or that not everybody can read, each with
+/// whether it exists. Must be called outside of transactions.
 fn missing(with_health: bool) -> Result<Vec<(&'static View, bool)>> {
     let mut missing = Vec::new();
     for view in VIEWS
@@ -332,8 +335,8 @@ fn start(number: u32) -> Result<bool> {
     })
 }
 
-/// Gives database `postgres` the functions, in the background. Administrators ask there while the replicated one is closed.
-/// A server that initdb of this release has made has them.
+/// Gives database `postgres` the functions, in the background. Administrators ask there while the
+/// replicated one is closed. A server that initdb of this release has made has them.
 pub fn serve_postgres() -> Result<()> {
     let folder = Path::new(shmem::DATA_DIR).join(format!("base/{POSTGRES}"));
     if control().database.load(Ordering::SeqCst) != POSTGRES && folder.exists() {

@@ -102,7 +102,8 @@ impl Server for Member {
     }
 }
 
-/// Completes a handshake with each other member. Gives up while the statement still waits, so that it can tell why.
+/// Completes a handshake with each other member. Gives up while the statement still waits, so that
+/// it can tell why.
 fn probe(
     site: &Site,
     group: GroupId,

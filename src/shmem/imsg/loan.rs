@@ -1,7 +1,9 @@
-//! Lends blocks of the pool to the coordinator, so that changesets are sent from where workers have built them.
+//! Lends blocks of the pool to the coordinator, so that changesets are sent from where workers have
+//! built them.
 //!
-//! A message is kept until the group has ordered it, which can take any time. So only a small part of the pool is lent.
-//! What is beyond that is copied, and its blocks are free at once. So are small changesets.
+//! A message is kept until the group has ordered it, which can take any time. So only a small part
+//! of the pool is lent. What is beyond that is copied, and its blocks are free at once. So are
+//! small changesets.
 
 use super::pool::{Chain, Class, Pool};
 use crate::gcs::Chunks;
@@ -23,7 +25,8 @@ pub struct Lender {
 #[derive(Debug)]
 struct SendPool(Pool<'static>);
 
-// SAFETY: processes share the pool already. Threads need nothing else: its state is atomic, and each block has one owner.
+// SAFETY: processes share the pool already. Threads need nothing else: its state is atomic, and
+// each block has one owner.
 unsafe impl Send for SendPool {}
 // SAFETY: as above.
 unsafe impl Sync for SendPool {}

@@ -84,8 +84,8 @@ pub enum ToCoordinator {
         /// GID of the commit.
         gid: Gid,
     },
-    /// A session asks for a reservation of relations. The answer is [`ToWorker::BarrierReached`], as for
-    /// `ReadBarrier`.
+    /// A session asks for a reservation of relations. The answer is [`ToWorker::BarrierReached`],
+    /// as for `ReadBarrier`.
     Reserve {
         /// Number of the wait; no transaction has the same.
         ticket: u64,
@@ -212,8 +212,8 @@ pub enum ToWorker {
     BarrierReached {
         /// Number of the wait.
         ticket: u64,
-        /// For `ReadBarrier`: no acknowledged transaction has a higher GID. For `AwaitVisibleEverywhere`: all
-        /// members show this GID.
+        /// For `ReadBarrier`: no acknowledged transaction has a higher GID. For
+        /// `AwaitVisibleEverywhere`: all members show this GID.
         gid: Gid,
     },
     /// START or STOP has succeeded.
@@ -237,8 +237,8 @@ pub struct ApplyRequest<Content = Chain> {
     pub changeset: Content,
 }
 
-/// Messages from the coordinator to a helper. Their content is a chain in shared memory; until there
-/// is room for it there, the coordinator holds the bytes themselves.
+/// Messages from the coordinator to a helper. Their content is a chain in shared memory; until
+/// there is room for it there, the coordinator holds the bytes themselves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ToHelper<Content = Chain> {
     /// Apply this changeset and commit it at its turn. The helper now owns the chain.
@@ -259,7 +259,8 @@ pub enum ToHelper<Content = Chain> {
         /// Member on which the transaction runs.
         origin: MemberId,
     },
-    /// A fragment, asked for by [`ToCoordinator::StreamFragmentRequest`]. The helper now owns the chain.
+    /// A fragment, asked for by [`ToCoordinator::StreamFragmentRequest`]. The helper now owns the
+    /// chain.
     StreamFragment {
         /// Position of the transaction's first fragment in the order.
         first: u64,

@@ -1,4 +1,5 @@
-//! A run: several changesets for one helper, in one chain and one imessage. Most changesets have a small part of a block.
+//! A run: several changesets for one helper, in one chain and one imessage. Most changesets have a
+//! small part of a block.
 
 use super::message::ApplyRequest;
 use crate::changeset::outline::Outline;
@@ -6,7 +7,8 @@ use crate::changeset::sink::{Full, Sink};
 use crate::ids::{Gid, MemberId};
 use bytes::{Buf, BufMut, Bytes};
 
-/// Bytes before each changeset: its GID, the GID that it depends on, its origin, its outline and its length.
+/// Bytes before each changeset: its GID, the GID that it depends on, its origin, its outline and
+/// its length.
 pub const HEADER_BYTES: usize = 8 + 8 + 2 + 8 + 4;
 
 /// Appends a changeset to a run. After an error the run is of no use.

@@ -24,7 +24,8 @@ pub fn note(shared: Shared, slot: SlotNo) {
     }
 }
 
-/// As [`notify`], for the changeset of a commit. It wakes the coordinator only if that waits for no further ones.
+/// As [`notify`], for the changeset of a commit. It wakes the coordinator only if that waits for no
+/// further ones.
 pub fn notify_commit(shared: Shared, slot: SlotNo) {
     mark(shared, slot);
     let one_less = |awaited| (awaited > 1).then(|| awaited - 1);
@@ -68,7 +69,8 @@ pub fn ring(control: &Control) {
 }
 
 /// Called by the coordinator before it sleeps. Returns false if a message has arrived that it must
-/// read first. `work_waits`: changesets wait for a free helper. `commits`: so many wake it, at least 1.
+/// read first. `work_waits`: changesets wait for a free helper. `commits`: so many wake it, at
+/// least 1.
 pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
     let control = shared.control();
     control
@@ -84,7 +86,8 @@ pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
     true
 }
 
-/// Called by the coordinator after every sleep. If commits have come without waking it, returns the age of the first.
+/// Called by the coordinator after every sleep. If commits have come without waking it, returns the
+/// age of the first.
 pub fn end_sleep(control: &Control) -> Option<Duration> {
     control.coordinator_sleeping.store(0, Ordering::SeqCst);
     let since = control.unnoticed_since.swap(0, Ordering::Relaxed);

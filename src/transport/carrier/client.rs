@@ -18,7 +18,8 @@ const CLAIM: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Waits for a view without another client of its number. An earlier one of this server may still be leaving.
+    /// Waits for a view without another client of its number. An earlier one of this server may
+    /// still be leaving.
     Joining,
     Open,
     Blocked,
@@ -115,7 +116,8 @@ impl<P: Protocol> Client<P> {
         self.socket.flush()
     }
 
-    /// The claim is sent before any data for the new servers of a view, so they know whose data it is.
+    /// The claim is sent before any data for the new servers of a view, so they know whose data it
+    /// is.
     fn open(&mut self) {
         let Claim { node, since } = self.roster.own;
         self.queue(

@@ -1,5 +1,5 @@
-//! Corosync's closed process groups, by `libcpg`, which is loaded when it is needed. Servers have the numbers of their
-//! machines in `corosync.conf`.
+//! Corosync's closed process groups, by `libcpg`, which is loaded when it is needed. Servers have
+//! the numbers of their machines in `corosync.conf`.
 
 use super::deadline::Deadline;
 use super::{Arrival, Carrier, failed};
@@ -81,8 +81,8 @@ impl Functions {
                 "could not load {LIBRARY}, is Corosync installed? {e}"
             ))
         };
-        // SAFETY: the library's initialization has no effects on this process. The types are those of cpg.h, which has
-        // kept them since version 4 of the library.
+        // SAFETY: the library's initialization has no effects on this process. The types are those
+        // of cpg.h, which has kept them since version 4 of the library.
         unsafe {
             let library = Library::new(LIBRARY).map_err(failed)?;
             Ok(Functions {
@@ -99,7 +99,8 @@ impl Functions {
     }
 }
 
-// Both are empty outside of `Group::receive`. So groups can share a thread, and move to another one.
+// Both are empty outside of `Group::receive`. So groups can share a thread, and move to another
+// one.
 thread_local! {
     /// What the callbacks have got since the call of `cpg_dispatch`.
     static ARRIVED: RefCell<Vec<Arrival>> = const { RefCell::new(Vec::new()) };
@@ -204,7 +205,8 @@ impl Group {
         Ok(group)
     }
 
-    /// Waits until this process is the only one of its machine. An earlier one of this server may still be leaving.
+    /// Waits until this process is the only one of its machine. An earlier one of this server may
+    /// still be leaving.
     fn await_place(&mut self, deadline: Deadline) -> io::Result<()> {
         let mut first = Vec::new();
         while first.is_empty() || self.is_crowded {

@@ -1,7 +1,8 @@
 //! Ensemble 2, by the protocol between its daemon and clients.
 //!
-//! A frame has the sizes of header and data, then both. A header begins with the client's number for the group and a
-//! type. Numbers have 32 bits and are big endian. A client begins in a view of its own, which merges with the others.
+//! A frame has the sizes of header and data, then both. A header begins with the client's number
+//! for the group and a type. Numbers have 32 bits and are big endian. A client begins in a view of
+//! its own, which merges with the others.
 
 use super::protocol::{ClientId, Event, Protocol, View, frame, malformed, truncated};
 use crate::gcs::options::Endpoint;
@@ -12,9 +13,10 @@ use std::io;
 const GROUP: u32 = 1;
 /// Views, reliable FIFO multicast and flow control.
 const PROPERTIES: &str = "Vsync";
-/// The daemon keeps 1 MiB for messages that are not known to be stable, and by default finds that out once a second.
-/// Flow control stops all senders until a dead daemon is suspected, by default for 15 s. Views look for each other at
-/// each `top_sweep`, by default every 5 s. The layer that suspects is Suspect or Fz_suspect, each with its own limit.
+/// The daemon keeps 1 MiB for messages that are not known to be stable, and by default finds that
+/// out once a second. Flow control stops all senders until a dead daemon is suspected, by default
+/// for 15 s. Views look for each other at each `top_sweep`, by default every 5 s. The layer that
+/// suspects is Suspect or Fz_suspect, each with its own limit.
 const PARAMETERS: &str =
     "stable_sweep=0.05:time;suspect_max_idle=5:int;fz_suspect_th=5:int;top_sweep=1:time";
 const SIZES_BYTES: usize = 8;

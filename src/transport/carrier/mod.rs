@@ -31,7 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub enum Arrival {
     /// A message that a server has sent to all.
     Message(Node, Bytes),
-    /// The servers that are there now, and those that have gone since the last time. A server can be in both.
+    /// The servers that are there now, and those that have gone since the last time. A server can
+    /// be in both.
     Servers(BTreeSet<Node>, Vec<Node>),
 }
 
@@ -39,7 +40,8 @@ pub enum Arrival {
 pub trait Carrier {
     /// Number of this server.
     fn me(&self) -> Node;
-    /// Becomes readable when [`Carrier::receive`] must be called. That also sends the rest of a message.
+    /// Becomes readable when [`Carrier::receive`] must be called. That also sends the rest of a
+    /// message.
     fn fd(&self) -> BorrowedFd<'_>;
     /// Sends a message to all servers. Returns false if the system takes none now.
     ///

@@ -37,8 +37,8 @@ pub trait Protocol {
     /// Begins to log in and to join.
     fn begin(there: &Endpoint, out: &mut BytesMut) -> Self;
     fn is_logged_in(&self) -> bool;
-    /// Takes a frame out of what was received, if it is there as a whole. After `ErrorKind::AlreadyExists` a new
-    /// connection may succeed.
+    /// Takes a frame out of what was received, if it is there as a whole. After
+    /// `ErrorKind::AlreadyExists` a new connection may succeed.
     fn decode(&mut self, received: &mut BytesMut, out: &mut BytesMut) -> io::Result<Option<Event>>;
     /// Appends what goes before a multicast of this size.
     fn header(&self, bytes: u32, out: &mut BytesMut);
@@ -71,7 +71,8 @@ pub mod tests {
     use proptest::prelude::*;
     use proptest::sample::Index;
 
-    /// Decodes bytes that arrive in pieces of this size. Returns the events, and the error that ended them.
+    /// Decodes bytes that arrive in pieces of this size. Returns the events, and the error that
+    /// ended them.
     pub fn decode<P: Protocol>(bytes: &[u8], piece: usize) -> (Vec<Event>, Option<String>) {
         let daemon = Address {
             host: "127.0.0.1".into(),
@@ -97,7 +98,8 @@ pub mod tests {
         (events, None)
     }
 
-    /// Damages a valid session that ends with the message "hi". Random bytes alone would fail at the first length.
+    /// Damages a valid session that ends with the message "hi". Random bytes alone would fail at
+    /// the first length.
     pub fn fuzz<P: Protocol>(session: &[u8]) {
         let valid = decode::<P>(session, 1);
         assert!(

@@ -1,7 +1,8 @@
 //! Which client of a system stands for which server.
 //!
-//! Ensemble has no place for a server's number, and in any system two parts can merge that have given out the same one.
-//! So each client multicasts a claim in each view. The oldest claim to a number holds.
+//! Ensemble has no place for a server's number, and in any system two parts can merge that have
+//! given out the same one. So each client multicasts a claim in each view. The oldest claim to a
+//! number holds.
 
 use super::Arrival;
 use super::protocol::{ClientId, View};

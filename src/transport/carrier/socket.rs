@@ -67,7 +67,8 @@ impl Socket {
             }
             Ok(n) => {
                 self.received.extend_from_slice(&self.buf[..n]);
-                // Ensemble's daemon lacks TCP_NODELAY, so its next message would wait for a delayed ACK. The option does not last.
+                // Ensemble's daemon lacks TCP_NODELAY, so its next message would wait for a delayed
+                // ACK. The option does not last.
                 self.stream.set_quickack(true)?;
             }
             Err(e) if is_transient(&e) => {}

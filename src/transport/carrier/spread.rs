@@ -1,7 +1,8 @@
 //! The Spread toolkit, by the protocol between its daemon and clients.
 //!
-//! A client's name is unique at its daemon, over all groups. That of a server is `p`, its number and a random part, as in
-//! `#p1-3fa#machine`. So a server can be in two groups, and is not taken for its earlier process.
+//! A client's name is unique at its daemon, over all groups. That of a server is `p`, its number
+//! and a random part, as in `#p1-3fa#machine`. So a server can be in two groups, and is not taken
+//! for its earlier process.
 
 use super::protocol::{Event, Protocol, View, frame, malformed};
 use crate::gcs::options::{Endpoint, SPREAD_GROUP_BYTES_MAX};

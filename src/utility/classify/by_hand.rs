@@ -1,4 +1,5 @@
-//! INSERT, UPDATE, DELETE and MERGE on system catalogs. What they do is captured as a schema change.
+//! INSERT, UPDATE, DELETE and MERGE on system catalogs. What they do is captured as a schema
+//! change.
 
 use super::nodes::{cells, node};
 use crate::capture::relation::FIRST_NORMAL_OID;
@@ -67,8 +68,9 @@ enum Changed {
 
 fn changed(plan: &sys::PlannedStmt) -> Changed {
     let file = sys::Anum_pg_class_relfilenode as i32 - sys::FirstLowInvalidHeapAttributeNumber;
-    // SAFETY: result relations are positions in the range table, and an entry of that has the position of
-    // its permissions. Both count from 1. `bms_is_member` raises only for a negative number.
+    // SAFETY: result relations are positions in the range table, and an entry of that has the
+    // position of its permissions. Both count from 1. `bms_is_member` raises only for a negative
+    // number.
     let of = |result: &sys::ListCell| unsafe {
         let nth = |list, position: usize| cells(list)[position - 1].ptr_value.cast();
         let entry = node::<sys::RangeTblEntry>(nth(plan.rtable, result.int_value as usize));

@@ -46,8 +46,8 @@ pub(super) fn is_option<'a>(
     reads(option, first, second).then(|| unsafe { CStr::from_ptr(alter.dbname) })
 }
 
-/// Returns the database and the values of ALTER DATABASE ... SET REPLICATION GCS. The grammar makes options of them: each
-/// value, and behind it its member if it has one.
+/// Returns the database and the values of ALTER DATABASE ... SET REPLICATION GCS. The grammar makes
+/// options of them: each value, and behind it its member if it has one.
 pub(super) fn sets_gcs<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, Vec<Value>)> {
     let database = is_option(statement, c"replication", c"gcs")?;
     let mut values: Vec<Value> = Vec::new();
@@ -68,8 +68,8 @@ pub(super) fn sets_gcs<'a>(statement: *mut sys::Node) -> Option<(&'a CStr, Vec<V
     Some((database, values))
 }
 
-/// Returns the database and the number of ALTER DATABASE ... REMOVE MEMBER NUMBER n or SET LEADER NUMBER n,
-/// which are parsed as two options.
+/// Returns the database and the number of ALTER DATABASE ... REMOVE MEMBER NUMBER n or SET LEADER
+/// NUMBER n, which are parsed as two options.
 pub(super) fn names_member<'a>(
     statement: *mut sys::Node,
     verb: &CStr,

@@ -7,8 +7,8 @@ use crate::pg::guard::Result;
 use crate::pg::sys;
 use crate::pg::transaction::next_command;
 
-/// Called before REINDEX, CLUSTER or ANALYZE. CLUSTER marks the index that it uses, which all members
-/// must know.
+/// Called before REINDEX, CLUSTER or ANALYZE. CLUSTER marks the index that it uses, which all
+/// members must know.
 pub(super) fn begin(statement: *mut sys::Node) -> Result<()> {
     // SAFETY: a node begins with its tag.
     let tag = unsafe { (*statement).type_ };
@@ -25,8 +25,8 @@ pub(super) fn begin(statement: *mut sys::Node) -> Result<()> {
     next_command()
 }
 
-/// Adds keys for the lock that REINDEX or CLUSTER still holds, as LOCK TABLE does. So a transaction that
-/// also changes something, in a block, a function or an event trigger, may wait for its turn.
+/// Adds keys for the lock that REINDEX or CLUSTER still holds, as LOCK TABLE does. So a transaction
+/// that also changes something, in a block, a function or an event trigger, may wait for its turn.
 pub(super) fn keep_lock(statement: *mut sys::Node, by_itself: bool) -> Result<()> {
     if by_itself && transaction::extent() == transaction::Extent::Nothing {
         return Ok(());

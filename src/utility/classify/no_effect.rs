@@ -1,5 +1,5 @@
-//! Finds statements whose IF EXISTS or IF NOT EXISTS leaves them nothing to do. PostgreSQL reports that
-//! itself. The answer stays true, because nobody changes a replicated schema meanwhile.
+//! Finds statements whose IF EXISTS or IF NOT EXISTS leaves them nothing to do. PostgreSQL reports
+//! that itself. The answer stays true, because nobody changes a replicated schema meanwhile.
 
 use super::nodes::{node, nodes};
 use crate::pg::guard::Result;

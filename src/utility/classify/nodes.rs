@@ -31,7 +31,8 @@ pub(super) fn nodes(list: *const sys::List) -> impl Iterator<Item = *mut sys::No
         .map(|cell| unsafe { cell.ptr_value }.cast())
 }
 
-/// Whether a statement has an option that is switched on. As in PostgreSQL, the last one of a name counts.
+/// Whether a statement has an option that is switched on. As in PostgreSQL, the last one of a name
+/// counts.
 pub(super) fn has_option(options: *const sys::List, name: &CStr) -> Result<bool> {
     let mut is_on = false;
     for option in nodes(options) {

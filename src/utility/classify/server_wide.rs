@@ -1,8 +1,9 @@
 //! Roles, and the replicated database itself, when they are changed from another database.
 //!
-//! They belong to the whole server, so every member must have them. A statement that is a transaction
-//! of its own takes part in the group, as if it ran in the replicated database. In a transaction with
-//! other changes, roles and settings belong to this server, and any other change of the database is refused.
+//! They belong to the whole server, so every member must have them. A statement that is a
+//! transaction of its own takes part in the group, as if it ran in the replicated database. In a
+//! transaction with other changes, roles and settings belong to this server, and any other change
+//! of the database is refused.
 
 use super::group_commands::altered_database;
 use super::nodes::{node, nodes};
@@ -82,8 +83,8 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
     Ok(())
 }
 
-/// Called before a transaction is committed or prepared that was not captured. Finds what no utility statement has done,
-/// such as an UPDATE of `pg_database`.
+/// Called before a transaction is committed or prepared that was not captured. Finds what no
+/// utility statement has done, such as an UPDATE of `pg_database`.
 pub fn before_commit() -> Result<()> {
     if transaction::has_xid()
         && let Some(group) = replicated_database().filter(|group| *group != backend::database())
@@ -102,8 +103,9 @@ fn refused() -> PgError {
     )
 }
 
-/// Refuses REASSIGN OWNED and DROP OWNED if they reach what all members have. They can't take part in the group, because
-/// they also change this database. `dependency` is the `deptype` of the shared objects that the statement changes.
+/// Refuses REASSIGN OWNED and DROP OWNED if they reach what all members have. They can't take part
+/// in the group, because they also change this database. `dependency` is the `deptype` of the
+/// shared objects that the statement changes.
 fn check_owned(specified: *mut sys::List, dependency: char, group: u32) -> Result<()> {
     for role in nodes(specified) {
         // SAFETY: both statements have a list of RoleSpec.

@@ -1,4 +1,5 @@
-//! What a statement is about: the tables that it locks, and whether its objects belong to the session.
+//! What a statement is about: the tables that it locks, and whether its objects belong to the
+//! session.
 
 use super::nodes::{node, nodes};
 use crate::pg::guard::Result;
@@ -54,7 +55,8 @@ pub(super) fn may_be_temporary(kind: sys::ObjectType) -> bool {
     )
 }
 
-/// Persistence of an object of DROP, COMMENT and their like. A part of a relation has that of the relation.
+/// Persistence of an object of DROP, COMMENT and their like. A part of a relation has that of the
+/// relation.
 pub(super) fn object_persistence(
     kind: sys::ObjectType,
     name: *mut sys::Node,
@@ -89,8 +91,8 @@ pub(super) fn table_of(oid: u32) -> Result<Option<u32>> {
     }
 }
 
-/// Tables on which the statement takes a lock that holds up writers. Only their owners may do that to other
-/// members, and no other session knows a table that the transaction has created.
+/// Tables on which the statement takes a lock that holds up writers. Only their owners may do that
+/// to other members, and no other session knows a table that the transaction has created.
 pub(super) fn changed_tables(statement: *mut sys::Node) -> Result<Vec<u32>> {
     let mut tables = Vec::new();
     for oid in locked_relations(statement)?.into_iter().flatten() {

@@ -20,10 +20,11 @@ pub(super) enum Verdict {
     Allowed,
     /// What the statement does to catalogs belongs to this server, or is replicated in another way.
     Apart,
-    /// Likewise, but a changeset can't contain all its effects. So a replay by a helper loses some of
-    /// them.
+    /// Likewise, but a changeset can't contain all its effects. So a replay by a helper loses some
+    /// of them.
     Local,
-    /// The statement names only objects of this session or this member. What it does to others is captured.
+    /// The statement names only objects of this session or this member. What it does to others is
+    /// captured.
     Temporary,
     /// The statement changes the schema.
     Schema,

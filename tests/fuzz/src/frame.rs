@@ -1,5 +1,5 @@
-//! Frames between members, and what they carry. An input has the pieces that one connection delivers
-//! after their authentication.
+//! Frames between members, and what they carry. An input has the pieces that one connection
+//! delivers after their authentication.
 
 use crate::allocation::at_most;
 use bytes::Bytes;
@@ -17,8 +17,8 @@ use raft::eraftpb::{Message, MessageType};
 const WHOLE: u8 = 0;
 const PART: u8 = 1;
 
-/// Memory for decoding so many bytes. An empty message of four bytes takes the most: a [`Chunks`], in a
-/// vector that doubles.
+/// Memory for decoding so many bytes. An empty message of four bytes takes the most: a [`Chunks`],
+/// in a vector that doubles.
 fn bound(bytes: usize) -> usize {
     2048 + size_of::<Chunks>() * bytes
 }

@@ -1,14 +1,15 @@
 //! Properties of the decoders, for libFuzzer. `docs/testing.md` says how to run them.
 //!
-//! Each target has two functions. `check` asserts the properties for an input, and returns whether the
-//! decoder has accepted it. `seeds` returns inputs that the encoders have made.
+//! Each target has two functions. `check` asserts the properties for an input, and returns whether
+//! the decoder has accepted it. `seeds` returns inputs that the encoders have made.
 
 mod allocation;
 pub mod changeset;
 pub mod frame;
 pub mod segment;
 
-/// Splits an input into parts, each of which follows its length in two bytes. The last may be shorter.
+/// Splits an input into parts, each of which follows its length in two bytes. The last may be
+/// shorter.
 fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = input.split_first_chunk()?;

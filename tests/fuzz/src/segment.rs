@@ -26,7 +26,8 @@ const LENGTH: Range<usize> = 4..8;
 const SALT: Range<usize> = 8..16;
 const NUMBER: Range<usize> = 16..24;
 const KIND: usize = 28;
-/// Bytes without a meaning. If an input sets them, the record keeps its own number, or its own checksum.
+/// Bytes without a meaning. If an input sets them, the record keeps its own number, or its own
+/// checksum.
 const KEEPS_NUMBER: usize = 30;
 const KEEPS_CHECKSUM: usize = 31;
 
@@ -71,8 +72,8 @@ pub fn check(input: &[u8]) -> bool {
     true
 }
 
-/// Gives a file the checksums, salts and numbers that a fuzzer can't guess. Returns the number of its
-/// segment, if it has a header.
+/// Gives a file the checksums, salts and numbers that a fuzzer can't guess. Returns the number of
+/// its segment, if it has a header.
 fn seal(file: &mut [u8]) -> Option<u64> {
     let checksum = crc32fast::hash(file.get(HEADER_CHECKSUM.end..HEADER_BYTES)?);
     file[HEADER_CHECKSUM].copy_from_slice(&checksum.to_le_bytes());

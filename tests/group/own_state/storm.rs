@@ -35,7 +35,8 @@ const STATEMENTS: &[&str] = &[
     "ANALYZE t",
 ];
 
-/// Runs statements in a fixed random order. Any may fail, as on one server. Returns how many succeeded.
+/// Runs statements in a fixed random order. Any may fail, as on one server. Returns how many
+/// succeeded.
 fn change(group: &TestGroup, member: usize) -> usize {
     let succeeds = |round: &u32| {
         let choice = BuildHasherDefault::<DefaultHasher>::new().hash_one((member, round));

@@ -1,4 +1,5 @@
-//! A disk with a volatile cache: ext4 on a loop device, whose file a thread serves by FUSE (see `linux/fuse.h`).
+//! A disk with a volatile cache: ext4 on a loop device, whose file a thread serves by FUSE (see
+//! `linux/fuse.h`).
 
 use postgres_r::local_group::server::wait_for;
 use std::collections::BTreeMap;

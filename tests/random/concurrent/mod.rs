@@ -20,8 +20,8 @@ const LENGTH: u64 = 1200;
 const ROUND: usize = 200;
 const TABLES: u64 = 12;
 /// What a statement may fail with: it violates a constraint, meets another transaction, follows an
-/// error (of a savepoint, too), changes a row twice, is not for a block, or a value is too large for an index; and the first
-/// characters of a class.
+/// error (of a savepoint, too), changes a row twice, is not for a block, or a value is too large
+/// for an index; and the first characters of a class.
 const ALLOWED: &[&str] = &[
     "23", "40001", "40P01", "25P01", "25P02", "21000", "27000", "25001", "22", "3B001", "54000",
 ];

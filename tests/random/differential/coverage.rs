@@ -1,6 +1,8 @@
-//! Checks that every template can succeed, and that together they cover PostgreSQL's own lists of statements.
+//! Checks that every template can succeed, and that together they cover PostgreSQL's own lists of
+//! statements.
 //!
-//! The server's log says which command tags and subcommands of ALTER TABLE it has completed, so templates need no labels.
+//! The server's log says which command tags and subcommands of ALTER TABLE it has completed, so
+//! templates need no labels.
 
 use super::generator::{ALONE, CLEAN_UP, OBJECTS, TABLES};
 use super::servers::Servers;
@@ -14,7 +16,8 @@ use std::path::Path;
 /// How often a template is filled before it counts as one that never succeeds.
 const ATTEMPTS: usize = 300;
 
-/// Tags that no statement has. PostgreSQL uses them in messages or for event triggers, or not at all.
+/// Tags that no statement has. PostgreSQL uses them in messages or for event triggers, or not at
+/// all.
 const UNUSED_TAGS: &[&str] = &[
     "???",
     "ALTER ACCESS METHOD",
@@ -38,7 +41,8 @@ const UNUSED_TAGS: &[&str] = &[
 /// A template has this statement, but it fails, because the installation has no label provider.
 const FAILING_TAG: &str = "SECURITY LABEL";
 
-/// Subcommands that the parser never makes, each with a part of the template from which PostgreSQL derives it.
+/// Subcommands that the parser never makes, each with a part of the template from which PostgreSQL
+/// derives it.
 const DERIVED: &[(&str, &str)] = &[
     ("AT_AddColumnToView", "CREATE OR REPLACE VIEW {+v}"),
     ("AT_ReplaceRelOptions", "CREATE OR REPLACE VIEW {+v}"),
@@ -161,7 +165,8 @@ fn try_template(
     Err(format!("{template}\n    {last}"))
 }
 
-/// The command tags, and the numbers of the subcommands, of the statements that a log shows as completed.
+/// The command tags, and the numbers of the subcommands, of the statements that a log shows as
+/// completed.
 fn completed(log: &str) -> (BTreeSet<&str>, BTreeSet<usize>) {
     let (mut tags, mut subcommands, mut parsed) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (tag, message) in log.split("] <").filter_map(|entry| entry.split_once("> ")) {

@@ -2,7 +2,8 @@
 
 use crate::members::session::{Outcome, SqlError};
 
-/// Errors that only a member may raise: the SQLSTATE or its beginning, and a part of the message or the detail.
+/// Errors that only a member may raise: the SQLSTATE or its beginning, and a part of the message or
+/// the detail.
 const REFUSALS: &[(&str, &str)] = &[
     // docs/refused.md
     ("0A000", "cannot PREPARE a transaction that has"),
@@ -36,7 +37,8 @@ pub fn is_refusal(statement: &str, error: &SqlError) -> bool {
     (REFUSALS.iter()).any(|(code, text)| error.code.starts_with(code) && error.text.contains(text))
 }
 
-/// The unique index that another member could not build from its rows. That is right only for an unlogged table.
+/// The unique index that another member could not build from its rows. That is right only for an
+/// unlogged table.
 pub fn unbuilt_index(error: &SqlError) -> Option<&str> {
     let name = error
         .text

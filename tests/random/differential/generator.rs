@@ -1,5 +1,6 @@
-//! Makes the script of a seed. It tries each statement on a server without replication, whose catalogs say what the
-//! next one can name. So most statements succeed, and a script does not depend on what a group does.
+//! Makes the script of a seed. It tries each statement on a server without replication, whose
+//! catalogs say what the next one can name. So most statements succeed, and a script does not
+//! depend on what a group does.
 
 use super::script::{Script, Step, WRITES};
 use super::servers::{MEMBERS, Servers};
@@ -44,7 +45,8 @@ struct Generator {
 pub fn generate(reference: &Servers, seed: u64, steps: usize, without: &[&str]) -> Script {
     reference.reset();
     let mut filler = Filler::new(seed);
-    // Swarm testing: with a part of the templates, the same ones meet more often, and a frequent fault hides no others.
+    // Swarm testing: with a part of the templates, the same ones meet more often, and a frequent
+    // fault hides no others.
     let share = filler.rng.pick(&[350, 600, 1000]);
     let [tables, objects, alone, past] = [TABLES, OBJECTS, ALONE, past::TEMPLATES].map(|file| {
         let mut templates = template::parse(file);
@@ -147,8 +149,9 @@ impl Generator {
             &mut self.objects
         };
         let template = deck.draw(rng);
-        // PostgreSQL itself damages indexes if it rolls back writes to a table together with a move of that table: their
-        // entries then point into the dropped file. `alone.sql` has such transactions that commit.
+        // PostgreSQL itself damages indexes if it rolls back writes to a table together with a move
+        // of that table: their entries then point into the dropped file. `alone.sql` has such
+        // transactions that commit.
         let moves = |l: &String| l.contains("SET TABLESPACE") && !l.starts_with("ALTER INDEX");
         if before.iter().any(moves)
             && WRITES

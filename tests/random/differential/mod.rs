@@ -1,4 +1,5 @@
-//! A differential test: a group whose members have a past must behave as one server without replication.
+//! A differential test: a group whose members have a past must behave as one server without
+//! replication.
 
 pub mod coverage;
 mod differences;

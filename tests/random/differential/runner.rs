@@ -28,7 +28,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// What failures of one kind have in common: the first line, without numbers and generated names.
+    /// What failures of one kind have in common: the first line, without numbers and generated
+    /// names.
     pub fn kind(&self) -> String {
         let words = self.fault.lines().next().unwrap_or_default().split(' ');
         let words: Vec<&str> = words.filter(|w| !w.contains(char::is_numeric)).collect();
@@ -44,7 +45,8 @@ pub struct Counts {
     pub refused: usize,
 }
 
-/// Runs a script from the first state of the servers. With `only`, the final checks of other phases are left out.
+/// Runs a script from the first state of the servers. With `only`, the final checks of other phases
+/// are left out.
 pub fn run(
     group: &Servers,
     reference: &Servers,
@@ -60,7 +62,8 @@ pub fn run(
         let watchdog = scope.spawn(move || watchdog::watch(group, &watched));
         let result = run.all(script, only, &progress);
         if result.is_err() {
-            // A client sees a crash before the postmaster logs it. The postmaster reaps children before it accepts connections.
+            // A client sees a crash before the postmaster logs it. The postmaster reaps children
+            // before it accepts connections.
             group
                 .0
                 .servers
@@ -159,8 +162,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Whether maintenance would make an index valid, which the reference does not repeat. Templates avoid
-    /// such tables, but after a refusal the run differs from the one that made the script.
+    /// Whether maintenance would make an index valid, which the reference does not repeat.
+    /// Templates avoid such tables, but after a refusal the run differs from the one that made the
+    /// script.
     fn revives_index(&mut self, line: &str) -> Checked<bool> {
         if !line.starts_with("VACUUM") && !line.starts_with("REINDEX") {
             return Ok(false);
@@ -194,7 +198,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// TRUNCATE would make these valid on the reference, and does not in a group (docs/own-state.md).
+    /// TRUNCATE would make these valid on the reference, and does not in a group
+    /// (docs/own-state.md).
     fn drop_invalid_unlogged_indexes(&mut self, origin: usize) -> Checked {
         let invalid =
             "SELECT indexrelid::regclass FROM pg_index JOIN pg_class c ON c.oid = indexrelid
@@ -247,7 +252,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Whether the error is about children of a table, while the member's past has one. It does not name them.
+    /// Whether the error is about children of a table, while the member's past has one. It does not
+    /// name them.
     fn meets_past_child(&mut self, member: usize, error: &SqlError) -> Checked<bool> {
         const CHILDREN: &str = "SELECT oid FROM pg_class JOIN pg_inherits ON inhrelid = oid
             WHERE relpersistence = 't' AND relname LIKE 'past_%'";
@@ -301,11 +307,13 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Waits until all members have applied everything, and reads their unlogged tables. Returns what they had before.
+    /// Waits until all members have applied everything, and reads their unlogged tables. Returns
+    /// what they had before.
     fn read_unlogged(&mut self) -> Checked<Vec<unlogged::Tables>> {
         self.reference.unlogged = unlogged::read(&mut self.reference.observer)?;
         let read = |side: &mut Side| {
-            // A snapshot waits for the group. A helper also holds its locks for a moment after its commit.
+            // A snapshot waits for the group. A helper also holds its locks for a moment after its
+            // commit.
             let busy = "SELECT FROM pg_stat_get_replication_group() WHERE apply_queue > 0";
             while !side.observer.rows(busy)?.is_empty() {
                 std::thread::sleep(Duration::from_millis(1));

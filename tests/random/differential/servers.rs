@@ -1,4 +1,5 @@
-//! The group and the reference server. Each run starts from a copy of their first state, which is cheaper than new ones.
+//! The group and the reference server. Each run starts from a copy of their first state, which is
+//! cheaper than new ones.
 
 use crate::members::session::Session;
 use crate::members::{accept, checks, past};
@@ -12,8 +13,8 @@ use std::sync::LazyLock;
 pub const DATABASE: &str = "app";
 pub const MEMBERS: usize = 3;
 
-/// Autovacuum is off, so that a script alone decides a member's past. With few slots, sessions of different members
-/// often have the same temporary schema.
+/// Autovacuum is off, so that a script alone decides a member's past. With few slots, sessions of
+/// different members often have the same temporary schema.
 const CONFIGURATION: &str = "shared_buffers = 16MB\nmax_connections = 16\nfsync = off\nautovacuum = off
     max_prepared_transactions = 2\nallow_in_place_tablespaces = on\nmin_wal_size = 2MB\nmax_parallel_workers_per_gather = 0
     replication_consistency = before\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";

@@ -1,4 +1,5 @@
-//! Shrinks a failing script by delta debugging. Each attempt costs a run, so names guide the first ones.
+//! Shrinks a failing script by delta debugging. Each attempt costs a run, so names guide the first
+//! ones.
 
 use super::runner::Failure;
 use super::script::Script;
@@ -55,7 +56,8 @@ struct Position {
 }
 
 impl<F: FnMut(&Script) -> Option<Failure>> Shrinker<F> {
-    /// Tries the last step alone, and then with the lines about the objects that it or the fault names.
+    /// Tries the last step alone, and then with the lines about the objects that it or the fault
+    /// names.
     fn slice(&mut self) {
         let script = self.script.clone();
         let Some(last) = script.0.last() else { return };

@@ -1,8 +1,9 @@
 //! The model of unlogged tables, in which each member has its own rows.
 //!
-//! The reference takes a member's rows before it runs a transaction of that member, so results stay comparable. The rows
-//! of the other members must survive the transaction, and fit all constraints afterwards. A rewrite may give them the
-//! origin's rows instead, if these include theirs, or if they have written nothing since all members got the same rows.
+//! The reference takes a member's rows before it runs a transaction of that member, so results stay
+//! comparable. The rows of the other members must survive the transaction, and fit all constraints
+//! afterwards. A rewrite may give them the origin's rows instead, if these include theirs, or if
+//! they have written nothing since all members got the same rows.
 
 use super::script::{Step, WRITES};
 use crate::members::Checked;
@@ -68,7 +69,8 @@ pub fn copy(member: &mut Session, reference: &mut Session) -> Checked {
 pub struct Baselines(BTreeMap<String, Vec<String>>);
 
 impl Baselines {
-    /// Takes note of the tables in which a step has left the same rows on all members but its origin.
+    /// Takes note of the tables in which a step has left the same rows on all members but its
+    /// origin.
     pub fn update(&mut self, step: &Step, others: &[&Tables]) {
         for (oid, table) in others[0].iter().filter(|_| step.mentions(&["ALTER"])) {
             if !table.ids.is_empty()
@@ -81,7 +83,8 @@ impl Baselines {
         }
     }
 
-    /// Checks what a step of another member did to a member's rows. The pairs are the tables before and after the step.
+    /// Checks what a step of another member did to a member's rows. The pairs are the tables before
+    /// and after the step.
     pub fn check_kept(
         &self,
         step: &Step,

@@ -1,4 +1,5 @@
-//! Ends a run as soon as a member's log shows a fault, or nothing moves. A statement might otherwise wait for ever.
+//! Ends a run as soon as a member's log shows a fault, or nothing moves. A statement might
+//! otherwise wait for ever.
 
 use super::servers::Servers;
 use crate::members::{Fault, checks};
@@ -8,7 +9,8 @@ use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Watches until the sender of `progress` is gone. On a fault it stops the members, which makes the run fail.
+/// Watches until the sender of `progress` is gone. On a fault it stops the members, which makes the
+/// run fail.
 pub fn watch(group: &Servers, progress: &Receiver<()>) -> Option<Fault> {
     let servers = &group.0.servers;
     let mut logs: Vec<File> = servers

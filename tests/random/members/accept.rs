@@ -3,8 +3,8 @@
 use crate::support::{PATIENCE, TestGroup};
 use postgres_r::local_group::{Result, Server};
 
-/// Adds such a member, with these lines in its configuration. The server creates these roles for itself first, so they have
-/// other OIDs than in the group.
+/// Adds such a member, with these lines in its configuration. The server creates these roles for
+/// itself first, so they have other OIDs than in the group.
 pub fn add_member(group: &mut TestGroup, configuration: &str, roles: &[&str]) -> Result<()> {
     let (provider, number) = (group.member(1)?.clone(), group.servers.len() + 1);
     let server = Server {

@@ -46,7 +46,8 @@ impl Past {
             })
     }
 
-    /// Uses the temporary objects. A change on another member may have ended the session, or dropped them.
+    /// Uses the temporary objects. A change on another member may have ended the session, or
+    /// dropped them.
     pub fn read_temporary(&mut self) -> Checked {
         self.attempt(READ_TEMPORARY)
     }
@@ -66,7 +67,8 @@ impl Past {
         // The session is still open, so a crash leaves its temporary objects in the catalogs.
         let restarted = (server.stop(mode))
             .and_then(|()| server.start(PATIENCE))
-            // Any PostgreSQL fails to start once if the crash lost the rollback that removed an unlogged file.
+            // Any PostgreSQL fails to start once if the crash lost the rollback that removed an
+            // unlogged file.
             .or_else(|error| {
                 let is_stale_file = |line: &str| {
                     line.contains("FATAL:  could not create file") && line.ends_with("File exists")

@@ -1,4 +1,5 @@
-//! Templates of statements, whose placeholders are filled from the catalogs. `README.md` has the syntax.
+//! Templates of statements, whose placeholders are filled from the catalogs. `README.md` has the
+//! syntax.
 
 use super::session::Session;
 use crate::rng::Rng;
@@ -156,7 +157,8 @@ impl Filler {
     }
 }
 
-/// Splits the text after an opening brace into the alternatives, and the text after the closing brace.
+/// Splits the text after an opening brace into the alternatives, and the text after the closing
+/// brace.
 fn alternatives(text: &str) -> (Vec<&str>, &str) {
     let (mut found, mut start, mut depth) = (Vec::new(), 0, 0);
     for (at, c) in text.char_indices() {

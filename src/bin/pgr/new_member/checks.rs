@@ -22,7 +22,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Connects to the source, and checks the request. As root, the command begins again under the servers' account.
+    /// Connects to the source, and checks the request. As root, the command begins again under the
+    /// servers' account.
     pub fn make(request: &Request) -> Result<(Plan, Source)> {
         let data = std::path::absolute(&request.data).map_err(during("checking -D"))?;
         let data: PathBuf = data.components().collect();
@@ -131,7 +132,8 @@ fn check_announced(address: &Address, seeds: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The source's `listen_addresses`, with the new server's host in place of those that belong to the source's machine.
+/// The source's `listen_addresses`, with the new server's host in place of those that belong to the
+/// source's machine.
 fn client_hosts(of_source: &str, own: &str) -> Vec<String> {
     let entries = of_source
         .split(',')

@@ -45,7 +45,8 @@ impl fmt::Display for Setting {
     }
 }
 
-/// Names and contents of the files that the source keeps outside of its data directory, where a base backup misses them.
+/// Names and contents of the files that the source keeps outside of its data directory, where a
+/// base backup misses them.
 pub fn outside_files(source: &mut Source) -> Result<Vec<(&'static str, String)>> {
     let (data, mut files) = (source.setting("data_directory")?, Vec::new());
     for (name, setting) in FILES {
@@ -124,7 +125,8 @@ pub fn configure(data: &Path, settings: &[Setting], lines: &[String]) -> Result<
     Ok(())
 }
 
-/// The name that a line sets. It is empty for a comment, and for a directive that may stand more than once.
+/// The name that a line sets. It is empty for a comment, and for a directive that may stand more
+/// than once.
 fn name_in(line: &[u8]) -> &[u8] {
     let name = line
         .trim_ascii_start()

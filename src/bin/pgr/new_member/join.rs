@@ -70,7 +70,8 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
     Ok(())
 }
 
-/// Takes a base backup. Everybody can read a command line, so secrets go through a service file in memory.
+/// Takes a base backup. Everybody can read a command line, so secrets go through a service file in
+/// memory.
 fn copy(source: &Conninfo, data: &Path) -> Result<()> {
     let step = "running pg_basebackup";
     let (public, secrets) = source.split_secrets();

@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between two lines about progress.
 const SAY_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest pause between two knocks at a closed database. Each one leaves lines in the server's log.
+/// The longest pause between two knocks at a closed database. Each one leaves lines in the server's
+/// log.
 const KNOCK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const LOG_LINES_SHOWN: usize = 8;
 
@@ -149,7 +150,8 @@ fn watch(
     }
 }
 
-/// For a server that does not let this user in. A closed database gives its reason before it asks who connects.
+/// For a server that does not let this user in. A closed database gives its reason before it asks
+/// who connects.
 fn knock(database: &Conninfo) -> std::result::Result<(), String> {
     let begun = Instant::now();
     loop {

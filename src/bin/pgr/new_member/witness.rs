@@ -31,7 +31,8 @@ const FILE_OPTIONS: [&str; 6] = [
     "sslcrldir",
 ];
 
-/// The server has the group's secret, so it trusts nobody. Its account and root come in by the socket.
+/// The server has the group's secret, so it trusts nobody. Its account and root come in by the
+/// socket.
 const HBA: &str = "local all all peer map=owner\nhost all all all scram-sha-256\n";
 
 /// Makes a small server, and waits until it is a witness of the group.
