@@ -1,5 +1,6 @@
 //! The setting `replication_gcs`: how this server reaches the others, and the group's secret.
 
+use crate::limits::ADDRESS_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -174,6 +175,9 @@ impl Address {
             return Err(wrong(
                 "runs into another option: put a semicolon between options",
             ));
+        }
+        if text.len() > ADDRESS_BYTES_MAX {
+            return Err(wrong(&format!("is longer than {ADDRESS_BYTES_MAX} bytes")));
         }
         let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("has no port"))?;
         let host = match host.strip_prefix('[') {
@@ -404,6 +408,14 @@ mod tests {
         };
         assert_eq!(right(example("spread:x")).network, spread("app", 1));
         assert_eq!(right("spread:node=7").network, spread(GROUP, 7));
+    }
+
+    #[test]
+    fn an_address_that_members_could_not_read_is_refused() {
+        let of = |bytes: usize| Address::parse(&format!("{}:1", "h".repeat(bytes - 2)));
+        assert!(of(ADDRESS_BYTES_MAX).is_ok());
+        let error = of(ADDRESS_BYTES_MAX + 1).expect_err("too long");
+        assert!(error.0.ends_with("is longer than 255 bytes"));
     }
 
     #[test]
