@@ -7,6 +7,7 @@ use super::relation::{self, Aside, Kind, Relation, Source, Unique};
 use super::roles;
 use super::row_hashes;
 use super::schema;
+use super::scope;
 use super::scratch::{Scratch, whole, with_scratch};
 use super::serializable;
 use super::subscription;
@@ -327,7 +328,10 @@ fn update_row(
         .any(|c| s.changed[usize::from(*c)]);
     // If the row has no identity, an update changes its key. A transaction that locked the row by
     // the old key would not conflict with one that deletes it by the new key. So the update must
-    // conflict with every lock.
+    // conflict with every lock of that key.
+    if relation.is_keyless() && !key_intact {
+        lock_unique_values(relation, (&s.old, old_row.data), LockMode::Update)?;
+    }
     let mode = if key_intact && !identity_changed && !relation.is_keyless() {
         LockMode::NoKeyUpdate
     } else {
@@ -491,6 +495,19 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
     let flags = KEY_LOCK_ONLY;
     with_scratch(|s| {
         let (_, row) = whole(rel, &relation, tuple, &mut s.old)?;
+        let values = (&s.old[..], row.data);
+        if relation.is_keyless() && mode == LockMode::Update {
+            lock_unique_values(&relation, values, mode)?;
+        }
+        // A foreign key may refer to a unique index without a hash function, which has no keys.
+        if relation.is_keyless()
+            && mode == LockMode::KeyShare
+            && !relation.exclusive
+            && scope::all_have(feature::UNIQUE_LOCKS)
+            && lock_unique_values(&relation, values, mode)?
+        {
+            return Ok(());
+        }
         match relation.changed_key(&s.old, row.data)? {
             Some(key) => transaction::key(relation.oid, key, KeyUse { mode, flags }),
             // The identity has no hash function. Writers of such a relation exclude each other by
@@ -501,6 +518,22 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
             }
         }
     })
+}
+
+/// Locks a row without an identity by the values that a foreign key can refer to. Unlike the row's
+/// content, they outlast updates of other columns. Returns false if the row has none.
+///
+/// All that conflicts with FOR KEY SHARE has these keys: a delete writes them, and FOR UPDATE and
+/// an update of a key column lock them.
+fn lock_unique_values(relation: &Relation, row: (&[Span], &[u8]), mode: LockMode) -> Result<bool> {
+    let (mut has_any, flags) = (false, KEY_LOCK_ONLY);
+    for unique in (relation.uniques.iter()).filter(|u| u.source.definition().is_none()) {
+        if let Some(key) = unique_key(relation, unique, None, row)? {
+            transaction::key(relation.oid, key, KeyUse { mode, flags })?;
+            has_any = true;
+        }
+    }
+    Ok(has_any)
 }
 
 /// Appends a value. A value that is stored out of line is fetched first.

@@ -102,8 +102,10 @@ pub mod feature {
     pub const WITNESSES: u8 = OWN_STATE;
     /// Members that tell their health, and those without data or without a vote.
     pub const HEALTH: u8 = 11;
+    /// FOR KEY SHARE that locks a row without an identity by its unique values.
+    pub const UNIQUE_LOCKS: u8 = 12;
     /// Newest feature of this release.
-    pub const ALL: u8 = HEALTH;
+    pub const ALL: u8 = UNIQUE_LOCKS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

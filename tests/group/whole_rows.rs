@@ -1,6 +1,6 @@
 //! Tables in which nothing but all that a row holds names it.
 
-use crate::support::{PATIENCE, TestGroup, group, until_committed};
+use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure, until_committed};
 use postgres_r::local_group::group::query_one;
 
 /// `name` is a table of columns `a` and `b` in each of these.
@@ -159,4 +159,48 @@ fn equal_rows_are_never_lost_or_doubled_under_load() {
 fn count(group: &TestGroup) -> i64 {
     let member = group.member(1).expect("member");
     query_one(member, &group.database, "SELECT count(*) FROM t").unwrap_or_else(|e| panic!("{e}"))
+}
+
+/// Both transactions are open at once, on different members or on one. The first one commits first.
+#[test]
+fn a_parent_with_unique_values_conflicts_with_a_new_child_as_on_one_server() {
+    let tables = "CREATE TABLE parent (name text NOT NULL UNIQUE, code int4 UNIQUE, visits int4);
+        CREATE TABLE child (name text REFERENCES parent (name))";
+    let group = group("keyless-parent", 2, tables);
+    let (child, visit) = (
+        "INSERT INTO child VALUES ('a')",
+        "UPDATE parent SET visits = visits + 1",
+    );
+    let lock = "SELECT FROM parent FOR UPDATE; INSERT INTO child VALUES (NULL)";
+    let [delete, rename] = ["DELETE FROM parent", "UPDATE parent SET name = 'b'"];
+    let visit_and_delete = format!("{visit}; {delete}");
+    for (change, other_member, both_commit) in [
+        (visit, 1, true),
+        (visit, 2, true),
+        (delete, 2, false),
+        (&visit_and_delete, 2, false),
+        (rename, 2, false),
+        ("UPDATE parent SET code = 7", 2, false),
+        (lock, 2, false),
+    ] {
+        for order in [[change, child], [child, change]] {
+            let reset = "TRUNCATE parent, child; INSERT INTO parent VALUES ('a', NULL, 0)";
+            group.execute_caught_up(1, reset);
+            group.wait_in_step(PATIENCE).expect("in step");
+            let mut clients = [1, other_member].map(|member| group.client(member));
+            for (client, sql) in clients.iter_mut().zip(order) {
+                client.batch_execute(&format!("BEGIN; {sql}")).expect(sql);
+            }
+            let [first, second] = clients.map(|mut client| client.batch_execute("COMMIT"));
+            first.expect("the first commits");
+            match second {
+                Ok(()) => assert!(both_commit, "{order:?}"),
+                Err(e) => assert!(
+                    !both_commit && is_serialization_failure(&e),
+                    "{order:?}: {e:?}"
+                ),
+            }
+        }
+    }
+    group.assert_identical();
 }
