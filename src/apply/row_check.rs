@@ -18,7 +18,7 @@ const SNAPSHOT_PATIENCE: Duration = Duration::from_millis(200);
 /// How long it waits for a session that also locks all tables, and reads all sequences.
 const COPY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Handles a message that [`checker`] has sent on some member.
+/// Handles a message that [`crate::member::row_check`] has sent on some member.
 pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result<()> {
     // A later release may have other messages.
     let (Some(content), Some((header, gid))) = (Content::decode(content), position) else {

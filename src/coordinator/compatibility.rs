@@ -9,7 +9,7 @@ use crate::gcs::egcs::kind::{self, ByLibrary};
 ///
 /// Set the current values here after a change to the hashes of keys, the certification rules or the
 /// storage of rows. Members of incompatible releases refuse to connect. A mere addition to
-/// changesets is a [feature](super::message::feature) instead.
+/// changesets is a [feature] instead.
 const COMPATIBLE_SINCE: (&str, &str) = ("0.1.0", "cbf6806c86921b28");
 
 /// The properties as a text, which members compare when they connect. The parameters are the

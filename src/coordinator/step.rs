@@ -68,7 +68,7 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Creates a core at the start of an incarnation. The engine's first event may be a
-    /// [`gcs::Event::Restore`]. Without it, the log is read from its beginning.
+    /// [`crate::gcs::Event::Restore`]. Without it, the log is read from its beginning.
     #[must_use]
     pub fn new(config: Config) -> Coordinator {
         let state = if config.joining {

@@ -11,7 +11,7 @@
 //! group's secret as their key, and cover a value that only the two ends of the encrypted
 //! connection know. So nobody is in between.
 //!
-//! A copy that knows no secret has an [invitation](super::invitation). It names the end of that in
+//! A copy that knows no secret has an [invitation]. It names the end of that in
 //! place of an incarnation, and both ends use its key in place of the secret.
 //!
 //! Release 0.1.0 does not encrypt. Its frames have a longer header: length, counter, MAC. Their key
