@@ -1,4 +1,4 @@
-# Children of rows that have no identity: an update gives their parent another name.
+# Children of rows that have no identity: a child locks its parent by the unique values.
 
 setup { INSERT INTO plain_parent VALUES (1, 0), (2, 0); }
 teardown { DELETE FROM plain_child; DELETE FROM plain_parent; }
@@ -27,12 +27,11 @@ expect rc s1+s2 s1=23503 s2=ok waiting=n1   final="2 0|0"
 expect rr s1+s2 s1=40001 s2=ok waiting=n1   final="2 0|0"
 expect s1/s2 s1=40001 s2=ok waiting=none final="2 0|0"
 
-# On one server the two would go together; here the update gives the parent another name, under which
-# nobody would find the child's lock.
+# An update of another column leaves those values, so both commit.
 permutation n1 u2 c1 c2
-expect s1=ok s2=40001 waiting=none final="1 0, 2 0|1"
+expect s1=ok s2=ok waiting=none final="1 1, 2 0|1"
 
-# The delete is of the row by its new name.
+# The delete finds a row whose content differs from what the child has seen.
 permutation n1 u3 d2 c2 c1
 allow s1=ok
 allow s1=40001
