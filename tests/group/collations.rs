@@ -79,3 +79,20 @@ fn only_a_library_in_use_must_have_the_same_version() {
         group.servers[2].log_tail(50)
     );
 }
+
+/// Otherwise DROP DATABASE and the survey would wait for each other.
+#[test]
+fn the_survey_answers_signals_while_it_waits_for_a_lock() {
+    let group = group("survey-signals", 1, "");
+    let member = group.member(1).expect("member");
+    let (mut holder, mut other) = (group.client(1), group.client(1));
+    let lock = "BEGIN; LOCK TABLE pg_collation";
+    other.batch_execute("CREATE SCHEMA a").expect("created");
+    holder.batch_execute(lock).expect("locked");
+    other.batch_execute("CREATE SCHEMA b").expect("created");
+    let end = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity
+        WHERE backend_type = 'replication collation survey' AND wait_event_type = 'Lock'";
+    let mut observer = member.connect("postgres").expect("a session");
+    let ended = wait_for(PATIENCE, || observer.query_opt(end, &[]).expect("asked"));
+    assert!(ended.expect("a survey waits").get::<_, bool>(0));
+}

@@ -337,10 +337,15 @@ pgr_shim_rebuilder_start(ErrorData **edata)
 	GUARD(rebuilder_start());
 }
 
+/*
+ * This may wait for the lock of DROP DATABASE, which in turn waits until every
+ * process has answered a signal.
+ */
 int
 pgr_shim_rebuilder_connect(Oid database, ErrorData **edata)
 {
-	GUARD(BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
+	GUARD(rebuilder_start();
+		  BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
 													BGWORKER_BYPASS_ALLOWCONN |
 													BGWORKER_BYPASS_ROLELOGINCHECK));
 }
