@@ -5,7 +5,7 @@ mod corosync;
 #[path = "../../tests/daemons/mod.rs"]
 mod daemons;
 
-use crate::comparison::median;
+use crate::comparison::spread;
 use crate::measure::{Run, Script, run};
 use crate::setups::Setups;
 use corosync::Corosync;
@@ -53,7 +53,7 @@ pub fn measure(setups: &Setups, rounds: u32, seconds: u32) -> String {
     }
     swap(&engines[0].1);
     let mut table = format!(
-        "{:<10} {:>16} {:>18}\n",
+        "{:<10} {:>24} {:>32}\n",
         "engine", "ms of 1 client", "tps of 12 clients"
     );
     for (engine, _) in engines {
@@ -63,10 +63,10 @@ pub fn measure(setups: &Setups, rounds: u32, seconds: u32) -> String {
                 .map(|(_, runs)| runs)
         };
         let (ms, tps) = (
-            median(runs().map(|r| r[0].latency_ms)),
-            median(runs().map(|r| r[1].tps)),
+            spread(runs().map(|r| r[0].latency_ms)),
+            spread(runs().map(|r| r[1].tps)),
         );
-        let _ = writeln!(table, "{engine:<10} {ms:>16.2} {tps:>18.0}");
+        let _ = writeln!(table, "{engine:<10} {ms:>24} {tps:>32}");
     }
     table
 }
