@@ -18,6 +18,7 @@ pub mod ids;
 pub mod limits;
 #[cfg(feature = "cli")]
 pub mod local_group;
+pub mod locks;
 #[cfg_attr(
     feature = "server",
     expect(unsafe_code, reason = "variables of the server")

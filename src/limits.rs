@@ -1,5 +1,7 @@
 //! All limits of the system. Assertions check their relations at compile time.
 
+use std::time::Duration;
+
 /// Maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 64;
 /// Maximum number of CREATE INDEX CONCURRENTLY in a group at the same time.
@@ -187,6 +189,34 @@ pub const ELECTION_TICKS: usize = 10;
 pub const HEARTBEAT_TICKS: usize = 2;
 /// A learner that lacks no more entries than this has caught up.
 pub const IN_STEP_ENTRIES_MAX: u64 = 64;
+/// Maximum number of relations whose locks have a home of their own.
+pub const LOCK_HOMES_MAX: usize = 1024;
+/// Number of sequences whose unused values a member keeps for their home.
+pub const SEQUENCE_STOCKS_MAX: usize = 4096;
+/// A member relies on its read lease, and hands out values of sequences, for so long after it has
+/// asked for a read barrier.
+pub const READ_LEASE: Duration = Duration::from_millis(400);
+/// Likewise, sessions keep advisory locks for so long.
+pub const ADVISORY_LEASE: Duration = Duration::from_secs(5);
+/// A session with advisory locks looks so often whether it still has them.
+pub const ADVISORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A member loses its read lease if a commit has waited so many ticks for it.
+pub const REVOKE_TICKS: u32 = 3;
+/// A member loses its locks after so many ticks of silence.
+pub const EXPEL_TICKS: u32 = 30;
+/// Likewise if its connection is gone.
+pub const EXPEL_DOWN_TICKS: u32 = 10;
+/// A relation gets a new home at most once in so many ticks.
+pub const MOVE_TICKS: u64 = 10;
+/// A question about the sessions of all members waits so many ticks for answers.
+pub const SURVEY_TICKS: u32 = 10;
+
+/// The time for which a member waits until a lease of another one is over. Their clocks may differ
+/// by a tenth, and the rest of the margin lets a session end.
+#[must_use]
+pub const fn outlasting(lease: Duration) -> Duration {
+    Duration::from_millis(lease.as_millis() as u64 * 6 / 5)
+}
 
 const _: () = assert!(CHANGESET_BYTES_MAX < LOG_RECORD_BYTES_MAX);
 const _: () = assert!(LOG_RECORD_BYTES_MAX < FRAME_BYTES_MAX);

@@ -6,14 +6,18 @@ use super::new_version::Columns;
 use super::schema::state::SchemaChange;
 use super::tables::Tables;
 use crate::changeset::entry::SequenceChange;
+use crate::changeset::header::{FLAG_SCHEMA, Header};
+use crate::ids::Gid;
 use crate::ids::Oid;
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, Snapshot};
 use crate::pg::tuple::TupleBuffer;
 use crate::pg::{sys, transaction};
+use crate::process::channel::control;
 use crate::row::layout::Span;
 use smallvec::SmallVec;
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 
 /// Applies entries of a changeset within one transaction.
 pub struct Applier<'t> {
@@ -40,6 +44,14 @@ pub struct Applier<'t> {
 }
 
 impl<'t> Applier<'t> {
+    /// Notes whether the changeset with this header and GID changes the schema.
+    pub(super) fn announce(&mut self, header: &Header, gid: Gid) {
+        self.schema.announced = header.flags & FLAG_SCHEMA != 0;
+        if self.schema.announced {
+            control().invalidating.store(gid.0, Ordering::SeqCst);
+        }
+    }
+
     /// To be called in a transaction that has just begun.
     pub fn new(
         tables: &'t mut Tables,

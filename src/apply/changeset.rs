@@ -17,7 +17,7 @@ use crate::changeset::decode::Changeset;
 use crate::changeset::entry::{Entries, Entry, SequenceChange};
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
-use crate::changeset::header::{FLAG_SCHEMA, Header};
+use crate::changeset::header::Header;
 use crate::ids::{Gid, Oid};
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, PerRow, internal};
@@ -34,7 +34,7 @@ pub fn apply(
 ) -> Result<()> {
     // The commit record carries the GID, and only a transaction with an xid writes one.
     transaction::xid()?;
-    applier.schema.announced = changeset.header().flags & FLAG_SCHEMA != 0;
+    applier.announce(changeset.header(), gid);
     let position = Some((changeset.header(), gid));
     if let Some(list) = changeset.fragments() {
         for (nth, counted) in (0..).zip(list.counted()) {

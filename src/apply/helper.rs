@@ -231,6 +231,8 @@ impl Helper {
             }
             last = request.gid;
         }
+        let _ =
+            (control.invalidating).compare_exchange(last.0, 0, Ordering::SeqCst, Ordering::SeqCst);
         index_oids::committed();
         applied(last)?;
         transaction::report_statistics()

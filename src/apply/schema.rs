@@ -303,9 +303,11 @@ impl Applier<'_> {
                 with_open(index.0, sys::AccessExclusiveLock, |handle| {
                     let is_unbuilt = set_aside::is_unbuilt(index.0);
                     // Nothing would keep writers of an unlogged table from adding duplicates
-                    // meanwhile.
+                    // meanwhile. Writers of other tables would fail, unless they wait for the
+                    // origin's lock.
                     let form = relation::index_form(handle);
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
+                        && !crate::process::channel::control().board.is_on()
                         || !form.indisunique && !form.indisexclusion;
                     if is_unbuilt
                         || !again && may_wait && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX

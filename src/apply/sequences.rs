@@ -7,6 +7,9 @@ use super::blocked;
 use crate::changeset::entry::SequenceChange;
 use crate::changeset::header::{FLAG_DETACHED, Header};
 use crate::ids::{Gid, Oid};
+use crate::locks::key::Space;
+use crate::locks::stock::FOR_HOME;
+use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::heap::internal;
 use crate::pg::relation::{self, Handle};
@@ -84,6 +87,16 @@ fn apply(rel: Handle, change: SequenceChange, header: &Header, gid: Gid) -> Resu
             let state = State { last, called };
             sequence::write(rel, None, Tuple::new(state, 0))?;
             with_ranges(|ranges| ranges.forget(oid.0, gid));
+            with_table(|table| table.head.stocks.set(Space(oid.0), gid));
+        }
+        SequenceChange::Take {
+            want,
+            slot: FOR_HOME,
+            ..
+        } => {
+            if let Some(Answer::Values(_, values)) = take(rel, want, gid)? {
+                with_table(|table| table.head.stocks.extend(Space(oid.0), gid, values));
+            }
         }
         SequenceChange::Take { want, slot, ticket } => {
             if let Some(answer) = take(rel, want, gid)?

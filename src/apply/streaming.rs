@@ -28,7 +28,6 @@ use super::{rebuild, set_aside};
 use crate::changeset::compress::Opened;
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
-use crate::changeset::header::FLAG_SCHEMA;
 use crate::ids::{Gid, MemberId};
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
@@ -183,7 +182,7 @@ impl Helper {
         applier.resume()?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         let position = (changeset.header(), request.gid);
-        applier.schema.announced = changeset.header().flags & FLAG_SCHEMA != 0;
+        applier.announce(changeset.header(), request.gid);
         change_sequences(&mut applier, position)?;
         let position = Some(position);
         for (nth, counted) in (0..).zip(list.counted()).skip(applied.len()) {

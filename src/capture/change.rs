@@ -3,11 +3,12 @@
 use super::catalog::{self, Change};
 use super::entries;
 use super::evaluate::{Evaluated, Evaluator};
-use super::relation::{self, Aside, Kind, Relation, Source, Unique};
+use super::relation::{self, Aside, Kind, Relation, Unique};
 use super::roles;
 use super::row_hashes;
+use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
+use super::row_locks;
 use super::schema;
-use super::scope;
 use super::scratch::{Scratch, whole, with_scratch};
 use super::serializable;
 use super::subscription;
@@ -18,6 +19,7 @@ use crate::changeset::LockMode;
 use crate::changeset::entry::IndexEntries;
 use crate::coordinator::message::feature;
 use crate::ids::Oid;
+use crate::locks::key::Mode;
 use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, internal};
@@ -29,7 +31,6 @@ use crate::process::channel::control;
 use crate::process::left;
 use crate::row::layout::{self, Span, Writer};
 use crate::row::tuple::{Bitmap, TupleBytes};
-use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use crate::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_RELATION, KEY_UNIQUE,
 };
@@ -110,6 +111,7 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
             };
             let flags = KEY_RELATION | check_from;
             transaction::key(relation.oid, relation.own_key(), KeyUse { mode, flags })?;
+            row_locks::turn(rel, &relation);
         }
         relation.intent.set(transaction::place());
         if comer {
@@ -194,11 +196,11 @@ fn insert_row(
     evaluator.map_or(Ok(()), Evaluator::reset)?;
     let computed = evaluate(evaluator, original.unwrap_or(tuple), false, |_| true)?;
     if let Some(key) = relation.row_key(&s.new, row.data)? {
-        transaction::key(relation.oid, key, WRITE)?;
+        row_locks::key(rel, relation, key, WRITE, Mode::Insert)?;
     }
     for unique in &relation.uniques {
         if let Some(key) = unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))? {
-            transaction::key(relation.oid, key, unique_use(unique))?;
+            row_locks::key(rel, relation, key, unique_use(unique), Mode::Insert)?;
         }
     }
     if relation.oid == METADATA {
@@ -225,19 +227,6 @@ fn insert_row(
         None => b.insert(&bytes),
     })?;
     computed.map_or(Ok(()), Evaluated::free)
-}
-
-/// Computes the row's entries in indexes with expressions or a predicate. `wanted` selects the
-/// indexes by the digests of their definitions. `goes` is explained in [`Computer::compute`].
-///
-/// [`Computer::compute`]: crate::pg::index::Computer::compute
-fn evaluate<'r>(
-    evaluator: Option<&Evaluator<'r>>,
-    tuple: Tuple,
-    goes: bool,
-    wanted: impl Fn(u64) -> bool,
-) -> Result<Option<Evaluated<'r>>> {
-    (evaluator.map(|e| e.row(tuple, goes, wanted))).transpose()
 }
 
 /// The computed index entries as the changeset carries them. `None` while some member of the group
@@ -330,7 +319,10 @@ fn update_row(
     // the old key would not conflict with one that deletes it by the new key. So the update must
     // conflict with every lock of that key.
     if relation.is_keyless() && !key_intact {
-        lock_unique_values(relation, (&s.old, old_row.data), LockMode::Update)?;
+        let (mode, flags) = (LockMode::Update, KEY_LOCK_ONLY);
+        for key in unique_values(relation, (&s.old, old_row.data))? {
+            row_locks::key(rel, relation, key, KeyUse { mode, flags }, Mode::Update)?;
+        }
     }
     let mode = if key_intact && !identity_changed && !relation.is_keyless() {
         LockMode::NoKeyUpdate
@@ -339,10 +331,15 @@ fn update_row(
     };
     let row_use = KeyUse { mode, flags: 0 };
     if let Some(key) = relation.changed_key(&s.old, old_row.data)? {
-        transaction::key(relation.oid, key, row_use)?;
+        let lock = if mode == LockMode::Update {
+            Mode::Write
+        } else {
+            Mode::NoKeyWrite
+        };
+        row_locks::key(rel, relation, key, row_use, lock)?;
     }
     if identity_changed && let Some(key) = relation.row_key(&s.new, new_row.data)? {
-        transaction::key(relation.oid, key, row_use)?;
+        row_locks::key(rel, relation, key, row_use, Mode::Insert)?;
     }
     // Add keys for every unique index entry that was removed or added.
     let uniques = || (relation.uniques.iter()).filter(|u| relation.is_affected(u, &s.changed));
@@ -357,8 +354,11 @@ fn update_row(
         let before = unique_key(relation, unique, was.as_ref(), (&s.old, old_row.data))?;
         let after = unique_key(relation, unique, is.as_ref(), (&s.new, new_row.data))?;
         if before != after {
-            for key in [before, after].into_iter().flatten() {
-                transaction::key(relation.oid, key, unique_use(unique))?;
+            for (key, mode) in [before.zip(Some(Mode::Write)), after.zip(Some(Mode::Insert))]
+                .into_iter()
+                .flatten()
+            {
+                row_locks::key(rel, relation, key, unique_use(unique), mode)?;
             }
         }
     }
@@ -423,11 +423,11 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
             (relation.uniques.iter()).any(|u| u.source.definition() == Some(digest))
         })?;
         if let Some(key) = relation.changed_key(&s.old, row.data)? {
-            transaction::key(relation.oid, key, WRITE)?;
+            row_locks::key(rel, &relation, key, WRITE, Mode::Write)?;
         }
         for unique in &relation.uniques {
             if let Some(key) = unique_key(&relation, unique, was.as_ref(), (&s.old, row.data))? {
-                transaction::key(relation.oid, key, unique_use(unique))?;
+                row_locks::key(rel, &relation, key, unique_use(unique), Mode::Write)?;
             }
         }
         if relation.oid == METADATA {
@@ -492,48 +492,19 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
         table_lock::locks_rows(relation.oid)?;
         relation.row_intent.set(transaction::place());
     }
-    let flags = KEY_LOCK_ONLY;
     with_scratch(|s| {
         let (_, row) = whole(rel, &relation, tuple, &mut s.old)?;
-        let values = (&s.old[..], row.data);
-        if relation.is_keyless() && mode == LockMode::Update {
-            lock_unique_values(&relation, values, mode)?;
-        }
-        // A foreign key may refer to a unique index without a hash function, which has no keys.
-        if relation.is_keyless()
-            && mode == LockMode::KeyShare
-            && !relation.exclusive
-            && scope::all_have(feature::UNIQUE_LOCKS)
-            && lock_unique_values(&relation, values, mode)?
-        {
-            return Ok(());
-        }
-        match relation.changed_key(&s.old, row.data)? {
-            Some(key) => transaction::key(relation.oid, key, KeyUse { mode, flags }),
-            // The identity has no hash function. Writers of such a relation exclude each other by
-            // its key.
-            None => {
-                let flags = flags | KEY_RELATION;
-                transaction::key(relation.oid, relation.own_key(), KeyUse { mode, flags })
-            }
-        }
+        lock_keys(&relation, (&s.old, row.data), mode, |key, is_relation| {
+            let flags = KEY_LOCK_ONLY | if is_relation { KEY_RELATION } else { 0 };
+            row_locks::key(
+                rel,
+                &relation,
+                key,
+                KeyUse { mode, flags },
+                Mode::of_row(mode),
+            )
+        })
     })
-}
-
-/// Locks a row without an identity by the values that a foreign key can refer to. Unlike the row's
-/// content, they outlast updates of other columns. Returns false if the row has none.
-///
-/// All that conflicts with FOR KEY SHARE has these keys: a delete writes them, and FOR UPDATE and
-/// an update of a key column lock them.
-fn lock_unique_values(relation: &Relation, row: (&[Span], &[u8]), mode: LockMode) -> Result<bool> {
-    let (mut has_any, flags) = (false, KEY_LOCK_ONLY);
-    for unique in (relation.uniques.iter()).filter(|u| u.source.definition().is_none()) {
-        if let Some(key) = unique_key(relation, unique, None, row)? {
-            transaction::key(relation.oid, key, KeyUse { mode, flags })?;
-            has_any = true;
-        }
-    }
-    Ok(has_any)
 }
 
 /// Appends a value. A value that is stored out of line is fetched first.
@@ -629,42 +600,6 @@ fn unique_use(unique: &Unique) -> KeyUse {
     KeyUse {
         mode: LockMode::Update,
         flags: KEY_UNIQUE | check_from,
-    }
-}
-
-/// Key of a row in a unique index. `None` if the row has no entry there that could conflict.
-fn unique_key(
-    relation: &Relation,
-    unique: &Unique,
-    computed: Option<&Evaluated<'_>>,
-    (spans, data): (&[Span], &[u8]),
-) -> Result<Option<u64>> {
-    let hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
-    let nulls_count = unique.nulls_not_distinct;
-    match &unique.source {
-        Source::Columns(columns) => columns.key(hash, &relation.attrs, spans, data, nulls_count),
-        Source::Computed {
-            info,
-            definition,
-            columns,
-        } => {
-            let computed = computed.ok_or_else(|| internal("an entry was not computed"))?;
-            let Some(entry) = computed.entry(*definition, *info)? else {
-                return Ok(None);
-            };
-            let mut hash = hash;
-            for (i, (function, collation)) in columns.iter().enumerate() {
-                hash = match (entry.nulls[i], nulls_count) {
-                    (false, _) => {
-                        let value = entry.values[i];
-                        hash.add(heap::hash(*function, *collation, value, VALUE_SEED)?)
-                    }
-                    (true, true) => hash.add(NULL_VALUE),
-                    (true, false) => return Ok(None),
-                };
-            }
-            Ok(Some(hash.finish()))
-        }
     }
 }
 

@@ -33,6 +33,10 @@ pub mod roles;
 #[cfg(feature = "server")]
 pub mod row_hashes;
 #[cfg(feature = "server")]
+mod row_keys;
+#[cfg(feature = "server")]
+pub mod row_locks;
+#[cfg(feature = "server")]
 pub mod schema;
 #[cfg(feature = "server")]
 pub mod scope;

@@ -1,9 +1,11 @@
 //! The SQL commands and functions of Postgres-R. See `README.md`.
 
 pub mod accepting;
+pub mod lock_waits;
 pub mod provider;
 pub mod remove_member;
 pub mod set_gcs;
 pub mod set_leader;
+pub mod set_locks;
 pub mod start_stop;
 pub mod stat;

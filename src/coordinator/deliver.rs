@@ -32,7 +32,9 @@ impl Coordinator {
                 if view.seq == self.replicated.seq {
                     self.end_of_entry(out);
                     self.last_index = 0;
+                    let version = self.replicated.directory.version;
                     self.replicated.view(&view);
+                    self.show_directory(version, out);
                 }
                 self.view = view.clone();
                 out.push(Effect::SetView(view));
@@ -69,7 +71,9 @@ impl Coordinator {
         let id = delivery.id;
         let capabilities = message::capabilities(&delivery.payload);
         self.heard.delivered(id, capabilities);
+        let version = self.replicated.directory.version;
         self.role_delivered(id, message::role(&delivery.payload));
+        self.show_directory(version, out);
         if id.member == self.config.me && id.incarnation > self.config.incarnation {
             let reason = format!(
                 "message {id} is of a later incarnation of this member: its files are older than they were"
@@ -155,6 +159,17 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 out.push(Effect::Swap(seq, id.member, content));
             }
+            Ok(Message::Locks(report, order)) => {
+                self.replicated.report(id.member, report);
+                let (version, gid) = (
+                    self.replicated.directory.version,
+                    self.replicated.last_gid(),
+                );
+                if self.replicated.members().contains_key(&id.member) {
+                    (self.replicated.directory).apply((id.member, id.incarnation), order, gid);
+                }
+                self.show_directory(version, out);
+            }
             Ok(Message::Release(report, member, position)) => {
                 self.replicated.report(id.member, report);
                 self.replicated.release(member, position);
@@ -206,6 +221,10 @@ impl Coordinator {
                 }
             }
         };
+        let claim = message::claim(&delivery.payload);
+        if claim.is_some_and(|claim| self.replicated.directory.fences(origin, claim)) {
+            return self.verdict(ticket, Outcome::Fenced, out);
+        }
         let (header, outline) = (changeset.header(), changeset.outline());
         if header.isolation == ISOLATION_SERIALIZABLE {
             // Writers learn of the search even if this transaction now fails because of them. So a
@@ -216,9 +235,8 @@ impl Coordinator {
             }));
         }
         let detached = header.flags & FLAG_DETACHED != 0;
-        let verdict =
-            self.replicated
-                .certify(origin, header.snapshot_gid, changeset.keys(), digest_gids);
+        let keys = changeset.keys().map(self.narrowing(header, claim));
+        let verdict = (self.replicated).certify(origin, header.snapshot_gid, keys, digest_gids);
         self.counts.contention.certified += 1;
         self.counts.contention.contended += u64::from(is_contended(&changeset, verdict));
         if header.flags & FLAG_RESERVED != 0 {
@@ -247,6 +265,7 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
+        self.passed((gid, origin), header, claim, out);
         if origin == self.config.me {
             self.witnessing.last_own = gid;
         }
@@ -381,6 +400,9 @@ impl Coordinator {
             return self.fail_until(RecoveryAction::Time, reason.into(), out);
         }
         self.replicated = restored;
+        // The lock manager may have missed the ends of transactions, even if the version is its
+        // own.
+        self.show_directory(0, out);
         self.in_flight.restored();
         self.waiting.restored(self.in_flight.last_sent());
         self.reserving.delivered();

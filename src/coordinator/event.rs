@@ -6,6 +6,7 @@ use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use crate::limits;
+use crate::locks::directory::{Claim, Directory, Order};
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -106,6 +107,8 @@ pub enum Event {
         ticket: u64,
         /// The complete changeset.
         changeset: Chunks,
+        /// What it says about its locks, if the group locks across members.
+        claim: Option<Claim>,
     },
     /// A worker sends a fragment ahead of its changeset. The answer is [`Outcome::Fragment`]. All
     /// fragments come before [`Event::Multicast`].
@@ -288,6 +291,8 @@ pub enum Event {
     /// A message of a hot swap for all members. It is dropped unless this member is online or a
     /// witness.
     Swap(Bytes),
+    /// An order of the lock manager. It is dropped unless this member is online.
+    Locks(Order),
     /// The member leaves the group. The core refuses new multicasts and waits for those in flight.
     StopGroup,
 }
@@ -328,6 +333,17 @@ pub enum Effect {
     SetView(View),
     /// A message of a hot swap was delivered: its position, its sender and its content.
     Swap(u64, MemberId, Bytes),
+    /// The directory of locks has changed, after this GID.
+    Directory(Box<Directory>, Gid),
+    /// A changeset has passed in a group that locks across members.
+    Passed {
+        /// Its GID.
+        gid: Gid,
+        /// Its member.
+        origin: MemberId,
+        /// What it says about its locks.
+        claim: Option<Claim>,
+    },
     /// This member can't apply a changeset, for this reason. It goes on voting, but its state is
     /// [`GroupState::Failed`]. Its helpers and the sessions of its database must end.
     Witness(String),
@@ -409,6 +425,8 @@ pub enum Outcome {
     },
     /// The transaction had to be compared with keys that the certifier has dropped (40001).
     BelowFloor,
+    /// The member has lost its tenure, and so the locks of the transaction (40001).
+    Fenced,
     /// The result for one fragment. It may come after the worker has multicast the changeset.
     Fragment {
         /// True if the fragment is ordered and waits for its changeset. Otherwise it was not sent,

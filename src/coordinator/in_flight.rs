@@ -32,8 +32,8 @@ pub enum Ahead {
     Fragment(Ticket),
     /// No changeset follows the fragments of this transaction.
     Drop(Ticket),
-    /// A message of a hot swap.
-    Swap,
+    /// A message of a hot swap, or of the lock manager.
+    Control,
 }
 
 /// The worker that must learn that a message was not sent.

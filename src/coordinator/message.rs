@@ -21,12 +21,15 @@
 //! | drop | worker u32, ticket u64 of the fragments that are not needed |
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
 //! | swap | a message of a hot swap, as in [`super::swap::message`] |
+//! | claimed changeset | a [`Claim`], then the changeset |
+//! | locks | an [`Order`] |
 
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
 use crate::gcs::Chunks;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
+use crate::locks::directory::{Claim, Order};
 use bytes::Bytes;
 use std::fmt;
 
@@ -45,10 +48,13 @@ const KIND_FRAGMENT: u8 = 5;
 const KIND_DROP: u8 = 6;
 const KIND_APPLIED: u8 = 7;
 const KIND_SWAP: u8 = 8;
+const KIND_CLAIMED: u8 = 9;
+const KIND_LOCKS: u8 = 10;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
+const CLAIMED_BYTES: usize = ENVELOPE_BYTES + Claim::BYTES;
 const DROP_BYTES: usize = ENVELOPE_BYTES + FRAGMENTS_OF_BYTES;
 
 /// OIDs of relations for a reservation; 0 means none.
@@ -104,8 +110,10 @@ pub mod feature {
     pub const HEALTH: u8 = 11;
     /// FOR KEY SHARE that locks a row without an identity by its unique values.
     pub const UNIQUE_LOCKS: u8 = 12;
+    /// Locks, sequences and read leases that span the group.
+    pub const LOCKS: u8 = 13;
     /// Newest feature of this release.
-    pub const ALL: u8 = UNIQUE_LOCKS;
+    pub const ALL: u8 = LOCKS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.
@@ -180,6 +188,8 @@ pub enum Message {
     Applied(Report, u64, u32),
     /// A step of a hot swap.
     Swap(Report, Bytes),
+    /// A change of the directory of locks.
+    Locks(Report, Order),
 }
 
 /// Reason why a message can't be decoded. It is the same on every member, so all of them skip the
@@ -213,6 +223,24 @@ impl std::error::Error for MessageError {}
 #[must_use]
 pub fn changeset(sender: impl Into<Sender>, changeset: Chunks) -> Chunks {
     enveloped(KIND_CHANGESET, sender, changeset)
+}
+
+/// Encodes [`Message::Changeset`] of a group that locks across members.
+#[must_use]
+pub fn claimed(sender: impl Into<Sender>, claim: Claim, changeset: Chunks) -> Chunks {
+    let mut out = [0; CLAIMED_BYTES];
+    envelope(&mut out, KIND_CLAIMED, sender);
+    out[ENVELOPE_BYTES..].copy_from_slice(&claim.encode());
+    changeset.behind(Bytes::from_owner(out))
+}
+
+/// Encodes [`Message::Locks`].
+#[must_use]
+pub fn locks(sender: impl Into<Sender>, order: Order) -> Bytes {
+    let mut out = vec![0; ENVELOPE_BYTES];
+    envelope(&mut out, KIND_LOCKS, sender);
+    out.extend(order.encode());
+    Bytes::from(out)
 }
 
 /// Encodes [`Message::Fragment`].
@@ -299,6 +327,12 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
     };
     match payload[0] {
         KIND_CHANGESET => Ok(Message::Changeset(report, payload.slice(ENVELOPE_BYTES..))),
+        KIND_CLAIMED if claim(payload).is_some() => {
+            Ok(Message::Changeset(report, payload.slice(CLAIMED_BYTES..)))
+        }
+        KIND_LOCKS => Order::decode(&payload[ENVELOPE_BYTES..])
+            .map(|order| Message::Locks(report, order))
+            .ok_or(MessageError::Length(payload.len())),
         KIND_SWAP => Ok(Message::Swap(report, payload.slice(ENVELOPE_BYTES..))),
         KIND_STATUS if payload.len() == STATUS_BYTES => {
             let point = DigestPoint {
@@ -342,7 +376,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
                 fragments,
             ))
         }
-        KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED => {
+        KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED => {
             Err(MessageError::Length(payload.len()))
         }
         kind => Err(MessageError::Kind(kind)),
@@ -359,6 +393,13 @@ pub fn capabilities(payload: &[u8]) -> Capabilities {
         },
         _ => Capabilities::default(),
     }
+}
+
+/// What a delivered changeset says about its locks, if anything.
+#[must_use]
+pub fn claim(payload: &[u8]) -> Option<Claim> {
+    let bytes = payload.get(ENVELOPE_BYTES..CLAIMED_BYTES)?;
+    (payload[0] == KIND_CLAIMED).then(|| Claim::decode(bytes))?
 }
 
 /// The role of the sender of a delivered payload.
@@ -494,6 +535,32 @@ mod tests {
     }
 
     #[test]
+    fn golden_bytes_of_a_claim_and_an_order() {
+        let claimed = Claim {
+            tenure: 0x0102,
+            slot: 3,
+            round: 4,
+            is_covered: true,
+            has_waited: false,
+            is_awaited: true,
+        };
+        let bytes = super::claimed(REPORT, claimed, b"rows".to_vec().into()).joined();
+        assert_eq!(bytes[..2], [9, 4]);
+        let golden = b"\x02\x01\0\0\0\0\0\0\x03\0\0\0\x04\0\0\0\x01\0\x01rows";
+        assert_eq!(bytes[ENVELOPE_BYTES..], golden[..]);
+        assert_eq!(claim(&bytes), Some(claimed));
+        assert_eq!(parse(&bytes), Ok(Message::Changeset(REPORT, "rows".into())));
+        let order = Order::Expel {
+            member: MemberId(5),
+            tenure: 0x0102,
+        };
+        let bytes = locks(REPORT, order);
+        assert_eq!(bytes[..2], [10, 4]);
+        assert_eq!(bytes[ENVELOPE_BYTES..], [4, 5, 0, 2, 1, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(parse(&bytes), Ok(Message::Locks(REPORT, order)));
+    }
+
+    #[test]
     fn what_is_no_message_says_why() {
         assert_eq!(
             parse(&Bytes::from_static(b"short")),
@@ -505,10 +572,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 9;
+        bytes[0] = 11;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(9))
+            Err(MessageError::Kind(11))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

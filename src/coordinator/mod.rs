@@ -3,7 +3,9 @@
 
 mod availability;
 pub mod backoff;
+pub mod cancel;
 mod capabilities;
+mod claims;
 mod commit_throttle;
 pub mod compatibility;
 mod deliver;
@@ -28,6 +30,7 @@ pub mod vitals;
 mod waiting;
 mod witness;
 
+pub use claims::birth_with_locks;
 pub use event::{
     Config, Contention, Effect, Event, Failure, GcsCommand, GroupParameters, MemberStats, Outcome,
     RecoveryAction, Stats, WitnessStats,

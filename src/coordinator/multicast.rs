@@ -11,10 +11,17 @@ use crate::gcs::{Chunks, Refused};
 use crate::group_state::GroupState;
 use crate::ids::MessageId;
 use crate::limits::IN_FLIGHT_MAX;
+use crate::locks::directory::{Claim, Order};
 
 impl Coordinator {
     /// Accepts a changeset from a worker.
-    pub(super) fn multicast(&mut self, ticket: Ticket, changeset: Chunks, out: &mut Vec<Effect>) {
+    pub(super) fn multicast(
+        &mut self,
+        ticket: Ticket,
+        changeset: Chunks,
+        claim: Option<Claim>,
+        out: &mut Vec<Effect>,
+    ) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(ticket), Outcome::NotPrimary, out);
         }
@@ -22,7 +29,10 @@ impl Coordinator {
             return self.verdict(Some(ticket), Outcome::Busy, out);
         }
         // The changeset is checked when it is delivered, here as on every member.
-        let message = message::changeset(self.sender(), changeset);
+        let message = match claim {
+            Some(claim) => message::claimed(self.sender(), claim, changeset),
+            None => message::changeset(self.sender(), changeset),
+        };
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
         self.in_flight.hold(ticket, message);
@@ -64,7 +74,16 @@ impl Coordinator {
     pub(super) fn swap(&mut self, content: &[u8], out: &mut Vec<Effect>) {
         if self.sends() {
             let payload = message::swap(self.sender(), content);
-            self.in_flight.hold_ahead(Ahead::Swap, payload.into());
+            self.in_flight.hold_ahead(Ahead::Control, payload.into());
+            self.offer_held(out);
+        }
+    }
+
+    /// Accepts an order of the lock manager.
+    pub(super) fn order(&mut self, order: Order, out: &mut Vec<Effect>) {
+        if self.state == GroupState::Online {
+            let payload = message::locks(self.sender(), order);
+            self.in_flight.hold_ahead(Ahead::Control, payload.into());
             self.offer_held(out);
         }
     }

@@ -10,6 +10,7 @@ use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, MemberId, MessageId};
+use crate::locks::directory::Directory;
 use std::collections::BTreeMap;
 
 const MAGIC: u32 = 0x5047_5243;
@@ -38,6 +39,8 @@ pub struct Replicated {
     /// Always empty when a checkpoint is taken.
     open: Open,
     bounds: Bounds,
+    /// A checkpoint has it only if the group has ever locked across members.
+    pub directory: Directory,
 }
 
 /// State of a member in the total order.
@@ -67,6 +70,7 @@ impl Replicated {
             point: DigestPoint::default(),
             open: Open::default(),
             bounds: parameters.open,
+            directory: Directory::default(),
         }
     }
 
@@ -150,6 +154,11 @@ impl Replicated {
         self.certifier.last_gid()
     }
 
+    /// The GID up to which the certifier has forgotten.
+    pub fn floor(&self) -> Gid {
+        self.certifier.floor()
+    }
+
     /// The members and their states.
     pub fn members(&self) -> &BTreeMap<MemberId, Standing> {
         &self.members
@@ -190,6 +199,9 @@ impl Replicated {
 
     /// Handles a delivered role. Returns the one before.
     pub fn set_role(&mut self, member: MemberId, role: Role) -> Role {
+        if role != Role::Applies {
+            self.directory.remove(member);
+        }
         let standing = self.members.get_mut(&member);
         standing.map_or(role, |m| std::mem::replace(&mut m.role, role))
     }
@@ -207,6 +219,7 @@ impl Replicated {
         for id in gone {
             self.members.remove(&id);
             self.open.removed(id);
+            self.directory.remove(id);
             self.certifier.member_removed(id);
         }
         for member in &view.members {
@@ -328,6 +341,9 @@ impl Replicated {
         self.certifier.encode(&mut certifier);
         out.extend_from_slice(&(certifier.len() as u64).to_le_bytes());
         out.extend_from_slice(&certifier);
+        if self.directory.version != 0 {
+            out.extend(self.directory.encode());
+        }
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
         out
     }
@@ -401,9 +417,10 @@ impl Replicated {
         let digests = Digests::decode(from)?;
         let length = usize::try_from(from.u64()?).ok()?;
         let certifier = from.take(length)?;
-        if !from.0.is_empty() {
-            return None;
-        }
+        let directory = match from.0 {
+            [] => Directory::default(),
+            rest => Directory::decode(rest)?,
+        };
         let config = certifier::Config {
             keys_max: parameters.keys_max,
         };
@@ -420,6 +437,7 @@ impl Replicated {
                     point,
                     open: Open::default(),
                     bounds: parameters.open,
+                    directory,
                 })
                 .map_err(|error| format!("checkpoint: {error}")),
         )

@@ -193,7 +193,8 @@ impl Coordinator {
                 worker,
                 ticket,
                 changeset,
-            } => self.multicast((worker, ticket), changeset, out),
+                claim,
+            } => self.multicast((worker, ticket), changeset, claim, out),
             Event::Fragment {
                 worker,
                 ticket,
@@ -297,6 +298,7 @@ impl Coordinator {
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
             Event::Swap(content) => self.swap(&content, out),
+            Event::Locks(order) => self.order(order, out),
             Event::StopGroup => self.stopping = true,
         }
         if !self.has_ended() {

@@ -7,13 +7,14 @@ use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
+use crate::worker::locks::rows;
 use crate::worker::{self, large, unlogged};
 use std::ffi::{CStr, c_char, c_int};
 
 /// Makes room in the changeset, and then runs `body`, which captures something.
 pub(super) fn capture(body: impl FnOnce() -> Result<()>) {
     boundary(|| {
-        let captured = large::make_room().and_then(|()| body());
+        let captured = large::make_room().and_then(|()| rows::capture(body));
         match roles::take() {
             Some(roles) if captured.is_ok() => worker::roles::check(roles),
             _ => captured,
@@ -92,13 +93,16 @@ unsafe extern "C" fn pgr_do_capture_lock(
 ) {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
-    let mode = match mode {
+    capture(|| change::lock(rel, tuple, lock_mode(mode)));
+}
+
+pub(super) fn lock_mode(mode: sys::LockTupleMode) -> LockMode {
+    match mode {
         sys::LockTupleKeyShare => LockMode::KeyShare,
         sys::LockTupleShare => LockMode::Share,
         sys::LockTupleNoKeyExclusive => LockMode::NoKeyUpdate,
         _ => LockMode::Update,
-    };
-    capture(|| change::lock(rel, tuple, mode));
+    }
 }
 
 #[unsafe(no_mangle)]

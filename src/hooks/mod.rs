@@ -10,6 +10,7 @@ mod consistency;
 mod ddl;
 mod errors;
 mod helper;
+mod locks;
 mod notify;
 mod read;
 mod retry;

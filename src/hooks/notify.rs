@@ -16,3 +16,8 @@ unsafe extern "C" fn pgr_do_capture_notify(channel: *const c_char, payload: *con
 extern "C" fn pgr_notify_queue_full(pid: c_int) {
     boundary_nofail(|| crate::pg::notify::queue_full(pid));
 }
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_before_notifying() {
+    crate::pg::guard::boundary_nofail(crate::worker::fresh::before_notifying);
+}

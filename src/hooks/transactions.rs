@@ -5,9 +5,10 @@ use crate::capture::transaction::{self as captured, Extent, extent};
 use crate::capture::{prepare, schema, scope, serializable, unlogged};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
+use crate::process::phase::Phase;
 use crate::process::{channel, membership, proxy};
 use crate::utility::classify::server_wide;
-use crate::worker::{self, consistency, fragments, victim};
+use crate::worker::{self, consistency, fragments, locks, victim};
 use std::ffi::{c_int, c_void};
 
 /// Registers the callbacks. Must be called once in each process.
@@ -21,7 +22,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     if event == sys::XACT_EVENT_PRE_PREPARE
         && (membership::enabled() || extent() != Extent::Nothing)
     {
-        boundary(prepare::check);
+        boundary(|| locks::check_prepare().and_then(|()| prepare::check()));
     }
     if !membership::enabled()
         && matches!(
@@ -63,7 +64,10 @@ extern "C" fn on_subxact(
     _arg: *mut c_void,
 ) {
     boundary_nofail(|| match event {
-        sys::SUBXACT_EVENT_COMMIT_SUB => captured::subtransaction_committed(ended, parent),
+        sys::SUBXACT_EVENT_COMMIT_SUB => {
+            captured::subtransaction_committed(ended, parent);
+            locks::subtransaction_committed(ended, parent);
+        }
         sys::SUBXACT_EVENT_ABORT_SUB => {
             captured::subtransaction_aborted(ended);
             schema::subtransaction_aborted();
@@ -71,6 +75,7 @@ extern "C" fn on_subxact(
             unlogged::forget(ended);
             serializable::subtransaction_aborted();
             victim::subtransaction_aborted();
+            locks::subtransaction_aborted(ended);
         }
         _ => {}
     });
@@ -84,7 +89,11 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
             return;
         }
         proxy::leave();
+        if channel::phase() == Phase::Multicast {
+            locks::resign();
+        }
         channel::leaves();
+        locks::leave();
         consistency::leave();
         // This frees its blocks one by one. `detach` then frees all others that this process owns.
         captured::discard();

@@ -136,7 +136,9 @@ fn requests(control: &Control) -> Option<SlotNo> {
                     Ok(()) => answer(from, ToWorker::Done),
                     Err(e) => refuse(from, &e.to_string()),
                 },
-                Ok(ToCoordinator::Multicast { ticket, changeset }) => {
+                Ok(ToCoordinator::Multicast {
+                    ticket, changeset, ..
+                }) => {
                     shared.pool().free(changeset);
                     answer(from, ToWorker::NotPrimary { ticket });
                 }
@@ -214,6 +216,9 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
     }
     control.recovered_gid.store(gid.0, Ordering::Relaxed);
     with_ranges(Ranges::clear);
+    crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
+    control.board.forget_group();
+    control.replaced_gid.store(0, Ordering::SeqCst);
     control.checks.clear();
     control.row_hashes.clear();
 }
@@ -271,7 +276,7 @@ fn form(control: &Control, session: SlotNo) -> Result<()> {
         // Removes remains of an earlier attempt that has not written the state file.
         start::forget(&site.dir).map_err(|e| e.to_string())?;
         forget_failures().map_err(|e| e.to_string())?;
-        start::bootstrap(&site, group, Gid::ZERO).map_err(|e| e.to_string())?;
+        start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
         let features = feature::ALL.into();
         control.features.store(features, Ordering::Relaxed);
         // This file makes the server a member, so it is written last.
@@ -630,6 +635,7 @@ fn begin_and_run(
     let mut main_loop = Loop::new(host, parts)
         .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
+    main_loop.host().close(end == End::Left);
     if main_loop.core().is_witness() {
         // A witness has not ended, so another incarnation follows.
         announce(GroupState::Recovering);

@@ -1,12 +1,14 @@
 //! The server around the coordinator's event loop: queues of other processes, the pool, helpers and
 //! statistics views.
 
+use super::cancels::Forwarder;
 use super::collations;
 use super::healing::transfers::Transfers;
 use super::healing::{Healer, has_crashed_on};
 use super::health::Health;
 use super::helpers::Helpers;
 use super::index_builder;
+use super::locks::Locks;
 use super::moving::Moving;
 use super::outbox::Outbox;
 use super::positions::Positions;
@@ -14,7 +16,7 @@ use super::{coordinator, subscription};
 use crate::changeset::decode::Changeset;
 use crate::coordinator::healing::Step;
 use crate::coordinator::message::Role;
-use crate::coordinator::{Event, Failure, Outcome, Stats, vitals};
+use crate::coordinator::{Event, Failure, Outcome, Stats, cancel, vitals};
 use crate::datadir::crashes::CRASHES_MAX;
 use crate::datadir::diverged;
 use crate::datadir::group_file::DIR;
@@ -26,6 +28,9 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{Chunks, Leadership, MemberInfo, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
+use crate::locks::directory::{Claim, Directory};
+use crate::locks::frame::{self, Ticket};
+use crate::locks::manager::Surroundings;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
@@ -76,6 +81,9 @@ pub struct PgHost {
     reloads: u32,
     moving: Moving,
     transfers: Transfers,
+    locks: Locks,
+    cancels: Forwarder,
+    leader: Option<MemberId>,
     /// Set while this member is a witness.
     healer: Option<Healer>,
     /// The healer's last step, until the loop has learnt of it.
@@ -124,6 +132,9 @@ impl PgHost {
             reloads: guc::reloads(),
             moving,
             transfers: Transfers::default(),
+            locks: Locks::new(shared, identity.member, identity.incarnation),
+            cancels: Forwarder::default(),
+            leader: None,
             healer: None,
             step: None,
             health: Health::new(identity.member, site),
@@ -148,6 +159,11 @@ impl PgHost {
     /// Takes out the error that has ended the loop, if there is one.
     pub fn take_interrupted(&mut self) -> Option<PgError> {
         self.interrupted.take()
+    }
+
+    /// Ends the incarnation. `has_left`: the server is no member any more.
+    pub fn close(&mut self, has_left: bool) {
+        self.locks.close(has_left);
     }
 
     fn control(&self) -> &'static Control {
@@ -179,14 +195,28 @@ impl PgHost {
             return;
         };
         match message {
-            ToCoordinator::Multicast { ticket, changeset } => {
+            ToCoordinator::Multicast {
+                ticket,
+                changeset,
+                claim,
+            } => {
                 if let Some(changeset) = self.accept(changeset) {
                     out.push_back(Event::Multicast {
                         worker: from.0,
                         ticket,
                         changeset,
+                        claim,
                     });
                 }
+            }
+            ToCoordinator::Locks { number, question } => {
+                self.locks.manager.question(
+                    Ticket {
+                        slot: from.0,
+                        number,
+                    },
+                    question,
+                );
             }
             ToCoordinator::Fragment { ticket, fragment } => {
                 if let Some(fragment) = self.accept(fragment) {
@@ -456,7 +486,8 @@ impl Host for PgHost {
 
     fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool {
         // Waiting work may need memory, which helpers release when they finish.
-        wake::prepare_sleep(self.shared, work_waits || self.outbox.has_work(), commits)
+        let work_waits = work_waits || self.outbox.has_work() || self.locks.manager.awaits_apply();
+        self.locks.events.is_empty() && wake::prepare_sleep(self.shared, work_waits, commits)
     }
 
     fn flush(&mut self) {
@@ -479,6 +510,7 @@ impl Host for PgHost {
         for helper in self.helpers.take_ended() {
             self.helper_gone(helper, out);
         }
+        out.append(&mut self.locks.events);
         out.extend(self.moving.messages().map(Event::Swap));
         if let Some(step) = self
             .step
@@ -494,7 +526,8 @@ impl Host for PgHost {
 
     fn go_on(&mut self) -> bool {
         // SAFETY: a flag of this process.
-        if unsafe { sys::pgr_shim_shutdown_requested() } || self.broken.is_some() {
+        let stops = unsafe { sys::pgr_shim_shutdown_requested() };
+        if self.broken.is_some() || stops && !self.locks.is_leaving() {
             return false;
         }
         if self.step == Some(Step::Retry) && self.command.is_none() {
@@ -508,7 +541,12 @@ impl Host for PgHost {
     }
 
     fn verdict(&mut self, worker: u32, ticket: u64, outcome: Outcome) {
+        if SlotNo(worker) == shmem::my_slot() {
+            return (self.locks.manager)
+                .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
+        }
         let message = match outcome {
+            Outcome::Fenced => ToWorker::Fenced { ticket },
             Outcome::Pass { gid } => return self.outbox.pass(SlotNo(worker), ticket, gid),
             Outcome::Conflict {
                 relation,
@@ -563,6 +601,7 @@ impl Host for PgHost {
     }
 
     fn state(&mut self, state: GroupState) {
+        self.locks.manager.set_open(state == GroupState::Online);
         // This must precede the start of replication for the database, so that its subscription
         // workers can continue.
         let begins = subscription::run(self.leads && state == GroupState::Online);
@@ -666,12 +705,14 @@ impl Host for PgHost {
         }
         // Writers of other members stop waiting for this one, so nobody may read here any more.
         healing::terminate_sessions(self.control().database.load(Ordering::SeqCst));
+        self.locks.manager.set_open(false);
         self.healer = Some(Healer::new(reason));
         let news = "this member closes its database, and goes on voting in its replication group";
         elog::log(sys::WARNING, &format!("{news}: {reason}"));
     }
 
     fn engine(&mut self, leadership: Leadership, flushes: Flushes) {
+        self.leader = leadership.leader;
         self.health.engine(leadership, flushes);
     }
 
@@ -684,7 +725,11 @@ impl Host for PgHost {
     }
 
     fn side_frame(&mut self, from: MemberId, frame: Bytes) {
-        if vitals::is_frame(&frame) {
+        if frame::is_frame(&frame) {
+            self.locks.manager.frame(from, &frame);
+        } else if cancel::is_frame(&frame) {
+            self.cancels.frame(from, &frame);
+        } else if vitals::is_frame(&frame) {
             self.health.frame(from, frame);
         } else {
             self.transfers.frame(from, frame);
@@ -693,6 +738,13 @@ impl Host for PgHost {
 
     fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
         let mut frames = self.health.take_frames();
+        self.locks.drain(&mut self.outbox, &mut frames);
+        let others = self
+            .members
+            .iter()
+            .filter(|m| m.connected && m.id != view::me());
+        self.cancels
+            .drain(others.map(|member| member.id), &mut frames);
         frames.extend(self.transfers.pump());
         frames
     }
@@ -716,6 +768,16 @@ impl Host for PgHost {
         self.helpers.tick();
         self.transfers.tick();
         self.health.tick(stats, connected);
+        let members = || stats.members.iter().map(|member| &member.info);
+        self.locks.tick(Surroundings {
+            is_open: stats.state == GroupState::Online,
+            is_voter: members().any(|member| member.id == view::me() && member.voter),
+            connected: members()
+                .map(|member| member.id)
+                .filter(|id| connected(*id))
+                .collect(),
+            leader: self.leader,
+        });
         self.watch_joining(stats);
         self.surveys.tick(stats);
         match &mut self.healer {
@@ -822,6 +884,15 @@ impl Host for PgHost {
 
     fn swap(&mut self, seq: u64, from: MemberId, content: Bytes) {
         self.moving.delivered(seq, from, content);
+    }
+
+    fn directory(&mut self, directory: Directory, last_gid: Gid) {
+        let is_open = self.control().state.load(Ordering::SeqCst) == GroupState::Online as u32;
+        self.locks.follow(directory, last_gid, is_open);
+    }
+
+    fn passed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
+        self.locks.manager.committed(gid, origin, claim);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The processes that make a server a member of its group. See `README.md`.
 
 pub mod backup;
+pub mod cancels;
 pub mod collations;
 pub mod coordinator;
 pub mod healing;
@@ -8,6 +9,7 @@ mod health;
 pub mod helpers;
 pub mod host;
 pub mod index_builder;
+mod locks;
 mod moving;
 pub mod no_data;
 pub mod outbox;

@@ -58,6 +58,25 @@ impl Outbox {
         self.send_answers();
     }
 
+    /// The same, but the worker is woken with the others at the end of the turn.
+    pub fn answer_soon(&mut self, to: SlotNo, message: ToWorker) {
+        if self
+            .shared
+            .slot(to)
+            .replies_down
+            .push(message.into())
+            .is_err()
+        {
+            self.answers.push_back((to, message));
+        }
+        self.wake_soon(to);
+    }
+
+    /// Wakes a worker at the end of the turn.
+    pub fn wake_soon(&mut self, slot: SlotNo) {
+        self.to_wake.push(slot);
+    }
+
     /// Tells a worker that its transaction has passed. The worker has nothing to do until its turn,
     /// so the process with the previous turn wakes it.
     pub fn pass(&mut self, to: SlotNo, ticket: u64, gid: Gid) {

@@ -209,6 +209,13 @@ pub fn now() -> i64 {
     unsafe { sys::GetCurrentTimestamp() }
 }
 
+/// When the client's current statement has begun, as [`now`] tells the time.
+#[must_use]
+pub fn statement_start() -> i64 {
+    // SAFETY: reads a variable of this process.
+    unsafe { sys::GetCurrentStatementStartTimestamp() }
+}
+
 /// Whether this process was told to cancel its command or to end.
 #[must_use]
 pub fn is_interrupted() -> bool {

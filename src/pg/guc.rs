@@ -230,11 +230,32 @@ pub fn retries() -> u32 {
     unsafe { sys::replication_retry }.cast_unsigned()
 }
 
-/// `replication_sequence_range`, at least 1.
+/// `replication_sequence_range`, if it is set.
 #[must_use]
-pub fn sequence_range() -> u32 {
+pub fn sequence_range() -> Option<u32> {
     // SAFETY: as in `gcs`.
-    unsafe { sys::replication_sequence_range }.cast_unsigned()
+    Some(unsafe { sys::replication_sequence_range }.cast_unsigned()).filter(|range| *range != 0)
+}
+
+/// Whether a group that this server starts locks across members.
+#[must_use]
+pub fn begins_with_locks() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_locks }.cast_unsigned() == sys::PGR_LOCKS_GROUP
+}
+
+/// Whether this session asks for the locks of its rows only at COMMIT.
+#[must_use]
+pub fn locks_rows_at_commit() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_row_locks }.cast_unsigned() == sys::PGR_ROW_LOCKS_COMMIT
+}
+
+/// `replication_lock_buffers` in bytes.
+#[must_use]
+pub fn lock_bytes() -> usize {
+    // SAFETY: as in `gcs`.
+    (unsafe { sys::replication_lock_buffers }.cast_unsigned() as usize) << 10
 }
 
 /// `replication_changeset_memory` in bytes.
@@ -306,12 +327,33 @@ pub fn alter_system(write: impl FnOnce() -> std::io::Result<()>) -> std::io::Res
     written
 }
 
-/// Whether a transaction of this session first waits for everything that the group has
-/// acknowledged.
+/// What statements wait for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reads {
+    /// Nothing.
+    Eventual,
+    /// A read barrier.
+    Before,
+    /// What the member has promised under its read lease.
+    Fresh,
+    /// The same if the group locks across members, and otherwise nothing.
+    Auto,
+}
+
+/// What `replication_consistency` says about the statements of this session.
 #[must_use]
-pub fn consistent_before() -> bool {
+pub fn reads() -> Reads {
     // SAFETY: as in `gcs`.
-    unsafe { sys::replication_consistency }.cast_unsigned() & sys::PGR_CONSISTENCY_BEFORE != 0
+    let has = |bit| unsafe { sys::replication_consistency }.cast_unsigned() & bit != 0;
+    if has(sys::PGR_CONSISTENCY_AUTO) {
+        Reads::Auto
+    } else if has(sys::PGR_CONSISTENCY_FRESH) {
+        Reads::Fresh
+    } else if has(sys::PGR_CONSISTENCY_BEFORE) {
+        Reads::Before
+    } else {
+        Reads::Eventual
+    }
 }
 
 /// Whether a COMMIT of this session waits until all members show its changes.

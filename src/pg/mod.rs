@@ -8,6 +8,7 @@ pub mod copy;
 pub mod crash_mark;
 pub mod elog;
 pub mod extensions;
+pub mod group_locks;
 pub mod guard;
 pub mod guard_test;
 pub mod guc;

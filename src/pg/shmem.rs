@@ -35,9 +35,9 @@ pub struct Server {
     pub lacks_views: AtomicU32,
     /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
     pub lacks_initial_privileges: AtomicU32,
-    /// 1 if the replicated database may lack `pg_stat_replication_health`. That holds up no schema
+    /// 1 if the replicated database may lack views that wait for a feature. That holds up no schema
     /// change either.
-    pub lacks_health_view: AtomicU32,
+    pub lacks_newer_views: AtomicU32,
     /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.
@@ -72,7 +72,7 @@ fn shape() -> Shape {
     } else {
         IDLE_POOL_BYTES
     };
-    Shape::new(slots, pool, guc::helpers())
+    Shape::new(slots, pool, guc::helpers()).with_locks(guc::lock_bytes())
 }
 
 /// How much shared memory to reserve, in bytes.
@@ -104,7 +104,7 @@ pub fn init() -> Result<()> {
     let base = start.cast::<u8>();
     let base = base.wrapping_add(base.align_offset(4096));
     // SAFETY: `size` reserved room for both, and 4096 bytes more for the alignment. Nobody else
-    // uses the memory yet.
+    // uses the memory yet, and the kernel has just mapped it.
     let shared = unsafe {
         base.cast::<Server>().write(Server::default());
         Shared::init(base.add(size_of::<Server>()), shape)

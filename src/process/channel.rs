@@ -168,6 +168,8 @@ pub fn release() {
 /// a coordinator that starts meanwhile either sees the phase or gets the message.
 pub fn abandon() {
     if phase() == Phase::Certified {
+        let gid = slot().gid.load(Ordering::SeqCst);
+        control().replaced_gid.fetch_max(gid, Ordering::SeqCst);
         set_phase(Phase::Replaced);
     }
     let ticket = ticket();

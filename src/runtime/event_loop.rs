@@ -16,13 +16,15 @@ use super::reread::Reread;
 use super::run_queue::RunQueue;
 use crate::coordinator::message::feature;
 use crate::coordinator::{
-    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer, vitals,
+    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, cancel, transfer,
+    vitals,
 };
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
-use crate::ids::MemberId;
+use crate::ids::{Gid, MemberId};
+use crate::locks::directory::{Claim, Directory};
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -89,7 +91,7 @@ pub trait Host {
     fn successors(&mut self, _is_stopping: bool) -> Vec<MemberId> {
         Vec::new()
     }
-    /// Handles a frame that is not the engine's: of a [`transfer`], or with [`vitals`].
+    /// Handles a frame that is not the engine's; see [`is_side_frame`].
     fn side_frame(&mut self, _from: MemberId, _frame: Bytes) {}
     /// Takes out such frames for other members. Called in each turn.
     fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
@@ -115,6 +117,10 @@ pub trait Host {
     }
     /// See [`Effect::Swap`].
     fn swap(&mut self, _seq: u64, _from: MemberId, _content: Bytes) {}
+    /// See [`Effect::Directory`].
+    fn directory(&mut self, _directory: Directory, _last_gid: Gid) {}
+    /// See [`Effect::Passed`].
+    fn passed(&mut self, _gid: Gid, _origin: MemberId, _claim: Option<Claim>) {}
 }
 
 /// Reason for the end of the loop.
@@ -309,9 +315,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         loop {
             for input in self.inputs.drain(..) {
                 match input {
-                    Input::Frame { from, bytes }
-                        if transfer::is_frame(&bytes) || vitals::is_frame(&bytes) =>
-                    {
+                    Input::Frame { from, bytes } if is_side_frame(&bytes) => {
                         self.host.side_frame(from, bytes);
                     }
                     input => self.gcs.step(input),
@@ -409,6 +413,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             }
             Effect::SetView(view) => self.host.view(&view),
             Effect::Swap(seq, from, content) => self.host.swap(seq, from, content),
+            Effect::Directory(directory, gid) => self.host.directory(*directory, gid),
+            Effect::Passed { gid, origin, claim } => self.host.passed(gid, origin, claim),
             Effect::Witness(reason) => self.host.witness(&reason),
             Effect::Fail(reason, cure) => {
                 self.host.failed(&reason);
@@ -561,6 +567,15 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         self.peers.close_all(&mut *self.backend);
     }
+}
+
+/// Whether a frame goes beside the total order: for locks, a transfer, vitals or a cancel request.
+#[must_use]
+pub fn is_side_frame(bytes: &[u8]) -> bool {
+    crate::locks::frame::is_frame(bytes)
+        || transfer::is_frame(bytes)
+        || vitals::is_frame(bytes)
+        || cancel::is_frame(bytes)
 }
 
 fn tick() -> Duration {

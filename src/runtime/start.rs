@@ -184,9 +184,9 @@ fn empty_log(dir: &Path) -> Result<FileDisk, StartError> {
     empty().map_err(|e| StartError::Io("empty the group log's directory".into(), e))
 }
 
-/// Creates a group of one member: this server, with number 1. Its data must have all GIDs up to
-/// `gid`. Afterwards [`restart`] starts the member.
-pub fn bootstrap(site: &Site, group: GroupId, gid: Gid) -> Result<(), StartError> {
+/// Creates a group of one member: this server, with number 1. It locks across members if
+/// `has_locks`. Afterwards [`restart`] starts the member.
+pub fn bootstrap(site: &Site, group: GroupId, has_locks: bool) -> Result<(), StartError> {
     let disk = site.disk()?;
     if Identity::load(&disk)?.is_some() {
         let why = io::Error::from(io::ErrorKind::AlreadyExists);
@@ -196,7 +196,9 @@ pub fn bootstrap(site: &Site, group: GroupId, gid: Gid) -> Result<(), StartError
         ));
     }
     let member = MemberId(1);
-    let birth = Checkpoint::birth(member, &site.address, gid, Bytes::new());
+    let state = has_locks.then(|| crate::coordinator::birth_with_locks(&site.parameters));
+    let state = Bytes::from(state.unwrap_or_default());
+    let birth = Checkpoint::birth(member, &site.address, Gid::ZERO, state);
     recover::create(&site.fresh_log()?, group, member, birth)?;
     let identity = Identity {
         group,

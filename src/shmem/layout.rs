@@ -1,5 +1,6 @@
 //! The layout of shared memory, with the writer of each field.
 
+use super::cancels::Cancels;
 use super::conflicts::Conflicts;
 use super::dependents::Dependents;
 use super::firing::Firing;
@@ -23,6 +24,8 @@ use super::table_sync::Copying;
 use super::turn::Turn;
 use super::unlogged::Unlogged;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
+use crate::locks::board::{Board, Seat};
+use crate::locks::table::{Head, Lists, Record, Table};
 use std::mem::{align_of, size_of};
 
 /// Number of a process of the server: PostgreSQL's `ProcNumber`.
@@ -156,6 +159,15 @@ pub struct Control {
     /// Values of sequences that belong to this member. Protected by a lock of their own; see
     /// `ranges.rs`.
     pub ranges: Ranges,
+    /// Locks and leases that span the group.
+    pub board: Board,
+    /// Highest GID whose worker has let go of its locks before a helper has committed it. Written
+    /// by these workers.
+    pub replaced_gid: AtomicU64,
+    /// GID of the schema change that a helper applies, until all sessions are told of it; else 0.
+    pub invalidating: AtomicU64,
+    /// Cancel requests for other members.
+    pub cancels: Cancels,
 }
 
 /// Counters for the statistics view.
@@ -247,6 +259,15 @@ pub struct ProcSlot {
     pub grant: Grant,
     /// Its transaction, while another process may commit it.
     pub offer: Offer,
+    /// What it tells the lock manager without a message.
+    pub seat: Seat,
+    /// Number of its last question to the lock manager. Written by the process.
+    pub questions: AtomicU64,
+    /// Process of a session that takes part in the group's locks; otherwise 0. Written by the
+    /// process, after `user`.
+    pub pid: AtomicU32,
+    /// Name of the role with which that session has logged in.
+    pub user: Text<16>,
     /// Requests to the coordinator. Requests and replies have separate queues, so that neither
     /// blocks the other.
     pub requests_up: Ring<RING>,
@@ -278,6 +299,10 @@ impl ProcSlot {
             maintenance: AtomicU32::new(0),
             grant: Grant::new(),
             offer: Offer::new(),
+            seat: Seat::default(),
+            questions: AtomicU64::new(0),
+            pid: AtomicU32::new(0),
+            user: Text::new(),
             requests_up: Ring::new(),
             replies_up: Ring::new(),
             requests_down: Ring::new(),
@@ -346,6 +371,10 @@ impl Control {
             firing: Firing::new(),
             patience: MaintenanceDelayBudget::new(),
             ranges: Ranges::new(),
+            board: Board::default(),
+            replaced_gid: zero(),
+            invalidating: zero(),
+            cancels: Cancels::default(),
         }
     }
 }
@@ -363,6 +392,8 @@ pub struct Shape {
     /// Those of them for small changesets that wait behind others in busy helpers. The others have
     /// room for the largest changeset at any time.
     pub behind_blocks: u32,
+    /// Records of the table of locks.
+    pub lock_records: u32,
 }
 
 impl Shape {
@@ -379,7 +410,24 @@ impl Shape {
             blocks: blocks + behind_blocks,
             apply_blocks: blocks / 2 + behind_blocks,
             behind_blocks,
+            lock_records: 1,
         }
+    }
+
+    /// The same shape with so many bytes for the locks of sessions, beside those for their open
+    /// requests.
+    #[must_use]
+    pub fn with_locks(self, bytes: usize) -> Shape {
+        let reserved = self.slots as usize * crate::locks::request::KEYS_MAX;
+        let lock_records = (1 + reserved + bytes / size_of::<Record>()) as u32;
+        Shape {
+            lock_records,
+            ..self
+        }
+    }
+
+    fn lock_chains(self) -> usize {
+        (self.lock_records as usize / 8).next_power_of_two()
     }
 
     fn offsets(self) -> Offsets {
@@ -400,6 +448,13 @@ impl Shape {
             size_of::<BlockMeta>() * self.blocks as usize,
             align_of::<BlockMeta>(),
         );
+        let locks = [
+            size_of::<Head>(),
+            size_of::<Lists>() * self.slots as usize,
+            size_of::<u32>() * self.lock_chains(),
+            size_of::<Record>() * self.lock_records as usize,
+        ]
+        .map(|size| place(size, 8));
         let data = place(POOL_BLOCK_BYTES * self.blocks as usize, 4096);
         Offsets {
             control,
@@ -407,6 +462,7 @@ impl Shape {
             dirty,
             lists,
             meta,
+            locks,
             data,
             end: at,
         }
@@ -430,6 +486,8 @@ struct Offsets {
     dirty: usize,
     lists: usize,
     meta: usize,
+    /// The four parts of a [`Table`].
+    locks: [usize; 4],
     data: usize,
     end: usize,
 }
@@ -452,7 +510,7 @@ impl Shared {
     ///
     /// # Safety
     /// `base` has [`Shape::bytes`] writable bytes aligned to 64 that live as long as the process
-    /// and that nobody else uses yet.
+    /// and that nobody else uses yet. They are all 0, which is an empty table of locks.
     pub unsafe fn init(base: *mut u8, shape: Shape) -> Shared {
         let o = shape.offsets();
         // SAFETY: `offsets` places each part inside the memory, aligned and apart from the others;
@@ -526,6 +584,25 @@ impl Shared {
     #[must_use]
     pub fn slot(self, number: SlotNo) -> &'static ProcSlot {
         &self.slots()[number.0 as usize]
+    }
+
+    /// The table of locks.
+    ///
+    /// # Safety
+    /// No other process or thread uses it while the result lives.
+    #[must_use]
+    pub unsafe fn lock_table<'a>(self) -> Table<'a> {
+        use std::slice::from_raw_parts_mut as slice;
+        // SAFETY: `offsets` places the parts apart from each other; the caller's promise.
+        unsafe {
+            let [head, lists, chains, records] = self.offsets.locks.map(|at| self.base.add(at));
+            Table {
+                head: &mut *head.cast(),
+                lists: slice(lists.cast(), self.shape.slots as usize),
+                chains: slice(chains.cast(), self.shape.lock_chains()),
+                records: slice(records.cast(), self.shape.lock_records as usize),
+            }
+        }
     }
 
     /// One bit for each slot that has sent something. See `wake.rs`.

@@ -1,5 +1,6 @@
 //! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
+pub mod cancels;
 pub mod clock;
 pub mod conflicts;
 pub mod dependents;

@@ -21,7 +21,7 @@ use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog}
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::transaction;
 use crate::commands::start_stop;
-use crate::commands::{remove_member, set_gcs, set_leader};
+use crate::commands::{remove_member, set_gcs, set_leader, set_locks};
 use crate::coordinator::message::feature;
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
@@ -30,7 +30,7 @@ use crate::pg::{backend, local, names, query, relation, shmem, sys};
 use crate::process::left;
 use crate::process::membership;
 use crate::worker::{consistency, fairness};
-use group_commands::{is_option, names_member, sets_gcs};
+use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
 use std::ffi::{CStr, c_char};
@@ -136,6 +136,9 @@ fn utility(
     }
     if let Some((database, number)) = names_member(statement, c"set", c"leader") {
         return set_leader::set(database, number, top_level).map(|()| None);
+    }
+    if let Some((database, value)) = sets_locks(statement) {
+        return set_locks::set(database, value.as_deref(), top_level).map(|()| None);
     }
     if let Some((database, values)) = sets_gcs(statement) {
         return set_gcs::set(database, &values, top_level).map(|()| None);

@@ -1,7 +1,9 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::sequence;
-use super::{consistency, fairness, fragments, large, outcome, retry, victim};
+use super::{
+    consistency, fairness, fragments, fresh, large, locks as group_locks, outcome, retry, victim,
+};
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
 use crate::capture::{prepare, row_hashes, serializable};
@@ -14,6 +16,7 @@ use crate::changeset::sink::Sink;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
 use crate::limits::COMPRESSED_FROM_BYTES;
+use crate::locks::directory::Claim;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::proxy::is_plain;
 use crate::pg::replorigin::{self, CurrentOrigin};
@@ -40,11 +43,19 @@ thread_local! {
     static LOCAL_LOST: Cell<bool> = const { Cell::new(false) };
     /// GID of the last transaction of this session that passed.
     static LAST: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+    /// Id of its group. A session can outlast a group, and the next one begins with GID 1.
+    static LAST_GROUP: Cell<u64> = const { Cell::new(0) };
 }
 
 /// GID of the last transaction of this session that has changed replicated data.
 pub fn last_gid() -> Gid {
     LAST.get()
+}
+
+/// The same if it has committed in the server's present group, or else 0.
+pub fn last_gid_in_group() -> Gid {
+    let is_present = LAST_GROUP.get() == control().group_id.load(Ordering::Relaxed);
+    if is_present { LAST.get() } else { Gid::ZERO }
 }
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
@@ -53,6 +64,8 @@ pub fn last_gid() -> Gid {
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
     let Some(mut pending) = captured::take() else {
+        // Its client may have relied on rows that it has only locked.
+        group_locks::check()?;
         serializable::check_uncaptured()?;
         if transaction::has_xid() {
             replorigin::committed();
@@ -81,20 +94,27 @@ pub fn pre_commit() -> Result<bool> {
         consistency::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
-    if let Some(gid) = fairness::ask_for(&coarse)? {
+    let claim = group_locks::commit::before_multicast(!coarse.is_empty(), fresh::is_awaited())?;
+    if claim.is_none()
+        && let Some(gid) = fairness::ask_for(&coarse)?
+    {
         consistency::await_visible(gid)?;
     }
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
-    let mut sent = multicast(pending, local_effects, replorigin.as_ref())?;
+    let mut sent = multicast(pending, local_effects, replorigin.as_ref(), claim)?;
     let gid = wait_verdict(&mut sent)?;
     backend::end_transaction_timeout();
     fairness::won();
     LAST.set(gid);
+    LAST_GROUP.set(control().group_id.load(Ordering::Relaxed));
     backend::report_last_gid();
     slot().gid.store(gid.0, Ordering::SeqCst);
     set_phase(Phase::Certified);
     sequence::certified(gid);
+    if claim.is_some_and(|claim| claim.is_awaited) {
+        consistency::await_acknowledged(gid);
+    }
     if guc::consistent_after() {
         consistency::await_visible_everywhere(gid);
     } else if control().pause_us.load(Ordering::Relaxed) != 0 {
@@ -226,6 +246,7 @@ fn multicast(
     pending: Pending,
     local_effects: bool,
     replorigin: Option<&CurrentOrigin>,
+    claim: Option<Claim>,
 ) -> Result<Sent> {
     if state() != Some(GroupState::Online) || !channel::has_coordinator() {
         return Err(closed(state()));
@@ -262,7 +283,7 @@ fn multicast(
     });
     let relations = pending.builder.relations();
     let changeset = finish(pending.builder, header)?;
-    send(changeset)?;
+    send(changeset, claim)?;
     count_sent(changeset.len);
     Ok(Sent {
         ticket: channel::ticket(),
@@ -321,14 +342,20 @@ pub fn compresses(bytes: usize) -> bool {
     bytes >= COMPRESSED_FROM_BYTES && guc::compresses()
 }
 
-fn send(changeset: Chain) -> Result<()> {
+fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     let pool = shmem::shared().pool();
     // These are answers to earlier transactions that gave up.
     while channel::receive().is_some() {}
     let changeset = pool.post(changeset);
     set_phase(Phase::Multicast);
     let ticket = channel::ticket();
-    if channel::request(ToCoordinator::Multicast { ticket, changeset }).is_err() {
+    if channel::request(ToCoordinator::Multicast {
+        ticket,
+        changeset,
+        claim,
+    })
+    .is_err()
+    {
         set_phase(Phase::Open);
         pool.free(changeset);
         return Err(busy());
@@ -375,11 +402,16 @@ fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
                 fragments::judged();
                 return Err(fragments::lost());
             }
+            Some(ToWorker::Fenced { ticket }) if ticket == sent.ticket => {
+                failed(0, Kind::Certification);
+                return Err(group_locks::lost());
+            }
             Some(ToWorker::Busy { ticket }) if ticket == sent.ticket => return Err(busy()),
             Some(_) => {}
             None => {
                 assert!(!sent.is_committed, "a verdict comes before the turn");
                 if may_stop_waiting(sent) {
+                    group_locks::resign();
                     let _ = channel::request(ToCoordinator::Abandon {
                         ticket: sent.ticket,
                     });
@@ -518,10 +550,13 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
         "the same data"
     };
     let own = origin.0 == control().member.load(Ordering::Relaxed) as u16;
+    let have_met = own || group_locks::board().is_on();
     could_not_serialize(match own {
-        // Two writers of the same row would have met on this server. So the conflict must be a
+        // Two writers of the same row would have met at its lock. So the conflict must be a
         // read/write dependency.
-        true if transaction::is_serializable() => "read/write dependencies among transactions",
+        _ if transaction::is_serializable() && have_met => {
+            "read/write dependencies among transactions"
+        }
         true => "concurrent update",
         false => ON_ANOTHER_MEMBER,
     })
@@ -588,8 +623,13 @@ pub fn busy() -> PgError {
 
 /// The error for a write while the group accepts none.
 pub fn closed(state: Option<GroupState>) -> PgError {
+    refused_now("cannot commit writes of a replicated database now", state)
+}
+
+/// The same with another message.
+pub fn refused_now(message: &str, state: Option<GroupState>) -> PgError {
     // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
-    let error = PgError::new("25006", "cannot commit writes of a replicated database now");
+    let error = PgError::new("25006", message);
     match state {
         Some(GroupState::NoQuorum) => error
             .detail("This member does not reach a majority of the members of its replication group.")

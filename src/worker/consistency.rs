@@ -2,15 +2,17 @@
 //! acknowledged before. A commit can wait until all members show it.
 
 use super::commit::{closed, has_left_group, last_gid as last_committed, serialization, state};
-use super::{fairness, retry, victim};
+use super::{fairness, fresh, locks, retry, victim};
 use crate::capture::change;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
+use crate::pg::guc::Reads;
 use crate::pg::{backend, elog, guc, latch, query, replorigin, sys, transaction};
 use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::starting::{self, Stage};
+use crate::shmem::clock::since_boot;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
@@ -29,6 +31,8 @@ thread_local! {
     static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
     /// GID of this session's commit that must become visible on all members.
     static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+    /// GID of this session's commit that statements on all members must see.
+    static UNACKNOWLEDGED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
     /// Text of `replication_last_gid`, as a C string.
     static LAST_GID: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Begin of the commit after which the session pauses.
@@ -56,11 +60,15 @@ pub fn before_snapshot() -> Result<()> {
     }
     let reserves = fairness::wants();
     let reads_after = backend::reads_after();
-    if !(guc::consistent_before() || reserves || retry::is_another() || reads_after)
+    let reads = fresh::reads();
+    if !(reads != Reads::Eventual || reserves || retry::is_another() || reads_after)
         || !is_client_of_group()
     {
+        query::set_waited(true);
         return Ok(());
     }
+    // Views and signals of other members know a session from here on.
+    locks::takes_part();
     channel::attach(false);
     if let Some(gid) = retry::winner()? {
         // If the group ends meanwhile, the code below reports it.
@@ -72,8 +80,8 @@ pub fn before_snapshot() -> Result<()> {
     let reserved = if reserves { fairness::ask()? } else { None };
     if let Some(gid) = reserved {
         query::set_waited(await_for_statement(gid)?);
-    } else if guc::consistent_before() {
-        query::set_waited(await_for_statement(last_acknowledged()?)?);
+    } else {
+        await_acknowledged_commits(reads)?;
     }
     // The transaction has read invalidations before the wait, and reads more only with a new lock.
     transaction::accept_invalidations()
@@ -82,19 +90,37 @@ pub fn before_snapshot() -> Result<()> {
 /// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits
 /// once, because its functions and foreign keys may take a snapshot for each row.
 pub fn before_later_snapshot() -> Result<()> {
-    let before = guc::consistent_before() && !query::has_waited();
+    let reads = if query::has_waited() {
+        Reads::Eventual
+    } else {
+        fresh::reads()
+    };
     let reads_after = backend::reads_after();
-    if !(before || reads_after) || !is_client_of_group() || defers_abort() {
+    if !(reads != Reads::Eventual || reads_after) || !is_client_of_group() || defers_abort() {
         return Ok(());
     }
     channel::attach(false);
     if reads_after {
         read_after()?;
     }
-    if before {
-        query::set_waited(await_for_statement(last_acknowledged()?)?);
-    }
+    await_acknowledged_commits(reads)?;
     transaction::accept_invalidations()
+}
+
+/// Waits until this member shows what the group has acknowledged, as far as `reads` asks for that.
+fn await_acknowledged_commits(reads: Reads) -> Result<()> {
+    let gid = match reads {
+        Reads::Eventual | Reads::Auto => return Ok(()),
+        Reads::Before => Some(last_acknowledged()?),
+        Reads::Fresh => match locks::board().fresh_from(since_boot()) {
+            None => ask(|ticket| ToCoordinator::ReadBarrier { ticket })?,
+            promised => promised,
+        },
+    };
+    fresh::note(gid.is_some());
+    let gid = gid.filter(|gid| *gid > control().visible.passed());
+    query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
+    fresh::await_invalidations()
 }
 
 fn is_client_of_group() -> bool {
@@ -211,7 +237,8 @@ pub fn await_visible(gid: Gid) -> Result<bool> {
     await_visible_unless(gid, || false)
 }
 
-fn await_visible_unless(gid: Gid, gives_up: fn() -> bool) -> Result<bool> {
+/// The same, but returns false as soon as the session `gives_up`.
+pub fn await_visible_unless(gid: Gid, gives_up: fn() -> bool) -> Result<bool> {
     let (readers, wants) = (&control().readers, &slot().wants_gid);
     let mut there = readers.wait(wants, gid, &control().visible);
     let _wait = Waiting;
@@ -262,6 +289,12 @@ pub fn await_visible_everywhere(gid: Gid) {
     backend::set_awaits_shown(true);
 }
 
+/// Makes the session wait after its commit until statements on all members see `gid`.
+pub fn await_acknowledged(gid: Gid) {
+    UNACKNOWLEDGED.set(gid);
+    backend::set_awaits_shown(true);
+}
+
 /// Makes the session pause after its commit, because a member falls behind. It pauses no longer
 /// than the commit takes.
 pub fn pause_after_commit(began: Instant) {
@@ -280,9 +313,23 @@ pub fn after_commit() {
         latch::pause(pause.min(began.elapsed()), event);
     }
     let gid = AWAITED.replace(Gid::ZERO);
-    if gid == Gid::ZERO {
+    if fresh::await_commit(UNACKNOWLEDGED.replace(Gid::ZERO))
+        && (gid == Gid::ZERO || await_shown(gid))
+    {
         return;
     }
+    // This is the behaviour of a synchronous standby: a cancel ends only the wait, and a
+    // termination still ends the session.
+    backend::forget_cancel();
+    elog::log(
+        sys::WARNING,
+        "the transaction is committed, but some members of the replication group may not show it yet",
+    );
+}
+
+/// Waits until all members show a GID. Returns false if that can't be known, or the session was
+/// interrupted.
+fn await_shown(gid: Gid) -> bool {
     let wanted = next_wait();
     let message = ToCoordinator::AwaitVisibleEverywhere {
         ticket: wanted,
@@ -291,7 +338,7 @@ pub fn after_commit() {
     let mut asked = channel::has_coordinator() && channel::request(message).is_ok();
     while asked {
         match channel::receive() {
-            Some(ToWorker::BarrierReached { ticket, .. }) if ticket == wanted => return,
+            Some(ToWorker::BarrierReached { ticket, .. }) if ticket == wanted => return true,
             Some(ToWorker::NotPrimary { ticket }) if ticket == wanted => asked = false,
             Some(_) => {}
             None if backend::is_interrupted()
@@ -306,13 +353,7 @@ pub fn after_commit() {
             ),
         }
     }
-    // This is the behaviour of a synchronous standby: a cancel ends only the wait, and a
-    // termination still ends the session.
-    backend::forget_cancel();
-    elog::log(
-        sys::WARNING,
-        "the transaction is committed, but some members of the replication group may not show it yet",
-    );
+    false
 }
 
 /// Ends the wait of [`await_visible`] when it is dropped.

@@ -64,7 +64,13 @@ pub fn send(
     let changeset = commit::finish(builder, header)?;
     let pool = shmem::shared().pool();
     let changeset = pool.post(changeset);
-    if channel::request(ToCoordinator::Multicast { ticket, changeset }).is_err() {
+    if channel::request(ToCoordinator::Multicast {
+        ticket,
+        changeset,
+        claim: None,
+    })
+    .is_err()
+    {
         pool.free(changeset);
         return Err(commit::busy());
     }

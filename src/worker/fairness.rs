@@ -1,8 +1,11 @@
 //! Fairness for sessions that lose several times in a row, and for changes of busy tables. Before
 //! the first snapshot of the next transaction, the member reserves the relations of the conflicts.
 //! From then on, no transaction of another member can win there.
+//!
+//! A group that locks across members has no reservations, because they would fail transactions that
+//! have their locks. There a session that keeps losing waits for its rows.
 
-use super::{consistency, fragments};
+use super::{consistency, fragments, locks};
 use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
@@ -86,7 +89,7 @@ pub fn overtaken() {
 pub fn expect(relations: &[u32]) {
     let mut record = RECORD.get();
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if relations.is_empty() || is_late || record.holds {
+    if relations.is_empty() || is_late || record.holds || locks::board().is_on() {
         return;
     }
     for relation in relations {
@@ -96,6 +99,11 @@ pub fn expect(relations: &[u32]) {
     RECORD.set(record);
 }
 
+/// Whether the session has lost several times in a row.
+pub fn keeps_losing() -> bool {
+    RECORD.get().losses >= LOSSES_BEFORE_RESERVATION
+}
+
 /// Whether the transaction that begins must request a reservation.
 pub fn wants() -> bool {
     let record = RECORD.get();
@@ -103,6 +111,7 @@ pub fn wants() -> bool {
         && record.relations[0] != 0
         && record.asked != transaction::local_id()
         && !transaction::is_read_only()
+        && !locks::board().is_on()
 }
 
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.

@@ -16,7 +16,11 @@ pub mod fairness;
 #[cfg(feature = "server")]
 pub mod fragments;
 #[cfg(feature = "server")]
+pub mod fresh;
+#[cfg(feature = "server")]
 pub mod large;
+#[cfg(feature = "server")]
+pub mod locks;
 #[cfg(feature = "server")]
 pub mod outcome;
 #[cfg(feature = "server")]
@@ -36,6 +40,7 @@ pub mod victim;
 #[cfg(feature = "server")]
 pub fn ended() {
     victim::ended();
+    locks::transaction_ended();
     sequence::transaction_ended();
     fairness::ended();
     crate::process::channel::release();

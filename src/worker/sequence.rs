@@ -8,6 +8,11 @@ use crate::changeset::header::FLAG_AWAITED;
 use crate::changeset::{Key, LockMode};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Oid};
+use crate::limits::READ_LEASE;
+use crate::locks::key::Space;
+use crate::locks::request::{Answer, Question};
+use crate::locks::stock::FOR_HOME;
+use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
@@ -17,9 +22,12 @@ use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::left;
 use crate::process::phase::Phase;
 use crate::sequence::{Rule, State, advance};
-use crate::shmem::ranges::{Answer, Ranges};
+use crate::shmem::clock::since_boot;
+use crate::shmem::ranges::{Answer as Granted, Ranges};
 use crate::worker::commit::{self, state};
 use crate::worker::consistency;
+use crate::worker::fresh;
+use crate::worker::locks::{self, ask};
 use crate::worker::outcome;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
@@ -29,6 +37,8 @@ use std::mem::ManuallyDrop;
 use std::time::Instant;
 
 const DEMANDS_KEPT: usize = 16;
+/// Least number of values in a request, unless `replication_sequence_range` is set.
+const RANGE: u32 = 32;
 
 thread_local! {
     /// The last requests of the session, for some sequences. Two sequences with the same place
@@ -50,6 +60,9 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     if sequence::is_new(rel) {
         return take_here(rel);
     }
+    if let Some(value) = from_home(rel)? {
+        return Ok(value);
+    }
     loop {
         if let Some(value) = with_ranges(|ranges| ranges.next(oid)) {
             taken(oid);
@@ -63,12 +76,95 @@ pub fn nextval(rel: Handle) -> Result<i64> {
         let least = if extensions::is_repack_log(rel)? {
             1
         } else {
-            cache.max(guc::sequence_range())
+            cache.max(guc::sequence_range().unwrap_or(RANGE))
         };
         match take(oid, demand(oid, least))? {
             Taken::Value(value) => return Ok(value),
             Taken::Ended => return Err(ended(rel, rule)),
             Taken::Lost => {}
+        }
+    }
+}
+
+/// Gets the next value from the sequence's home, so that values rise over all members. `None` if
+/// this member takes ranges for itself.
+fn from_home(rel: Handle) -> Result<Option<i64>> {
+    if !locks::board().is_on() || guc::sequence_range().is_some() {
+        return Ok(None);
+    }
+    let oid = relation::oid(rel);
+    let (rule, cache) = sequence::rule(oid)?;
+    if cache != 1 {
+        return Ok(None);
+    }
+    channel::attach(false);
+    let (space, mut after, mut was_ended) = (Space(oid), Gid::ZERO, false);
+    while let Some(tenure) = locks::await_tenure()? {
+        let is_confirmed = locks::board().is_confirmed(since_boot(), READ_LEASE);
+        let (own, last_set) = with_table(|table| {
+            (
+                is_confirmed.then(|| table.next_value(space)).flatten(),
+                table.head.stocks.last_set(),
+            )
+        });
+        let answer = match own {
+            Some(value) => Answer::Value { value },
+            None => {
+                let (after, fetches) = (after.max(last_set), ask::fetches());
+                ask::ask_for_value(
+                    Question::Next {
+                        space,
+                        after,
+                        fetches,
+                    },
+                    tenure,
+                )?
+            }
+        };
+        match answer {
+            Answer::Value { value } => {
+                taken(oid);
+                return Ok(Some(value));
+            }
+            // The home has applied all requests that could still get values.
+            Answer::Busy {} if was_ended => return Err(ended(rel, rule)),
+            Answer::Busy {} => {
+                was_ended = advance(sequence::read(rel)?.state(), rule, 1).is_none();
+                let gid = restock(oid)?;
+                was_ended &= gid.is_some();
+                after = gid.unwrap_or(after);
+            }
+            _ => {}
+        }
+    }
+    if locks::board().is_on() {
+        Err(locks::unavailable())
+    } else {
+        Ok(None)
+    }
+}
+
+/// Requests values for the home. Returns the GID of the request once this member shows it, or
+/// `None` if the member has restarted.
+fn restock(oid: u32) -> Result<Option<Gid>> {
+    let (want, ticket) = (demand(oid, RANGE), with_ranges(Ranges::ticket));
+    let sent = send(
+        oid,
+        SequenceChange::Take {
+            want,
+            slot: FOR_HOME,
+            ticket,
+        },
+        ticket,
+    )?;
+    loop {
+        if let Some(gid) = sent.ordered()? {
+            return Ok(consistency::await_visible(gid)?.then_some(gid));
+        }
+        match state() {
+            Some(GroupState::Online) if sent.is_same_incarnation() => sleep()?,
+            Some(GroupState::Online) => return Ok(None),
+            state => return Err(commit::closed(state)),
         }
     }
 }
@@ -121,6 +217,7 @@ pub fn setval(rel: Handle, to: State) -> Result<()> {
     if !consistency::await_visible(gid)? {
         return Err(outcome::unknown_sequence(&relation::name(rel)));
     }
+    fresh::spread(gid);
     if guc::consistent_after() {
         consistency::await_visible_everywhere(gid);
     }
@@ -181,6 +278,7 @@ pub fn certified(gid: Gid) {
     RESTARTED.with(|all| {
         for oid in &*all.borrow() {
             with_ranges(|ranges| ranges.forget(*oid, gid));
+            with_table(|table| table.head.stocks.set(Space(*oid), gid));
         }
     });
 }
@@ -269,15 +367,15 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
         }
     }
     Ok(with_ranges(|ranges| match grant.end() {
-        Some(Answer::Values(_, values)) if want == 1 => Taken::Value(values.first),
-        Some(Answer::Values(gid, values)) => {
+        Some(Granted::Values(_, values)) if want == 1 => Taken::Value(values.first),
+        Some(Granted::Values(gid, values)) => {
             ranges.keep(oid, gid, values);
             // If the sequence was set meanwhile, the range is invalid, but its first value may
             // still be used.
             Taken::Value(ranges.next(oid).unwrap_or(values.first))
         }
         // Another session of this member may have left some values.
-        Some(Answer::Ended) => ranges.next(oid).map_or(Taken::Ended, Taken::Value),
+        Some(Granted::Ended) => ranges.next(oid).map_or(Taken::Ended, Taken::Value),
         None => Taken::Lost,
     }))
 }
@@ -295,7 +393,7 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let &mut Waiting { oid, alone } = self;
         with_ranges(|ranges| {
-            if let Some(Answer::Values(gid, values)) = slot().grant.end()
+            if let Some(Granted::Values(gid, values)) = slot().grant.end()
                 && !alone
             {
                 ranges.keep(oid, gid, values);

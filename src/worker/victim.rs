@@ -55,6 +55,7 @@ pub fn take_abort_request() -> Option<bool> {
 /// Serves the interrupt.
 pub fn serve() -> Result<()> {
     backend::clear_interrupt();
+    super::locks::end_if_lost();
     let id = transaction::local_id();
     if id == 0 || !abort_requested() && DOOMED.get() != id {
         return Ok(());

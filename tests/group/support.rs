@@ -132,13 +132,27 @@ pub fn bin_dir() -> PathBuf {
     )
 }
 
-/// Options of a small group.
+const OPTIMISTIC: &str = "replication_locks = local\n";
+
+/// Options of a small group whose sessions don't wait for other members, so that tests reach
+/// certification and apply. With `PGR_TEST_LOCKS`, they do.
 pub fn options(members: usize) -> UpOptions {
     let mut options = UpOptions::new(bin_dir());
     options.members = members;
     options.port = ports::take();
     options.configuration =
         "shared_buffers = 64MB\nmax_wal_size = 1GB\nmax_connections = 60\nfsync = on\nrecovery_init_sync_method = syncfs\nlog_line_prefix = '%m [%p] %q%a '\n".into();
+    if std::env::var_os("PGR_TEST_LOCKS").is_none() {
+        options.configuration.push_str(OPTIMISTIC);
+    }
+    options
+}
+
+/// Options of a small group with the defaults of a new one.
+#[allow(dead_code)] // Not every suite uses it.
+pub fn locking(members: usize) -> UpOptions {
+    let mut options = options(members);
+    options.configuration = options.configuration.replace(OPTIMISTIC, "");
     options
 }
 

@@ -16,12 +16,14 @@ use Isolation::{ReadCommitted, RepeatableRead, Serializable};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     Eventual,
+    /// The defaults of a new group, which also locks across members.
+    Fresh,
     /// Snapshots have all that was acknowledged anywhere before.
     Before,
     /// The same, and a commit is acknowledged when all members show it.
     BeforeAndAfter,
 }
-use Consistency::{Before, BeforeAndAfter, Eventual};
+use Consistency::{Before, BeforeAndAfter, Eventual, Fresh};
 
 /// What transactions of a history ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +46,15 @@ impl Level {
         }
     }
 
+    /// The group's `replication_locks`.
+    pub fn locks(self) -> &'static str {
+        if self.consistency == Fresh {
+            "group"
+        } else {
+            "local"
+        }
+    }
+
     /// Whether a member without a majority serves reads.
     pub fn reads_alone(self) -> bool {
         self.consistency == Eventual
@@ -57,7 +68,7 @@ impl Level {
     /// What a session is opened with, as `psql` takes it from PGOPTIONS.
     pub fn options(self) -> &'static str {
         match self.consistency {
-            Eventual => "",
+            Eventual | Fresh => "",
             Before => "-c replication_consistency=before",
             BeforeAndAfter => "-c replication_consistency=before_and_after",
         }
@@ -81,6 +92,7 @@ impl fmt::Display for Level {
         })?;
         f.write_str(match self.consistency {
             Eventual => "",
+            Fresh => "-fresh",
             Before => "-before",
             BeforeAndAfter => "-before-and-after",
         })
@@ -92,7 +104,7 @@ impl FromStr for Level {
     fn from_str(text: &str) -> Result<Level, String> {
         let isolations = [ReadCommitted, RepeatableRead, Serializable];
         let levels = isolations.map(|isolation| {
-            [Eventual, Before, BeforeAndAfter].map(|consistency| Level {
+            [Eventual, Fresh, Before, BeforeAndAfter].map(|consistency| Level {
                 isolation,
                 consistency,
             })
@@ -108,7 +120,7 @@ impl FromStr for Level {
 /// `HISTORY_LEVELS`, or what the short run has time for.
 pub fn chosen() -> Vec<Level> {
     let text = std::env::var("HISTORY_LEVELS").unwrap_or_else(|_| {
-        "serializable,repeatable-read,read-committed,serializable-before-and-after".into()
+        "serializable,repeatable-read,read-committed,serializable-before-and-after,read-committed-fresh".into()
     });
     let parse = |name: &str| {
         name.trim()

@@ -87,7 +87,7 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], cuts: bool) {
     let seed = seed();
     for &level in levels {
         let start = Instant::now();
-        group.reset();
+        group.reset(level);
         let path = file(name, level);
         let load = Load::new(&group.servers, &group.database, level, seed, &path);
         let mut faults = Faults::new(group, &load, cuts);

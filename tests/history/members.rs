@@ -1,6 +1,7 @@
 //! The group whose history is recorded.
 
 use crate::corosync::Corosync;
+use crate::level::Level;
 use crate::{PATIENCE, reload, sequence};
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions, verify};
@@ -80,10 +81,16 @@ impl Group {
     }
 
     /// No list has an element, and no value of the sequence is given, when a history begins.
-    pub fn reset(&self) {
+    pub fn reset(&self, level: Level) {
+        let locks = format!(
+            "ALTER DATABASE {} SET replication_locks = '{}'",
+            self.database,
+            level.locks()
+        );
         let sql = format!("DELETE FROM list; {}", sequence::RESET);
         self.servers[0]
-            .execute(&self.database, "the reset", &sql)
+            .execute(&self.database, "choosing the locks", &locks)
+            .and_then(|()| self.servers[0].execute(&self.database, "the reset", &sql))
             .and_then(|()| self.wait_in_step(PATIENCE).map(drop))
             .unwrap_or_else(|e| panic!("{e}"));
     }

@@ -113,7 +113,13 @@ impl Session {
                     }
                 }
                 Message::CommandComplete(body) => answer.tag = body.tag()?.to_owned(),
-                Message::ErrorResponse(body) => refused = Some(sqlstate(body.fields())?),
+                Message::ErrorResponse(body) => refused = Some(field(body.fields(), b'C')?),
+                // Nothing is promised of a member that has lost its group, once it has said so.
+                Message::NoticeResponse(body)
+                    if field(body.fields(), b'M')?.contains("old data") =>
+                {
+                    return Err(Failure::Lost("warned of old data".into()));
+                }
                 Message::ReadyForQuery(_) => break,
                 _ => {}
             }
@@ -122,11 +128,11 @@ impl Session {
     }
 }
 
-fn sqlstate(mut fields: ErrorFields<'_>) -> std::io::Result<String> {
+fn field(mut fields: ErrorFields<'_>, kind: u8) -> std::io::Result<String> {
     while let Some(field) = fields.next()? {
-        if field.type_() == b'C' {
+        if field.type_() == kind {
             return Ok(String::from_utf8_lossy(field.value_bytes()).into_owned());
         }
     }
-    Ok("no SQLSTATE".into())
+    Ok("missing".into())
 }

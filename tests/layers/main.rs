@@ -17,6 +17,7 @@ const LAYERS: &[&str] = &[
     "gcs",
     "datadir",
     "transport",
+    "locks",
     "shmem",
     "certifier",
     "coordinator",

@@ -244,7 +244,7 @@ fn a_server_with_another_secret_does_not_get_in() {
             MemberId(2)
         );
         assert!(matches!(
-            bootstrap(&site, GROUP, Gid::ZERO),
+            bootstrap(&site, GROUP, false),
             Err(StartError::Io(..))
         ));
         forget(&site.dir).unwrap();

@@ -63,7 +63,7 @@ impl MemoryGroup {
             members: Vec::new(),
         };
         let site = group.site();
-        bootstrap(&site, GROUP, Gid::ZERO).unwrap();
+        bootstrap(&site, GROUP, false).unwrap();
         group.come_to_life(site, Vec::new());
         group.until("a group of one is open", |c| {
             c.state(0) == GroupState::Online

@@ -122,6 +122,7 @@ impl Shared {
         s.next += 1;
         let changeset = s.changeset(ticket, hash, payload).into();
         let event = Event::Multicast {
+            claim: None,
             worker: WORKER,
             ticket,
             changeset,

@@ -182,6 +182,8 @@ fn creates_later_views(group: &TestGroup) {
         group.await_value(server, rows, 0);
         let leaders = "SELECT count(*) FROM pg_stat_replication_health WHERE is_leader";
         group.await_value(server, leaders, 1);
+        let waits = "SELECT count(*) FROM pg_stat_replication_lock_waits";
+        group.await_value(server, waits, 0);
         let ask = || {
             server
                 .execute(

@@ -130,5 +130,13 @@ fn is_upgraded_under_load(release: &Release) {
         group.client(2).batch_execute(create).ok()
     });
     created.expect("schema changes once the group has settled");
+    let locks = || query_one::<String>(&group.servers[2], "app", "SHOW replication_locks");
+    assert_eq!(locks().expect("the setting"), "local");
+    group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
+    assert_eq!(locks().expect("the setting"), "group");
+    let mut holder = group.client(2);
+    (holder.batch_execute("SELECT pg_advisory_lock(1)")).expect("a free lock");
+    let is_free = query_one::<bool>(&group.servers[2], "app", "SELECT pg_try_advisory_lock(1)");
+    assert!(!is_free.expect("an answer"));
     group.assert_identical();
 }

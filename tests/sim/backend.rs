@@ -290,6 +290,7 @@ impl Server {
             ctx,
             slot,
             Event::Multicast {
+                claim: None,
                 worker: slot,
                 ticket,
                 changeset: model::in_blocks(changeset),

@@ -159,6 +159,7 @@ impl Server {
                 }
             }
             Effect::Swap(..) => unreachable!("no member sends one"),
+            Effect::Directory(..) | Effect::Passed { .. } => unreachable!("tests/locks has locks"),
             Effect::SetView(view) => {
                 ctx.check.view(&view);
                 ctx.trace(|| {

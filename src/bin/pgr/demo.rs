@@ -49,7 +49,6 @@ fn load(group: &LocalGroup, seconds: u32, say: &mut dyn FnMut(&str)) -> Result<(
                 CLIENTS,
                 "-T",
                 &seconds.to_string(),
-                "--max-tries=0",
                 "-h",
                 "127.0.0.1",
                 "-U",
@@ -71,7 +70,7 @@ fn load(group: &LocalGroup, seconds: u32, say: &mut dyn FnMut(&str)) -> Result<(
         let text = String::from_utf8_lossy(&output.stdout);
         let keep = [
             "number of transactions actually",
-            "number of transactions retried",
+            "number of failed transactions",
             "latency average",
             "tps =",
         ];
@@ -81,11 +80,14 @@ fn load(group: &LocalGroup, seconds: u32, say: &mut dyn FnMut(&str)) -> Result<(
         {
             say(&format!("member {}: {line}", server.number));
         }
-        if !output.status.success() {
+        if !text.contains("number of failed transactions: 0 ") || !output.status.success() {
             failed = Some(LocalGroupError::on(
                 &server,
                 "pgbench",
-                String::from_utf8_lossy(&output.stderr),
+                format!(
+                    "not all transactions have committed\n{}",
+                    String::from_utf8_lossy(&output.stderr)
+                ),
             ));
         }
     }

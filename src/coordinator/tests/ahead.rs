@@ -86,6 +86,7 @@ fn send(b: &mut Bench, fragment: Vec<u8>) {
 
 fn commit(b: &mut Bench, changeset: Vec<u8>) {
     b.step(Event::Multicast {
+        claim: None,
         worker: OF.worker,
         ticket: OF.ticket,
         changeset: changeset.into(),

@@ -173,6 +173,7 @@ impl Bench {
     pub fn write_flagged(&mut self, worker: u32, ticket: u64, row: u64, flags: u16) {
         let changeset = writes(ME, LIFE, self.position, row, flags).into();
         self.step(Event::Multicast {
+            claim: None,
             worker,
             ticket,
             changeset,

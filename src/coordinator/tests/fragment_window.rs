@@ -92,6 +92,7 @@ fn a_transaction_that_is_over_waits_for_nobody() {
     send(&mut b, fragments[1].clone());
     assert_eq!(heard(&mut b), 1);
     b.step(Event::Multicast {
+        claim: None,
         worker: OF.worker,
         ticket: OF.ticket,
         changeset: changeset.into(),

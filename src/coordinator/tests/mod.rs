@@ -3,6 +3,7 @@
 mod ahead;
 mod availability;
 mod bench;
+mod claims;
 mod dispatching;
 mod ending;
 mod fragment_window;

@@ -106,6 +106,7 @@ fn what_is_not_a_changeset_of_this_member_takes_no_gid() {
     let earlier_life = writes(ME, Incarnation(2), 0, 100, 0);
     for (ticket, changeset) in (1..).zip([Vec::new(), foreign, earlier_life]) {
         b.step(Event::Multicast {
+            claim: None,
             worker: 7,
             ticket,
             changeset: changeset.into(),

@@ -26,43 +26,55 @@ const POSTGRES: u32 = 5;
 const PAUSE_TICKS: u32 = 50;
 const PAUSE_TICKS_MAX: u32 = 36_000;
 
-/// These are created only when all members have the function's code. Until then they hold up no
-/// schema change.
-const HEALTH_VIEW: &CStr = c"pg_stat_replication_health";
-const HEALTH_FUNCTION: &str = "pg_stat_get_replication_health";
+/// Views and functions with a feature are created only when all members have it, and so the
+/// function's code. Until then they hold up no schema change. The others have this one.
+const ALWAYS: u8 = 0;
 
 /// A view in `pg_catalog`.
 struct View {
     name: &'static CStr,
     create: &'static CStr,
+    feature: u8,
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 6] = [
+const VIEWS: [View; 7] = [
     View {
-        name: HEALTH_VIEW,
+        name: c"pg_stat_replication_lock_waits",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_lock_waits AS SELECT * FROM pg_catalog.pg_stat_get_replication_lock_waits()",
+        feature: feature::LOCKS,
+    },
+    View {
+        name: c"pg_stat_replication_health",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_health AS SELECT * FROM pg_catalog.pg_stat_get_replication_health()",
+        feature: feature::HEALTH,
     },
     View {
         name: c"pg_stat_replication_group",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_group AS SELECT * FROM pg_catalog.pg_stat_get_replication_group()",
+        feature: ALWAYS,
     },
     View {
         name: c"pg_stat_replication_members",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_members AS SELECT * FROM pg_catalog.pg_stat_get_replication_members()",
+        feature: ALWAYS,
     },
     View {
         name: c"pg_stat_replication_open_transactions",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_open_transactions AS SELECT * FROM pg_catalog.pg_stat_get_replication_open_transactions()",
+        feature: ALWAYS,
     },
     View {
         name: c"pg_stat_replication_conflicts",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_conflicts AS SELECT s.relid, n.nspname AS schemaname, c.relname, s.local_victims, s.certification_failures, s.below_floor, s.replays, s.retries, s.stats_reset FROM pg_catalog.pg_stat_get_replication_conflicts() s LEFT JOIN pg_catalog.pg_class c ON c.oid = s.relid LEFT JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace",
+        feature: ALWAYS,
     },
     View {
-    name: c"pg_stat_replication_indexes_aside",
-    create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_indexes_aside AS SELECT i.indrelid AS relid, i.indexrelid, n.nspname AS schemaname, t.relname, c.relname AS indexrelname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_class t ON t.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE i.indislive AND NOT i.indisready AND NOT i.indisvalid AND c.relname !~ '_cc(new|old)[0-9]*$'",
-}];
+        name: c"pg_stat_replication_indexes_aside",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_indexes_aside AS SELECT i.indrelid AS relid, i.indexrelid, n.nspname AS schemaname, t.relname, c.relname AS indexrelname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_class t ON t.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE i.indislive AND NOT i.indisready AND NOT i.indisvalid AND c.relname !~ '_cc(new|old)[0-9]*$'",
+        feature: ALWAYS,
+    },
+];
 
 /// A function of this library, as `pg_proc.dat` has it. Data of stock PostgreSQL and of earlier
 /// releases lacks some.
@@ -71,53 +83,64 @@ struct Function {
     arguments: &'static str,
     /// What follows the arguments.
     rest: &'static str,
+    feature: u8,
 }
 
-const FUNCTIONS: [Function; 7] = [
+const FUNCTIONS: [Function; 8] = [
     Function {
-        name: HEALTH_FUNCTION,
+        name: "pg_stat_get_replication_lock_waits",
+        arguments: "",
+        rest: "RETURNS TABLE (member_id int4, pid int4, group_pid int4, locktype text, relation oid, mode text, blocking_member_id int4, blocking_pid int4, blocking_group_pid int4) VOLATILE PARALLEL RESTRICTED ROWS 10",
+        feature: feature::LOCKS,
+    },
+    Function {
+        name: "pg_stat_get_replication_health",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, state text, is_leader bool, leader_priority int4, term int8, elections int8, lag_seconds float8, round_trip_seconds float8, flush_seconds float8) STABLE PARALLEL RESTRICTED ROWS 3",
+        feature: feature::HEALTH,
     },
     Function {
         name: "pg_stat_get_replication_group",
         arguments: "",
         rest: "RETURNS TABLE (group_name name, database name, state text, member_id int4, incarnation int4, last_committed_gid int8, last_ordered_gid int8, flushed_gid int8, apply_queue int4, in_flight int4, members int4, voters int4, commits int8, applied int8, certification_failures int8, local_victims int8, replays int8, helper_errors int8, trigger_errors int8, changeset_bytes int8, failure text) STABLE PARALLEL RESTRICTED ROWS 1",
+        feature: ALWAYS,
     },
     Function {
         name: "pg_stat_get_replication_members",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, address text, role text, is_self bool, connected bool, last_committed_gid int8, flushed_gid int8) STABLE PARALLEL RESTRICTED ROWS 3",
+        feature: ALWAYS,
     },
     Function {
         name: "pg_stat_get_replication_conflicts",
         arguments: "",
         rest: "RETURNS TABLE (relid oid, local_victims int8, certification_failures int8, below_floor int8, replays int8, retries int8, stats_reset timestamptz) STABLE PARALLEL RESTRICTED ROWS 10",
+        feature: ALWAYS,
     },
     Function {
         name: "pg_stat_get_replication_open_transactions",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, fragments int8, bytes int8) STABLE PARALLEL RESTRICTED ROWS 10",
+        feature: ALWAYS,
     },
     Function {
         name: "pg_replication_copy_start",
         arguments: "",
         rest: "RETURNS TABLE (group_name text, group_id int8, features int4, gid int8, snapshot text, sequences text, invitation text) STRICT ROWS 1",
+        feature: ALWAYS,
     },
     Function {
         name: "pg_replication_copy_rows",
         arguments: "relation oid, after int8",
         rest: "RETURNS bytea STRICT STABLE",
+        feature: ALWAYS,
     },
 ];
 
 /// The functions that the database of this session lacks.
-fn missing_functions(with_health: bool) -> Result<Vec<&'static Function>> {
+fn missing_functions(features: u8) -> Result<Vec<&'static Function>> {
     let mut missing = Vec::new();
-    for function in FUNCTIONS
-        .iter()
-        .filter(|f| with_health || f.name != HEALTH_FUNCTION)
-    {
+    for function in FUNCTIONS.iter().filter(|f| f.feature <= features) {
         let found = format!("SELECT to_regproc('pg_catalog.{}')::text", function.name);
         if query::first(&found)?.is_none() {
             missing.push(function);
@@ -128,15 +151,16 @@ fn missing_functions(with_health: bool) -> Result<Vec<&'static Function>> {
 
 /// Creates the functions that the database of this session lacks.
 pub fn create_functions() -> Result<()> {
-    add_functions(true)
+    add_functions(feature::ALL)
 }
 
-fn add_functions(with_health: bool) -> Result<()> {
+fn add_functions(features: u8) -> Result<()> {
     for Function {
         name,
         arguments,
         rest,
-    } in missing_functions(with_health)?
+        ..
+    } in missing_functions(features)?
     {
         let create = format!(
             "CREATE FUNCTION pg_catalog.{name}({arguments}) {rest} LANGUAGE internal AS '{name}'"
@@ -239,10 +263,10 @@ impl View {
 /// Creates missing functions and views, and lets everybody read all of these views, in one
 /// transaction. Before that, other members get the OIDs of indexes, because an index there may have
 /// the OID of a new view.
-fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
+fn create(missing: &[(&View, bool)], features: u8) -> Result<()> {
     transaction::begin()?;
     tell_index_oids()?;
-    add_functions(with_health)?;
+    add_functions(features)?;
     for (view, exists) in missing {
         if !exists {
             query::system(view.create)?;
@@ -255,12 +279,9 @@ fn create(missing: &[(&View, bool)], with_health: bool) -> Result<()> {
 
 /// The views that the database of this process lacks, or that not everybody can read, each with
 /// whether it exists. Must be called outside of transactions.
-fn missing(with_health: bool) -> Result<Vec<(&'static View, bool)>> {
+fn missing(features: u8) -> Result<Vec<(&'static View, bool)>> {
     let mut missing = Vec::new();
-    for view in VIEWS
-        .iter()
-        .filter(|view| with_health || view.name != HEALTH_VIEW)
-    {
+    for view in VIEWS.iter().filter(|view| view.feature <= features) {
         let (exists, is_readable) = view.found()?;
         if !is_readable {
             missing.push((view, exists));
@@ -270,9 +291,9 @@ fn missing(with_health: bool) -> Result<Vec<(&'static View, bool)>> {
 }
 
 /// Must be called outside of transactions.
-fn lacks_functions(with_health: bool) -> Result<bool> {
+fn lacks_functions(features: u8) -> Result<bool> {
     transaction::begin()?;
-    let missing = missing_functions(with_health)?;
+    let missing = missing_functions(features)?;
     transaction::commit()?;
     Ok(!missing.is_empty())
 }
@@ -284,13 +305,12 @@ pub fn settled() {
 
 /// Looks for missing views. Called by the first helper when it begins.
 pub fn look() -> Result<()> {
-    let lacks = |with_health| {
-        Ok::<_, PgError>(!missing(with_health)?.is_empty() || lacks_functions(with_health)?)
-    };
+    let lacks =
+        |features| Ok::<_, PgError>(!missing(features)?.is_empty() || lacks_functions(features)?);
     let flag = &shmem::server().lacks_views;
-    flag.store(lacks(false)?.into(), Ordering::SeqCst);
-    let flag = &shmem::server().lacks_health_view;
-    flag.store(lacks(true)?.into(), Ordering::SeqCst);
+    flag.store(lacks(ALWAYS)?.into(), Ordering::SeqCst);
+    let flag = &shmem::server().lacks_newer_views;
+    flag.store(lacks(feature::ALL)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_initial_privileges;
     flag.store(lacks_privileges()?.into(), Ordering::SeqCst);
     Ok(())
@@ -358,13 +378,14 @@ fn is_due() -> bool {
     let (control, server) = (control(), shmem::server());
     (server.lacks_views.load(Ordering::SeqCst) == 1
         || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
-        || server.lacks_health_view.load(Ordering::SeqCst) == 1 && all_have_health())
+        || server.lacks_newer_views.load(Ordering::SeqCst) == 1
+            && common_features() == feature::ALL)
         && control.runs_subscriptions.load(Ordering::SeqCst) == 1
         && control.features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
 }
 
-fn all_have_health() -> bool {
-    control().features.load(Ordering::Relaxed) >= u32::from(feature::HEALTH)
+fn common_features() -> u8 {
+    (control().features.load(Ordering::Relaxed) as u8).min(feature::ALL)
 }
 
 /// Main function of the process.
@@ -377,14 +398,14 @@ pub fn main() -> Result<()> {
     }
     rebuild::connect(database)?;
     scope::complete_upgrade();
-    let with_health = all_have_health();
+    let features = common_features();
     loop {
         // Another member can have created them, even while this one tries.
-        let missing = missing(with_health)?;
-        if missing.is_empty() && !lacks_functions(with_health)? {
+        let missing = missing(features)?;
+        if missing.is_empty() && !lacks_functions(features)? {
             break;
         }
-        let Err(error) = create(&missing, with_health) else {
+        let Err(error) = create(&missing, features) else {
             break;
         };
         // Any other error is reported, and the coordinator starts this process again.
@@ -394,8 +415,8 @@ pub fn main() -> Result<()> {
         transaction::abort()?;
     }
     settled();
-    if with_health {
-        shmem::server().lacks_health_view.store(0, Ordering::SeqCst);
+    if features == feature::ALL {
+        shmem::server().lacks_newer_views.store(0, Ordering::SeqCst);
     }
     if lacks_privileges()? {
         transaction::begin()?;

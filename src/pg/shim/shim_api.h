@@ -621,4 +621,26 @@ extern XLogRecPtr pgr_shim_proxy_record(uint32 slot, uint64 full_xid);
 extern void pgr_shim_proxy_publish(const ProcNumber *slots, int n, XLogRecPtr end);
 extern void pgr_shim_proxy_committed(XLogRecPtr end);
 
+/* shim_group_locks.c */
+extern void pgr_shim_lock_table_lock(void);
+extern void pgr_shim_lock_table_unlock(void);
+extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid,
+							  bool key_share, HeapTuple *out, ErrorData **edata);
+extern bool pgr_shim_is_session(void);
+extern const char *pgr_shim_login_name(void);
+extern uint32 pgr_shim_transaction_of(int process);
+extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n,
+								   ErrorData **edata);
+extern int	pgr_shim_lock_commits(Oid relation, ErrorData **edata);
+extern int	pgr_shim_may_signal(const char *role, int *out, ErrorData **edata);
+extern void pgr_shim_signal(int pid, bool terminates);
+extern int	pgr_shim_cancel_request(int pid, const uint8 *key, int length, ErrorData **edata);
+extern bool pgr_shim_has_process(int pid);
+extern int	pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata);
+extern void pgr_shim_end_session(const char *message, const char *detail);
+extern int	pgr_shim_add_lock(LockData *data, const LOCKTAG *tag, LOCKMODE mode, bool granted,
+							  int pid, ErrorData **edata);
+extern int	pgr_shim_add_pid(Datum **pids, int *n, int pid, ErrorData **edata);
+extern void pgr_shim_count_deadlock(void);
+
 #endif

@@ -5,6 +5,8 @@ use super::queue::Words;
 use crate::changeset::outline::Outline;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
+use crate::locks::directory::Claim;
+use crate::locks::request::{Answer, Question};
 
 /// The words are not a message of this conversation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +21,15 @@ pub enum ToCoordinator {
         ticket: u64,
         /// Header, writeset and entries.
         changeset: Chain,
+        /// What it says about its locks, if the group locks across members.
+        claim: Option<Claim>,
+    },
+    /// A question for the lock manager.
+    Locks {
+        /// Its number, below 2 to the 56th.
+        number: u64,
+        /// The question.
+        question: Question,
     },
     /// A fragment of a transaction, sent ahead of its changeset. The coordinator now owns the
     /// chain.
@@ -216,6 +227,25 @@ pub enum ToWorker {
         /// `AwaitVisibleEverywhere`: all members show this GID.
         gid: Gid,
     },
+    /// The transaction failed because its member has lost its locks.
+    Fenced {
+        /// The transaction's ticket.
+        ticket: u64,
+    },
+    /// An answer of the lock manager.
+    Locks {
+        /// Number of the question.
+        number: u64,
+        /// The answer.
+        answer: Answer,
+    },
+    /// The answer to a survey. The worker may take the chain for a while.
+    Findings {
+        /// Number of the question.
+        number: u64,
+        /// [`crate::locks::survey::Findings`].
+        findings: Chain,
+    },
     /// START or STOP has succeeded.
     Done,
     /// START or STOP has failed. The reason is in `Control::failure`.
@@ -372,6 +402,51 @@ fn chain_of([a, b, owner]: [u64; 3]) -> Chain {
     }
 }
 
+/// A slot has fewer bits than this (`MAX_BACKENDS`).
+const SLOT_BITS: u32 = 28;
+
+fn claim_words(claim: Option<Claim>) -> [u64; 2] {
+    claim.map_or([0; 2], |c| {
+        let flags = [true, c.is_covered, c.has_waited, c.is_awaited];
+        let flags = flags
+            .iter()
+            .rfold(0, |bits, flag| bits << 1 | u64::from(*flag));
+        [
+            c.tenure,
+            u64::from(c.round) | (u64::from(c.slot) | flags << SLOT_BITS) << 32,
+        ]
+    })
+}
+
+fn claim_of([tenure, rest]: [u64; 2]) -> Option<Claim> {
+    let flag = |at: u32| rest >> (32 + SLOT_BITS + at) & 1 != 0;
+    flag(0).then(|| Claim {
+        tenure,
+        slot: (rest >> 32) as u32 & ((1 << SLOT_BITS) - 1),
+        round: rest as u32,
+        is_covered: flag(1),
+        has_waited: flag(2),
+        is_awaited: flag(3),
+    })
+}
+
+/// Bytes of a message beside its first word.
+type Body = [u8; 48];
+
+/// A message whose first word has its kind in the lowest byte, and a number in the others.
+fn numbered(kind: u8, number: u64, write: impl FnOnce(&mut Body)) -> Words {
+    let mut body = [0; 48];
+    write(&mut body);
+    std::array::from_fn(|i| match i.checked_sub(1) {
+        None => u64::from(kind) | number << 8,
+        Some(at) => u64::from_le_bytes(body.as_chunks().0[at]),
+    })
+}
+
+fn body_of(words: Words) -> Body {
+    std::array::from_fn(|i| words[1 + i / 8].to_le_bytes()[i % 8])
+}
+
 const RELATION_WORDS: usize = RESERVED_RELATIONS_MAX / 2;
 
 fn relation_words(relations: [u32; RESERVED_RELATIONS_MAX]) -> [u64; RELATION_WORDS] {
@@ -395,9 +470,16 @@ macro_rules! words {
 impl From<ToCoordinator> for Words {
     fn from(message: ToCoordinator) -> Words {
         match message {
-            ToCoordinator::Multicast { ticket, changeset } => {
-                let [a, b, c] = chain_words(changeset);
-                words![1, ticket, a, b, c]
+            ToCoordinator::Multicast {
+                ticket,
+                changeset,
+                claim,
+            } => {
+                let ([a, b, c], [d, e]) = (chain_words(changeset), claim_words(claim));
+                words![1, ticket, a, b, c, d, e]
+            }
+            ToCoordinator::Locks { number, question } => {
+                numbered(26, number, |body| question.write(body))
             }
             ToCoordinator::Abandon { ticket } => words![2, ticket],
             ToCoordinator::HelperReady { helper } => words![3, helper.into()],
@@ -447,6 +529,11 @@ impl TryFrom<Words> for ToCoordinator {
             1 => Self::Multicast {
                 ticket: w[1],
                 changeset: chain_of([w[2], w[3], w[4]]),
+                claim: claim_of([w[5], w[6]]),
+            },
+            first if first as u8 == 26 => Self::Locks {
+                number: first >> 8,
+                question: Question::read(&body_of(w)).ok_or(BadMessage)?,
             },
             2 => Self::Abandon { ticket: w[1] },
             3 => Self::HelperReady {
@@ -538,6 +625,12 @@ impl From<ToWorker> for Words {
             } => words![9, ticket, relation.into(), member.0.into()],
             ToWorker::Fragment { ticket, kept } => words![10, ticket, kept.into()],
             ToWorker::FragmentsLost { ticket } => words![11, ticket],
+            ToWorker::Fenced { ticket } => words![12, ticket],
+            ToWorker::Locks { number, answer } => numbered(13, number, |body| answer.write(body)),
+            ToWorker::Findings { number, findings } => {
+                let [a, b, c] = chain_words(findings);
+                words![14, number, a, b, c]
+            }
         }
     }
 }
@@ -576,6 +669,15 @@ impl TryFrom<Words> for ToWorker {
                 kept: w[2] != 0,
             },
             11 => Self::FragmentsLost { ticket },
+            12 => Self::Fenced { ticket },
+            first if first as u8 == 13 => Self::Locks {
+                number: first >> 8,
+                answer: Answer::read(&body_of(w)).ok_or(BadMessage)?,
+            },
+            14 => Self::Findings {
+                number: w[1],
+                findings: chain_of([w[2], w[3], w[4]]),
+            },
             _ => return Err(BadMessage),
         })
     }
@@ -676,6 +778,8 @@ impl TryFrom<Words> for ToHelper {
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
+    use crate::locks::key::{Lock, Mode, Space};
+    use crate::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
     use std::fmt::Debug;
 
     fn survives<M>(messages: &[M])
@@ -702,8 +806,40 @@ mod tests {
             owner: u64::MAX - 2,
         };
         let (ticket, gid) = (u64::MAX, Gid(u64::MAX - 1));
+        let (tenure, slot, round, number) = (u64::MAX, (1 << 18) - 1, u32::MAX, (1 << 56) - 1);
+        let claim = Claim {
+            tenure,
+            slot,
+            round,
+            is_covered: false,
+            has_waited: true,
+            is_awaited: true,
+        };
+        let locks =
+            Locks::first_of(&[Lock::new(Space(u32::MAX), u64::MAX, Mode::Insert); KEYS_MAX]);
+        let request = Acquire {
+            locks,
+            patience: Patience::Claim {},
+            keeps: true,
+        };
         survives(&[
-            ToCoordinator::Multicast { ticket, changeset },
+            ToCoordinator::Multicast {
+                ticket,
+                changeset,
+                claim: None,
+            },
+            ToCoordinator::Multicast {
+                ticket,
+                changeset,
+                claim: Some(claim),
+            },
+            ToCoordinator::Locks {
+                number,
+                question: Question::Acquire {
+                    request,
+                    fetches: true,
+                },
+            },
             ToCoordinator::Abandon { ticket },
             ToCoordinator::HelperReady { helper: 64 },
             ToCoordinator::Applied { gid },
@@ -754,6 +890,15 @@ mod tests {
         ]);
         survives(&[
             ToWorker::Pass { ticket, gid },
+            ToWorker::Fenced { ticket },
+            ToWorker::Locks {
+                number,
+                answer: Answer::Value { value: -1 },
+            },
+            ToWorker::Findings {
+                number,
+                findings: changeset,
+            },
             ToWorker::Conflict {
                 ticket,
                 relation: u32::MAX,

@@ -3,6 +3,7 @@
 
 use crate::allocation::at_most;
 use bytes::Bytes;
+use postgres_r::coordinator::cancel;
 use postgres_r::coordinator::message::{self, DigestPoint, Report};
 use postgres_r::gcs::Chunks;
 use postgres_r::gcs::egcs::codec::CodecError;
@@ -11,6 +12,9 @@ use postgres_r::gcs::egcs::members::{JoinReply, JoinRequest};
 use postgres_r::gcs::egcs::store;
 use postgres_r::gcs::egcs::wire::{Assembly, Change, Frame, decode_batch, encode_batch};
 use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
+use postgres_r::locks::directory::Order;
+use postgres_r::locks::frame as locks;
+use postgres_r::locks::survey::Findings;
 use raft::eraftpb::{Message, MessageType};
 
 /// First bytes of pieces.
@@ -26,6 +30,10 @@ fn bound(bytes: usize) -> usize {
 pub fn check(input: &[u8]) -> bool {
     let (mut assembly, mut received, mut frames) = (Assembly::default(), 0, 0);
     for piece in crate::parts(input).map(Bytes::copy_from_slice) {
+        if check_direct(&piece) {
+            frames += 1;
+            continue;
+        }
         received += piece.len();
         let frame = match at_most(bound(received), || assembly.take(piece.clone())) {
             Ok(Some(frame)) => frame,
@@ -41,6 +49,17 @@ pub fn check(input: &[u8]) -> bool {
         frames += 1;
     }
     frames > 0
+}
+
+/// Whether a piece is a frame of the lock manager, or about a cancel request.
+fn check_direct(piece: &[u8]) -> bool {
+    let again = at_most(bound(piece.len()), || {
+        let of_locks = locks::Frame::decode(piece).map(|frame| frame.encode().into());
+        let of_cancel =
+            |(ticket, request): (_, Option<_>)| cancel::encode(ticket, request.as_ref());
+        of_locks.or_else(|| cancel::decode(piece).map(of_cancel))
+    });
+    again.inspect(|again| assert_eq!(again, piece)).is_some()
 }
 
 fn check_contents(frame: &Frame) {
@@ -112,6 +131,23 @@ pub fn seeds() -> Vec<Vec<u8>> {
         [&[PART], header.as_flattened(), bytes].concat()
     };
     seeds.push(crate::join([part(0, first), part(1, second)]));
+    let findings = Findings {
+        gids: vec![Gid(1)],
+        ..Findings::default()
+    };
+    let ticket = locks::Ticket { slot: 1, number: 2 };
+    let messages = vec![
+        (1, locks::Message::Findings { id: 1, findings }),
+        (1, locks::Message::Search { ticket }),
+    ];
+    let frame = locks::Frame {
+        messages,
+        ..locks::Frame::default()
+    };
+    seeds.push(crate::join([
+        frame.encode(),
+        cancel::encode(1, None).into(),
+    ]));
     seeds
 }
 
@@ -136,6 +172,7 @@ fn frames() -> Vec<Frame> {
         message::release(report, member, 8),
         message::applied(report, 1, 2),
         message::swap(report, b"content"),
+        message::locks(report, Order::Enter {}),
     ];
     let id = |number| MessageId {
         member,

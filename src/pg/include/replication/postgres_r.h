@@ -25,6 +25,8 @@
 
 #include "access/htup.h"
 #include "access/skey.h"
+#include "access/tableam.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "access/xlogdefs.h"
 #include "catalog/pg_class.h"
@@ -89,6 +91,16 @@ pgr_xid_assigned(void)
 #define PGR_CONSISTENCY_EVENTUAL	0
 #define PGR_CONSISTENCY_BEFORE		1
 #define PGR_CONSISTENCY_AFTER		2
+#define PGR_CONSISTENCY_FRESH		4
+#define PGR_CONSISTENCY_AUTO		8	/* fresh only with locks of the group */
+
+/* Values of replication_locks. */
+#define PGR_LOCKS_LOCAL		0
+#define PGR_LOCKS_GROUP		1
+
+/* Values of replication_row_locks. */
+#define PGR_ROW_LOCKS_WAIT		0
+#define PGR_ROW_LOCKS_COMMIT	1
 
 /* Values of replication_compression. */
 #define PGR_COMPRESSION_OFF		0
@@ -107,6 +119,8 @@ extern PGDLLIMPORT bool pgr_takes_part;
 extern bool pgr_check_read_after(char **newval, void **extra, GucSource source);
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
+extern const char *pgr_show_locks(void);
+extern const char *pgr_show_consistency(void);
 
 /* The client does not know the latest value of replication_last_gid. */
 extern PGDLLIMPORT bool pgr_gid_unreported;
@@ -576,11 +590,18 @@ extern PGDLLIMPORT bool pgr_preparing;
 extern void pgr_do_before_message(int type, const char *body, int length);
 extern void pgr_do_after_preparing(void);
 
+/* The session has advisory locks of the group, and a timer that watches them. */
+extern PGDLLIMPORT bool pgr_has_advisory;
+extern void pgr_do_watch_advisory(void);
+
 /* A message is about to be read. */
 static inline void
 pgr_await_message(bool in_batch)
 {
 	pgr_in_batch = in_batch;
+	/* An error stops all timers. */
+	if (unlikely(pgr_has_advisory))
+		pgr_do_watch_advisory();
 	if (unlikely(pgr_preparing))
 		pgr_do_after_preparing();
 	if (!in_batch)
@@ -684,6 +705,19 @@ pgr_capture_notify(const char *channel, const char *payload)
  */
 extern void pgr_notify_queue_full(int32 pid);
 
+/*
+ * A listener has the snapshot with which it reads the queue: waits until
+ * statements on all members see as much.  Raises nothing.
+ */
+extern void pgr_do_before_notifying(void);
+
+static inline void
+pgr_before_notifying(void)
+{
+	if (pgr_replicated())
+		pgr_do_before_notifying();
+}
+
 /* ---------------- consistency ---------------- */
 
 /* The transaction waits until all members show it. */
@@ -701,6 +735,8 @@ extern PGDLLIMPORT bool pgr_awaits_winner;
 /* Transactions are to see the GID in replication_read_after. */
 extern PGDLLIMPORT bool pgr_reads_after;
 
+#define PGR_CONSISTENCY_READS	(PGR_CONSISTENCY_BEFORE | PGR_CONSISTENCY_FRESH)
+
 extern void pgr_do_before_snapshot(void);
 extern void pgr_do_committed(void);
 
@@ -713,9 +749,9 @@ extern void pgr_do_committed(void);
 static inline void
 pgr_before_snapshot(void)
 {
-	if (unlikely((replication_consistency & PGR_CONSISTENCY_BEFORE) ||
-				 pgr_reserves || pgr_awaits_winner || pgr_reads_after) &&
-		pgr_replicated())
+	if (pgr_replicated() &&
+		((replication_consistency & PGR_CONSISTENCY_READS) ||
+		 pgr_reserves || pgr_awaits_winner || pgr_reads_after))
 		pgr_do_before_snapshot();
 }
 
@@ -735,8 +771,9 @@ pgr_next_statement(void)
 static inline void
 pgr_before_later_snapshot(void)
 {
-	if (unlikely((replication_consistency & PGR_CONSISTENCY_BEFORE) || pgr_reads_after) &&
-		pgr_replicated())
+	if (pgr_replicated() &&
+		(((replication_consistency & PGR_CONSISTENCY_READS) && !pgr_statement_waited) ||
+		 pgr_reads_after))
 		pgr_do_before_later_snapshot();
 }
 
@@ -749,6 +786,172 @@ pgr_committed(void)
 {
 	if (unlikely(pgr_awaits_shown))
 		pgr_do_committed();
+}
+
+/* ---------------- locks across members ---------------- */
+
+/* The session has asked for a lock that the group may have to know of. */
+extern PGDLLIMPORT bool pgr_takes_locks;
+
+/* The transaction has row locks of the group that it may have to give back. */
+extern PGDLLIMPORT bool pgr_tries_row;
+
+extern bool pgr_do_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock,
+						bool dontWait);
+extern void pgr_do_unlocked(const LOCKTAG *tag, LOCKMODE mode);
+extern void pgr_do_unlocked_all(void);
+extern void pgr_do_wait_for_lockers(const LOCKTAG *tag, LOCKMODE mode);
+extern bool pgr_do_lock_row(Relation rel, const ItemPointerData *tid, CommandId cid,
+							LockTupleMode mode, LockWaitPolicy policy);
+extern void pgr_do_lock_old_row(Relation rel, const ItemPointerData *tid, CommandId cid,
+								HeapTuple newtup);
+extern bool pgr_do_lock_new_row(Relation rel, HeapTuple tup);
+extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid,
+								   CommandId cid);
+extern void pgr_do_row_done(bool is_locked);
+extern void pgr_do_add_locks(LockData *data);
+extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
+extern bool pgr_do_signal_member(int pid, bool terminates);
+extern bool pgr_do_forward_cancel(int pid, const uint8 *key, int length);
+
+/* Can sessions of other members take this lock, too? */
+static inline bool
+pgr_is_shared_lock(const LOCKTAG *tag)
+{
+	if (tag->locktag_type == LOCKTAG_RELATION)
+		return tag->locktag_field2 >= FirstNormalObjectId;
+	return tag->locktag_type == LOCKTAG_ADVISORY || tag->locktag_type == LOCKTAG_OBJECT;
+}
+
+/*
+ * A lock is about to be taken: waits for the sessions of other members that are
+ * in its way.  Returns false if "dontWait", and one is.
+ */
+static inline bool
+pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
+{
+	return !pgr_replicated() || !pgr_is_shared_lock(tag) ||
+		pgr_do_lock(tag, mode, sessionLock, dontWait);
+}
+
+/* The process no longer has a lock in this mode.  Raises nothing. */
+static inline void
+pgr_unlocked(const LOCKTAG *tag, LOCKMODE mode)
+{
+	if (unlikely(pgr_takes_locks) && pgr_is_shared_lock(tag))
+		pgr_do_unlocked(tag, mode);
+}
+
+/*
+ * Likewise for many locks.  At the end of a transaction, the advisory ones are
+ * the last.
+ */
+static inline void
+pgr_unlocked_all(LOCKMETHODID method)
+{
+	if (unlikely(pgr_takes_locks) && method == USER_LOCKMETHOD)
+		pgr_do_unlocked_all();
+}
+
+/* Waits for the transactions of other members whose locks conflict with this one. */
+static inline void
+pgr_wait_for_lockers(const LOCKTAG *tag, LOCKMODE mode)
+{
+	if (pgr_replicated() && pgr_is_shared_lock(tag))
+		pgr_do_wait_for_lockers(tag, mode);
+}
+
+/*
+ * A row is about to be locked; no buffer is.  Returns false if it is to be
+ * skipped.  pgr_row_done() follows, as it does the next two.
+ */
+static inline bool
+pgr_lock_row(Relation rel, const ItemPointerData *tid, CommandId cid,
+			 LockTupleMode mode, LockWaitPolicy policy)
+{
+	return !pgr_replicated() || pgr_do_lock_row(rel, tid, cid, mode, policy);
+}
+
+/* A row is about to be replaced by "newtup", or deleted if that is NULL. */
+static inline void
+pgr_lock_old_row(Relation rel, const ItemPointerData *tid, CommandId cid,
+				 HeapTuple newtup)
+{
+	if (pgr_replicated())
+		pgr_do_lock_old_row(rel, tid, cid, newtup);
+}
+
+/*
+ * A row is about to be inserted speculatively.  Returns false if another member
+ * may have used one of its keys since the search for a conflict.
+ */
+static inline bool
+pgr_lock_new_row(Relation rel, TupleTableSlot *slot)
+{
+	bool		result = true;
+
+	if (pgr_replicated())
+	{
+		bool		shouldFree;
+		HeapTuple	tup = ExecFetchSlotHeapTuple(slot, true, &shouldFree);
+
+		result = pgr_do_lock_new_row(rel, tup);
+		if (shouldFree)
+			pfree(tup);
+	}
+	return result;
+}
+
+/* What came of it.  After TM_Updated, the next version needs the same lock. */
+static inline TM_Result
+pgr_row_done(TM_Result result)
+{
+	if (unlikely(pgr_tries_row) && result != TM_Updated)
+		pgr_do_row_done(result == TM_Ok);
+	return result;
+}
+
+/*
+ * ON CONFLICT DO NOTHING has found this row: waits for its writers on other
+ * members.  Returns true if one has changed it.
+ */
+static inline bool
+pgr_await_duplicate(Relation rel, const ItemPointerData *tid, CommandId cid)
+{
+	return pgr_replicated() && pgr_do_await_duplicate(rel, tid, cid);
+}
+
+/* Adds the locks that only the group knows of, for pg_locks. */
+static inline void
+pgr_add_locks(LockData *data)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_add_locks(data);
+}
+
+/* Likewise for pg_blocking_pids(); the array is palloc'd. */
+static inline void
+pgr_add_blockers(int pid, Datum **pids, int *count)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_add_blockers(pid, pids, count);
+}
+
+/* Signals a session of any member by its group PID.  Returns false if there is none. */
+static inline bool
+pgr_signal_member(int pid, bool terminates)
+{
+	return pgr_helper_slots() != 0 && pgr_do_signal_member(pid, terminates);
+}
+
+/*
+ * Serves a client's cancel request on whichever member has its session.
+ * Returns false if it has done nothing.
+ */
+static inline bool
+pgr_forward_cancel(int pid, const uint8 *key, int length)
+{
+	return pgr_helper_slots() != 0 && pgr_do_forward_cancel(pid, key, length);
 }
 
 /* ---------------- sequences ---------------- */

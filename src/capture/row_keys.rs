@@ -1,0 +1,103 @@
+//! The keys of a row, which certification checks and the group locks.
+
+use super::evaluate::{Evaluated, Evaluator};
+use super::relation::{Relation, Source, Unique};
+use crate::changeset::LockMode;
+use crate::pg::guard::Result;
+use crate::pg::heap::{self, internal};
+use crate::pg::relation::Tuple;
+use crate::row::layout::Span;
+use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use smallvec::SmallVec;
+
+/// Computes the row's entries in indexes with expressions or a predicate. `wanted` selects the
+/// indexes by the digests of their definitions. `goes` is explained in [`Computer::compute`].
+///
+/// [`Computer::compute`]: crate::pg::index::Computer::compute
+pub(super) fn evaluate<'r>(
+    evaluator: Option<&Evaluator<'r>>,
+    tuple: Tuple,
+    goes: bool,
+    wanted: impl Fn(u64) -> bool,
+) -> Result<Option<Evaluated<'r>>> {
+    (evaluator.map(|e| e.row(tuple, goes, wanted))).transpose()
+}
+
+/// Key of a row in a unique index. `None` if the row has no entry there that could conflict.
+pub(super) fn unique_key(
+    relation: &Relation,
+    unique: &Unique,
+    computed: Option<&Evaluated<'_>>,
+    (spans, data): (&[Span], &[u8]),
+) -> Result<Option<u64>> {
+    let hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
+    let nulls_count = unique.nulls_not_distinct;
+    match &unique.source {
+        Source::Columns(columns) => columns.key(hash, &relation.attrs, spans, data, nulls_count),
+        Source::Computed {
+            info,
+            definition,
+            columns,
+        } => {
+            let computed = computed.ok_or_else(|| internal("an entry was not computed"))?;
+            let Some(entry) = computed.entry(*definition, *info)? else {
+                return Ok(None);
+            };
+            let mut hash = hash;
+            for (i, (function, collation)) in columns.iter().enumerate() {
+                hash = match (entry.nulls[i], nulls_count) {
+                    (false, _) => {
+                        let value = entry.values[i];
+                        hash.add(heap::hash(*function, *collation, value, VALUE_SEED)?)
+                    }
+                    (true, true) => hash.add(NULL_VALUE),
+                    (true, false) => return Ok(None),
+                };
+            }
+            Ok(Some(hash.finish()))
+        }
+    }
+}
+
+/// The keys of a row in the unique indexes that a foreign key can refer to, but for the identity.
+pub(super) fn unique_values(
+    relation: &Relation,
+    row: (&[Span], &[u8]),
+) -> Result<SmallVec<[u64; 4]>> {
+    let plain = relation
+        .uniques
+        .iter()
+        .filter(|u| u.source.definition().is_none());
+    let keys = plain.filter_map(|unique| unique_key(relation, unique, None, row).transpose());
+    keys.collect()
+}
+
+/// Visits the keys of a row that is only locked, each with whether it is that of the relation.
+///
+/// A row without an identity is also locked by its unique values. Unlike its content, they outlast
+/// updates of other columns. All that conflicts with FOR KEY SHARE has these keys: a delete writes
+/// them, and FOR UPDATE and an update of a key column lock them.
+pub(super) fn lock_keys(
+    relation: &Relation,
+    row: (&[Span], &[u8]),
+    mode: LockMode,
+    mut visit: impl FnMut(u64, bool) -> Result<()>,
+) -> Result<()> {
+    // A foreign key may refer to a unique index without a hash function, which has no keys.
+    let needs_no_more = mode == LockMode::KeyShare
+        && !relation.exclusive
+        && super::scope::all_have(crate::coordinator::message::feature::UNIQUE_LOCKS);
+    if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
+        let values = unique_values(relation, row)?;
+        values.iter().try_for_each(|hash| visit(*hash, false))?;
+        if needs_no_more && !values.is_empty() {
+            return Ok(());
+        }
+    }
+    match relation.changed_key(row.0, row.1)? {
+        Some(hash) => visit(hash, false),
+        // The identity has no hash function. Writers of such a relation exclude each other by its
+        // key.
+        None => visit(relation.own_key(), true),
+    }
+}

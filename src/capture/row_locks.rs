@@ -1,0 +1,215 @@
+//! The locks that a transaction needs from the group for its rows. They have the keys that
+//! certification checks.
+//!
+//! Capture waits for nobody. So it only collects the keys, and the worker appends them when it has
+//! their locks. A new row has no index entries until then, so no helper can meet it.
+
+use super::evaluate::{Evaluated, Evaluator};
+use super::relation::{self, Kind, Relation};
+use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
+use super::scratch::{Scratch, whole, with_scratch};
+use super::transaction::{self, KeyUse};
+use crate::changeset::LockMode;
+use crate::locks::key::{Lock, Mode, Space};
+use crate::pg::group_locks::{self, Place};
+use crate::pg::guard::Result;
+use crate::pg::relation::{Handle, Tuple};
+use crate::pg::sequence;
+use smallvec::SmallVec;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The locks of one row.
+pub type Locks = SmallVec<[Lock; 4]>;
+
+/// A key that waits for its lock.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    /// That lock.
+    pub lock: Lock,
+    /// How the writeset has the key. `None` for the turn to write a relation whose constraints no
+    /// key can express.
+    pub usage: Option<KeyUse>,
+}
+
+thread_local! {
+    /// Set while keys are collected.
+    static WANTED: RefCell<Option<Vec<Wanted>>> = const { RefCell::new(None) };
+}
+
+/// Runs `capture`, and returns the keys of rows that it has left out of the writeset. `wanted` is
+/// empty, and only lends its memory.
+pub fn collect(wanted: Vec<Wanted>, capture: impl FnOnce() -> Result<()>) -> Result<Vec<Wanted>> {
+    // The function of an index may capture changes of its own.
+    let outer = WANTED.replace(Some(wanted));
+    let captured = capture();
+    let wanted = WANTED.replace(outer).unwrap_or_default();
+    captured.map(|()| wanted)
+}
+
+/// Whether other members can reach the rows of a relation. They can't if this transaction has made
+/// its storage.
+fn is_shared(rel: Handle, relation: &Relation) -> bool {
+    relation.kind == Kind::Replicated && !sequence::is_new(rel)
+}
+
+/// Appends the key of a row to the writeset, or collects it.
+pub(super) fn key(
+    rel: Handle,
+    relation: &Relation,
+    hash: u64,
+    usage: KeyUse,
+    mode: Mode,
+) -> Result<()> {
+    let lock = Lock::new(Space(relation.oid), hash, mode);
+    if want(
+        rel,
+        relation,
+        Wanted {
+            lock,
+            usage: Some(usage),
+        },
+    ) {
+        return Ok(());
+    }
+    transaction::key(relation.oid, hash, usage)
+}
+
+/// Collects the turn to write an exclusive relation.
+pub(super) fn turn(rel: Handle, relation: &Relation) {
+    want(
+        rel,
+        relation,
+        Wanted {
+            lock: turn_of(relation),
+            usage: None,
+        },
+    );
+}
+
+fn want(rel: Handle, relation: &Relation, wanted: Wanted) -> bool {
+    WANTED.with_borrow_mut(|all| {
+        let all = all.as_mut().filter(|_| is_shared(rel, relation));
+        all.map(|all| all.push(wanted)).is_some()
+    })
+}
+
+fn turn_of(relation: &Relation) -> Lock {
+    Lock::new(Space(relation.oid), relation.own_key(), Mode::Update)
+}
+
+/// What is about to happen to an existing row.
+#[derive(Clone, Copy, Debug)]
+pub enum Use {
+    /// It is locked.
+    Lock(LockMode),
+    /// It is replaced by this one.
+    Update(Tuple),
+    /// It is deleted.
+    Delete,
+    /// It keeps a new row out.
+    Duplicate,
+}
+
+/// The relation, if other members can reach its rows.
+pub fn shared(rel: Handle) -> Result<Option<Rc<Relation>>> {
+    Ok(Some(relation::lookup(rel)?).filter(|relation| is_shared(rel, relation)))
+}
+
+/// The locks that must be had before the heap marks an existing row. `None` if this version is not
+/// current any more.
+pub fn of_old_row(
+    rel: Handle,
+    relation: &Relation,
+    place: Place,
+    usage: Use,
+) -> Result<Option<Locks>> {
+    with_scratch(|s| {
+        let is_key_share = matches!(usage, Use::Lock(LockMode::KeyShare));
+        let Some(tuple) = group_locks::live_row(rel, place, is_key_share)? else {
+            return Ok(None);
+        };
+        let (_, row) = whole(rel, relation, tuple, &mut s.old)?;
+        let mut locks = Locks::new();
+        if relation.exclusive && matches!(usage, Use::Update(_) | Use::Delete) {
+            locks.push(turn_of(relation));
+        }
+        let mode = match usage {
+            Use::Lock(mode) => Mode::of_row(mode),
+            Use::Update(new)
+                if !relation.is_keyless() && keeps_keys(rel, relation, row.data, new, s)? =>
+            {
+                Mode::NoKeyWrite
+            }
+            Use::Update(_) | Use::Delete => Mode::Write,
+            Use::Duplicate => Mode::Insert,
+        };
+        let mut add = |hash| locks.push(Lock::new(Space(relation.oid), hash, mode));
+        let values = (&s.old[..], row.data);
+        match usage {
+            Use::Lock(mode) => lock_keys(relation, values, mode, |hash, _| {
+                add(hash);
+                Ok(())
+            })?,
+            _ => relation
+                .changed_key(&s.old, row.data)?
+                .into_iter()
+                .for_each(&mut add),
+        }
+        if matches!(usage, Use::Delete) {
+            unique_values(relation, values)?.into_iter().for_each(add);
+        }
+        Ok(Some(locks))
+    })
+}
+
+/// Whether an update leaves all columns alone that a foreign key could refer to. `s.old` describes
+/// `old`.
+fn keeps_keys(
+    rel: Handle,
+    relation: &Relation,
+    old: &[u8],
+    new: Tuple,
+    s: &mut Scratch,
+) -> Result<bool> {
+    let (_, new) = whole(rel, relation, new, &mut s.new)?;
+    let plain = relation
+        .uniques
+        .iter()
+        .filter(|u| u.source.definition().is_none());
+    let columns = plain
+        .flat_map(|unique| &unique.columns)
+        .chain(&relation.identity_columns);
+    Ok((columns.map(|c| usize::from(*c))).all(|i| s.old[i].of(old) == s.new[i].of(new.data)))
+}
+
+/// The locks of a row that is about to be inserted speculatively. It gets its index entries before
+/// it is captured.
+pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Locks> {
+    let is_computed = relation
+        .uniques
+        .iter()
+        .any(|u| u.source.definition().is_some());
+    let evaluator = Evaluator::new(rel, relation.definitions.as_ref().filter(|_| is_computed))?;
+    let mut locks = Locks::from_iter(relation.exclusive.then(|| turn_of(relation)));
+    with_scratch(|s| {
+        let (tuple, row) = whole(rel, relation, tuple, &mut s.new)?;
+        let is_unique = |digest| {
+            relation
+                .uniques
+                .iter()
+                .any(|u| u.source.definition() == Some(digest))
+        };
+        let computed = evaluate(evaluator.as_ref(), tuple, false, is_unique)?;
+        let insert = |hash| Lock::new(Space(relation.oid), hash, Mode::Insert);
+        locks.extend(relation.row_key(&s.new, row.data)?.map(insert));
+        for unique in &relation.uniques {
+            locks.extend(
+                unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))?.map(insert),
+            );
+        }
+        computed.map_or(Ok(()), Evaluated::free)
+    })?;
+    evaluator.map_or(Ok(()), Evaluator::free)?;
+    Ok(locks)
+}

@@ -1,0 +1,225 @@
+//! Shows the locks and waits of all members, and signals their sessions.
+//!
+//! Two members can have the same PID. So a session also has a *group PID*, which has its member's
+//! number above the 22 bits of a PID on Linux.
+
+use super::stat::{Rows, null, some};
+use crate::ids::MemberId;
+use crate::locks::key::{Lock, Mode, Owner};
+use crate::locks::request::Question;
+use crate::locks::survey::{Findings, Scope};
+use crate::pg::group_locks::{self, Lacks};
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::{latch, shmem, sys};
+use crate::process::channel::control;
+use crate::process::view;
+use crate::shmem::SlotNo;
+use crate::worker::locks::{ask, board};
+use std::collections::BTreeSet;
+use std::ffi::c_int;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const PID_BITS: u32 = 22;
+/// Numbers of members that fit above these bits. Higher ones begin again at 1.
+const MEMBER_NUMBERS: u16 = (1 << (31 - PID_BITS)) - 1;
+/// Longest wait for the end of a session of another member.
+const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+fn group_pid(member: MemberId, pid: i32) -> i32 {
+    i32::from(member.0.wrapping_sub(1) % MEMBER_NUMBERS + 1) << PID_BITS | pid
+}
+
+/// The PID by which functions of this member know a session.
+fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
+    let pid = findings.pid(owner)?;
+    Some(if owner.member == view::me() {
+        pid
+    } else {
+        group_pid(owner.member, pid)
+    })
+}
+
+/// `None` if the group doesn't lock across members. The coordinator can't ask itself.
+fn survey(scope: Scope) -> Result<Option<Findings>> {
+    let may_ask = shmem::try_shared().is_some() && group_locks::is_session() && board().is_on();
+    Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
+}
+
+fn tag(lock: Lock) -> Option<sys::LOCKTAG> {
+    group_locks::tag_of(lock.key, control().database.load(Ordering::SeqCst))
+}
+
+/// Returns a row for each session of the group that waits, and each one in its way.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn waits(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let mut rows = unsafe { Rows::begin(call) }?;
+    let findings = survey(Scope::Waits {})?.unwrap_or_default();
+    let mut shown = BTreeSet::new();
+    for edge in findings
+        .edges
+        .iter()
+        .filter(|e| shown.insert((e.waiter, e.blocker)))
+    {
+        let session = |owner: Owner| {
+            let pid = findings.pid(owner)?;
+            Some([
+                some(owner.member),
+                some(pid),
+                some(group_pid(owner.member, pid)),
+            ])
+        };
+        let (Some(waiter), Some(blocker)) = (session(edge.waiter), session(edge.blocker)) else {
+            continue;
+        };
+        let tag = tag(edge.wanted);
+        let relation = tag.map(|tag| tag.locktag_field2);
+        let (kind, relation) = match tag.map(|tag| u32::from(tag.locktag_type)) {
+            _ if edge.is_local() => ("local", None),
+            Some(sys::LOCKTAG_TUPLE) => ("row", relation),
+            Some(sys::LOCKTAG_RELATION) => ("relation", relation),
+            Some(sys::LOCKTAG_ADVISORY) => ("advisory", None),
+            Some(_) => ("object", None),
+            None => ("commit", None),
+        };
+        let mode = (!edge.is_local() && tag.is_some()).then(|| edge.wanted.mode.name());
+        let lock = [some(kind), relation.and_then(some), mode.and_then(some)];
+        rows.add(&[waiter, lock, blocker].concat())?;
+    }
+    Ok(null())
+}
+
+/// Adds to `pg_locks` what this server's lock manager doesn't know: the advisory and strong locks
+/// of other members, and waits for the group.
+///
+/// # Safety
+/// `data` is the result of `GetLockStatusData`.
+pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
+    let Some(findings) = survey(Scope::Locks {})? else {
+        return Ok(());
+    };
+    let held = findings
+        .held
+        .iter()
+        .filter(|(owner, _)| owner.member != view::me());
+    let held = held.map(|(owner, lock)| (*owner, *lock, !findings.is_awaited(*owner, *lock)));
+    let held: BTreeSet<_> = held.collect();
+    let is_new =
+        |(owner, lock, _): &(Owner, Lock, bool)| !held.contains(&(*owner, lock.as_object(), false));
+    let awaited = findings
+        .waits
+        .iter()
+        .map(|wait| (wait.owner, wait.lock, false))
+        .filter(is_new);
+    for (owner, lock, is_granted) in held.iter().copied().chain(awaited) {
+        let (Some(tag), Some(pid)) = (tag(lock), shown_pid(&findings, owner)) else {
+            continue;
+        };
+        // The modes of tuple locks, as in `tupleLockExtraInfo`.
+        let mode = match lock.mode {
+            Mode::KeyShare => Mode::AccessShare,
+            Mode::RowShared => Mode::RowShare,
+            Mode::NoKeyUpdate | Mode::NoKeyWrite => Mode::Exclusive,
+            Mode::Update | Mode::Write | Mode::Insert | Mode::Whole => Mode::AccessExclusive,
+            mode => mode,
+        };
+        // SAFETY: by the caller.
+        guard::call0(|e| unsafe {
+            sys::pgr_shim_add_lock(data, &raw const tag, mode.lock_number(), is_granted, pid, e)
+        })?;
+    }
+    Ok(())
+}
+
+/// Adds to the result of `pg_blocking_pids` the sessions that only the group knows to be in the
+/// way.
+///
+/// # Safety
+/// `pids` is a palloc'd array of `count` entries.
+pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_int) -> Result<()> {
+    let is_local = pid >> PID_BITS == 0;
+    // Monitoring asks about every session, and most of them don't wait.
+    let may_wait = |shared: crate::shmem::Shared| {
+        let is_it = |slot: &u32| {
+            shared
+                .slot(SlotNo(*slot))
+                .pid
+                .load(Ordering::SeqCst)
+                .cast_signed()
+                == pid
+        };
+        let slot = (0..shared.slots().len() as u32).find(is_it);
+        !is_local || slot.is_some_and(|slot| shared.slot(SlotNo(slot)).seat.is_waiting())
+    };
+    let findings = match shmem::try_shared() {
+        Some(shared) if may_wait(shared) => survey(Scope::Waits {})?.unwrap_or_default(),
+        _ => return Ok(()),
+    };
+    let is_it = |owner| {
+        shown_pid(&findings, owner) == Some(pid)
+            || findings.pid(owner).map(|own| group_pid(owner.member, own)) == Some(pid)
+    };
+    let edges = findings
+        .edges
+        .iter()
+        .filter(|e| is_it(e.waiter) && !(is_local && e.is_local()));
+    let blockers: BTreeSet<i32> = edges
+        .filter_map(|e| shown_pid(&findings, e.blocker))
+        .collect();
+    // SAFETY: by the caller.
+    let add = |blocker| guard::call0(|e| unsafe { sys::pgr_shim_add_pid(pids, count, blocker, e) });
+    blockers.into_iter().try_for_each(add)
+}
+
+/// The member of the session with a group PID, and its role. A plain PID names a session if no
+/// other one in the group has it.
+fn find(wanted: i32) -> Result<Option<(MemberId, Vec<u8>)>> {
+    let pid = wanted & ((1 << PID_BITS) - 1);
+    let mut roles = survey(Scope::Session { pid })?.unwrap_or_default().roles;
+    roles.retain(|(owner, _)| wanted == pid || group_pid(owner.member, pid) == wanted);
+    let only = roles.pop().filter(|_| roles.is_empty());
+    Ok(only.map(|(owner, role)| (owner.member, role)))
+}
+
+/// Cancels the query of a session that this server doesn't know by this PID, or ends the session.
+/// Returns false if there is none.
+pub fn signal(wanted: i32, terminates: bool) -> Result<bool> {
+    let Some((member, role)) = (wanted > 0).then(|| find(wanted)).transpose()?.flatten() else {
+        return Ok(false);
+    };
+    if let Some(lacks) = group_locks::may_signal(&role)? {
+        return Err(denied(lacks, terminates));
+    }
+    let pid = wanted & ((1 << PID_BITS) - 1);
+    ask::tell(Question::Signal {
+        member,
+        pid,
+        terminates,
+    })?;
+    // The survey follows the signal. PostgreSQL can't wait for the end of a process that is not
+    // here.
+    let begun = Instant::now();
+    while find(wanted)?.is_some() && terminates && begun.elapsed() < END_PATIENCE {
+        latch::sleep_interruptible(
+            Some(END_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_BACKEND_TERMINATION,
+        )?;
+    }
+    Ok(true)
+}
+
+/// The errors of signalfuncs.c.
+fn denied(lacks: Lacks, terminates: bool) -> PgError {
+    let (verb, one, many, done) = match terminates {
+        true => ("terminate", "process", "processes", "terminated"),
+        false => ("cancel", "query", "queries", "canceled"),
+    };
+    PgError::new("42501", format!("permission denied to {verb} {one}")).detail(match lacks {
+        Lacks::Superuser => format!("Only roles with the SUPERUSER attribute may {verb} {many} of roles with the SUPERUSER attribute."),
+        Lacks::Privileges => format!("Only roles with privileges of the role whose {one} is being {done} or with privileges of the \"pg_signal_backend\" role may {verb} this {one}."),
+    })
+}

@@ -1,0 +1,77 @@
+//! `ALTER DATABASE ... SET replication_locks`: the group begins or ceases to lock across members.
+
+use super::start_stop::{not_in_block, privileged, replicated};
+use crate::coordinator::message::feature;
+use crate::group_state::GroupState;
+use crate::locks::request::Question;
+use crate::locks::survey::Scope;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{latch, sys};
+use crate::process::channel::{self, control};
+use crate::worker::locks::{ask, board, is_closed, unavailable};
+use std::ffi::CStr;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The order is sent again after this time. It may have been dropped.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest wait for the other members to follow.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Returns when the members that are online have followed. `value` is `None` for DEFAULT and RESET.
+pub fn set(name: &CStr, value: Option<&str>, top_level: bool) -> Result<()> {
+    privileged("change the locks of")?;
+    not_in_block(top_level, c"ALTER DATABASE ... SET replication_locks")?;
+    replicated(name)?;
+    let is_on = match value
+        .map(|value| value.trim().to_ascii_lowercase())
+        .as_deref()
+    {
+        None | Some("group") => true,
+        Some("local") => false,
+        Some(_) => {
+            let message = format!(
+                "invalid value for parameter \"replication_locks\": \"{}\"",
+                value.unwrap_or_default()
+            );
+            return Err(PgError::new("22023", message).hint("Available values: group, local."));
+        }
+    };
+    if is_on && control().features.load(Ordering::Relaxed) < feature::LOCKS.into() {
+        return Err(PgError::new("0A000", "cannot lock across the members of this replication group yet")
+            .detail("Some member runs a release that can't, or has not been heard of since this one started.")
+            .hint("Try again when all members run this release."));
+    }
+    channel::attach(false);
+    let mut sent: Option<Instant> = None;
+    while board().is_on() != is_on {
+        if is_closed() {
+            return Err(unavailable());
+        }
+        if sent.is_none_or(|sent| sent.elapsed() > REPEAT_INTERVAL) {
+            ask::tell(Question::Switch { is_on })?;
+            sent = Some(Instant::now());
+        }
+        sleep()?;
+    }
+    let begun = Instant::now();
+    while is_on && begun.elapsed() < PATIENCE && !have_all_followed()? {
+        sleep()?;
+    }
+    Ok(())
+}
+
+fn have_all_followed() -> Result<bool> {
+    let members = control().members.get();
+    let is_online = |id| control().health.of(id).state == Some(GroupState::Online);
+    let online = members.iter().filter(|member| is_online(member.id)).count();
+    Ok(ask::survey(Scope::Session { pid: 0 })?.is_some_and(|found| found.gids.len() >= online))
+}
+
+fn sleep() -> Result<()> {
+    latch::sleep_interruptible(
+        Some(RECHECK_INTERVAL),
+        sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+    )
+}

@@ -1,0 +1,122 @@
+//! Certification in a group that locks across members.
+
+use super::bench::*;
+use crate::changeset::{Key, LockMode};
+use crate::coordinator::message::{self, Report};
+use crate::coordinator::replicated::Replicated;
+use crate::coordinator::testing::changeset;
+use crate::coordinator::{Event, Outcome};
+use crate::ids::{Gid, Incarnation, MessageId};
+use crate::locks::directory::{Claim, Order};
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_READ, KEY_RELATION};
+use bytes::Bytes;
+
+const TENURES: [u64; 2] = [2, 3];
+
+fn from_other(b: &mut Bench, payload: Bytes) {
+    let (incarnation, number) = (Incarnation(1), b.seq + 1);
+    b.deliver(
+        MessageId {
+            member: OTHER,
+            incarnation,
+            number,
+        },
+        payload,
+    );
+}
+
+/// Both members have a tenure.
+fn locking() -> Bench {
+    let mut b = Bench::online();
+    for order in [Order::Switch { is_on: true }, Order::Enter {}] {
+        b.step(Event::Locks(order));
+        b.deliver_own();
+    }
+    from_other(&mut b, message::locks(Report::default(), Order::Enter {}));
+    b
+}
+
+fn claim(tenure: u64, is_covered: bool) -> Claim {
+    Claim {
+        tenure,
+        is_covered,
+        has_waited: true,
+        ..Claim::default()
+    }
+}
+
+/// A key that was locked before all commits.
+fn key(flags: u8) -> Key {
+    let (lock_gid, mode) = (Gid::ZERO, LockMode::Update);
+    Key {
+        hash: 1,
+        lock_gid,
+        relation: 16384,
+        mode,
+        flags,
+    }
+}
+
+/// The verdict on a changeset of this member.
+fn verdict(b: &mut Bench, claim: Claim, flags: u8) -> Outcome {
+    let changeset = changeset(GROUP, ME, LIFE, Gid(b.position), 0, &[key(flags)]).into();
+    b.step(Event::Multicast {
+        worker: 7,
+        ticket: 1,
+        changeset,
+        claim: Some(claim),
+    });
+    b.deliver_own();
+    b.verdicts().pop().expect("a verdict").2
+}
+
+#[test]
+fn a_changeset_behind_the_end_of_its_tenure_fails() {
+    let mut b = locking();
+    let expel = Order::Expel {
+        member: ME,
+        tenure: TENURES[0],
+    };
+    from_other(&mut b, message::locks(Report::default(), expel));
+    assert_eq!(verdict(&mut b, claim(TENURES[0], true), 0), Outcome::Fenced);
+    assert_eq!(
+        verdict(&mut b, claim(0, false), 0),
+        Outcome::Pass { gid: Gid(1) }
+    );
+}
+
+#[test]
+fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
+    for (theirs, mine, flags, passes) in [
+        (true, true, KEY_RELATION, true),
+        (false, true, KEY_RELATION, false),
+        (true, false, KEY_RELATION, false),
+        (true, true, KEY_RELATION | KEY_READ, false),
+        (true, true, 0, false),
+    ] {
+        let mut b = locking();
+        let written = [key(flags & !KEY_READ)];
+        let rows = changeset(GROUP, OTHER, Incarnation(1), Gid::ZERO, 0, &written).into();
+        from_other(
+            &mut b,
+            message::claimed(Report::default(), claim(TENURES[1], theirs), rows).joined(),
+        );
+        b.committed(1);
+        let outcome = verdict(&mut b, claim(TENURES[0], mine), flags | KEY_CHECK_FROM_LOCK);
+        assert_eq!(
+            outcome == Outcome::Pass { gid: Gid(2) },
+            passes,
+            "{theirs} {mine} {flags}: {outcome:?}"
+        );
+    }
+}
+
+#[test]
+fn a_checkpoint_has_the_directory() {
+    let state = locking().core.replicated;
+    let read = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
+    assert_eq!(
+        [ME, OTHER].map(|member| read.directory.tenure(member)),
+        TENURES
+    );
+}

@@ -1,0 +1,177 @@
+//! Locks that span the group, as called by the lock manager, the heap and the functions for
+//! sessions.
+
+use crate::capture::row_locks::Use;
+use crate::commands::lock_waits;
+use crate::member::cancels;
+use crate::pg::group_locks::Place;
+use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::relation::{Handle, Tuple};
+use crate::pg::{guc, shmem, sys};
+use crate::shmem::cancels::Request;
+use crate::worker::locks::rows::{self, Policy};
+use crate::worker::locks::{self, objects};
+use std::ffi::{c_char, c_int};
+
+/// The session has asked for a lock that the group may have to know of.
+#[unsafe(no_mangle)]
+pub static mut pgr_takes_locks: bool = false;
+
+/// The transaction has row locks of the group that it may have to give back.
+#[unsafe(no_mangle)]
+pub static mut pgr_tries_row: bool = false;
+
+/// The session has advisory locks of the group.
+#[unsafe(no_mangle)]
+pub static mut pgr_has_advisory: bool = false;
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_lock(
+    tag: &sys::LOCKTAG,
+    mode: c_int,
+    is_session: bool,
+    dont_wait: bool,
+) -> bool {
+    boundary(|| objects::before_lock(tag, mode, is_session, !dont_wait))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_unlocked(tag: &sys::LOCKTAG, mode: c_int) {
+    boundary_nofail(|| objects::unlocked(tag, mode));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_unlocked_all() {
+    boundary_nofail(objects::unlocked_all);
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) {
+    boundary(|| objects::wait_for_lockers(tag, mode));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_watch_advisory() {
+    boundary(locks::watch_advisory);
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_lock_row(
+    rel: sys::Relation,
+    &tid: &sys::ItemPointerData,
+    command: u32,
+    mode: sys::LockTupleMode,
+    policy: sys::LockWaitPolicy,
+) -> bool {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    let policy = match policy {
+        sys::LockWaitSkip => Policy::Skip,
+        sys::LockWaitError => Policy::Fail,
+        _ => Policy::Wait,
+    };
+    let usage = Use::Lock(super::capture::lock_mode(mode));
+    boundary(|| rows::before_old(rel, Place { tid, command }, usage, policy))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_lock_old_row(
+    rel: sys::Relation,
+    &tid: &sys::ItemPointerData,
+    command: u32,
+    new: sys::HeapTuple,
+) {
+    // SAFETY: during this call, the relation is open and the tuple stays in place.
+    let (rel, new) = unsafe {
+        (
+            Handle::from_raw(rel),
+            (!new.is_null()).then(|| Tuple::from_raw(new)),
+        )
+    };
+    let usage = new.map_or(Use::Delete, Use::Update);
+    boundary(|| rows::before_old(rel, Place { tid, command }, usage, Policy::Wait));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_lock_new_row(rel: sys::Relation, tuple: sys::HeapTuple) -> bool {
+    // SAFETY: during this call, the relation is open and the tuple stays in place.
+    let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
+    boundary(|| rows::before_new(rel, tuple))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_await_duplicate(
+    rel: sys::Relation,
+    &tid: &sys::ItemPointerData,
+    command: u32,
+) -> bool {
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    boundary(|| rows::await_duplicate(rel, Place { tid, command }))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_row_done(is_locked: bool) {
+    boundary_nofail(|| rows::done(is_locked));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_add_locks(data: *mut sys::LockData) {
+    // SAFETY: PostgreSQL passes the locks that it has collected.
+    boundary(|| unsafe { lock_waits::add_locks(data) });
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_add_blockers(
+    pid: c_int,
+    pids: *mut *mut sys::Datum,
+    count: *mut c_int,
+) {
+    // SAFETY: PostgreSQL passes the array that it has collected.
+    boundary(|| unsafe { lock_waits::add_blockers(pid, pids, count) });
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_signal_member(pid: c_int, terminates: bool) -> bool {
+    boundary(|| lock_waits::signal(pid, terminates))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_forward_cancel(pid: c_int, key: *const u8, length: c_int) -> bool {
+    // SAFETY: PostgreSQL passes a buffer of this size.
+    let key = unsafe { std::slice::from_raw_parts(key, length as usize) }.to_vec();
+    boundary_nofail(|| cancels::forward(&Request { pid, key }))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_lock_waits(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { lock_waits::waits(call) })
+}
+
+/// Whether the group of this server locks across members; `None` without a group.
+fn group_has_locks() -> Option<bool> {
+    let control = shmem::try_shared()?.control();
+    (control.database.load(std::sync::atomic::Ordering::SeqCst) != 0).then(|| control.board.is_on())
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_show_locks() -> *const c_char {
+    match group_has_locks().unwrap_or_else(guc::begins_with_locks) {
+        true => c"group".as_ptr(),
+        false => c"local".as_ptr(),
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_show_consistency() -> *const c_char {
+    let name = match (guc::reads(), guc::consistent_after()) {
+        (guc::Reads::Auto, _) if group_has_locks() != Some(true) => c"eventual",
+        (guc::Reads::Auto | guc::Reads::Fresh, _) => c"fresh",
+        (guc::Reads::Eventual, false) => c"eventual",
+        (guc::Reads::Eventual, true) => c"after",
+        (guc::Reads::Before, false) => c"before",
+        (guc::Reads::Before, true) => c"before_and_after",
+    };
+    name.as_ptr()
+}

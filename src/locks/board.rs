@@ -1,0 +1,226 @@
+//! What sessions read without a lock, for each statement and each weak lock.
+
+use super::key::{Key, Lock, Mode, Space};
+use crate::ids::Gid;
+use crate::limits::{ADVISORY_LEASE, READ_LEASE};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::time::Duration;
+
+const BAR_BUCKETS: usize = 1024;
+
+/// The state of locks and leases on this member. Its manager writes it, unless a field says
+/// otherwise.
+#[repr(C)]
+#[derive(Debug)]
+pub struct Board {
+    pub(super) is_on: AtomicBool,
+    pub(super) has_lease: AtomicBool,
+    /// Set by statements that rely on the lease, and reset at each tick.
+    pub(super) has_readers: AtomicBool,
+    pub(super) tenure: AtomicU64,
+    /// The last tenure that has ended because no other member needs locks any more.
+    pub(super) waived: AtomicU64,
+    /// The last tenure that the member has given up. Sessions write it, too.
+    resigned: AtomicU64,
+    /// When the last read barrier of the tenure was asked for that was answered, in µs; 0 if none
+    /// was.
+    pub(super) confirmed: AtomicU64,
+    pub(super) must_see: AtomicU64,
+    pub(super) acknowledged: AtomicU64,
+    bars: [BarBucket; BAR_BUCKETS],
+}
+
+#[repr(C)]
+#[derive(Debug, Default)]
+struct BarBucket {
+    /// Strong locks that are held or awaited.
+    count: AtomicU32,
+    /// Highest GID under those that have ended.
+    last: AtomicU64,
+}
+
+impl Default for Board {
+    fn default() -> Board {
+        Board {
+            is_on: AtomicBool::default(),
+            has_lease: AtomicBool::default(),
+            has_readers: AtomicBool::default(),
+            tenure: AtomicU64::default(),
+            waived: AtomicU64::default(),
+            resigned: AtomicU64::default(),
+            confirmed: AtomicU64::default(),
+            must_see: AtomicU64::default(),
+            acknowledged: AtomicU64::default(),
+            bars: std::array::from_fn(|_| BarBucket::default()),
+        }
+    }
+}
+
+impl Board {
+    /// Whether the group locks across members.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(SeqCst)
+    }
+
+    /// This member's tenure, once it can take locks; otherwise 0.
+    #[must_use]
+    pub fn tenure(&self) -> u64 {
+        self.tenure.load(SeqCst)
+    }
+
+    /// Whether locks that were taken in this tenure may be given to others.
+    #[must_use]
+    pub fn has_lost(&self, tenure: u64) -> bool {
+        // The manager writes these in the opposite order.
+        self.tenure() != tenure && self.waived.load(SeqCst) != tenure
+    }
+
+    /// Gives up a tenure. Sessions release nothing any more, and the manager has it ended.
+    pub fn resign(&self, tenure: u64) {
+        self.resigned.fetch_max(tenure, SeqCst);
+        let _ = self.tenure.compare_exchange(tenure, 0, SeqCst, SeqCst);
+    }
+
+    pub(super) fn has_resigned(&self, tenure: u64) -> bool {
+        self.resigned.load(SeqCst) == tenure
+    }
+
+    /// Forgets the tenures of an earlier group, whose numbers the next one uses again.
+    pub fn forget_group(&self) {
+        self.is_on.store(false, SeqCst);
+        self.resigned.store(0, SeqCst);
+    }
+
+    /// Whether this member has learnt within `lease` that it still has its tenure.
+    #[must_use]
+    pub fn is_confirmed(&self, now: Duration, lease: Duration) -> bool {
+        let confirmed = self.confirmed.load(SeqCst);
+        confirmed != 0 && now < Duration::from_micros(confirmed) + lease
+    }
+
+    /// Whether nobody else can have an advisory lock that was taken in this tenure.
+    #[must_use]
+    pub fn keeps_advisory(&self, tenure: u64, now: Duration) -> bool {
+        self.is_confirmed(now, ADVISORY_LEASE) && self.tenure() == tenure
+            || self.waived.load(SeqCst) == tenure
+    }
+
+    /// The GID that a statement must see, to see all that was acknowledged anywhere before `now`.
+    /// `None` if the member has no valid lease.
+    #[must_use]
+    pub fn fresh_from(&self, now: Duration) -> Option<Gid> {
+        if !self.has_readers.load(Relaxed) {
+            self.has_readers.store(true, Relaxed);
+        }
+        // The manager ends a lease before it confirms anything later.
+        let is_valid = self.is_confirmed(now, READ_LEASE) && self.has_lease.load(SeqCst);
+        is_valid.then(|| Gid(self.must_see.load(SeqCst)))
+    }
+
+    /// Statements on all members see this GID.
+    #[must_use]
+    pub fn acknowledged(&self) -> Gid {
+        Gid(self.acknowledged.load(SeqCst))
+    }
+
+    /// Announces that a session takes a weak lock. Returns the GID that it must see first. `None`
+    /// if it must ask its manager, because somebody may have a strong one.
+    #[must_use]
+    pub fn admit(&self, seat: &Seat, id: u64, mode: Mode) -> Option<Gid> {
+        // Either this sees a new bar, or the manager sees the announcement.
+        seat.announce(id, mode);
+        if self.bar_bucket(id).count.load(SeqCst) != 0 {
+            seat.withdraw();
+            return None;
+        }
+        Some(self.last_bar(id))
+    }
+
+    fn bar_bucket(&self, id: u64) -> &BarBucket {
+        let space = Space::BARS;
+        &self.bars[Key { space, id }.bucket(BAR_BUCKETS)]
+    }
+
+    pub(super) fn last_bar(&self, id: u64) -> Gid {
+        Gid(self.bar_bucket(id).last.load(SeqCst))
+    }
+
+    pub(super) fn raise_bar(&self, id: u64) {
+        self.bar_bucket(id).count.fetch_add(1, SeqCst);
+    }
+
+    pub(super) fn lower_bar(&self, id: u64, gid: Gid) {
+        let bucket = self.bar_bucket(id);
+        bucket.last.fetch_max(gid.0, SeqCst);
+        bucket.count.fetch_sub(1, SeqCst);
+    }
+
+    /// Forgets all bars. Those that ended unseen did so by `gid`.
+    pub(super) fn reset_bars(&self, gid: Gid) {
+        for bucket in &self.bars {
+            bucket.last.store(gid.0, SeqCst);
+            bucket.count.store(0, SeqCst);
+        }
+    }
+}
+
+/// What a session tells its manager without a message.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct Seat {
+    /// The weak lock that it takes or took last: the mode in the highest byte, and the id. 0 for
+    /// none. PostgreSQL's lock manager may not know it yet.
+    announced: AtomicU64,
+    /// A strong lock waits for it. Set by the manager, reset by the session.
+    is_watched: AtomicBool,
+    /// It waits for a lock of the group. Only views read this.
+    is_waiting: AtomicBool,
+}
+
+impl Seat {
+    const MODE_SHIFT: u32 = 56;
+
+    pub(super) fn announce(&self, id: u64, mode: Mode) {
+        (self.announced).store(id | (mode as u64) << Seat::MODE_SHIFT, SeqCst);
+    }
+
+    /// Takes the announcement back, because the lock is released or was not taken.
+    pub fn withdraw(&self) {
+        if self.announced.load(Relaxed) != 0 {
+            self.announced.store(0, SeqCst);
+        }
+    }
+
+    /// The weak lock that was announced.
+    #[must_use]
+    pub fn announced(&self) -> Option<Lock> {
+        let word = self.announced.load(SeqCst);
+        let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|m| m.is_weak())?;
+        let id = word & ((1 << Seat::MODE_SHIFT) - 1);
+        Some(Lock::new(Space::BARS, id, mode))
+    }
+
+    /// Returns whether the manager wants to hear of the locks that the session has just released.
+    #[must_use]
+    pub fn take_watch(&self) -> bool {
+        self.is_watched.load(SeqCst) && self.is_watched.swap(false, SeqCst)
+    }
+
+    /// Says whether the session waits for a lock of the group.
+    pub fn set_waiting(&self, is_waiting: bool) {
+        self.is_waiting.store(is_waiting, Relaxed);
+    }
+
+    /// What [`Seat::set_waiting`] has said.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Relaxed)
+    }
+
+    /// Returns false if the session was watched already.
+    pub(super) fn watch(&self) -> bool {
+        !self.is_watched.swap(true, SeqCst)
+    }
+}

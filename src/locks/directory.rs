@@ -1,0 +1,353 @@
+//! The part of locking that is replicated state: who may hold locks, and who grants them.
+
+use super::codec::{Codec, fields, variants};
+use super::key::Space;
+use crate::ids::{Gid, Incarnation, MemberId};
+use crate::limits::LOCK_HOMES_MAX;
+use std::collections::BTreeMap;
+
+/// A member's right to hold locks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Tenure {
+    /// Version of the directory with which it began. It names the tenure.
+    pub since: u64,
+    /// The incarnation that has it.
+    pub incarnation: Incarnation,
+    /// Version with which its read lease began; 0 without one.
+    pub lease: u64,
+}
+
+/// The member that grants the locks of a space.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Home {
+    /// That member; 0 while nobody has a tenure.
+    pub member: MemberId,
+    /// Version of the directory from which it does.
+    pub epoch: u64,
+}
+
+/// A message of the total order that changes the directory. One that names an outdated tenure,
+/// lease or epoch is ignored, so it may be sent again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Order {
+    /// The group begins or ceases to lock across members.
+    Switch {
+        /// Whether it does from now on.
+        is_on: bool,
+    },
+    /// The sender begins a tenure.
+    Enter {},
+    /// The sender ends its tenure. None of its sessions relies on it any more.
+    Leave {
+        /// That tenure.
+        tenure: u64,
+    },
+    /// A tenure ends, although sessions may not know it yet.
+    Expel {
+        /// Whose.
+        member: MemberId,
+        /// That tenure.
+        tenure: u64,
+    },
+    /// The sender begins a read lease.
+    Lease {},
+    /// A read lease ends.
+    Revoke {
+        /// Whose.
+        member: MemberId,
+        /// That lease.
+        lease: u64,
+    },
+    /// A relation gets another home.
+    Move {
+        /// Its space.
+        space: Space,
+        /// The new home.
+        member: MemberId,
+        /// Epoch of the old one.
+        epoch: u64,
+    },
+}
+
+variants!(Order {
+    1 => Switch { is_on },
+    2 => Enter {},
+    3 => Leave { tenure },
+    4 => Expel { member, tenure },
+    5 => Lease {},
+    6 => Revoke { member, lease },
+    7 => Move { space, member, epoch },
+});
+
+impl Order {
+    /// The content of a message.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Reverses [`Order::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Order> {
+        Order::decoded(bytes)
+    }
+}
+
+/// What a changeset says about the locks of its transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Claim {
+    /// The tenure on which the transaction or its session relies; 0 for none. The changeset fails
+    /// if it has ended.
+    pub tenure: u64,
+    /// Process slot of the session.
+    pub slot: u32,
+    /// Its row locks up to this round end with the changeset, if it passes.
+    pub round: u32,
+    /// It has the group's locks for all keys of rows and relations.
+    pub is_covered: bool,
+    /// It had each of them before it used the key.
+    pub has_waited: bool,
+    /// Its COMMIT waits for the members that have a read lease.
+    pub is_awaited: bool,
+}
+
+fields!(Claim {
+    tenure,
+    slot,
+    round,
+    is_covered,
+    has_waited,
+    is_awaited
+});
+
+impl Claim {
+    /// Size of [`Claim::encode`].
+    pub const BYTES: usize = 19;
+
+    /// The claim as it precedes its changeset.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Reverses [`Claim::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Claim> {
+        Claim::decoded(bytes)
+    }
+}
+
+/// Tenures, leases and homes. It depends on the total order alone.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Directory {
+    /// Number of changes so far. 0 in a group that has never locked across members.
+    pub version: u64,
+    /// Whether the group does so now.
+    pub is_on: bool,
+    /// The members that may hold locks.
+    pub tenures: BTreeMap<MemberId, Tenure>,
+    /// Home of all other spaces.
+    pub default: Home,
+    /// Relations with a home of their own.
+    pub homes: BTreeMap<Space, Home>,
+    /// Last version that took a tenure from a member without its consent.
+    pub expelled: u64,
+    /// Likewise for a read lease.
+    pub revoked: u64,
+    /// Last GID of a transaction that was not covered by locks.
+    pub uncovered: Gid,
+}
+
+fields!(Tenure {
+    since,
+    incarnation,
+    lease
+});
+fields!(Home { member, epoch });
+fields!(Directory {
+    version,
+    is_on,
+    tenures,
+    default,
+    homes,
+    expelled,
+    revoked,
+    uncovered
+});
+
+impl Directory {
+    /// The directory of a group that locks across members from its beginning.
+    #[must_use]
+    pub fn switched_on() -> Directory {
+        Directory {
+            version: 1,
+            is_on: true,
+            ..Directory::default()
+        }
+    }
+
+    /// The directory in a checkpoint.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Reverses [`Directory::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Directory> {
+        Directory::decoded(bytes)
+    }
+
+    /// The tenure of a member; 0 if it has none.
+    #[must_use]
+    pub fn tenure(&self, member: MemberId) -> u64 {
+        self.tenures.get(&member).map_or(0, |t| t.since)
+    }
+
+    /// The home of a space.
+    #[must_use]
+    pub fn home(&self, space: Space) -> Home {
+        self.homes.get(&space).copied().unwrap_or(self.default)
+    }
+
+    /// The space itself if it has a home of its own, or else [`Space::DEFAULT`].
+    #[must_use]
+    pub fn realm(&self, space: Space) -> Space {
+        if self.homes.contains_key(&space) {
+            space
+        } else {
+            Space::DEFAULT
+        }
+    }
+
+    /// All homes, each with its [`Directory::realm`].
+    pub fn realms(&self) -> impl Iterator<Item = (Space, Home)> {
+        let own = self.homes.iter().map(|(space, home)| (*space, *home));
+        own.chain([(Space::DEFAULT, self.default)])
+    }
+
+    /// Whether a changeset fails, because locks that it relies on may have been given to others.
+    #[must_use]
+    pub fn fences(&self, origin: MemberId, claim: Claim) -> bool {
+        self.is_on && claim.tenure != 0 && claim.tenure != self.tenure(origin)
+    }
+
+    /// Applies a delivered order. `last_gid` is the GID before it.
+    pub fn apply(
+        &mut self,
+        (sender, incarnation): (MemberId, Incarnation),
+        order: Order,
+        last_gid: Gid,
+    ) {
+        let own = (self.tenures.get(&sender).copied()).filter(|t| t.incarnation == incarnation);
+        let next = self.version + 1;
+        match (order, own) {
+            (Order::Switch { is_on }, _) if is_on != self.is_on => {
+                *self = Directory {
+                    is_on,
+                    expelled: self.expelled,
+                    revoked: self.revoked,
+                    uncovered: last_gid,
+                    ..Directory::default()
+                };
+            }
+            (Order::Enter {}, None) if self.is_on => {
+                let tenure = Tenure {
+                    since: next,
+                    incarnation,
+                    lease: 0,
+                };
+                self.expel(sender, sender);
+                self.tenures.insert(sender, tenure);
+                if self.default.member == MemberId(0) {
+                    self.default = Home {
+                        member: sender,
+                        epoch: next,
+                    };
+                }
+            }
+            (Order::Leave { tenure }, Some(own)) if own.since == tenure => self.end(sender, sender),
+            // A member that was cut off may have sent this long ago. It has lost its tenure then.
+            (Order::Expel { member, tenure }, Some(_))
+                if tenure != 0 && self.tenure(member) == tenure =>
+            {
+                self.expel(member, sender);
+            }
+            (Order::Lease {}, Some(own)) if own.lease == 0 => {
+                self.tenures.insert(sender, Tenure { lease: next, ..own });
+            }
+            (Order::Revoke { member, lease }, _) => {
+                let is_it = |t: &&mut Tenure| lease != 0 && t.lease == lease;
+                let Some(tenure) = self.tenures.get_mut(&member).filter(is_it) else {
+                    return;
+                };
+                (tenure.lease, self.revoked) = (0, next);
+            }
+            (
+                Order::Move {
+                    space,
+                    member,
+                    epoch,
+                },
+                _,
+            ) if space.is_relation()
+                && self.tenure(member) != 0
+                && self.home(space).epoch == epoch =>
+            {
+                self.homes.insert(
+                    space,
+                    Home {
+                        member,
+                        epoch: next,
+                    },
+                );
+                if self.homes.len() > LOCK_HOMES_MAX {
+                    self.drop_oldest_homes();
+                }
+            }
+            _ => return,
+        }
+        self.version = next;
+    }
+
+    /// Ends the tenure of a member that was removed or has closed its database.
+    pub fn remove(&mut self, member: MemberId) {
+        if self.tenures.contains_key(&member) {
+            self.expel(member, member);
+            self.version += 1;
+        }
+    }
+
+    fn expel(&mut self, member: MemberId, heir: MemberId) {
+        if let Some(tenure) = self.tenures.get(&member) {
+            self.expelled = self.version + 1;
+            if tenure.lease != 0 {
+                self.revoked = self.version + 1;
+            }
+            self.end(member, heir);
+        }
+    }
+
+    fn end(&mut self, member: MemberId, heir: MemberId) {
+        self.tenures.remove(&member);
+        let homes = self.homes.len();
+        self.homes.retain(|_, home| home.member != member);
+        if self.default.member == member {
+            let heir = Some(heir).filter(|heir| self.tenures.contains_key(heir));
+            let lowest = self.tenures.keys().next().copied();
+            self.default.member = heir.or(lowest).unwrap_or_default();
+        } else if self.homes.len() == homes {
+            return;
+        }
+        self.default.epoch = self.version + 1;
+    }
+
+    /// Returns a quarter of the relations to the default home, which must then be told everything
+    /// again.
+    fn drop_oldest_homes(&mut self) {
+        let mut epochs: Vec<u64> = self.homes.values().map(|home| home.epoch).collect();
+        let kept_from = *epochs.select_nth_unstable(LOCK_HOMES_MAX / 4).1;
+        self.homes.retain(|_, home| home.epoch >= kept_from);
+        self.default.epoch = self.version + 1;
+    }
+}

@@ -1,0 +1,152 @@
+//! Frames between the lock managers of two members. They go beside the total order.
+//!
+//! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, as `codec.rs` writes them.
+
+use super::codec::{Codec, fields, variants};
+use super::key::{Lock, Mode, Space};
+use super::request::{Acquire, Answer, Patience};
+use super::stock::Cursor;
+use super::survey::{Findings, Scope};
+use crate::ids::{Gid, MemberId};
+
+/// No other frame begins with this byte.
+pub const FIRST_BYTE: u8 = 0xC2;
+
+/// Whether a frame of a connection is for the lock manager.
+#[must_use]
+pub fn is_frame(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&FIRST_BYTE)
+}
+
+/// A question of a session of the sender, or of the receiver for an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ticket {
+    /// Process slot of the session.
+    pub slot: u32,
+    /// Number of the question.
+    pub number: u64,
+}
+
+/// A lock that a session of the sender holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Held {
+    /// Process slot of the session.
+    pub slot: u32,
+    /// Its round.
+    pub round: u32,
+    /// The lock.
+    pub lock: Lock,
+}
+
+/// What one manager tells another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the variants explain their fields")]
+pub enum Message {
+    /// Asks the home for locks, for a transaction of this round.
+    Acquire {
+        ticket: Ticket,
+        round: u32,
+        request: Acquire,
+    },
+    /// Asks a member to keep out weak locks. The session itself has the `weak` one.
+    Bar {
+        ticket: Ticket,
+        lock: Lock,
+        weak: Mode,
+        patience: Patience,
+    },
+    /// Asks the home of a sequence for a value, when it shows GID `after`.
+    Next {
+        ticket: Ticket,
+        space: Space,
+        after: Gid,
+    },
+    /// Withdraws the open question of the session, and releases locks. What was done under them is
+    /// visible with `gid`.
+    Release {
+        ticket: Ticket,
+        locks: Vec<Lock>,
+        gid: Gid,
+    },
+    /// The answer to one of these.
+    Answer { ticket: Ticket, answer: Answer },
+    /// Tells a new home all that the sender has in its realm, and the sender's last GID.
+    Report {
+        realm: Space,
+        gid: Gid,
+        held: Vec<Held>,
+        cursors: Vec<Cursor>,
+    },
+    /// Asks the default home to look for a deadlock.
+    Search { ticket: Ticket },
+    /// Asks a member about its sessions.
+    Survey { id: u64, scope: Scope },
+    /// The answer to that.
+    Findings { id: u64, findings: Findings },
+    /// Cancels the query of a session, or ends the session.
+    Signal { pid: i32, terminates: bool },
+}
+
+variants!(Message {
+    1 => Acquire { ticket, round, request },
+    2 => Bar { ticket, lock, weak, patience },
+    3 => Next { ticket, space, after },
+    4 => Release { ticket, locks, gid },
+    5 => Answer { ticket, answer },
+    6 => Report { realm, gid, held, cursors },
+    7 => Search { ticket },
+    8 => Survey { id, scope },
+    9 => Findings { id, findings },
+    10 => Signal { pid, terminates },
+});
+
+/// What a manager sends another in one go.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Frame {
+    /// The sender.
+    pub from: MemberId,
+    /// The receiver. The leader passes a frame on if the two have no connection.
+    pub to: MemberId,
+    /// Statements that begin on the sender from now on see this GID.
+    pub promised: Gid,
+    /// The sender waits for such a promise of this GID.
+    pub wanted: Gid,
+    /// Tenures of the sender and the receiver. The other fields count only for this pair.
+    pub tenures: (u64, u64),
+    /// Number of messages that the sender has got.
+    pub received: u64,
+    /// Number of messages before the first of this frame.
+    pub sent: u64,
+    /// The messages, each with the version of the directory for which it was made.
+    pub messages: Vec<(u64, Message)>,
+}
+
+fields!(Ticket { slot, number });
+fields!(Held { slot, round, lock });
+fields!(Frame {
+    from,
+    to,
+    promised,
+    wanted,
+    tenures,
+    received,
+    sent,
+    messages
+});
+
+impl Frame {
+    /// The bytes on the connection.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(256);
+        out.push(FIRST_BYTE);
+        self.put(&mut out);
+        out
+    }
+
+    /// Reverses [`Frame::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Frame> {
+        Frame::decoded(bytes.strip_prefix(&[FIRST_BYTE])?)
+    }
+}

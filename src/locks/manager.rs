@@ -1,0 +1,319 @@
+//! The lock manager of a member. It is a part of the coordinator's process, does no I/O, and sees
+//! its server only through [`Server`].
+
+mod granting;
+mod promises;
+mod questions;
+mod surveys;
+mod tenure;
+mod ticks;
+
+use super::bars::Bars;
+use super::board::{Board, Seat};
+use super::directory::{Claim, Directory, Order};
+use super::frame::{Frame, Message, Ticket};
+use super::home::{Answers, Home};
+use super::key::{Lock, Owner};
+use super::link::Link;
+use super::request::Answer;
+use super::survey::Findings;
+use super::table::Table;
+use crate::ids::{Gid, Incarnation, MemberId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// Frames of tenures that this member doesn't know yet are kept up to this number. Others are sent
+/// again.
+const EARLY_FRAMES_MAX: usize = 256;
+
+/// A transaction of this member.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Transaction {
+    /// Process slot of its session.
+    pub slot: u32,
+    /// Its local id.
+    pub id: u32,
+}
+
+/// The server around a manager. No method waits for long.
+pub trait Server {
+    /// A clock that goes on while the machine sleeps.
+    fn now(&self) -> Duration;
+    /// The last GID that the server shows.
+    fn visible(&self) -> Gid;
+    /// What sessions read without a lock.
+    fn board(&self) -> &Board;
+    /// Runs `body` under the lock of the table.
+    fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
+    /// Number of process slots.
+    fn slots(&self) -> u32;
+    /// What the session in a slot tells without a message.
+    fn seat(&self, slot: u32) -> &Seat;
+    /// The current transaction in a slot.
+    fn transaction(&self, slot: u32) -> Transaction;
+    /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
+    fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
+    /// The waits in PostgreSQL's lock manager: the slot, when it began to wait, and a slot in its
+    /// way.
+    fn local_waits(&self) -> Vec<(u32, u64, u32)>;
+    /// The slots that have a session, with their processes.
+    fn processes(&self) -> Vec<(u32, i32)>;
+    /// Name of the role of a session.
+    fn role(&self, slot: u32) -> Vec<u8>;
+}
+
+/// What the manager is told at each tick.
+#[derive(Clone, Default, Debug)]
+pub struct Surroundings {
+    /// Whether the member takes writes.
+    pub is_open: bool,
+    /// Whether it votes. Commits don't wait for other members, so these have no read lease.
+    pub is_voter: bool,
+    /// The members with which it has a connection.
+    pub connected: BTreeSet<MemberId>,
+    /// The leader.
+    pub leader: Option<MemberId>,
+}
+
+/// What the manager wants done.
+#[derive(Debug)]
+pub enum Output {
+    /// Answers a session.
+    Answer(Ticket, Answer),
+    /// Answers its survey.
+    Findings(Ticket, Findings),
+    /// Wakes the session in a slot, because [`Board::acknowledged`] covers its commit.
+    Wake(u32),
+    /// Sends a frame over the connection with a member.
+    Frame(MemberId, Vec<u8>),
+    /// Sends a message into the total order. It may be dropped.
+    Order(Order),
+    /// Asks for a read barrier. The answer is [`Manager::confirmed`].
+    Confirm,
+    /// Cancels the query of a process, or ends its session.
+    Signal {
+        /// That process.
+        pid: i32,
+        /// Whether the session ends.
+        terminates: bool,
+    },
+}
+
+/// The lock manager of one incarnation.
+#[derive(Debug)]
+pub struct Manager<S> {
+    server: S,
+    me: MemberId,
+    incarnation: Incarnation,
+    directory: Directory,
+    /// Last GID that was delivered.
+    last_gid: Gid,
+    around: Surroundings,
+    tenure: tenure::State,
+    links: BTreeMap<MemberId, Link>,
+    early: Vec<Frame>,
+    /// Messages of this member to itself, with their versions.
+    own: VecDeque<(u64, Message)>,
+    pending: BTreeMap<u32, questions::Pending>,
+    home: Home,
+    bars: Bars,
+    granting: granting::State,
+    promises: promises::State,
+    surveys: surveys::State,
+    ticks: ticks::State,
+    out: Vec<Output>,
+}
+
+impl<S: Server> Manager<S> {
+    /// Begins an incarnation. What sessions have from an earlier one is lost.
+    pub fn new(server: S, me: MemberId, incarnation: Incarnation) -> Manager<S> {
+        let mut manager = Manager {
+            server,
+            me,
+            incarnation,
+            directory: Directory::default(),
+            last_gid: Gid::ZERO,
+            around: Surroundings::default(),
+            tenure: tenure::State::default(),
+            links: BTreeMap::new(),
+            early: Vec::new(),
+            own: VecDeque::new(),
+            pending: BTreeMap::new(),
+            home: Home::new(me),
+            bars: Bars::new(me),
+            granting: granting::State::default(),
+            promises: promises::State::default(),
+            surveys: surveys::State::default(),
+            ticks: ticks::State::default(),
+            out: Vec::new(),
+        };
+        manager.lose_tenure();
+        manager.forget_promises();
+        manager
+    }
+
+    /// The directory after the last delivery.
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// Whether no session of the group holds or awaits anything here.
+    pub fn is_idle(&self) -> bool {
+        let is_unused = self
+            .server
+            .with_table(|table| table.all(true).next().is_none());
+        is_unused && self.pending.is_empty() && self.home.is_empty() && self.bars.is_empty()
+    }
+
+    /// Whether [`Manager::drain`] has work as soon as the server shows another GID.
+    pub fn awaits_apply(&self) -> bool {
+        self.promises.awaits_apply() || self.granting.awaits_apply()
+    }
+
+    /// Handles a changeset that has passed.
+    pub fn committed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
+        self.last_gid = gid;
+        let Some(claim) = claim else { return };
+        if claim.is_awaited {
+            self.awaited(gid, origin, claim.slot);
+        }
+        if claim.tenure == 0 || claim.tenure != self.directory.tenure(origin) || self.since() == 0 {
+            return;
+        }
+        let Claim { slot, round, .. } = claim;
+        let owner = Owner {
+            member: origin,
+            slot,
+        };
+        if origin == self.me {
+            if slot < self.server.slots()
+                && self.server.with_table(|t| t.end_round(slot, round, gid))
+            {
+                self.home.recheck();
+            }
+        } else if self.home.note_end(owner, round, gid) {
+            (self.server).with_table(|table| self.home.end_round(table, owner, round, gid));
+        }
+    }
+
+    /// Handles a frame that has come over the connection with a member.
+    pub fn frame(&mut self, via: MemberId, bytes: &[u8]) {
+        let Some(frame) = Frame::decode(bytes).filter(|frame| frame.from != self.me) else {
+            return;
+        };
+        if frame.to == self.me {
+            self.heard(&frame);
+            self.receive(frame);
+        } else if frame.from == via {
+            self.out.push(Output::Frame(frame.to, bytes.to_vec()));
+        }
+    }
+
+    fn receive(&mut self, frame: Frame) {
+        let (from, (theirs, mine)) = (frame.from, frame.tenures);
+        if theirs.max(mine) > self.directory.version {
+            if !frame.messages.is_empty() && self.early.len() < EARLY_FRAMES_MAX {
+                self.early.push(frame);
+            }
+        } else if let Some(link) = self
+            .links
+            .get_mut(&from)
+            .filter(|l| l.tenures == (mine, theirs))
+        {
+            link.receive(frame);
+            self.read_link(from);
+        }
+    }
+
+    fn read_link(&mut self, from: MemberId) {
+        let version = self.directory.version;
+        while let Some((of, message)) = self.links.get_mut(&from).and_then(|l| l.next(version)) {
+            self.handle(from, of, message);
+        }
+    }
+
+    /// Handles a message that was made for this version of the directory.
+    fn handle(&mut self, from: MemberId, version: u64, message: Message) {
+        match message {
+            Message::Answer { ticket, answer } => self.answered(from, version, ticket, answer),
+            Message::Search { ticket } => self.search(from, ticket),
+            Message::Survey { id, scope } => {
+                let findings = self.findings(scope);
+                self.send(from, Message::Findings { id, findings });
+            }
+            Message::Findings { id, findings } => self.found(from, id, findings),
+            Message::Signal { pid, terminates } => {
+                self.out.push(Output::Signal { pid, terminates })
+            }
+            request => self.serve(from, version, request),
+        }
+    }
+
+    fn send(&mut self, to: MemberId, message: Message) {
+        let version = self.directory.version;
+        if to == self.me {
+            self.own.push_back((version, message));
+        } else if let Some(link) = self.links.get_mut(&to) {
+            link.send(version, message);
+        }
+    }
+
+    fn send_answers(&mut self, answers: Answers) {
+        for (to, ticket, answer) in answers {
+            if to == self.me {
+                // The table has the lock already, so nothing may come in between.
+                self.answered(to, self.directory.version, ticket, answer);
+            } else {
+                self.send(to, Message::Answer { ticket, answer });
+            }
+        }
+    }
+
+    /// Does all that this member can do by itself.
+    fn settle(&mut self) {
+        loop {
+            while let Some((version, message)) = self.own.pop_front() {
+                self.handle(self.me, version, message);
+            }
+            self.grant();
+            if self.own.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Finishes the work on all that was passed in, and appends what is to be done.
+    pub fn drain(&mut self, out: &mut Vec<Output>) {
+        if self.directory.is_on {
+            self.settle();
+            self.keep_promises();
+            self.send_frames();
+        }
+        out.append(&mut self.out);
+    }
+
+    fn send_frames(&mut self) {
+        for (to, peer) in &mut self.promises.peers {
+            let mut link = self.links.get_mut(to);
+            while std::mem::take(&mut peer.is_due) || link.as_ref().is_some_and(|l| l.has_unsent())
+            {
+                let mut frame = Frame {
+                    from: self.me,
+                    to: *to,
+                    promised: self.promises.promised,
+                    wanted: std::mem::take(&mut peer.wanted),
+                    ..Frame::default()
+                };
+                if let Some(link) = &mut link {
+                    link.fill(&mut frame);
+                }
+                let Surroundings {
+                    connected, leader, ..
+                } = &self.around;
+                let relay = leader.filter(|l| !connected.contains(to) && connected.contains(l));
+                self.out
+                    .push(Output::Frame(relay.unwrap_or(*to), frame.encode()));
+            }
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! This member as a home: requests of all members for its locks, bars and sequences.
+
+use super::{Manager, Server};
+use crate::ids::{Gid, MemberId};
+use crate::limits::READ_LEASE;
+use crate::locks::frame::{Held, Message, Ticket};
+use crate::locks::home::{Answers, Waiter};
+use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::request::Answer;
+use crate::locks::stock::Cursor;
+use crate::locks::survey::Wait;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Spaces that this member is the home of, in one epoch.
+#[derive(Debug)]
+pub(super) struct Realm {
+    /// The members that have not yet told what they hold. Nothing is granted until they have.
+    pub unreported: BTreeSet<MemberId>,
+    /// All that was done under locks of earlier homes is visible with this GID.
+    pub gid: Gid,
+}
+
+/// A request for a value of a sequence.
+#[derive(Clone, Copy, Debug)]
+struct Next {
+    from: MemberId,
+    ticket: Ticket,
+    space: Space,
+    after: Gid,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub realms: BTreeMap<Space, Realm>,
+    /// Requests for spaces that are not served yet.
+    deferred: Vec<Waiter>,
+    nexts: Vec<Next>,
+    /// What earlier homes have told of sequences that nobody has used here yet.
+    cursors: BTreeMap<Space, Cursor>,
+    /// Whether a member has reported or gone since the realms were published.
+    has_news: bool,
+}
+
+impl State {
+    pub fn is_ready(&self, realm: Space) -> bool {
+        self.realms
+            .get(&realm)
+            .is_some_and(|r| r.unreported.is_empty())
+    }
+
+    pub fn awaits_apply(&self) -> bool {
+        !self.nexts.is_empty()
+    }
+
+    pub fn forget_member(&mut self, member: MemberId, gid: Gid) {
+        for realm in self.realms.values_mut() {
+            realm.unreported.remove(&member);
+            realm.gid = realm.gid.max(gid);
+        }
+        self.deferred.retain(|waiter| waiter.owner.member != member);
+        self.nexts.retain(|next| next.from != member);
+        self.has_news = true;
+    }
+}
+
+impl<S: Server> Manager<S> {
+    /// Whether a message of this version is for this member as the home of a space.
+    fn is_current(&self, space: Space, version: u64) -> bool {
+        let home = self.directory.home(space);
+        home.member == self.me && version >= home.epoch
+    }
+
+    fn is_served(&self, space: Space) -> bool {
+        self.granting.is_ready(self.directory.realm(space))
+            && !(space.is_advisory() && self.server.now() < self.tenure.unknown_until)
+    }
+
+    /// Handles a message for a home.
+    pub(super) fn serve(&mut self, from: MemberId, version: u64, message: Message) {
+        let owner = |ticket: Ticket| Owner {
+            member: from,
+            slot: ticket.slot,
+        };
+        let mut answers = Answers::new();
+        match message {
+            Message::Acquire {
+                ticket,
+                round,
+                request,
+            } if self.is_current(request.locks.space(), version) => {
+                self.ticks.count_request(request.locks.space(), from);
+                let (owner, number) = (owner(ticket), ticket.number);
+                self.granting.deferred.push(Waiter {
+                    owner,
+                    number,
+                    round,
+                    request,
+                });
+            }
+            Message::Bar {
+                ticket,
+                lock,
+                weak,
+                patience,
+            } => {
+                let (owner, number) = (owner(ticket), ticket.number);
+                let wait = Wait {
+                    owner,
+                    number,
+                    lock,
+                    weak,
+                };
+                if !lock.mode.is_weak() {
+                    self.bars.raise(&self.server, wait, patience, &mut answers);
+                } else if from == self.me {
+                    self.bars.pass(&self.server, wait, patience, &mut answers);
+                }
+            }
+            Message::Next {
+                ticket,
+                space,
+                after,
+            } if self.is_current(space, version) => {
+                self.ticks.count_request(space, from);
+                self.granting.nexts.push(Next {
+                    from,
+                    ticket,
+                    space,
+                    after,
+                });
+            }
+            Message::Next { ticket, .. } => answers.push((from, ticket, Answer::Again {})),
+            Message::Release { ticket, locks, gid } => {
+                self.release(owner(ticket), version, &locks, gid);
+                if ticket.number != 0 {
+                    answers.push((from, ticket, Answer::Granted { gid: Gid::ZERO }));
+                }
+            }
+            Message::Report {
+                realm: Space::BARS,
+                held,
+                ..
+            } => {
+                let is_awaited = self.tenure.unreported.remove(&from);
+                if is_awaited {
+                    for Held { slot, lock, .. } in held {
+                        self.bars
+                            .hold(&self.server, Owner { member: from, slot }, lock);
+                    }
+                    self.open_if_reported();
+                }
+            }
+            Message::Report {
+                realm,
+                gid,
+                held,
+                cursors,
+            } if self.is_current(realm, version) => {
+                self.reported((from, version), realm, gid, &held, &cursors);
+            }
+            // Its sender tells the new home.
+            _ => {}
+        }
+        self.send_answers(answers);
+    }
+
+    fn release(&mut self, owner: Owner, version: u64, locks: &[Lock], gid: Gid) {
+        let granting = &mut self.granting;
+        granting.deferred.retain(|waiter| waiter.owner != owner);
+        (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
+        self.bars.release(&self.server, owner, locks, gid);
+        let is_here =
+            |l: &&Lock| l.key.space != Space::BARS && self.is_current(l.key.space, version);
+        let locks: Vec<Lock> = locks.iter().filter(is_here).copied().collect();
+        self.server.with_table(|table| {
+            self.home.withdraw(table, |waiter| waiter.owner == owner);
+            // The newest is found first.
+            for lock in locks.into_iter().rev() {
+                self.home.release(table, owner, lock, gid);
+            }
+        });
+    }
+
+    fn reported(
+        &mut self,
+        (from, version): (MemberId, u64),
+        name: Space,
+        gid: Gid,
+        held: &[Held],
+        cursors: &[Cursor],
+    ) {
+        let Some(realm) = self.granting.realms.get_mut(&name) else {
+            return;
+        };
+        if !realm.unreported.remove(&from) {
+            return;
+        }
+        realm.gid = realm.gid.max(gid);
+        self.granting.has_news = true;
+        // A relation may have got a home of its own since.
+        let is_its = |space| {
+            self.directory.realm(space) == name && version >= self.directory.home(space).epoch
+        };
+        let cursors = cursors.iter().filter(|cursor| is_its(cursor.space));
+        self.granting.cursors.extend(cursors.map(|c| (c.space, *c)));
+        self.server.with_table(|table| {
+            table.raise_floor(gid);
+            for Held { slot, round, lock } in held.iter().filter(|h| is_its(h.lock.key.space)) {
+                let owner = Owner {
+                    member: from,
+                    slot: *slot,
+                };
+                self.home.hold(table, owner, *lock, *round);
+            }
+        });
+    }
+
+    /// Tells sessions which spaces they can use without a word.
+    pub(super) fn publish_realms(&mut self) {
+        let served = |(realm, home): (Space, crate::locks::directory::Home)| {
+            (
+                realm,
+                if self.granting.is_ready(realm) {
+                    home.epoch
+                } else {
+                    0
+                },
+            )
+        };
+        (self.server).with_table(|table| table.serve(self.directory.realms().map(served)));
+    }
+
+    /// Forgets the spaces that have a new epoch. Returns how far their sequences are used.
+    pub(super) fn forget_spaces(
+        &mut self,
+        has_moved: impl Fn(Space) -> bool + Copy,
+    ) -> Vec<Cursor> {
+        let granting = &mut self.granting;
+        granting
+            .deferred
+            .retain(|waiter| !has_moved(waiter.request.locks.space()));
+        let nexts = granting.nexts.extract_if(.., |next| has_moved(next.space));
+        let answers = nexts
+            .map(|next| (next.from, next.ticket, Answer::Again {}))
+            .collect();
+        let unused = granting
+            .cursors
+            .extract_if(.., |space, _| has_moved(*space));
+        let mut cursors: Vec<Cursor> = unused.map(|(_, cursor)| cursor).collect();
+        self.server.with_table(|table| {
+            self.home.forget_spaces(table, has_moved);
+            cursors.extend(table.head.stocks.hand_over(has_moved));
+        });
+        self.send_answers(answers);
+        cursors
+    }
+
+    /// Grants all that can be granted now.
+    pub(super) fn grant(&mut self) {
+        let mut answers = Answers::new();
+        let has_news = std::mem::take(&mut self.granting.has_news);
+        let mut deferred = std::mem::take(&mut self.granting.deferred);
+        let served = deferred.extract_if(.., |waiter| self.is_served(waiter.request.locks.space()));
+        let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
+        self.granting.deferred = deferred;
+        if !served.is_empty() || self.home.has_work() {
+            self.server.with_table(|table| {
+                self.home.serve(table, &mut answers);
+                for waiter in served {
+                    self.home.acquire(table, waiter, &mut answers);
+                }
+            });
+        }
+        if has_news {
+            self.publish_realms();
+        }
+        self.bars.serve(&self.server, self.last_gid, &mut answers);
+        let mut nexts = std::mem::take(&mut self.granting.nexts);
+        nexts.retain(|next| {
+            let answer = self.next_value(*next);
+            answers.extend(answer.map(|answer| (next.from, next.ticket, answer)));
+            answer.is_none()
+        });
+        self.granting.nexts = nexts;
+        self.send_answers(answers);
+    }
+
+    /// The answer to a request for a value, unless it must wait.
+    fn next_value(&mut self, Next { space, after, .. }: Next) -> Option<Answer> {
+        let (now, visible) = (self.server.now(), self.server.visible());
+        let realm = self.granting.realms.get(&self.directory.realm(space))?;
+        if !realm.unreported.is_empty()
+            || visible < after
+            || !self.server.board().is_confirmed(now, READ_LEASE)
+        {
+            return None;
+        }
+        let epoch = self.directory.home(space).epoch;
+        self.server.with_table(|table| {
+            let stocks = &mut table.head.stocks;
+            if !stocks.is_known(space, epoch) {
+                if visible < realm.gid || now < self.tenure.values_until {
+                    return None;
+                }
+                stocks.take_over(space, epoch, self.granting.cursors.remove(&space), visible);
+            }
+            Some(
+                stocks
+                    .next(space, epoch)
+                    .map_or(Answer::Busy {}, |value| Answer::Value { value }),
+            )
+        })
+    }
+}

@@ -1,0 +1,230 @@
+//! Fresh reads. A member with a read lease promises that its statements see a GID, and a commit is
+//! acknowledged when all of them have.
+//!
+//! A member promises what it shows. If it is slow to apply, or nobody reads there, it promises what
+//! it has only delivered. Then its statements wait for that.
+
+use super::{Manager, Output, Server};
+use crate::ids::{Gid, MemberId};
+use crate::limits::{READ_LEASE, REVOKE_TICKS, outlasting};
+use crate::locks::directory::{Directory, Order};
+use crate::locks::frame::{Frame, Ticket};
+use crate::locks::request::Answer;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+/// Another member.
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    /// What it has promised.
+    promised: Gid,
+    /// The oldest GID for which sessions here wait for it, and for how many ticks they have.
+    lag: (Gid, u32),
+    /// GIDs whose promise it waits for.
+    owed: BTreeSet<Gid>,
+    /// The GID that the next frame asks for.
+    pub wanted: Gid,
+    /// Whether it needs a frame, even without a message.
+    pub is_due: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub peers: BTreeMap<MemberId, Peer>,
+    /// What this member has promised.
+    pub promised: Gid,
+    /// Sessions by the GID that they wait for. Number 0 stands for a commit.
+    waiting: BTreeMap<(Gid, u32), u64>,
+    /// Until then, a member may rely on a lease that it has lost.
+    pub frozen_until: Duration,
+    /// Whether a statement has relied on the lease in the last tick.
+    had_readers: bool,
+}
+
+impl State {
+    pub fn awaits_apply(&self) -> bool {
+        self.peers.values().any(|peer| !peer.owed.is_empty())
+    }
+}
+
+impl<S: Server> Manager<S> {
+    /// The other members that have a lease, with these.
+    fn lessees(&self) -> impl Iterator<Item = (MemberId, u64)> + use<'_, S> {
+        let others = self
+            .directory
+            .tenures
+            .iter()
+            .filter(|(m, _)| **m != self.me);
+        others
+            .map(|(member, t)| (*member, t.lease))
+            .filter(|(_, lease)| *lease != 0)
+    }
+
+    /// Resets what an earlier incarnation has published. Its GIDs may be those of another group.
+    pub(super) fn forget_promises(&mut self) {
+        let board = self.server.board();
+        board.has_lease.store(false, SeqCst);
+        board.must_see.store(0, SeqCst);
+        board.acknowledged.store(0, SeqCst);
+    }
+
+    pub(super) fn follow_leases(&mut self, old: &Directory) {
+        if self.directory.revoked > old.version {
+            self.promises.frozen_until = self.server.now() + outlasting(READ_LEASE);
+        }
+        // A new lease begins with the promise of all that was ordered before.
+        let before = |member| old.tenures.get(&member).map_or(0, |t| t.lease);
+        let is_next = self.directory.version == old.version + 1;
+        let new: Vec<_> = self
+            .lessees()
+            .filter(|(m, lease)| is_next && before(*m) != *lease)
+            .collect();
+        for (member, _) in new {
+            self.promises.peers.entry(member).or_default().promised = self.last_gid;
+        }
+        let lease = self.own_tenure().map_or(0, |tenure| tenure.lease);
+        if lease != before(self.me) {
+            self.promise_delivered();
+            self.ticks.lease_changed();
+        }
+        self.server.board().has_lease.store(lease != 0, SeqCst);
+        if !self.directory.is_on {
+            self.release_waiting(Gid::UNPLACED);
+            self.promises.peers.clear();
+        }
+    }
+
+    fn promise_delivered(&mut self) {
+        self.server.board().must_see.store(self.last_gid.0, SeqCst);
+        self.promises.promised = self.promises.promised.max(self.last_gid);
+    }
+
+    /// Handles a commit whose session waits for the promises.
+    pub(super) fn awaited(&mut self, gid: Gid, origin: MemberId, slot: u32) {
+        if origin != self.me {
+            if self.own_tenure().is_some_and(|tenure| tenure.lease != 0) {
+                self.promises
+                    .peers
+                    .entry(origin)
+                    .or_default()
+                    .owed
+                    .insert(gid);
+            }
+        } else if self.directory.is_on && self.acknowledge() < gid && slot < self.server.slots() {
+            self.promises.waiting.insert((gid, slot), 0);
+        }
+    }
+
+    /// Lets a session wait for the promises of any GID that this member shows.
+    pub(super) fn spread(&mut self, ticket: Ticket, gid: Gid) {
+        if !self.directory.is_on {
+            return self.answer(ticket, Answer::Granted { gid });
+        }
+        self.promises
+            .waiting
+            .insert((gid, ticket.slot), ticket.number);
+        self.ask_for_promises();
+    }
+
+    fn ask_for_promises(&mut self) {
+        let Some(((gid, _), _)) = self.promises.waiting.last_key_value() else {
+            return;
+        };
+        for (member, _) in self.lessees().collect::<Vec<_>>() {
+            let peer = self.promises.peers.entry(member).or_default();
+            if peer.promised < *gid {
+                (peer.wanted, peer.is_due) = (*gid, true);
+            }
+        }
+    }
+
+    pub(super) fn heard(&mut self, frame: &Frame) {
+        if !self.directory.is_on {
+            return;
+        }
+        let peer = self.promises.peers.entry(frame.from).or_default();
+        peer.promised = peer.promised.max(frame.promised);
+        if frame.wanted != Gid::ZERO {
+            peer.owed.insert(frame.wanted);
+        }
+    }
+
+    /// Publishes the GID that statements on all members see, and returns it.
+    fn acknowledge(&mut self) -> Gid {
+        let board = self.server.board();
+        let frozen_until = self.promises.frozen_until;
+        if frozen_until != Duration::ZERO && self.server.now() < frozen_until {
+            return board.acknowledged();
+        }
+        self.promises.frozen_until = Duration::ZERO;
+        let promised = |(member, _)| {
+            self.promises
+                .peers
+                .get(&member)
+                .map_or(Gid::ZERO, |p| p.promised)
+        };
+        let gid = self.lessees().map(promised).fold(self.last_gid, Gid::min);
+        Gid(board.acknowledged.fetch_max(gid.0, SeqCst)).max(gid)
+    }
+
+    fn release_waiting(&mut self, until: Gid) {
+        while let Some(first) = self
+            .promises
+            .waiting
+            .first_entry()
+            .filter(|w| w.key().0 <= until)
+        {
+            match first.remove_entry() {
+                ((_, slot), 0) => self.out.push(Output::Wake(slot)),
+                ((gid, slot), number) => {
+                    self.answer(Ticket { slot, number }, Answer::Granted { gid })
+                }
+            }
+        }
+    }
+
+    /// Makes the promises that others wait for, and ends the waits for theirs.
+    pub(super) fn keep_promises(&mut self) {
+        let visible = self.server.visible();
+        let is_behind = visible < self.promises.promised;
+        let has_readers =
+            self.promises.had_readers || self.server.board().has_readers.load(Relaxed);
+        self.promises.promised = self.promises.promised.max(visible);
+        if self.promises.awaits_apply() && (is_behind || !has_readers) {
+            self.promise_delivered();
+        }
+        for peer in self.promises.peers.values_mut() {
+            while peer
+                .owed
+                .first()
+                .is_some_and(|gid| *gid <= self.promises.promised)
+            {
+                peer.owed.pop_first();
+                peer.is_due = true;
+            }
+        }
+        let gid = self.acknowledge();
+        self.release_waiting(gid);
+    }
+
+    pub(super) fn tick_promises(&mut self) {
+        self.promises.had_readers = self.server.board().has_readers.swap(false, Relaxed);
+        if self.promises.awaits_apply() {
+            self.promise_delivered();
+        }
+        self.ask_for_promises();
+        for (member, lease) in self.lessees().collect::<Vec<_>>() {
+            let peer = self.promises.peers.entry(member).or_default();
+            let unpromised = (Gid(peer.promised.0.saturating_add(1)), 0);
+            let oldest = self.promises.waiting.range(unpromised..).next();
+            peer.lag = match oldest {
+                Some(((gid, _), _)) if *gid == peer.lag.0 => (*gid, peer.lag.1.saturating_add(1)),
+                oldest => (oldest.map_or(Gid::ZERO, |((gid, _), _)| *gid), 0),
+            };
+            if peer.lag.1 >= REVOKE_TICKS {
+                self.order(Order::Revoke { member, lease });
+            }
+        }
+    }
+}

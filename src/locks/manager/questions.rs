@@ -1,0 +1,391 @@
+//! Questions of this member's sessions, until they have their answers.
+
+use super::{Manager, Output, Server};
+use crate::ids::{Gid, MemberId};
+use crate::locks::directory::Order;
+use crate::locks::frame::{Message, Ticket};
+use crate::locks::key::{COMMIT_GATE, Lock, Mode, Owner, Space};
+use crate::locks::request::{Answer, Patience, Question};
+use crate::locks::table::Table;
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+
+/// An open question.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub number: u64,
+    pub question: Question,
+    /// The members that have not answered.
+    awaited: SmallVec<[MemberId; 4]>,
+    /// Highest GID in the answers of the others.
+    gid: Gid,
+}
+
+impl Pending {
+    /// The locks that it is for.
+    pub fn locks(&self) -> &[Lock] {
+        match &self.question {
+            Question::Acquire { request, .. } => &request.locks,
+            Question::Bar { lock, .. } | Question::Pass { lock, .. } => std::slice::from_ref(lock),
+            _ => &[],
+        }
+    }
+
+    /// The locks that the session has if it is granted.
+    fn kept(&self) -> &[Lock] {
+        match self.question {
+            Question::Acquire { request, .. } if request.keeps => self.locks(),
+            Question::Bar { patience, .. } if patience != (Patience::Drain {}) => self.locks(),
+            _ => &[],
+        }
+    }
+}
+
+impl<S: Server> Manager<S> {
+    /// Handles a question of a session. Number 0 gets no answer.
+    pub fn question(&mut self, ticket: Ticket, question: Question) {
+        match question {
+            Question::Switch { is_on } => self.out.push(Output::Order(Order::Switch { is_on })),
+            Question::Spread { gid } => self.spread(ticket, gid),
+            _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
+            Question::Signal {
+                member,
+                pid,
+                terminates,
+            } => self.send(member, Message::Signal { pid, terminates }),
+            Question::Survey { scope } => self.survey_for(ticket, scope),
+            Question::Search {} => {
+                self.send(self.directory.default.member, Message::Search { ticket })
+            }
+            Question::Flush {} => {
+                let awaited = self.flush(ticket);
+                self.home.recheck();
+                self.bars.recheck();
+                self.open(ticket, question, awaited);
+            }
+            _ => {
+                // Nobody waits for the answers to this, so it has no number.
+                self.flush(Ticket {
+                    number: 0,
+                    ..ticket
+                });
+                let rival = match question {
+                    Question::Acquire { request, .. }
+                        if request.locks.space() == Space::OBJECTS
+                            && request.patience == (Patience::Wait {}) =>
+                    {
+                        self.overtake(ticket.slot, request.locks[0])
+                    }
+                    _ => None,
+                };
+                if let Some(Owner { member, .. }) = rival {
+                    self.answer(ticket, Answer::Deadlock { member, pid: 0 });
+                } else {
+                    let asked = self.ask(ticket, question);
+                    self.open(ticket, question, asked);
+                }
+            }
+        }
+        self.settle();
+    }
+
+    fn open(&mut self, ticket: Ticket, question: Question, awaited: SmallVec<[MemberId; 4]>) {
+        let (number, gid) = (ticket.number, Gid::ZERO);
+        if number != 0 {
+            self.pending.insert(
+                ticket.slot,
+                Pending {
+                    number,
+                    question,
+                    awaited,
+                    gid,
+                },
+            );
+            self.finish_if_complete(ticket.slot);
+        }
+    }
+
+    pub(super) fn answer(&mut self, ticket: Ticket, answer: Answer) {
+        if ticket.number != 0 {
+            self.out.push(Output::Answer(ticket, answer));
+        }
+    }
+
+    /// The members that must know of a lock.
+    fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
+        if lock.key.space != Space::BARS {
+            return [self.directory.home(lock.key.space).member]
+                .into_iter()
+                .collect();
+        }
+        // Other strong locks meet the weak ones of their own member in its lock manager.
+        let own = (lock.key.id == COMMIT_GATE).then_some(self.me);
+        self.links.keys().copied().chain(own).collect()
+    }
+
+    /// Sends a question on. Returns the members that must answer.
+    fn ask(&mut self, ticket: Ticket, question: Question) -> SmallVec<[MemberId; 4]> {
+        let (space, fetches, message) = match question {
+            Question::Acquire { request, fetches } => {
+                let round = self.server.with_table(|table| table.round(ticket.slot));
+                (
+                    request.locks.space(),
+                    fetches,
+                    Message::Acquire {
+                        ticket,
+                        round,
+                        request,
+                    },
+                )
+            }
+            Question::Next {
+                space,
+                after,
+                fetches,
+            } => (
+                space,
+                fetches,
+                Message::Next {
+                    ticket,
+                    space,
+                    after,
+                },
+            ),
+            Question::Bar { lock, patience } => {
+                let members = self.homes(lock);
+                let message = self.bar_message(ticket, lock, patience);
+                for member in &members {
+                    self.send(*member, message.clone());
+                }
+                return members;
+            }
+            Question::Pass { lock, patience } => {
+                self.send(self.me, self.bar_message(ticket, lock, patience));
+                return [self.me].into_iter().collect();
+            }
+            _ => unreachable!("not a question for a home"),
+        };
+        let home = self.directory.home(space).member;
+        self.send(home, message);
+        if fetches && home != self.me {
+            self.propose_move(space, self.me);
+        }
+        [home].into_iter().collect()
+    }
+
+    /// Withdraws the open question of a session, and tells other members what it has released.
+    /// Returns these members.
+    pub(super) fn flush(&mut self, ticket: Ticket) -> SmallVec<[MemberId; 4]> {
+        let mut told: BTreeMap<MemberId, Vec<Lock>> = BTreeMap::new();
+        let (mut locks, gid) = self
+            .server
+            .with_table(|table| table.take_released(ticket.slot));
+        if let Some(pending) = self.pending.remove(&ticket.slot) {
+            told.extend(pending.awaited.iter().map(|member| (*member, Vec::new())));
+            // Its grant may be under way.
+            locks.extend(pending.kept());
+        }
+        for lock in locks {
+            for member in self.homes(lock) {
+                told.entry(member).or_default().push(lock);
+            }
+        }
+        let members = told.keys().copied().collect();
+        for (member, locks) in told {
+            self.send(member, Message::Release { ticket, locks, gid });
+        }
+        members
+    }
+
+    /// Does for sessions what they could not ask for, because their queue was full.
+    pub(super) fn flush_all(&mut self) {
+        let slots = self.server.with_table(|table| {
+            let mut slots = table.releasing();
+            slots.retain(|slot| !self.pending.contains_key(slot));
+            let is_void = |(slot, p): &(&u32, &Pending)| {
+                !p.locks().is_empty() && !table.is_asking(**slot, p.number)
+            };
+            slots.extend(self.pending.iter().filter(is_void).map(|(slot, _)| *slot));
+            slots
+        });
+        for slot in slots {
+            self.flush(Ticket { slot, number: 0 });
+        }
+    }
+
+    /// Handles an answer that was made for this version of the directory.
+    pub(super) fn answered(
+        &mut self,
+        from: MemberId,
+        version: u64,
+        ticket: Ticket,
+        answer: Answer,
+    ) {
+        let is_it = |pending: &&mut Pending| pending.number == ticket.number;
+        let Some(pending) = self.pending.get_mut(&ticket.slot).filter(is_it) else {
+            return;
+        };
+        match (pending.question, answer) {
+            (
+                Question::Acquire { .. } | Question::Bar { .. } | Question::Pass { .. },
+                Answer::Deadlock { .. } | Answer::Again {},
+            ) => {
+                // The session withdraws the question.
+                self.answer(ticket, answer);
+            }
+            // The new home was asked again, and knows nothing of this.
+            (Question::Acquire { request, .. }, _)
+                if version < self.directory.home(request.locks.space()).epoch => {}
+            (_, Answer::Granted { gid }) => {
+                pending.awaited.retain(|member| *member != from);
+                pending.gid = pending.gid.max(gid);
+                self.finish_if_complete(ticket.slot);
+            }
+            // Other members may have raised the bar.
+            (Question::Bar { .. }, _) => self.answer(ticket, answer),
+            _ => {
+                self.pending.remove(&ticket.slot);
+                self.answer(ticket, answer);
+            }
+        }
+    }
+
+    fn finish_if_complete(&mut self, slot: u32) {
+        let pending = &self.pending[&slot];
+        // A home records the locks of its own sessions as it grants them.
+        let is_recorded = |lock: &Lock| {
+            lock.key.space != Space::BARS && self.directory.home(lock.key.space).member == self.me
+        };
+        let record = |table: &mut Table<'_>| {
+            let is_asking = table.is_asking(slot, pending.number);
+            (pending.kept().iter().filter(|_| is_asking)).for_each(|l| table.record(slot, *l));
+            is_asking
+        };
+        // If the session has given up, it withdraws the question, and that releases the locks.
+        if !pending.awaited.is_empty()
+            || !(pending.kept().iter().all(is_recorded) || self.server.with_table(record))
+        {
+            return;
+        }
+        let pending = self.pending.remove(&slot).expect("it was just there");
+        let Pending { number, gid, .. } = pending;
+        self.answer(Ticket { slot, number }, Answer::Granted { gid });
+    }
+
+    /// Sends the open questions again whose spaces have new homes.
+    pub(super) fn ask_again(&mut self, has_moved: impl Fn(Space) -> bool) {
+        for slot in self.pending.keys().copied().collect::<Vec<_>>() {
+            let Pending {
+                number, question, ..
+            } = self.pending[&slot];
+            if matches!(question, Question::Acquire { request, .. } if has_moved(request.locks.space()))
+            {
+                let asked = self.ask(Ticket { slot, number }, question);
+                self.open(Ticket { slot, number }, question, asked);
+            }
+        }
+    }
+
+    /// Asks a member with a new tenure for the bars that are being raised.
+    pub(super) fn ask_for_bars(&mut self, member: MemberId) {
+        let mut asked = Vec::new();
+        for (slot, pending) in &mut self.pending {
+            if let Question::Bar { lock, patience } = pending.question {
+                let ticket = Ticket {
+                    slot: *slot,
+                    number: pending.number,
+                };
+                pending.awaited.push(member);
+                asked.push((ticket, lock, patience));
+            }
+        }
+        for (ticket, lock, patience) in asked {
+            self.send(member, self.bar_message(ticket, lock, patience));
+        }
+    }
+
+    fn bar_message(&self, ticket: Ticket, lock: Lock, patience: Patience) -> Message {
+        let weak = self.weak_mode(ticket.slot, lock);
+        Message::Bar {
+            ticket,
+            lock,
+            weak,
+            patience,
+        }
+    }
+
+    /// Stops to wait for a member whose tenure has ended.
+    pub(super) fn forget_asked(&mut self, member: MemberId) {
+        let awaits_it = |(_, p): &(&u32, &Pending)| p.awaited.contains(&member);
+        let asked = self.pending.iter().filter(awaits_it);
+        let asked: Vec<_> = asked
+            .map(|(slot, p)| (*slot, p.number, p.question))
+            .collect();
+        for (slot, number, question) in asked {
+            let answer = match question {
+                // It goes to the new home.
+                Question::Acquire { .. } => continue,
+                Question::Next { .. } => Answer::Again {},
+                _ => Answer::Granted { gid: self.last_gid },
+            };
+            self.answered(
+                member,
+                self.directory.version,
+                Ticket { slot, number },
+                answer,
+            );
+        }
+    }
+
+    /// Tells all sessions that wait that the tenure is lost.
+    pub(super) fn refuse_all(&mut self) {
+        for (slot, Pending { number, .. }) in std::mem::take(&mut self.pending) {
+            self.answer(Ticket { slot, number }, Answer::Lost {});
+        }
+    }
+
+    /// The weak lock that a session has on the object of this lock. Without one, a mode of rows.
+    pub(super) fn weak_mode(&self, slot: u32, Lock { key, .. }: Lock) -> Mode {
+        let has = |(_, bar): &(Mode, Mode)| {
+            let holders = self
+                .server
+                .weak_holders(Lock::new(Space::BARS, key.id, *bar));
+            holders.iter().any(|holder| holder.slot == slot)
+        };
+        let weakest_bars = [
+            (Mode::RowExclusive, Mode::Share),
+            (Mode::RowShare, Mode::Exclusive),
+            (Mode::AccessShare, Mode::AccessExclusive),
+        ];
+        let is_object = matches!(key.space, Space::OBJECTS | Space::BARS);
+        let found = weakest_bars.into_iter().filter(|_| is_object).find(has);
+        found.map_or(Mode::KeyShare, |(weak, _)| weak)
+    }
+
+    /// As in `JoinWaitQueue`, a session goes before the strong locks that wait for its weak one.
+    /// Returns the owner of one that it would have to wait for in turn.
+    fn overtake(&mut self, slot: u32, wanted: Lock) -> Option<Owner> {
+        let raised = self.bars.raised_against(wanted);
+        if raised.is_empty() {
+            return None;
+        }
+        let own = self.weak_mode(slot, wanted);
+        for bar in raised
+            .into_iter()
+            .filter(|bar| bar.lock.mode.conflicts(own))
+        {
+            if bar.weak.conflicts(wanted.mode) {
+                return Some(bar.owner);
+            }
+            let (slot, number) = (bar.owner.slot, bar.number);
+            let (ticket, answer) = (Ticket { slot, number }, Answer::Again {});
+            self.send(bar.owner.member, Message::Answer { ticket, answer });
+        }
+        None
+    }
+
+    pub(super) fn owner(&self, slot: u32) -> Owner {
+        let member = self.me;
+        Owner { member, slot }
+    }
+}

@@ -1,0 +1,257 @@
+//! Asks all members about their sessions: for a view, or to look for deadlocks.
+//!
+//! The default home runs the searches of the whole group, one at a time. So a cycle has one victim.
+
+use super::{Manager, Output, Server};
+use crate::ids::MemberId;
+use crate::limits::SURVEY_TICKS;
+use crate::locks::deadlock::{self, Remedy};
+use crate::locks::frame::{Message, Ticket};
+use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::request::Answer;
+use crate::locks::survey::{Edge, Findings, Scope, Wait};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How often a cycle is surveyed again while some member lags.
+const CONFIRMATIONS_MAX: u32 = 8;
+
+/// A question for a lock: its session, and its number.
+type Question = (Owner, u64);
+
+#[derive(Debug)]
+enum Purpose {
+    Session(Ticket),
+    /// These questions may be in a deadlock.
+    Search(Vec<Question>),
+    /// An earlier survey has shown a cycle through one of them.
+    Confirm(Vec<Question>, Findings, u32),
+}
+
+#[derive(Debug)]
+struct Survey {
+    purpose: Purpose,
+    awaited: BTreeSet<MemberId>,
+    findings: Findings,
+    ticks: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    last: u64,
+    open: BTreeMap<u64, Survey>,
+    /// Questions for the next search.
+    suspects: BTreeSet<Question>,
+    /// Questions that were told to end, and were still open in the last search.
+    ended: BTreeSet<Question>,
+}
+
+impl State {
+    pub fn clear(&mut self) {
+        *self = State {
+            last: self.last,
+            ..State::default()
+        };
+    }
+}
+
+impl<S: Server> Manager<S> {
+    pub(super) fn survey_for(&mut self, ticket: Ticket, scope: Scope) {
+        self.survey(Purpose::Session(ticket), scope);
+    }
+
+    fn survey(&mut self, purpose: Purpose, scope: Scope) {
+        self.surveys.last += 1;
+        let id = self.surveys.last;
+        let awaited: BTreeSet<MemberId> = self.links.keys().copied().chain([self.me]).collect();
+        for member in &awaited {
+            self.send(*member, Message::Survey { id, scope });
+        }
+        let (findings, ticks) = (Findings::default(), 0);
+        self.surveys.open.insert(
+            id,
+            Survey {
+                purpose,
+                awaited,
+                findings,
+                ticks,
+            },
+        );
+    }
+
+    /// This member's answer to a survey.
+    pub(super) fn findings(&mut self, scope: Scope) -> Findings {
+        // Nobody may seem to wait for a lock that is released.
+        self.home.recheck();
+        self.bars.recheck();
+        self.grant();
+        let processes = self.server.processes().into_iter();
+        let wait = |(slot, pending): (&u32, &super::questions::Pending)| {
+            let lock = *pending.locks().first()?;
+            Some(Wait {
+                owner: self.owner(*slot),
+                number: pending.number,
+                lock,
+                weak: self.weak_mode(*slot, lock),
+            })
+        };
+        let mut findings = Findings {
+            gids: vec![self.last_gid],
+            waits: self.pending.iter().filter_map(wait).collect(),
+            pids: processes
+                .map(|(slot, pid)| (self.owner(slot), pid))
+                .collect(),
+            ..Findings::default()
+        };
+        if !matches!(scope, Scope::Session { .. }) {
+            let local = self.server.local_waits().into_iter();
+            findings
+                .edges
+                .extend(local.map(|(slot, wait, blocker)| Edge {
+                    waiter: self.owner(slot),
+                    wait,
+                    wanted: Lock::default(),
+                    blocker: self.owner(blocker),
+                    held: Lock::default(),
+                    is_queued: false,
+                }));
+        }
+        match scope {
+            Scope::Waits {} => {
+                (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
+                self.bars.edges(&self.server, &mut findings.edges);
+            }
+            Scope::Locks {} => self.server.with_table(|table| {
+                let held = table.all(false).filter(|(_, l)| l.key.space != Space::BARS);
+                findings
+                    .held
+                    .extend(held.map(|(slot, lock)| (self.owner(slot), lock)));
+            }),
+            Scope::Session { pid } => {
+                let owners = findings.pids.iter().filter(|(_, of)| *of == pid);
+                findings.roles = owners
+                    .map(|(o, _)| (*o, self.server.role(o.slot)))
+                    .collect();
+            }
+        }
+        findings
+    }
+
+    pub(super) fn found(&mut self, from: MemberId, id: u64, findings: Findings) {
+        let Some(survey) = self.surveys.open.get_mut(&id) else {
+            return;
+        };
+        if survey.awaited.remove(&from) {
+            survey.findings.add(findings);
+        }
+        if survey.awaited.is_empty() {
+            self.end_survey(id);
+        }
+    }
+
+    /// Stops to wait for a member whose tenure has ended.
+    pub(super) fn forget_surveyed(&mut self, member: MemberId) {
+        for id in self.surveys.open.keys().copied().collect::<Vec<_>>() {
+            self.found(member, id, Findings::default());
+        }
+    }
+
+    pub(super) fn tick_surveys(&mut self) {
+        let open = self.surveys.open.iter_mut();
+        let late = open.filter_map(|(id, survey)| {
+            survey.ticks += 1;
+            (survey.ticks >= SURVEY_TICKS).then_some(*id)
+        });
+        late.collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|id| self.end_survey(id));
+    }
+
+    /// Handles a session that has waited for long.
+    pub(super) fn search(&mut self, from: MemberId, Ticket { slot, number }: Ticket) {
+        if self.directory.default.member == self.me {
+            self.surveys
+                .suspects
+                .insert((Owner { member: from, slot }, number));
+            self.begin_search();
+        }
+    }
+
+    fn begin_search(&mut self) {
+        let is_search = |survey: &Survey| !matches!(survey.purpose, Purpose::Session(_));
+        if !self.surveys.suspects.is_empty() && !self.surveys.open.values().any(is_search) {
+            let suspects = std::mem::take(&mut self.surveys.suspects);
+            self.survey(
+                Purpose::Search(suspects.into_iter().collect()),
+                Scope::Waits {},
+            );
+        }
+    }
+
+    fn end_survey(&mut self, id: u64) {
+        let Some(Survey {
+            purpose,
+            mut findings,
+            ..
+        }) = self.surveys.open.remove(&id)
+        else {
+            return;
+        };
+        findings.complete();
+        match purpose {
+            Purpose::Session(ticket) => return self.out.push(Output::Findings(ticket, findings)),
+            Purpose::Search(mut suspects) => {
+                let ended = &mut self.surveys.ended;
+                ended.retain(|(owner, number)| {
+                    findings.wait(*owner).is_some_and(|w| w.number == *number)
+                });
+                findings
+                    .edges
+                    .retain(|edge| !ended.contains(&(edge.waiter, edge.wait)));
+                suspects.retain(|(owner, number)| {
+                    deadlock::remedy(&findings, *owner, *number).is_some()
+                });
+                if !suspects.is_empty() {
+                    self.survey(Purpose::Confirm(suspects, findings, 1), Scope::Waits {});
+                }
+            }
+            // A home that lags still has the locks of transactions that have committed.
+            Purpose::Confirm(suspects, first, count)
+                if findings.gids.iter().min() < first.gids.iter().max() =>
+            {
+                if count < CONFIRMATIONS_MAX {
+                    self.survey(
+                        Purpose::Confirm(suspects, first, count + 1),
+                        Scope::Waits {},
+                    );
+                }
+            }
+            Purpose::Confirm(suspects, first, _) => {
+                findings
+                    .edges
+                    .retain(|edge| first.edges.binary_search(edge).is_ok());
+                self.break_cycles(&suspects, findings);
+            }
+        }
+        self.begin_search();
+    }
+
+    fn break_cycles(&mut self, suspects: &[Question], mut findings: Findings) {
+        for (suspect, number) in suspects.iter().copied() {
+            let (owner, number, answer) = match deadlock::remedy(&findings, suspect, number) {
+                None => continue,
+                Some(Remedy::Requeue(owner, number)) => (owner, number, Answer::Again {}),
+                Some(Remedy::Abort(blocker)) => {
+                    let (member, pid) = (blocker.member, findings.pid(blocker).unwrap_or(0));
+                    (suspect, number, Answer::Deadlock { member, pid })
+                }
+            };
+            findings.edges.retain(|edge| edge.waiter != owner);
+            self.surveys.ended.insert((owner, number));
+            let ticket = Ticket {
+                slot: owner.slot,
+                number,
+            };
+            self.send(owner.member, Message::Answer { ticket, answer });
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Follows the directory: tenures begin and end, and spaces get new homes.
+
+use super::granting::Realm;
+use super::{Manager, Output, Server};
+use crate::ids::{Gid, MemberId};
+use crate::limits::{ADVISORY_LEASE, READ_LEASE, outlasting};
+use crate::locks::bars::Bars;
+use crate::locks::directory::{Directory, Order, Tenure};
+use crate::locks::frame::{Held, Message};
+use crate::locks::home::Home;
+use crate::locks::key::Space;
+use crate::locks::link::Link;
+use crate::locks::stock::Cursor;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The members that have not yet told their bars. Sessions get the tenure afterwards.
+    pub unreported: BTreeSet<MemberId>,
+    /// The last tenure that sessions have got.
+    opened: u64,
+    /// When the read barrier was asked for that has no answer yet.
+    asked: Option<Duration>,
+    /// The member is about to stop.
+    pub is_leaving: bool,
+    /// Until then, sessions of an expelled member may have advisory locks.
+    pub withheld_until: Duration,
+    /// Likewise, and this member doesn't know which.
+    pub unknown_until: Duration,
+    /// Until then, an expelled member may hand out values of sequences.
+    pub values_until: Duration,
+}
+
+impl<S: Server> Manager<S> {
+    /// The tenure of this incarnation.
+    pub(super) fn own_tenure(&self) -> Option<Tenure> {
+        let tenure = self.directory.tenures.get(&self.me).copied();
+        tenure.filter(|tenure| tenure.incarnation == self.incarnation)
+    }
+
+    /// Its name; 0 without one.
+    pub(super) fn since(&self) -> u64 {
+        self.own_tenure().map_or(0, |tenure| tenure.since)
+    }
+
+    /// Handles a change of the directory, or a checkpoint that may skip some. `last_gid` is the GID
+    /// before it.
+    pub fn follow(&mut self, directory: Directory, last_gid: Gid) {
+        self.settle();
+        let before = self.since();
+        // Nobody would release the locks of the transactions that a checkpoint skips.
+        if last_gid != self.last_gid {
+            self.server.board().resign(before);
+        }
+        let mut old = std::mem::replace(&mut self.directory, directory);
+        self.last_gid = last_gid;
+        let board = self.server.board();
+        board.is_on.store(self.directory.is_on, SeqCst);
+        if before != 0 && !self.directory.is_on {
+            board.waived.store(before, SeqCst);
+        }
+        self.outlast_expelled(&old, before);
+        self.follow_leases(&old);
+        if self.since() != before {
+            self.lose_tenure();
+            old = Directory::default();
+        }
+        if self.since() != 0 {
+            self.follow_tenures(&old);
+            self.follow_homes(&old);
+            self.open_if_reported();
+        }
+        for frame in std::mem::take(&mut self.early) {
+            self.receive(frame);
+        }
+        for member in self.links.keys().copied().collect::<Vec<_>>() {
+            self.read_link(member);
+        }
+        self.ask_for_standing();
+    }
+
+    /// Notes how long sessions of expelled members may go on without knowing it.
+    fn outlast_expelled(&mut self, old: &Directory, before: u64) {
+        if self.directory.expelled <= old.version {
+            return;
+        }
+        let now = self.server.now();
+        let knows_keys = self.directory.version == old.version + 1
+            && self.since() == before
+            && self.granting.is_ready(Space::DEFAULT);
+        self.tenure.values_until = now + outlasting(READ_LEASE);
+        self.tenure.withheld_until = now + outlasting(ADVISORY_LEASE);
+        if !knows_keys {
+            self.tenure.unknown_until = self.tenure.withheld_until;
+            self.server
+                .with_table(|table| table.withhold_advisory(true));
+        }
+    }
+
+    /// Forgets all that belonged to the tenure. Its sessions learn of it from the board.
+    pub(super) fn lose_tenure(&mut self) {
+        let board = self.server.board();
+        board.tenure.store(0, SeqCst);
+        board.confirmed.store(0, SeqCst);
+        board.reset_bars(Gid::ZERO);
+        let tenure = self.since();
+        self.server.with_table(|table| table.clear(tenure));
+        self.refuse_all();
+        // The keys of expelled members go with the home.
+        self.tenure.unknown_until = self.tenure.withheld_until;
+        let withholds = self.server.now() < self.tenure.unknown_until;
+        self.server
+            .with_table(|table| table.withhold_advisory(withholds));
+        (self.home, self.bars) = (Home::new(self.me), Bars::new(self.me));
+        self.granting = Default::default();
+        self.surveys.clear();
+        self.tenure.unreported.clear();
+        self.links.clear();
+        self.own.clear();
+    }
+
+    fn follow_tenures(&mut self, old: &Directory) {
+        let (since, gid) = (self.since(), self.last_gid);
+        let has_ended =
+            |(member, link): &(&MemberId, &Link)| link.tenures.1 != self.directory.tenure(**member);
+        let ended: Vec<MemberId> = self
+            .links
+            .iter()
+            .filter(has_ended)
+            .map(|(m, _)| *m)
+            .collect();
+        let withholds = self.directory.expelled > old.version;
+        for member in ended {
+            self.links.remove(&member);
+            self.server.with_table(|table| {
+                table.raise_floor(gid);
+                self.home.forget_member(table, member, gid, withholds);
+            });
+            self.bars.forget_member(&self.server, member, gid);
+            self.tenure.unreported.remove(&member);
+            self.granting.forget_member(member, gid);
+            self.forget_asked(member);
+            self.forget_surveyed(member);
+        }
+        for (member, tenure) in self.directory.tenures.clone() {
+            if member == self.me || self.links.contains_key(&member) {
+                continue;
+            }
+            self.links.insert(member, Link::new((since, tenure.since)));
+            self.promises.peers.entry(member).or_default();
+            if tenure.since < since {
+                self.tenure.unreported.insert(member);
+            } else {
+                let held = self.held(|space| space == Space::BARS, false);
+                self.report(member, Space::BARS, held, Vec::new());
+                self.ask_for_bars(member);
+            }
+        }
+        if old.version == 0 {
+            self.server.board().reset_bars(gid);
+        }
+    }
+
+    fn held(&self, is_wanted: impl Fn(Space) -> bool, with_rows: bool) -> Vec<Held> {
+        self.server.with_table(|table| {
+            let wanted = table.all(with_rows).filter(|(_, l)| is_wanted(l.key.space));
+            let held = wanted.map(|(slot, lock)| Held {
+                slot,
+                round: table.round(slot),
+                lock,
+            });
+            held.collect()
+        })
+    }
+
+    fn report(&mut self, to: MemberId, realm: Space, held: Vec<Held>, cursors: Vec<Cursor>) {
+        let gid = self.last_gid;
+        self.send(
+            to,
+            Message::Report {
+                realm,
+                gid,
+                held,
+                cursors,
+            },
+        );
+    }
+
+    fn follow_homes(&mut self, old: &Directory) {
+        let new = self.directory.clone();
+        let has_moved = |space: Space| space != Space::BARS && old.home(space) != new.home(space);
+        let moved: Vec<_> = new
+            .realms()
+            .filter(|(realm, _)| has_moved(*realm))
+            .collect();
+        if moved.is_empty() {
+            return;
+        }
+        self.granting.realms.retain(|realm, _| !has_moved(*realm));
+        for (realm, home) in moved.iter().filter(|(_, home)| home.member == self.me) {
+            let tenures = new.tenures.iter().filter(|(_, t)| t.since <= home.epoch);
+            let unreported = tenures.map(|(member, _)| *member).collect();
+            let gid = self.last_gid;
+            self.granting
+                .realms
+                .insert(*realm, Realm { unreported, gid });
+        }
+        // From here on, sessions take nothing there by themselves. So the reports are complete.
+        self.publish_realms();
+        let mut cursors = self.forget_spaces(has_moved);
+        let mut held: BTreeMap<Space, Vec<Held>> = BTreeMap::new();
+        for lock in self.held(|s| has_moved(s) && new.home(s).member != self.me, true) {
+            held.entry(new.realm(lock.lock.key.space))
+                .or_default()
+                .push(lock);
+        }
+        for (realm, home) in moved {
+            self.ticks.moved(realm);
+            if home.epoch >= self.since() {
+                let cursors = cursors
+                    .extract_if(.., |c| new.realm(c.space) == realm)
+                    .collect();
+                self.report(
+                    home.member,
+                    realm,
+                    held.remove(&realm).unwrap_or_default(),
+                    cursors,
+                );
+            }
+        }
+        self.ask_again(has_moved);
+    }
+
+    /// Gives sessions the tenure, once this member knows all bars.
+    pub(super) fn open_if_reported(&mut self) {
+        let (board, tenure) = (self.server.board(), self.since());
+        if self.tenure.unreported.is_empty() && self.tenure.opened != tenure {
+            self.tenure.opened = tenure;
+            board.tenure.store(
+                if board.has_resigned(tenure) {
+                    0
+                } else {
+                    tenure
+                },
+                SeqCst,
+            );
+        }
+    }
+
+    /// Asks for a read barrier, which tells that the tenure has lasted until now.
+    pub(super) fn ask_for_confirmation(&mut self) {
+        if self.tenure.asked.is_none() && self.since() != 0 && !self.tenure.is_leaving {
+            self.tenure.asked = Some(self.server.now());
+            self.out.push(Output::Confirm);
+        }
+    }
+
+    /// Handles the answer to [`Output::Confirm`]. If the barrier `is_reached`, all is delivered
+    /// that was ordered before it was asked for.
+    pub fn confirmed(&mut self, is_reached: bool) {
+        let asked = self.tenure.asked.take();
+        if let Some(asked) =
+            asked.filter(|_| is_reached && self.since() != 0 && !self.tenure.is_leaving)
+        {
+            let micros = (asked.as_micros() as u64).max(1);
+            self.server.board().confirmed.store(micros, SeqCst);
+            self.ask_for_standing();
+        }
+    }
+
+    /// Gives up the tenure, because the member stops. Returns true if no more can be done for that.
+    /// Otherwise it must be called again.
+    pub fn leave(&mut self) -> bool {
+        let tenure = self.since();
+        if tenure == 0 || !self.around.is_open {
+            return true;
+        }
+        self.tenure.is_leaving = true;
+        self.server.board().confirmed.store(0, SeqCst);
+        if self.server.board().has_resigned(tenure) {
+            // Its sessions release nothing any more.
+            let member = self.me;
+            self.order(Order::Expel { member, tenure });
+        } else if self.held(Space::is_advisory, false).is_empty() {
+            self.order(Order::Leave { tenure });
+        }
+        false
+    }
+
+    /// Ends the incarnation. `has_left`: the server is no member any more.
+    pub fn close(&mut self, has_left: bool) {
+        let board = self.server.board();
+        if has_left {
+            board.is_on.store(false, SeqCst);
+        }
+        if has_left && self.since() != 0 && self.directory.tenures.len() == 1 {
+            board.waived.store(self.since(), SeqCst);
+        }
+        board.has_lease.store(false, SeqCst);
+        self.directory.tenures.clear();
+        self.lose_tenure();
+    }
+}

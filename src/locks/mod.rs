@@ -1,0 +1,19 @@
+//! Locks, sequences and read leases that span the group. See `README.md`.
+
+mod bars;
+pub mod board;
+mod codec;
+mod deadlock;
+pub mod directory;
+pub mod frame;
+mod home;
+pub mod key;
+mod link;
+pub mod manager;
+pub mod request;
+pub mod stock;
+pub mod survey;
+pub mod table;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,231 @@
+//! What a session asks its manager, and the answers.
+
+use super::codec::{Codec, fields, variants};
+use super::key::{Lock, Mode, Space};
+use super::survey::Scope;
+use crate::ids::{Gid, MemberId};
+
+/// Most keys in a request. They fit into one imessage.
+pub const KEYS_MAX: usize = 4;
+
+/// Locks of one space that are granted together.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Locks {
+    locks: [Lock; KEYS_MAX],
+    count: usize,
+}
+
+impl Locks {
+    /// The first of these locks, and as many more as go with it.
+    ///
+    /// # Panics
+    /// If there is none.
+    #[must_use]
+    pub fn first_of(all: &[Lock]) -> Locks {
+        let space = all[0].key.space;
+        let same = all
+            .iter()
+            .take(KEYS_MAX)
+            .take_while(|l| l.key.space == space);
+        let (mut locks, count) = ([Lock::default(); KEYS_MAX], same.count());
+        locks[..count].copy_from_slice(&all[..count]);
+        Locks { locks, count }
+    }
+
+    /// Their space.
+    #[must_use]
+    pub fn space(&self) -> Space {
+        self.locks[0].key.space
+    }
+}
+
+impl std::ops::Deref for Locks {
+    type Target = [Lock];
+    fn deref(&self) -> &[Lock] {
+        &self.locks[..self.count]
+    }
+}
+
+impl Codec for Locks {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.space(), self.count as u8).put(out);
+        self.iter().for_each(|l| (l.key.id, l.mode).put(out));
+    }
+    fn get(bytes: &mut &[u8]) -> Option<Locks> {
+        let (space, count) = <(Space, u8)>::get(bytes)?;
+        let (mut locks, count) = ([Lock::default(); KEYS_MAX], usize::from(count));
+        for lock in locks.get_mut(..count)? {
+            *lock = Lock::new(space, u64::get(bytes)?, Mode::get(bytes)?);
+        }
+        (count > 0).then_some(Locks { locks, count })
+    }
+}
+
+/// What happens if a lock is not free.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Patience {
+    /// The session waits.
+    Wait {},
+    /// The answer is [`Answer::Busy`].
+    Try {},
+    /// Likewise, but locks of the own member don't count. The session has the local lock already.
+    Claim {},
+    /// For a bar: the session waits for those who have a weak lock now, and keeps nobody out.
+    Drain {},
+}
+
+variants!(Patience { 0 => Wait {}, 1 => Try {}, 2 => Claim {}, 3 => Drain {} });
+
+/// A request for locks at their home.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Acquire {
+    /// The locks.
+    pub locks: Locks,
+    /// What happens if one is not free.
+    pub patience: Patience,
+    /// Whether the session holds them afterwards. Otherwise it only waits until they are free.
+    pub keeps: bool,
+}
+
+fields!(Acquire {
+    locks,
+    patience,
+    keeps
+});
+
+/// A question of a session. It has one at a time, and a new one withdraws the last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Question {
+    /// Asks for locks at their home.
+    Acquire {
+        /// The request.
+        request: Acquire,
+        /// The statement has had many round trips, so the home should come here.
+        fetches: bool,
+    },
+    /// Keeps weak locks out on the other members, and waits for those that are held.
+    Bar {
+        /// The strong lock, in [`Space::BARS`].
+        lock: Lock,
+        /// What happens while weak locks are held.
+        patience: Patience,
+    },
+    /// Waits until no bar keeps out a weak lock.
+    Pass {
+        /// That lock, in [`Space::BARS`].
+        lock: Lock,
+        /// What happens while one does.
+        patience: Patience,
+    },
+    /// Asks for the next value of a sequence.
+    Next {
+        /// The sequence.
+        space: Space,
+        /// The home answers when it shows this GID.
+        after: Gid,
+        /// As for `Acquire`.
+        fetches: bool,
+    },
+    /// Tells the homes of the locks that the session has released, and waits until they know.
+    Flush {},
+    /// Waits until statements on all members see a GID.
+    Spread {
+        /// That GID.
+        gid: Gid,
+    },
+    /// Asks all members about their sessions.
+    Survey {
+        /// What about them.
+        scope: Scope,
+    },
+    /// Looks for a deadlock of the question with the same number, which stays open.
+    Search {},
+    /// Sends a signal to a session of another member. There is no answer.
+    Signal {
+        /// That member.
+        member: MemberId,
+        /// Process of the session.
+        pid: i32,
+        /// Whether it ends the session, and not only its query.
+        terminates: bool,
+    },
+    /// Has the group begin or cease to lock across members. There is no answer.
+    Switch {
+        /// Whether it begins.
+        is_on: bool,
+    },
+}
+
+variants!(Question {
+    1 => Acquire { request, fetches },
+    2 => Bar { lock, patience },
+    3 => Pass { lock, patience },
+    4 => Next { space, after, fetches },
+    5 => Flush {},
+    6 => Spread { gid },
+    7 => Survey { scope },
+    8 => Search {},
+    9 => Signal { member, pid, terminates },
+    10 => Switch { is_on },
+});
+
+/// The answer to a [`Question`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The session may go on when its member shows this GID.
+    Granted {
+        /// That GID.
+        gid: Gid,
+    },
+    /// The lock is not free, or the home has no value left.
+    Busy {},
+    /// The next value of the sequence.
+    Value {
+        /// That value.
+        value: i64,
+    },
+    /// The session is in a deadlock, and must give up.
+    Deadlock {
+        /// The member of a session that it waits for.
+        member: MemberId,
+        /// The process of that session.
+        pid: i32,
+    },
+    /// The session must let go of what it has of this lock, and ask again.
+    Again {},
+    /// This member has no tenure.
+    Lost {},
+}
+
+variants!(Answer {
+    1 => Granted { gid },
+    2 => Busy {},
+    3 => Value { value },
+    4 => Deadlock { member, pid },
+    5 => Again {},
+    6 => Lost {},
+});
+
+macro_rules! in_imessages {
+    ($($type:ty),*) => {$(
+        impl $type {
+            /// Writes it to the front of an imessage.
+            ///
+            /// # Panics
+            /// If there is no room.
+            pub fn write(&self, out: &mut [u8]) {
+                let mut bytes = Vec::with_capacity(out.len());
+                self.put(&mut bytes);
+                out[..bytes.len()].copy_from_slice(&bytes);
+            }
+
+            /// Reads it from the front of an imessage.
+            #[must_use]
+            pub fn read(mut bytes: &[u8]) -> Option<Self> {
+                Self::get(&mut bytes)
+            }
+        }
+    )*};
+}
+
+in_imessages!(Question, Answer);

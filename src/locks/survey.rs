@@ -1,0 +1,169 @@
+//! What members tell about their sessions, for views and for the search for deadlocks.
+
+use super::codec::{Codec, fields, variants};
+use super::key::{Lock, Mode, Owner};
+use crate::ids::Gid;
+
+/// What a survey is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Who waits for whom.
+    Waits {},
+    /// Advisory locks, and strong locks of objects.
+    Locks {},
+    /// The role of one session.
+    Session {
+        /// Its process.
+        pid: i32,
+    },
+}
+
+variants!(Scope { 0 => Waits {}, 1 => Locks {}, 2 => Session { pid } });
+
+/// One session waits for another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Edge {
+    /// The session that waits.
+    pub waiter: Owner,
+    /// Names this wait: the number of its question, or the start of a wait in PostgreSQL's lock
+    /// manager.
+    pub wait: u64,
+    /// What it wants. For a wait in the lock manager, the space is the default one.
+    pub wanted: Lock,
+    /// The session in its way.
+    pub blocker: Owner,
+    /// What that one has or wants.
+    pub held: Lock,
+    /// Whether the blocker is only ahead in the queue.
+    pub is_queued: bool,
+}
+
+/// An open question of a session for a lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Wait {
+    /// The session.
+    pub owner: Owner,
+    /// Number of the question.
+    pub number: u64,
+    /// Its first lock.
+    pub lock: Lock,
+    /// The weak lock that the session has on the same object. Without one, a mode of rows.
+    pub weak: Mode,
+}
+
+/// The answers of one member, or of several.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Findings {
+    /// The last GID that each of these members had delivered.
+    pub gids: Vec<Gid>,
+    /// Who waits for whom.
+    pub edges: Vec<Edge>,
+    /// The open questions.
+    pub waits: Vec<Wait>,
+    /// The locks that are held.
+    pub held: Vec<(Owner, Lock)>,
+    /// The processes of sessions.
+    pub pids: Vec<(Owner, i32)>,
+    /// The names of their roles.
+    pub roles: Vec<(Owner, Vec<u8>)>,
+}
+
+fields!(Edge {
+    waiter,
+    wait,
+    wanted,
+    blocker,
+    held,
+    is_queued
+});
+fields!(Wait {
+    owner,
+    number,
+    lock,
+    weak
+});
+fields!(Findings {
+    gids,
+    edges,
+    waits,
+    held,
+    pids,
+    roles
+});
+
+impl Findings {
+    /// The findings on their way to a session.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Reverses [`Findings::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Findings> {
+        Findings::decoded(bytes)
+    }
+
+    /// The process of a session.
+    #[must_use]
+    pub fn pid(&self, owner: Owner) -> Option<i32> {
+        let at = self.pids.binary_search_by_key(&owner, |(o, _)| *o).ok()?;
+        Some(self.pids[at].1)
+    }
+
+    /// Whether a session still waits for a lock that its home has granted: for bars, or for a
+    /// session of its own member.
+    #[must_use]
+    pub fn is_awaited(&self, owner: Owner, lock: Lock) -> bool {
+        let own = &self.edges[self.edges.partition_point(|edge| edge.waiter < owner)..];
+        let is_rival = |blocker| {
+            let its = &self.held[self
+                .held
+                .partition_point(|(holder, l)| (*holder, l.key) < (blocker, lock.key))..];
+            let same = its
+                .iter()
+                .take_while(|(holder, l)| (*holder, l.key) == (blocker, lock.key));
+            same.map(|(_, l)| l.mode)
+                .any(|mode| mode.conflicts(lock.mode))
+        };
+        self.wait(owner)
+            .is_some_and(|wait| wait.lock.as_object() == lock)
+            || (own.iter().take_while(|edge| edge.waiter == owner))
+                .any(|edge| is_rival(edge.blocker))
+    }
+
+    pub(super) fn wait(&self, owner: Owner) -> Option<&Wait> {
+        let at = self.waits.binary_search_by_key(&owner, |w| w.owner).ok()?;
+        Some(&self.waits[at])
+    }
+
+    pub(super) fn add(&mut self, mut other: Findings) {
+        self.gids.append(&mut other.gids);
+        self.edges.append(&mut other.edges);
+        self.waits.append(&mut other.waits);
+        self.held.append(&mut other.held);
+        self.pids.append(&mut other.pids);
+        self.roles.append(&mut other.roles);
+    }
+
+    /// Sorts the answers, and drops the edges of questions that were withdrawn meanwhile.
+    pub(super) fn complete(&mut self) {
+        self.pids.sort_unstable();
+        self.held.sort_unstable();
+        self.waits.sort_unstable_by_key(|wait| wait.owner);
+        let mut edges = std::mem::take(&mut self.edges);
+        let is_open = |e: &Edge| self.wait(e.waiter).is_some_and(|w| w.number == e.wait);
+        edges.retain(|edge| edge.is_local() || is_open(edge));
+        edges.sort_unstable();
+        edges.dedup();
+        self.edges = edges;
+    }
+}
+
+impl Edge {
+    /// Whether it is a wait in PostgreSQL's lock manager.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.wanted == Lock::default()
+    }
+}

@@ -1,0 +1,479 @@
+//! The locks that this member's sessions have from the group, in memory that they share with their
+//! manager. One lock of the server protects all of it.
+//!
+//! Sessions of one member don't conflict here, because PostgreSQL lets them wait for each other. So
+//! on its home a session just records a key, unless another member has or wants one in its bucket.
+
+use super::key::{Key, Lock, Mode, Space};
+use super::request::KEYS_MAX;
+use super::stock::Stocks;
+use crate::ids::Gid;
+use crate::limits::LOCK_HOMES_MAX;
+
+const BUCKETS: usize = 16 << 10;
+const USE_BUCKETS: usize = 1024;
+/// Index of no record.
+const NONE: u32 = 0;
+
+/// A lock that a session holds, or has released.
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(C)]
+pub struct Record {
+    id: u64,
+    space: Space,
+    slot: u32,
+    /// Next record with the same hash.
+    chained: u32,
+    /// Neighbours in the list of the session. Free records are linked by `older`.
+    older: u32,
+    newer: u32,
+    mode: Mode,
+}
+
+impl Record {
+    fn lock(&self) -> Lock {
+        Lock::new(self.space, self.id, self.mode)
+    }
+}
+
+/// The records of a session.
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(C)]
+pub struct Lists {
+    /// Newest of its row locks, and their number.
+    rows: u32,
+    row_count: u32,
+    /// Newest of its other locks.
+    objects: u32,
+    /// Newest of the locks whose homes must be told that they are released, and the GID under them.
+    released: u32,
+    released_gid: Gid,
+    /// Counts its transactions that had row locks.
+    round: u32,
+    /// Number of the question whose answer it waits for; 0 for none.
+    asking: u64,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(C)]
+struct Bucket {
+    /// Locks that other members hold, and requests that wait.
+    contested: u32,
+    /// Highest GID under a released lock, for each [`strength`].
+    last: [Gid; 3],
+}
+
+/// A mode conflicts with no other one whose strength adds up with its own to less than 2.
+const fn strength(mode: Mode) -> usize {
+    match mode {
+        Mode::KeyShare => 0,
+        Mode::RowShared | Mode::NoKeyUpdate | Mode::NoKeyWrite => 1,
+        _ => 2,
+    }
+}
+
+/// The part of the table that has a fixed size. All bytes 0 are its initial state.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Head {
+    /// The tenure that all locks belong to.
+    tenure: u64,
+    free: u32,
+    used: u32,
+    /// Records above this index were never used.
+    touched: u32,
+    /// Locks of other members in [`Mode::Whole`].
+    wholes: u32,
+    /// Whether advisory locks may still be in use whose keys this member doesn't know.
+    withholds_advisory: bool,
+    /// No grant names a lower GID.
+    floor: Gid,
+    /// Epoch of the default home if this member serves it, else 0.
+    default: u64,
+    /// The same for the relations with a home of their own, sorted.
+    homes: [(Space, u64); LOCK_HOMES_MAX],
+    home_count: usize,
+    /// Requests of this member's sessions since the manager has looked, by space.
+    uses: [u32; USE_BUCKETS],
+    buckets: [Bucket; BUCKETS],
+    /// Values of sequences.
+    pub stocks: Stocks,
+}
+
+impl Default for Head {
+    fn default() -> Head {
+        Head {
+            tenure: 0,
+            free: NONE,
+            used: 0,
+            touched: 0,
+            wholes: 0,
+            withholds_advisory: false,
+            floor: Gid::ZERO,
+            default: 0,
+            homes: [(Space::DEFAULT, 0); LOCK_HOMES_MAX],
+            home_count: 0,
+            uses: [0; USE_BUCKETS],
+            buckets: [Bucket::default(); BUCKETS],
+            stocks: Stocks::default(),
+        }
+    }
+}
+
+/// What a session must do after it has released locks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum Released {
+    /// Nothing.
+    #[default]
+    Quietly,
+    /// Wake the manager, because somebody may wait.
+    Awaited,
+    /// Have the manager tell other members, and wait for that.
+    Elsewhere,
+}
+
+/// The table, while its lock is held.
+#[derive(Debug)]
+pub struct Table<'a> {
+    /// The part of a fixed size.
+    pub head: &'a mut Head,
+    /// One for each process slot.
+    pub lists: &'a mut [Lists],
+    /// First record for each hash. The length is a power of two.
+    pub chains: &'a mut [u32],
+    /// The first one is not used.
+    pub records: &'a mut [Record],
+}
+
+impl Table<'_> {
+    /// The tenure that all locks belong to; 0 for none.
+    #[must_use]
+    pub fn tenure(&self) -> u64 {
+        self.head.tenure
+    }
+
+    /// Epoch in which this member serves a space; 0 if it does not.
+    fn served(&self, space: Space) -> u64 {
+        let homes = &self.head.homes[..self.head.home_count];
+        match homes.binary_search_by_key(&space, |home| home.0) {
+            Ok(at) => homes[at].1,
+            Err(_) if space == Space::BARS => 0,
+            Err(_) => self.head.default,
+        }
+    }
+
+    fn chain(&self, key: Key) -> impl Iterator<Item = (u32, &Record)> {
+        let some = |at: u32| (at != NONE).then_some(at);
+        let first = some(self.chains[key.bucket(self.chains.len())]);
+        std::iter::successors(first, move |at| some(self.records[*at as usize].chained))
+            .map(|at| (at, &self.records[at as usize]))
+            .filter(move |(_, record)| record.lock().key == key)
+    }
+
+    /// Slots of the sessions that hold a key, with their modes.
+    pub fn holders(&self, key: Key) -> impl Iterator<Item = (u32, Mode)> {
+        self.chain(key).map(|(_, r)| (r.slot, r.mode))
+    }
+
+    /// Whether a session has this lock, or one that covers it.
+    #[must_use]
+    pub fn holds(&self, slot: u32, lock: Lock) -> bool {
+        (self.holders(lock.key)).any(|(holder, mode)| holder == slot && mode.covers(lock.mode))
+    }
+
+    /// Records that sessions may still ask for. Each may have one request under way.
+    #[must_use]
+    pub fn room(&self) -> usize {
+        let reserved = 1 + self.lists.len() * KEYS_MAX;
+        (self.records.len()).saturating_sub(reserved + self.head.used as usize)
+    }
+
+    /// Whether a transaction must stop to record its row locks: it has half of the room that it
+    /// found, or the last eighth is reached, which is for other locks.
+    #[must_use]
+    pub fn overflows(&self, slot: u32) -> bool {
+        self.room() <= (self.row_count(slot) as usize).max(self.records.len() / 8)
+    }
+
+    /// Number of a session's row locks.
+    #[must_use]
+    pub fn row_count(&self, slot: u32) -> u32 {
+        self.lists[slot as usize].row_count
+    }
+
+    /// The round of a session's last transaction with row locks.
+    #[must_use]
+    pub fn round(&self, slot: u32) -> u32 {
+        self.lists[slot as usize].round
+    }
+
+    /// Begins another transaction with row locks. Returns its round.
+    pub fn next_round(&mut self, slot: u32) -> u32 {
+        let round = &mut self.lists[slot as usize].round;
+        *round = round.wrapping_add(1);
+        *round
+    }
+
+    /// Says which question a session waits for; 0 for none. It gets no lock for any other one.
+    pub fn set_asking(&mut self, slot: u32, number: u64) {
+        self.lists[slot as usize].asking = number;
+    }
+
+    /// Takes locks of one space without a word to the manager, if that is possible. They are
+    /// recorded if `keeps`. Returns the GID that the session must see.
+    pub fn take(&mut self, slot: u32, locks: &[Lock], keeps: bool) -> Option<Gid> {
+        let space = locks.first()?.key.space;
+        let is_contested = |lock: &Lock| self.bucket(lock.key).contested != 0;
+        if self.served(space) == 0
+            || space.is_relation() && self.head.wholes != 0
+            || space.is_advisory() && self.head.withholds_advisory
+            || locks.iter().any(is_contested)
+        {
+            return None;
+        }
+        self.count_use(space);
+        if keeps {
+            locks.iter().for_each(|lock| self.record(slot, *lock));
+        }
+        Some(self.last_gid(locks))
+    }
+
+    /// Takes the next value of a sequence without a word to the manager, if that is possible.
+    pub fn next_value(&mut self, space: Space) -> Option<i64> {
+        let epoch = Some(self.served(space)).filter(|epoch| *epoch != 0)?;
+        let value = self.head.stocks.next(space, epoch)?;
+        self.count_use(space);
+        Some(value)
+    }
+
+    /// Releases the newest row locks of a session, until `kept` are left. All that was done under
+    /// them is visible with `gid`.
+    pub fn release_rows(&mut self, slot: u32, kept: u32, gid: Gid) -> Released {
+        let mut released = Released::Quietly;
+        while self.row_count(slot) > kept {
+            released = released.max(self.release_at(self.lists[slot as usize].rows, gid));
+        }
+        released
+    }
+
+    /// Releases a lock that is not that of a row, if the session has it.
+    pub fn release(&mut self, slot: u32, lock: Lock, gid: Gid) -> Released {
+        let is_it = |(_, r): &(u32, &Record)| (r.slot, r.mode) == (slot, lock.mode);
+        let found = self.chain(lock.key).find(is_it).map(|(at, _)| at);
+        found.map_or(Released::Quietly, |at| self.release_at(at, gid))
+    }
+
+    fn release_at(&mut self, at: u32, gid: Gid) -> Released {
+        let record = self.unlink(at);
+        let lock = record.lock();
+        if self.served(record.space) == 0 {
+            let lists = &mut self.lists[record.slot as usize];
+            self.records[at as usize].older = std::mem::replace(&mut lists.released, at);
+            lists.released_gid = gid;
+            return Released::Elsewhere;
+        }
+        self.free(at);
+        self.note_gid(lock, gid);
+        if lock.mode == Mode::Whole || self.bucket(lock.key).contested != 0 {
+            Released::Awaited
+        } else {
+            Released::Quietly
+        }
+    }
+
+    fn count_use(&mut self, space: Space) {
+        let uses = &mut self.head.uses[Key::whole(space).bucket(USE_BUCKETS)];
+        *uses = uses.saturating_add(1);
+    }
+
+    fn bucket(&self, key: Key) -> &Bucket {
+        &self.head.buckets[key.bucket(BUCKETS)]
+    }
+
+    fn list(&mut self, record: &Record) -> &mut u32 {
+        let lists = &mut self.lists[record.slot as usize];
+        if record.space.is_relation() {
+            &mut lists.rows
+        } else {
+            &mut lists.objects
+        }
+    }
+
+    fn unlink(&mut self, at: u32) -> Record {
+        let record = self.records[at as usize];
+        let first = &mut self.chains[record.lock().key.bucket(self.chains.len())];
+        if *first == at {
+            *first = record.chained;
+        } else {
+            let mut before = *first as usize;
+            while self.records[before].chained != at {
+                before = self.records[before].chained as usize;
+            }
+            self.records[before].chained = record.chained;
+        }
+        self.records[record.older as usize].newer = record.newer;
+        match record.newer {
+            NONE => *self.list(&record) = record.older,
+            newer => self.records[newer as usize].older = record.older,
+        }
+        self.lists[record.slot as usize].row_count -= u32::from(record.space.is_relation());
+        record
+    }
+
+    fn free(&mut self, at: u32) {
+        self.records[at as usize].older = std::mem::replace(&mut self.head.free, at);
+        self.head.used -= 1;
+    }
+}
+
+/// What only the manager does.
+impl Table<'_> {
+    /// Records a lock that a session has got. It had [`Table::room`] when it asked.
+    pub(super) fn record(&mut self, slot: u32, lock: Lock) {
+        let at = match self.head.free {
+            NONE => self.head.touched + 1,
+            free => free,
+        };
+        if at > self.head.touched {
+            self.head.touched = at;
+        } else {
+            self.head.free = self.records[at as usize].older;
+        }
+        self.head.used += 1;
+        let mut record = Record {
+            id: lock.key.id,
+            space: lock.key.space,
+            slot,
+            chained: std::mem::replace(&mut self.chains[lock.key.bucket(self.chains.len())], at),
+            older: NONE,
+            newer: NONE,
+            mode: lock.mode,
+        };
+        record.older = std::mem::replace(self.list(&record), at);
+        self.records[record.older as usize].newer = at;
+        self.records[at as usize] = record;
+        self.lists[slot as usize].row_count += u32::from(lock.key.space.is_relation());
+    }
+
+    /// The GID that the next holder of these locks must see.
+    pub(super) fn last_gid(&self, locks: &[Lock]) -> Gid {
+        let rivals = |lock: &Lock| &self.bucket(lock.key).last[2 - strength(lock.mode)..];
+        (locks.iter().flat_map(rivals)).fold(self.head.floor, |a, b| a.max(*b))
+    }
+
+    /// Notes that what was done under a released lock is visible with `gid`.
+    pub(super) fn note_gid(&mut self, lock: Lock, gid: Gid) {
+        let last = match lock.mode {
+            Mode::Whole => &mut self.head.floor,
+            mode => &mut self.head.buckets[lock.key.bucket(BUCKETS)].last[strength(mode)],
+        };
+        *last = gid.max(*last);
+    }
+
+    /// Lets no grant name a lower GID than this.
+    pub(super) fn raise_floor(&mut self, gid: Gid) {
+        self.head.floor = self.head.floor.max(gid);
+    }
+
+    /// Counts a request, or a lock of another member. `change` is 1 or -1.
+    pub(super) fn contest(&mut self, lock: Lock, change: i32) {
+        let count = match lock.mode {
+            Mode::Whole => &mut self.head.wholes,
+            _ => &mut self.head.buckets[lock.key.bucket(BUCKETS)].contested,
+        };
+        *count = count.strict_add_signed(change);
+    }
+
+    /// Drops the row locks of a transaction that has passed with `gid`. Every home does so when it
+    /// delivers the changeset. Returns whether anybody may wait for one here.
+    pub(super) fn end_round(&mut self, slot: u32, round: u32, gid: Gid) -> bool {
+        let mut is_awaited = false;
+        while self.round(slot) == round && self.row_count(slot) > 0 {
+            let at = self.lists[slot as usize].rows;
+            let lock = self.unlink(at).lock();
+            self.free(at);
+            self.note_gid(lock, gid);
+            is_awaited |= lock.mode == Mode::Whole || self.bucket(lock.key).contested != 0;
+        }
+        is_awaited
+    }
+
+    pub(super) fn is_asking(&self, slot: u32, number: u64) -> bool {
+        self.lists[slot as usize].asking == number
+    }
+
+    /// Takes out the locks whose release other members must be told of, newest first.
+    pub(super) fn take_released(&mut self, slot: u32) -> (Vec<Lock>, Gid) {
+        let lists = &mut self.lists[slot as usize];
+        let (mut at, gid) = (std::mem::take(&mut lists.released), lists.released_gid);
+        let mut locks = Vec::new();
+        while at != NONE {
+            let record = self.records[at as usize];
+            locks.push(record.lock());
+            self.free(std::mem::replace(&mut at, record.older));
+        }
+        locks.reverse();
+        (locks, gid)
+    }
+
+    /// Slots that have something for [`Table::take_released`].
+    pub(super) fn releasing(&self) -> Vec<u32> {
+        let slots = (0..).zip(self.lists.iter());
+        (slots.filter_map(|(slot, lists)| (lists.released != NONE).then_some(slot))).collect()
+    }
+
+    /// All locks with their slots; those of rows only if `with_rows`.
+    pub(super) fn all(&self, with_rows: bool) -> impl Iterator<Item = (u32, Lock)> {
+        let some = |at: u32| (at != NONE).then(|| &self.records[at as usize]);
+        let firsts = (self.lists.iter())
+            .flat_map(move |l| [l.objects, if with_rows { l.rows } else { NONE }]);
+        firsts
+            .flat_map(move |first| std::iter::successors(some(first), move |r| some(r.older)))
+            .map(|record| (record.slot, record.lock()))
+    }
+
+    /// Says what this member serves: the epoch of each realm, or 0. Spaces are sorted.
+    pub(super) fn serve(&mut self, realms: impl Iterator<Item = (Space, u64)>) {
+        (self.head.default, self.head.home_count) = (0, 0);
+        for (space, epoch) in realms {
+            if space == Space::DEFAULT {
+                self.head.default = epoch;
+            } else {
+                self.head.homes[self.head.home_count] = (space, epoch);
+                self.head.home_count += 1;
+            }
+        }
+    }
+
+    pub(super) fn withhold_advisory(&mut self, withholds: bool) {
+        self.head.withholds_advisory = withholds;
+    }
+
+    /// Requests that this member's sessions have made in these spaces since the last call.
+    pub(super) fn take_uses(&mut self, spaces: impl Iterator<Item = Space>) -> Vec<u32> {
+        let of = |space| self.head.uses[Key::whole(space).bucket(USE_BUCKETS)];
+        let uses = spaces.map(of).collect();
+        self.head.uses.fill(0);
+        uses
+    }
+
+    /// Forgets all locks, because the member has another tenure.
+    pub(super) fn clear(&mut self, tenure: u64) {
+        self.head.tenure = tenure;
+        self.serve(std::iter::empty());
+        let head = &mut *self.head;
+        if head.touched != 0 {
+            self.chains.fill(NONE);
+        }
+        (head.free, head.used, head.touched, head.wholes) = (NONE, 0, 0, 0);
+        head.floor = Gid::ZERO;
+        head.buckets.fill(Bucket::default());
+        head.stocks.hand_over(|_| true);
+        for lists in self.lists.iter_mut() {
+            *lists = Lists {
+                round: lists.round,
+                ..Lists::default()
+            };
+        }
+    }
+}

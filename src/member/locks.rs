@@ -1,0 +1,257 @@
+//! The lock manager in the coordinator's process: its view of the server, and what it wants done.
+
+use super::outbox::Outbox;
+use crate::changeset::sink::Sink;
+use crate::coordinator::Event;
+use crate::ids::{Gid, Incarnation, MemberId};
+use crate::locks::board::{Board, Seat};
+use crate::locks::directory::Directory;
+use crate::locks::frame::Ticket;
+use crate::locks::key::Lock;
+use crate::locks::manager::{Manager, Output, Server, Transaction};
+use crate::locks::request::Answer;
+use crate::locks::survey::Findings;
+use crate::locks::table::Table;
+use crate::pg::guard::Result;
+use crate::pg::heap::Context;
+use crate::pg::{elog, group_locks, latch, shmem, sys, victim};
+use crate::shmem::imsg::message::ToWorker;
+use crate::shmem::{Chain, ChainWriter, Class, ProcSlot, Shared, SlotNo, clock};
+use bytes::Bytes;
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// A member that stops goes on for at most so long, to give up its tenure.
+const LEAVE_TIME: Duration = Duration::from_millis(500);
+/// A session can take the answer to its survey for so long.
+const FINDINGS_TIME: Duration = Duration::from_secs(5);
+
+/// PostgreSQL, as the lock manager sees it.
+pub struct Postgres(Shared);
+
+impl Postgres {
+    fn slot(&self, slot: u32) -> &ProcSlot {
+        self.0.slot(SlotNo(slot))
+    }
+
+    fn pid(&self, slot: u32) -> i32 {
+        self.slot(slot).pid.load(Ordering::SeqCst).cast_signed()
+    }
+}
+
+/// The result of a look into the lock manager, which fails only for want of memory. Then nobody
+/// seems to be in the way, and certification decides.
+fn or_nothing<T>(found: Result<Vec<T>>) -> Vec<T> {
+    found.unwrap_or_else(|error| {
+        elog::log(
+            sys::WARNING,
+            &format!("could not look at the locks of sessions: {error}"),
+        );
+        Vec::new()
+    })
+}
+
+impl Server for Postgres {
+    fn now(&self) -> Duration {
+        clock::since_boot()
+    }
+
+    fn visible(&self) -> Gid {
+        self.0.control().visible.passed()
+    }
+
+    fn board(&self) -> &Board {
+        &self.0.control().board
+    }
+
+    fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
+        group_locks::with_table(body)
+    }
+
+    fn slots(&self) -> u32 {
+        self.0.slots().len() as u32
+    }
+
+    fn seat(&self, slot: u32) -> &Seat {
+        &self.slot(slot).seat
+    }
+
+    fn transaction(&self, slot: u32) -> Transaction {
+        let id = group_locks::transaction_of(slot);
+        Transaction { slot, id }
+    }
+
+    fn weak_holders(&self, bar: Lock) -> Vec<Transaction> {
+        let database = self.0.control().database.load(Ordering::SeqCst);
+        let Some(tag) = group_locks::tag_of(bar.key, database) else {
+            return Vec::new();
+        };
+        let found = victim::blockers(&tag, bar.mode.lock_number()).map(|b| b.running);
+        let all = or_nothing(found).into_iter().map(|local| Transaction {
+            slot: local.process.cast_unsigned(),
+            id: local.id,
+        });
+        // Helpers deal with maintenance, as they do without the group's locks.
+        let is_session = |t: &Transaction| {
+            self.pid(t.slot) != 0 && self.slot(t.slot).maintenance.load(Ordering::Relaxed) == 0
+        };
+        all.filter(is_session).collect()
+    }
+
+    fn local_waits(&self) -> Vec<(u32, u64, u32)> {
+        let slots: HashMap<i32, u32> = (self.processes().into_iter())
+            .map(|(slot, pid)| (pid, slot))
+            .collect();
+        let waits = || {
+            let mut waits = Vec::new();
+            for slot in slots.values() {
+                let (since, pids) = group_locks::blocking_pids(*slot)?;
+                waits.extend(
+                    pids.iter()
+                        .filter_map(|pid| Some((*slot, since, *slots.get(pid)?))),
+                );
+            }
+            Ok(waits)
+        };
+        match Context::scratch(c"pgr waits") {
+            Ok(memory) => or_nothing(memory.within(waits)),
+            Err(error) => or_nothing(Err(error)),
+        }
+    }
+
+    fn processes(&self) -> Vec<(u32, i32)> {
+        let all = (0..self.slots()).map(|slot| (slot, self.pid(slot)));
+        all.filter(|(_, pid)| *pid != 0).collect()
+    }
+
+    fn role(&self, slot: u32) -> Vec<u8> {
+        self.slot(slot).user.get().into_bytes()
+    }
+}
+
+/// The lock manager of an incarnation.
+pub struct Locks {
+    /// The manager itself.
+    pub manager: Manager<Postgres>,
+    shared: Shared,
+    outputs: Vec<Output>,
+    /// What the core gets in the next turn.
+    pub events: VecDeque<Event>,
+    /// Answers to surveys, oldest first. Their sessions may never take them.
+    findings: VecDeque<(Instant, Chain)>,
+    leaving_since: Option<Instant>,
+}
+
+impl Locks {
+    /// Begins an incarnation.
+    #[must_use]
+    pub fn new(shared: Shared, me: MemberId, incarnation: Incarnation) -> Locks {
+        Locks {
+            manager: Manager::new(Postgres(shared), me, incarnation),
+            shared,
+            outputs: Vec::new(),
+            events: VecDeque::new(),
+            findings: VecDeque::new(),
+            leaving_since: None,
+        }
+    }
+
+    /// Handles a new directory. `is_open`: it is news, and not read again after a start.
+    pub fn follow(&mut self, directory: Directory, last_gid: Gid, is_open: bool) {
+        let old = self.manager.directory();
+        let tell = |text: String| elog::log(sys::LOG, &format!("replication group: {text}"));
+        for (member, tenure) in old.tenures.iter().filter(|_| is_open) {
+            match directory
+                .tenures
+                .get(member)
+                .filter(|new| new.since == tenure.since)
+            {
+                None if directory.expelled > old.version => {
+                    tell(format!("member {member} has lost its locks"))
+                }
+                Some(new) if new.lease == 0 && tenure.lease != 0 => {
+                    tell(format!("member {member} has lost its read lease"))
+                }
+                _ => {}
+            }
+        }
+        self.manager.follow(directory, last_gid);
+    }
+
+    /// Carries out what the manager wants, and appends its frames.
+    pub fn drain(&mut self, outbox: &mut Outbox, frames: &mut Vec<(MemberId, Bytes)>) {
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.manager.drain(&mut outputs);
+        for output in outputs.drain(..) {
+            match output {
+                Output::Answer(Ticket { slot, number }, answer) => {
+                    outbox.answer_soon(SlotNo(slot), ToWorker::Locks { number, answer });
+                }
+                Output::Findings(ticket, findings) => {
+                    let message = self.post(ticket.number, &findings);
+                    outbox.answer_soon(SlotNo(ticket.slot), message);
+                }
+                Output::Wake(slot) => outbox.wake_soon(SlotNo(slot)),
+                Output::Frame(to, bytes) => frames.push((to, bytes.into())),
+                Output::Order(order) => self.events.push_back(Event::Locks(order)),
+                // No session has the coordinator's slot.
+                Output::Confirm => self.events.push_back(Event::ReadBarrier {
+                    worker: shmem::my_slot().0,
+                    ticket: 0,
+                }),
+                Output::Signal { pid, terminates } => {
+                    if Postgres(self.shared)
+                        .processes()
+                        .iter()
+                        .any(|(_, known)| *known == pid)
+                    {
+                        group_locks::signal(pid, terminates);
+                    }
+                }
+            }
+        }
+        self.outputs = outputs;
+    }
+
+    fn post(&mut self, number: u64, findings: &Findings) -> ToWorker {
+        let pool = self.shared.pool();
+        let mut writer = ChainWriter::new(pool, Class::Local, shmem::my_slot());
+        if writer.append(&findings.encode()).is_err() {
+            let answer = Answer::Busy {};
+            return ToWorker::Locks { number, answer };
+        }
+        let findings = pool.post(writer.finish());
+        self.findings.push_back((Instant::now(), findings));
+        ToWorker::Findings { number, findings }
+    }
+
+    /// Frees the answers to surveys that have waited for so long.
+    fn free_findings(&mut self, age: Duration) {
+        while let Some((_, chain)) = self.findings.pop_front_if(|(at, _)| at.elapsed() >= age) {
+            self.shared.pool().free(chain);
+        }
+    }
+
+    /// Handles a tick.
+    pub fn tick(&mut self, around: crate::locks::manager::Surroundings) {
+        self.manager.tick(around);
+        self.free_findings(FINDINGS_TIME);
+    }
+
+    /// Gives up the tenure, so that the others need not wait for its end. Returns whether the
+    /// member must go on for that.
+    pub fn is_leaving(&mut self) -> bool {
+        let since = *self.leaving_since.get_or_insert_with(Instant::now);
+        since.elapsed() < LEAVE_TIME && !self.manager.leave()
+    }
+
+    /// Ends the incarnation. `has_left`: the server is no member any more.
+    pub fn close(&mut self, has_left: bool) {
+        self.manager.close(has_left);
+        self.free_findings(Duration::ZERO);
+        (0..self.shared.slots().len() as u32)
+            .filter(|slot| Postgres(self.shared).pid(*slot) != 0)
+            .for_each(|slot| latch::wake(SlotNo(slot)));
+    }
+}

@@ -1,0 +1,274 @@
+//! What locks across members need of the lock manager, of sessions, and of rows.
+
+use super::guard::{self, Result};
+use super::relation::{Handle, Tuple};
+use super::{shmem, sys};
+use crate::locks::key::{COMMIT_GATE, Key, Space, object};
+use crate::locks::table::Table;
+use std::ffi::{CStr, CString, c_int};
+use std::time::Duration;
+
+/// Runs `body` under the lock of the table. `body` must not call PostgreSQL.
+pub fn with_table<T>(body: impl FnOnce(&mut Table<'_>) -> T) -> T {
+    /// Releases the lock, even if `body` panics.
+    struct Release;
+    impl Drop for Release {
+        fn drop(&mut self) {
+            // SAFETY: this process took the lock below.
+            unsafe { sys::pgr_shim_lock_table_unlock() };
+        }
+    }
+    // SAFETY: the process has a PGPROC, and takes no other lock while it holds this one.
+    unsafe { sys::pgr_shim_lock_table_lock() };
+    let _release = Release;
+    // SAFETY: the lock keeps all others away.
+    body(&mut unsafe { shmem::shared().lock_table() })
+}
+
+/// The key of a tag for which `pgr_is_shared_lock` holds. That of an object is in
+/// [`Space::OBJECTS`].
+#[must_use]
+pub fn key_of(tag: &sys::LOCKTAG) -> Key {
+    let (first, second) = (tag.locktag_field2, tag.locktag_field3);
+    let (space, id) = match u32::from(tag.locktag_type) {
+        sys::LOCKTAG_ADVISORY => (Space(tag.locktag_field4.into()), object(first, second)),
+        sys::LOCKTAG_RELATION => (Space::OBJECTS, object(sys::RelationRelationId, first)),
+        _ => (Space::OBJECTS, object(first, second)),
+    };
+    Key { space, id }
+}
+
+/// Whether the group can lock what this tag names in a database. Extensions make advisory locks of
+/// other kinds for themselves.
+#[must_use]
+pub fn has_key(tag: &sys::LOCKTAG, database: u32) -> bool {
+    let is_advisory = u32::from(tag.locktag_type) == sys::LOCKTAG_ADVISORY;
+    let catalog =
+        (u32::from(tag.locktag_type) == sys::LOCKTAG_OBJECT).then_some(tag.locktag_field2);
+    tag.locktag_field1 == database_of(catalog, database)
+        && (!is_advisory || Space(tag.locktag_field4.into()).is_advisory())
+}
+
+/// The database in the tag of an object of this catalog. Roles are replicated, too.
+fn database_of(catalog: Option<u32>, database: u32) -> u32 {
+    match catalog {
+        Some(sys::AuthIdRelationId | sys::AuthMemRelationId) => 0,
+        _ => database,
+    }
+}
+
+/// Reverses [`key_of`]. The key of a row gives the tag of a tuple of its relation, at no position.
+/// The commit gate has none.
+#[must_use]
+pub fn tag_of(key: Key, database: u32) -> Option<sys::LOCKTAG> {
+    let (first, second) = ((key.id >> 32) as u32, key.id as u32);
+    let (kind, fields) = match key.space {
+        space if space.is_relation() => (sys::LOCKTAG_TUPLE, (space.0, 0, 0)),
+        space if space.is_advisory() => (sys::LOCKTAG_ADVISORY, (first, second, space.0 as u16)),
+        _ if key.id == COMMIT_GATE => return None,
+        _ if first == sys::RelationRelationId => (sys::LOCKTAG_RELATION, (second, 0, 0)),
+        _ => (sys::LOCKTAG_OBJECT, (first, second, 0)),
+    };
+    let method = if key.space.is_advisory() {
+        sys::USER_LOCKMETHOD
+    } else {
+        sys::DEFAULT_LOCKMETHOD
+    };
+    Some(sys::LOCKTAG {
+        locktag_field1: database_of((kind == sys::LOCKTAG_OBJECT).then_some(first), database),
+        locktag_field2: fields.0,
+        locktag_field3: fields.1,
+        locktag_field4: fields.2,
+        locktag_type: kind as u8,
+        locktag_lockmethodid: method as u8,
+    })
+}
+
+/// The wait event of a wait for this key: that of the same wait in the lock manager.
+#[must_use]
+pub fn wait_event(key: Key) -> u32 {
+    let tag = tag_of(key, 0);
+    tag.map_or(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN, |tag| {
+        sys::PG_WAIT_LOCK | u32::from(tag.locktag_type)
+    })
+}
+
+/// Whether this process holds a lock of the lock manager in exactly this mode.
+#[must_use]
+pub fn is_held(tag: &sys::LOCKTAG, mode: c_int) -> bool {
+    // SAFETY: looks into a table of this process.
+    unsafe { sys::LockHeldByMe(tag, mode, false) }
+}
+
+/// A row, as the heap is told of it.
+#[derive(Clone, Copy)]
+pub struct Place {
+    /// Its position.
+    pub tid: sys::ItemPointerData,
+    /// The command that uses it.
+    pub command: u32,
+}
+
+/// A copy of a row in the current memory context. `None` if the heap would refuse to lock this
+/// version, in FOR KEY SHARE or another mode.
+pub fn live_row(rel: Handle, place: Place, is_key_share: bool) -> Result<Option<Tuple>> {
+    // SAFETY: an open relation, and a position that the caller of the heap has found in it.
+    let copy = guard::call(std::ptr::null_mut(), |out, e| unsafe {
+        sys::pgr_shim_live_row(
+            rel.raw(),
+            &raw const place.tid,
+            place.command,
+            is_key_share,
+            out,
+            e,
+        )
+    })?;
+    Ok((!copy.is_null()).then_some(Tuple(copy)))
+}
+
+/// Whether this is a process whose locks the group is told of.
+#[must_use]
+pub fn is_session() -> bool {
+    // SAFETY: reads variables of this process.
+    unsafe { sys::pgr_shim_is_session() }
+}
+
+/// The PID of this process, and the role with which its client has logged in.
+#[must_use]
+pub fn identity() -> (i32, String) {
+    // SAFETY: variables of this process. The name is null, or a C string that lives as long.
+    unsafe {
+        let name = sys::pgr_shim_login_name()
+            .as_ref()
+            .map(|first| CStr::from_ptr(first));
+        (
+            sys::MyProcPid,
+            name.unwrap_or_default().to_string_lossy().into_owned(),
+        )
+    }
+}
+
+/// The local id of the transaction in a slot.
+#[must_use]
+pub fn transaction_of(slot: u32) -> u32 {
+    // SAFETY: a slot's number is below the number of PGPROCs.
+    unsafe { sys::pgr_shim_transaction_of(slot.cast_signed()) }
+}
+
+/// Since when the process in a slot waits in the lock manager, and the PIDs in its way. It leaves
+/// garbage in the current memory context.
+pub fn blocking_pids(slot: u32) -> Result<(u64, Vec<i32>)> {
+    let (mut since, mut pids, mut n) = (0, std::ptr::NonNull::dangling().as_ptr(), 0);
+    // SAFETY: as in `transaction_of`; writes to live locals.
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_blocking_pids(
+            slot.cast_signed(),
+            &raw mut since,
+            &raw mut pids,
+            &raw mut n,
+            e,
+        )
+    })?;
+    // SAFETY: the shim returns n entries.
+    Ok((
+        since,
+        unsafe { std::slice::from_raw_parts(pids, n as usize) }.to_vec(),
+    ))
+}
+
+/// Waits until no other transaction of this server commits changes of a relation, and keeps it so
+/// until this one has ended.
+pub fn lock_commits(relation: u32) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_lock_commits(relation, e) })
+}
+
+/// What the user lacks to signal a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lacks {
+    /// The SUPERUSER attribute.
+    Superuser,
+    /// The privileges of the session's role, or of `pg_signal_backend`.
+    Privileges,
+}
+
+/// What the user lacks to signal a session of this role.
+pub fn may_signal(role: &[u8]) -> Result<Option<Lacks>> {
+    let role = CString::new(role).unwrap_or_default();
+    // SAFETY: a C string; in a transaction.
+    let lacks = guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_may_signal(role.as_ptr(), out, e)
+    })?;
+    Ok(match lacks {
+        0 => None,
+        1 => Some(Lacks::Superuser),
+        _ => Some(Lacks::Privileges),
+    })
+}
+
+/// Cancels the query of a session of this server, or ends the session.
+pub fn signal(pid: i32, terminates: bool) {
+    // SAFETY: sends a signal that sessions handle.
+    unsafe { sys::pgr_shim_signal(pid, terminates) };
+}
+
+/// Whether a process of this server has this PID.
+#[must_use]
+pub fn has_process(pid: i32) -> bool {
+    // SAFETY: reads shared memory.
+    unsafe { sys::pgr_shim_has_process(pid) }
+}
+
+/// Serves a client's cancel request.
+pub fn cancel(pid: i32, key: &[u8]) -> Result<()> {
+    // SAFETY: a buffer of this length.
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_cancel_request(pid, key.as_ptr(), key.len() as c_int, e)
+    })
+}
+
+/// Has the one periodic signal handler of this process called, or with `None` no longer.
+pub fn call_every(handler: extern "C" fn(), interval: Option<Duration>) -> Result<()> {
+    let milliseconds = interval.map_or(0, |interval| interval.as_millis() as c_int);
+    // SAFETY: a timer of this process.
+    guard::call0(|e| unsafe { sys::pgr_shim_call_every(Some(handler), milliseconds, e) })
+}
+
+/// Ends the session with a FATAL error, as a failure of the server would.
+pub fn end_session(message: &CStr, detail: &CStr) -> ! {
+    // SAFETY: the process ends here; what Rust owns ends with it.
+    unsafe { sys::pgr_shim_end_session(message.as_ptr(), detail.as_ptr()) };
+    unreachable!("FATAL ends the process")
+}
+
+/// Counts a deadlock in `pg_stat_database`.
+pub fn count_deadlock() {
+    // SAFETY: counts in this process.
+    unsafe { sys::pgr_shim_count_deadlock() };
+}
+
+/// `lock_timeout`.
+#[must_use]
+pub fn lock_timeout() -> Option<Duration> {
+    // SAFETY: a setting, which only this process's main thread writes.
+    let milliseconds = unsafe { sys::LockTimeout };
+    (milliseconds > 0).then(|| Duration::from_millis(milliseconds as u64))
+}
+
+/// Has the releases of locks reported from now on.
+pub fn set_takes_locks() {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_takes_locks = true };
+}
+
+/// Whether the result of the heap's next operation on a row is to be reported.
+pub fn set_tries_row(tries: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_tries_row = tries };
+}
+
+/// Whether the timer for advisory locks must be started again after an error.
+pub fn set_has_advisory(has: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_has_advisory = has };
+}

@@ -1,0 +1,243 @@
+/*
+ * What locks across members need of the lock manager, of sessions, and of
+ * rows that are about to be locked.
+ */
+#include "shim.h"
+
+#include "access/heapam.h"
+#include "catalog/pg_authid.h"
+#include "libpq/libpq-be.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "replication/postgres_r.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "storage/procsignal.h"
+#include "utils/acl.h"
+#include "utils/array.h"
+#include "utils/fmgrprotos.h"
+#include "utils/timeout.h"
+
+void
+pgr_shim_lock_table_lock(void)
+{
+	LWLockAcquire(ReplicationLockTableLock, LW_EXCLUSIVE);
+}
+
+void
+pgr_shim_lock_table_unlock(void)
+{
+	LWLockRelease(ReplicationLockTableLock);
+}
+
+static HeapTuple
+live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool key_share)
+{
+	Buffer		buffer = ReadBuffer(rel, ItemPointerGetBlockNumber(tid));
+	Page		page = BufferGetPage(buffer);
+	HeapTuple	copy = NULL;
+	ItemId		item;
+
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	item = PageGetItemId(page, ItemPointerGetOffsetNumber(tid));
+	if (ItemIdIsNormal(item))
+	{
+		HeapTupleData tuple = {
+			.t_len = ItemIdGetLength(item),
+			.t_self = *tid,
+			.t_tableOid = RelationGetRelid(rel),
+			.t_data = (HeapTupleHeader) PageGetItem(page, item),
+		};
+		TM_Result	state = HeapTupleSatisfiesUpdate(&tuple, cid, buffer);
+
+		/* FOR KEY SHARE also locks a version whose successor has its keys */
+		if (state == TM_Ok || state == TM_BeingModified ||
+			(state == TM_Updated && key_share &&
+			 (tuple.t_data->t_infomask2 & HEAP_KEYS_UPDATED) == 0))
+			copy = heap_copytuple(&tuple);
+	}
+	UnlockReleaseBuffer(buffer);
+	return copy;
+}
+
+/* A copy of a row; NULL if the heap would refuse to lock this version. */
+int
+pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool key_share,
+				  HeapTuple *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = live_row(rel, tid, cid, key_share));
+}
+
+/* Is this a process whose locks the group is told of? */
+bool
+pgr_shim_is_session(void)
+{
+	return MyBackendType == B_BACKEND ||
+		(MyBackendType == B_BG_WORKER && !pgr_owns_worker(MyBgworkerEntry) &&
+		 (MyBgworkerEntry->bgw_flags & BGWORKER_CLASS_PARALLEL) == 0);
+}
+
+/* The role with which the client has logged in; NULL without a client. */
+const char *
+pgr_shim_login_name(void)
+{
+	return MyProcPort != NULL ? MyProcPort->user_name : NULL;
+}
+
+/* The local id of the transaction of a process; it may have ended. */
+uint32
+pgr_shim_transaction_of(int process)
+{
+	return GetPGProcByNumber(process)->vxid.lxid;
+}
+
+static void
+blocking_pids(int process, uint64 *since, int32 **pids, int *n)
+{
+	PGPROC	   *proc = GetPGProcByNumber(process);
+	ArrayType  *array;
+
+	*since = pg_atomic_read_u64(&proc->waitStart);
+	if (*since == 0)
+		return;
+	array = DatumGetArrayTypeP(DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(proc->pid)));
+	if (pg_atomic_read_u64(&proc->waitStart) != *since)
+		return;
+	*pids = (int32 *) ARR_DATA_PTR(array);
+	*n = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
+}
+
+/* Since when a process waits in the lock manager, and for whom.  *n stays if it does not. */
+int
+pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n, ErrorData **edata)
+{
+	PGR_GUARD(edata, blocking_pids(process, since, pids, n));
+}
+
+/*
+ * Takes a lock until the end of the transaction that stands for the right to
+ * commit changes of a relation.  No object of PostgreSQL has its class.
+ */
+int
+pgr_shim_lock_commits(Oid relation, ErrorData **edata)
+{
+	PGR_GUARD(edata, LockSharedObject(InvalidOid, relation, 0, ExclusiveLock));
+}
+
+static int
+may_signal(const char *name)
+{
+	Oid			role = get_role_oid(name, true);
+
+	if (!OidIsValid(role) || superuser_arg(role))
+		return superuser() ? 0 : 1;
+	return has_privs_of_role(GetUserId(), role) ||
+		has_privs_of_role(GetUserId(), ROLE_PG_SIGNAL_BACKEND) ? 0 : 2;
+}
+
+/*
+ * The rules of pg_signal_backend() for a session of this role: 0 if the user
+ * may signal it, 1 if that takes a superuser, 2 if other privileges.
+ */
+int
+pgr_shim_may_signal(const char *role, int *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = may_signal(role));
+}
+
+/* Cancels the query of a process, or ends it, with what it has started. */
+void
+pgr_shim_signal(int pid, bool terminates)
+{
+	(void) kill(-pid, terminates ? SIGTERM : SIGINT);
+}
+
+/* Serves a client's cancel request. */
+int
+pgr_shim_cancel_request(int pid, const uint8 *key, int length, ErrorData **edata)
+{
+	PGR_GUARD(edata, SendCancelRequest(pid, key, length));
+}
+
+/* Has a process of this server this PID?  It takes no lock, so any process may ask. */
+bool
+pgr_shim_has_process(int pid)
+{
+	for (uint32 i = 0; pid != 0 && i < ProcGlobal->allProcCount; i++)
+		if (GetPGProcByNumber(i)->pid == pid)
+			return true;
+	return false;
+}
+
+static void
+call_every(void (*handler) (void), int milliseconds)
+{
+	static TimeoutId timeout = MAX_TIMEOUTS;
+
+	if (timeout == MAX_TIMEOUTS)
+		timeout = RegisterTimeout(USER_TIMEOUT, handler);
+	if (milliseconds == 0)
+		disable_timeout(timeout, false);
+	else if (!get_timeout_active(timeout))
+		enable_timeout_every(timeout,
+							 TimestampTzPlusMilliseconds(GetCurrentTimestamp(), milliseconds),
+							 milliseconds);
+}
+
+/* Has a signal handler called again and again, or with 0 no longer.  It is always the same. */
+int
+pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata)
+{
+	PGR_GUARD(edata, call_every(handler, milliseconds));
+}
+
+/* Ends the session, as a failure of the server would. */
+void
+pgr_shim_end_session(const char *message, const char *detail)
+{
+	ereport(FATAL,
+			errcode(ERRCODE_CRASH_SHUTDOWN),
+			errmsg_internal("%s", message),
+			errdetail_internal("%s", detail));
+}
+
+static void
+add_lock(LockData *data, const LockInstanceData *lock)
+{
+	data->locks = repalloc_array(data->locks, LockInstanceData, data->nelements + 1);
+	data->locks[data->nelements++] = *lock;
+}
+
+/* Appends a row for pg_locks. */
+int
+pgr_shim_add_lock(LockData *data, const LOCKTAG *tag, LOCKMODE mode, bool granted, int pid,
+				  ErrorData **edata)
+{
+	LockInstanceData lock = {
+		.locktag = *tag,
+		.holdMask = granted ? LOCKBIT_ON(mode) : 0,
+		.waitLockMode = granted ? NoLock : mode,
+		.vxid = {INVALID_PROC_NUMBER, InvalidLocalTransactionId},
+		.pid = pid,
+		.leaderPid = pid,
+	};
+
+	PGR_GUARD(edata, add_lock(data, &lock));
+}
+
+/* Appends a PID to a palloc'd array. */
+int
+pgr_shim_add_pid(Datum **pids, int *n, int pid, ErrorData **edata)
+{
+	PGR_GUARD(edata,
+			  *pids = repalloc_array(*pids, Datum, *n + 1);
+			  (*pids)[(*n)++] = Int32GetDatum(pid));
+}
+
+void
+pgr_shim_count_deadlock(void)
+{
+	pgstat_report_deadlock();
+}

@@ -1,0 +1,102 @@
+//! `replication_consistency = fresh`. A statement relies on its member's read lease, and a commit
+//! waits for the members that have one (`src/locks/manager/promises.rs`).
+
+use super::locks::{ask, board, is_closed};
+use crate::ids::Gid;
+use crate::locks::request::Question;
+use crate::pg::guard::Result;
+use crate::pg::guc::{self, Reads};
+use crate::pg::{backend, elog, latch, sys};
+use crate::process::channel::{self, control};
+use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const INVALIDATION_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Whether the session was told that it may read old data, and has read nothing fresh since.
+    static IS_WARNED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// What statements of this session wait for now.
+#[must_use]
+pub fn reads() -> Reads {
+    match (guc::reads(), board().is_on()) {
+        (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
+        (Reads::Auto, false) => Reads::Eventual,
+        // Without leases, only a barrier tells what was acknowledged.
+        (Reads::Fresh, false) => Reads::Before,
+        (other, _) => other,
+    }
+}
+
+/// Whether commits of this session wait until statements on all members see them.
+#[must_use]
+pub fn is_awaited() -> bool {
+    board().is_on()
+        && backend::is_client()
+        && (guc::reads() != Reads::Eventual || guc::consistent_after())
+}
+
+/// Notes whether a statement sees all that was acknowledged. A member without a majority serves
+/// what it has.
+pub fn note(is_fresh: bool) {
+    if !IS_WARNED.replace(!is_fresh) && !is_fresh {
+        let message = "this member can't tell what its replication group has committed, and may show old data";
+        elog::log(sys::WARNING, message);
+    }
+}
+
+/// Waits until a helper has told all sessions of the schema change that it has just made visible.
+pub fn await_invalidations() -> Result<()> {
+    let (pending, mut begun) = (&control().invalidating, None);
+    loop {
+        let gid = pending.load(Ordering::SeqCst);
+        if gid == 0 || Gid(gid) > control().visible.passed() {
+            return Ok(());
+        }
+        // The helper may have ended.
+        if begun.get_or_insert_with(Instant::now).elapsed() > GROUP_RECHECK_INTERVAL {
+            let _ = pending.compare_exchange(gid, 0, Ordering::SeqCst, Ordering::SeqCst);
+        }
+        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
+        latch::sleep_interruptible(Some(INVALIDATION_RECHECK_INTERVAL), event)?;
+    }
+}
+
+fn is_acknowledged(gid: Gid) -> bool {
+    board().acknowledged() >= gid || !board().is_on()
+}
+
+/// Waits until statements on all members see the session's commit. Returns false if that can't be
+/// known, or the session was interrupted.
+pub fn await_commit(gid: Gid) -> bool {
+    while !is_acknowledged(gid) {
+        if backend::is_interrupted() || is_closed() || !channel::has_coordinator() {
+            return false;
+        }
+        latch::sleep(
+            Some(GROUP_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
+        );
+    }
+    true
+}
+
+/// Likewise for any GID that this member has, if the session's commits would wait.
+pub fn spread(gid: Gid) {
+    if is_awaited() && !is_acknowledged(gid) {
+        channel::attach(false);
+        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
+        let gives_up =
+            || backend::is_interrupted() || is_acknowledged(gid) || !channel::has_coordinator();
+        ask::ask_quietly(Question::Spread { gid }, event, gives_up);
+    }
+}
+
+/// Called before a listener gets notifications. Its client may look for their cause on any member.
+pub fn before_notifying() {
+    spread(control().logged.passed());
+}

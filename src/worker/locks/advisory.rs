@@ -1,0 +1,73 @@
+//! Advisory locks also guard things outside the database. So a session that may have lost one is
+//! ended, by a timer of its own, before the home gives the lock to another one.
+
+use super::{await_tenure, board, is_closed, objects, unavailable, with};
+use crate::limits::{ADVISORY_CHECK_INTERVAL, READ_LEASE};
+use crate::locks::key::Lock;
+use crate::locks::request::Patience;
+use crate::pg::guard::Result;
+use crate::pg::{backend, group_locks, latch, sys};
+use crate::shmem::clock::since_boot;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+const CONFIRMATION_RECHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The tenure of the session's advisory locks; 0 while it has none. A signal handler reads it.
+static TENURE: AtomicU64 = AtomicU64::new(0);
+
+/// Gets an advisory lock from the group. Returns false if it is not free and `patience` doesn't
+/// wait.
+pub(super) fn acquire(lock: Lock, patience: Patience) -> Result<bool> {
+    // A member that is cut off would grant the lock, only to end the session.
+    while await_tenure()?.is_some() && !board().is_confirmed(since_boot(), READ_LEASE) {
+        if is_closed() {
+            return Err(unavailable());
+        }
+        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
+        latch::sleep_interruptible(Some(CONFIRMATION_RECHECK_INTERVAL), event)?;
+    }
+    let is_granted = objects::strong(lock, patience)?;
+    if let Some(tenure) = with(|s| s.objects.contains(&lock).then_some(s.tenure)) {
+        TENURE.store(tenure, Ordering::Relaxed);
+        group_locks::set_has_advisory(true);
+        end_if_lost();
+        watch()?;
+    }
+    Ok(is_granted)
+}
+
+fn is_lost() -> bool {
+    let tenure = TENURE.load(Ordering::Relaxed);
+    tenure != 0 && !board().keeps_advisory(tenure, since_boot())
+}
+
+extern "C" fn look() {
+    if is_lost() {
+        backend::want_interrupt();
+    }
+}
+
+/// Starts the timer, unless it runs.
+pub fn watch() -> Result<()> {
+    group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))
+}
+
+/// Notes that the session has no advisory lock of the group any more.
+pub(super) fn forget() {
+    if TENURE.swap(0, Ordering::Relaxed) != 0 {
+        group_locks::set_has_advisory(false);
+        // A timer that stays finds nothing to do.
+        let _ = group_locks::call_every(look, None);
+    }
+}
+
+/// Ends the session if another one may soon get one of its advisory locks.
+pub fn end_if_lost() {
+    if is_lost() {
+        group_locks::end_session(
+            c"terminating connection because its advisory locks are lost",
+            c"This member has lost contact with its replication group, which gives the locks to other sessions.",
+        );
+    }
+}

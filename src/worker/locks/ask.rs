@@ -1,0 +1,319 @@
+//! Questions of a session to the lock manager, and the waits for their answers.
+
+use super::{board, is_closed, me, unavailable, visible, with};
+use crate::ids::{Gid, MemberId};
+use crate::locks::key::{Key, Lock};
+use crate::locks::request::{Acquire, Answer, Patience, Question};
+use crate::locks::survey::{Findings, Scope};
+use crate::locks::table::Released;
+use crate::pg::group_locks::{self, with_table};
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{backend, latch, shmem, sys, victim};
+use crate::process::channel::{self, slot};
+use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use crate::worker::commit::{busy, serialization};
+use crate::worker::consistency;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Longest wait until a silent home knows of a release. It learns of it later in any case.
+const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+/// Longest wait for a survey. The manager itself waits less for other members.
+const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
+/// A statement with so many round trips fetches the home, and then again with every sixteenth.
+const FETCH_TRIPS: u32 = 64;
+const FETCH_AGAIN_TRIPS: u32 = 16;
+
+thread_local! {
+    /// Start of a statement, and its round trips.
+    static TRIPS: Cell<(i64, u32)> = const { Cell::new((0, 0)) };
+}
+
+/// Counts a round trip. Returns whether it should fetch the home.
+pub fn fetches() -> bool {
+    let (statement, (last, trips)) = (backend::statement_start(), TRIPS.get());
+    let trips = if statement == last {
+        trips.saturating_add(1)
+    } else {
+        1
+    };
+    TRIPS.set((statement, trips));
+    trips >= FETCH_TRIPS && trips.is_multiple_of(FETCH_AGAIN_TRIPS)
+}
+
+fn next_number() -> u64 {
+    slot().questions.fetch_add(1, Ordering::Relaxed) + 1
+}
+
+/// Returns false if the queue is full.
+fn send(number: u64, question: Question) -> bool {
+    channel::request(ToCoordinator::Locks { number, question }).is_ok()
+}
+
+/// Sends a question that has no answer.
+pub fn tell(question: Question) -> Result<()> {
+    send(0, question).then_some(()).ok_or_else(busy)
+}
+
+fn answer(wanted: u64) -> Option<Answer> {
+    std::iter::from_fn(channel::receive).find_map(|message| match message {
+        ToWorker::Locks { number, answer } if number == wanted => Some(answer),
+        _ => None,
+    })
+}
+
+/// Tells the manager that something was released. If the queue is full, it finds out at its next
+/// tick.
+pub(super) fn wake_manager() {
+    send(0, Question::Flush {});
+}
+
+/// Tells the manager what the session has released, and waits until other members know. Otherwise
+/// the client's next NOWAIT on one of them could overtake that. Raises nothing.
+pub(super) fn flush() {
+    let released = with(|s| std::mem::take(&mut s.released));
+    if released == Released::Elsewhere {
+        let begun = Instant::now();
+        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
+        ask_quietly(Question::Flush {}, event, || {
+            begun.elapsed() >= FLUSH_PATIENCE
+        });
+    } else if slot().seat.take_watch() || released == Released::Awaited {
+        wake_manager();
+    }
+}
+
+/// Waits for an answer, and serves no interrupts. `None` if the group or the session `gives_up`.
+pub fn ask_quietly(question: Question, event: u32, gives_up: impl Fn() -> bool) -> Option<Answer> {
+    let number = next_number();
+    if !channel::has_coordinator() || !send(number, question) {
+        return None;
+    }
+    loop {
+        match answer(number) {
+            None if is_closed() || gives_up() || backend::is_terminated() => return None,
+            None => latch::sleep(Some(GROUP_RECHECK_INTERVAL), event),
+            answer => return answer,
+        }
+    }
+}
+
+/// Asks for a value of a sequence. [`Answer::Lost`] also stands for the end of the tenure.
+pub fn ask_for_value(question: Question, tenure: u64) -> Result<Answer> {
+    let number = next_number();
+    send(number, question).then_some(()).ok_or_else(busy)?;
+    loop {
+        match answer(number) {
+            Some(answer) => return Ok(answer),
+            None if board().tenure() != tenure => return Ok(Answer::Lost {}),
+            None if is_closed() => return Err(unavailable()),
+            None if consistency::defers_abort() => return Err(serialization()),
+            None => latch::sleep_interruptible(
+                Some(GROUP_RECHECK_INTERVAL),
+                sys::WAIT_EVENT_REPLICATION_SEQUENCE,
+            )?,
+        }
+    }
+}
+
+/// What came of a question for a lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    /// The session has it, and must see this GID.
+    Granted(Gid),
+    /// It is not free, and the session doesn't wait.
+    Busy,
+    /// The session must let go of what it has of this lock, and ask again.
+    Again,
+    /// The tenure has ended.
+    Lost,
+    /// The member has no majority, or has failed.
+    Closed,
+}
+
+/// Asks for a lock, and waits as in the lock manager. Unless it is granted, the question is
+/// withdrawn by the next [`flush`]. A grant may have come just before, so the caller must release
+/// the lock then.
+pub(super) fn ask(
+    question: Question,
+    lock: Lock,
+    tenure: u64,
+    timeout: Option<Duration>,
+) -> Result<Outcome> {
+    let number = next_number();
+    if with_table(|t| (t.tenure() == tenure).then(|| t.set_asking(me(), number))).is_none() {
+        return Ok(Outcome::Lost);
+    }
+    slot().seat.set_waiting(true);
+    let outcome = match send(number, question) {
+        true => wait(number, lock, tenure, timeout),
+        false => Err(busy()),
+    };
+    slot().seat.set_waiting(false);
+    let is_over = match outcome {
+        Ok(Outcome::Granted(_)) => true,
+        Ok(Outcome::Busy) => !matches!(question, Question::Bar { .. }),
+        _ => false,
+    };
+    if !is_over {
+        with_table(|table| table.set_asking(me(), 0));
+        with(|s| s.released = Released::Elsewhere);
+    }
+    outcome
+}
+
+fn wait(number: u64, lock: Lock, tenure: u64, timeout: Option<Duration>) -> Result<Outcome> {
+    let (event, mut begun) = (group_locks::wait_event(lock.key), None);
+    let mut search = victim::deadlock_timeout();
+    loop {
+        match answer(number) {
+            Some(Answer::Granted { gid }) => return Ok(Outcome::Granted(gid)),
+            Some(Answer::Deadlock { member, pid }) => return Err(deadlock(lock, member, pid)),
+            Some(Answer::Again {}) => return Ok(Outcome::Again),
+            Some(Answer::Lost {}) => return Ok(Outcome::Lost),
+            Some(Answer::Busy {} | Answer::Value { .. }) => return Ok(Outcome::Busy),
+            None if board().tenure() != tenure => return Ok(Outcome::Lost),
+            None if is_closed() => return Ok(Outcome::Closed),
+            None if consistency::defers_abort() => return Err(serialization()),
+            None => {}
+        }
+        let waited = begun.get_or_insert_with(Instant::now).elapsed();
+        if timeout.is_some_and(|timeout| waited >= timeout) {
+            return Err(PgError::new(
+                "55P03",
+                "canceling statement due to lock timeout",
+            ));
+        }
+        if waited >= search {
+            // A later wait in the lock manager of any member may close a cycle.
+            search = waited + victim::deadlock_timeout().max(GROUP_RECHECK_INTERVAL);
+            send(number, Question::Search {});
+        }
+        let until = timeout.map_or(search, |timeout| timeout.min(search)) - waited;
+        let rounded_up = until + Duration::from_micros(999);
+        latch::sleep_interruptible(Some(rounded_up.min(GROUP_RECHECK_INTERVAL)), event)?;
+    }
+}
+
+fn deadlock(lock: Lock, member: MemberId, pid: i32) -> PgError {
+    group_locks::count_deadlock();
+    let (own, mode) = (group_locks::identity().0, lock.mode.name());
+    let what = describe(lock.key);
+    let blocker = match pid {
+        0 => "a process".into(),
+        pid => format!("process {pid}"),
+    };
+    PgError::new("40P01", "deadlock detected")
+        .detail(format!(
+            "Process {own} waits for {mode} on {what}; blocked by {blocker} of member {member}."
+        ))
+        .hint("pg_stat_replication_lock_waits shows who waits for whom in the replication group.")
+}
+
+fn describe(key: Key) -> String {
+    let Some(tag) = group_locks::tag_of(key, backend::database()) else {
+        return "the commits of the group".into();
+    };
+    let (a, b, c) = (tag.locktag_field1, tag.locktag_field2, tag.locktag_field3);
+    match u32::from(tag.locktag_type) {
+        sys::LOCKTAG_TUPLE => format!("a row of relation {b} of database {a}"),
+        sys::LOCKTAG_ADVISORY => format!("advisory lock [{a},{b},{c},{}]", tag.locktag_field4),
+        sys::LOCKTAG_RELATION => format!("relation {b} of database {a}"),
+        _ => format!("object {c} of class {b} of database {a}"),
+    }
+}
+
+/// Waits until this member shows the GID of a grant.
+pub(super) fn await_grant(gid: Gid) -> Result<()> {
+    if visible() >= gid || consistency::await_visible_unless(gid, consistency::defers_abort)? {
+        Ok(())
+    } else if consistency::defers_abort() {
+        Err(serialization())
+    } else {
+        Err(unavailable())
+    }
+}
+
+/// Asks all members that answer soon about their sessions. `None` if this member can't.
+pub fn survey(scope: Scope) -> Result<Option<Findings>> {
+    channel::attach(false);
+    let (wanted, begun) = (next_number(), Instant::now());
+    if board().tenure() == 0 || !send(wanted, Question::Survey { scope }) {
+        return Ok(None);
+    }
+    let pool = shmem::shared().pool();
+    loop {
+        match channel::receive() {
+            Some(ToWorker::Findings { number, findings }) if number == wanted => {
+                let Some(chain) = pool.accept(findings, shmem::my_slot()) else {
+                    return Ok(None);
+                };
+                let bytes = pool.copy(chain);
+                pool.free(chain);
+                return Ok(Findings::decode(&bytes));
+            }
+            Some(ToWorker::Locks { number, .. }) if number == wanted => return Ok(None),
+            Some(_) => {}
+            None if board().tenure() == 0 || begun.elapsed() >= SURVEY_PATIENCE => return Ok(None),
+            None => latch::sleep_interruptible(
+                Some(GROUP_RECHECK_INTERVAL),
+                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+            )?,
+        }
+    }
+}
+
+/// Asks for locks at their home, unless the session can take them by itself. `lock_timeout` counts
+/// only if they are not free.
+pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
+    let taken = with_table(|table| match (table.tenure() == tenure, table.room()) {
+        (false, _) => Ok(Some(Outcome::Lost)),
+        (true, 0) if request.keeps => Err(()),
+        (true, _) => Ok(table
+            .take(me(), &request.locks, request.keeps)
+            .map(Outcome::Granted)),
+    });
+    if let Some(outcome) = taken.map_err(|()| no_room())? {
+        return Ok(outcome);
+    }
+    let fetches = fetches();
+    patiently(request.patience, |patience, timeout| {
+        let request = Acquire {
+            patience,
+            ..request
+        };
+        ask(
+            Question::Acquire { request, fetches },
+            request.locks[0],
+            tenure,
+            timeout,
+        )
+    })
+}
+
+/// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
+/// first.
+pub(super) fn patiently(
+    patience: Patience,
+    ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
+) -> Result<Outcome> {
+    let timeout = group_locks::lock_timeout()
+        .filter(|_| matches!(patience, Patience::Wait {} | Patience::Drain {}));
+    if timeout.is_some() && patience == (Patience::Wait {}) {
+        match ask(Patience::Try {}, None)? {
+            Outcome::Busy => {}
+            outcome => return Ok(outcome),
+        }
+    }
+    ask(patience, timeout)
+}
+
+fn no_room() -> PgError {
+    PgError::new(
+        "53200",
+        "out of shared memory for the locks of the replication group",
+    )
+    .hint("You might need to increase \"replication_lock_buffers\".")
+}

@@ -1,0 +1,85 @@
+//! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
+
+use super::{Cover, board, check, me, objects, rows, takes_part, with};
+use crate::capture::relation::described;
+use crate::locks::directory::Claim;
+use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
+use crate::locks::request::Patience;
+use crate::pg::group_locks;
+use crate::pg::guard::Result;
+use crate::process::channel::control;
+use crate::shmem::conflicts::Kind;
+use crate::worker::commit::serialization;
+use crate::worker::{fairness, retry};
+use std::sync::atomic::Ordering;
+
+/// Takes the last locks before the multicast. `is_coarse`: the changeset has keys of whole
+/// relations. Returns `None` if the group doesn't lock across members.
+///
+/// Such keys meet every changeset of these relations that is under way at the same time. So none
+/// may be.
+pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Claim>> {
+    if !board().is_on() {
+        return Ok(None);
+    }
+    if !takes_part() {
+        return Ok(Some(Claim::default()));
+    }
+    let (mut claims, exclusive) = with(|s| {
+        let t = &mut s.transaction;
+        (
+            std::mem::take(&mut t.claims),
+            std::mem::take(&mut t.exclusive),
+        )
+    });
+    if let Some(relation) = rows::claim(&mut claims)? {
+        control().conflicts.count(relation, Kind::Certification);
+        fairness::lost(relation);
+        retry::refused(relation);
+        let what = described(relation);
+        return Err(serialization().detail(format!(
+            "A transaction of another member has locked a row of {what}."
+        )));
+    }
+    exclusive
+        .into_iter()
+        .try_for_each(group_locks::lock_commits)?;
+    if is_coarse {
+        // Bars don't keep out each other.
+        group_locks::lock_commits(0)?;
+        objects::strong(
+            Lock::new(Space::OBJECTS, COMMIT_GATE, Mode::AccessExclusive),
+            Patience::Wait {},
+        )?;
+    } else {
+        objects::weak(
+            Lock::new(Space::BARS, COMMIT_GATE, Mode::RowExclusive),
+            Patience::Wait {},
+            || false,
+        )?;
+    }
+    check()?;
+    Ok(Some(with(|s| {
+        let since = match s.transaction.cover {
+            Cover::Since(tenure, gid) if tenure == board().tenure() => Some((tenure, gid)),
+            _ => None,
+        };
+        // The worker of such a transaction has let go of locks that its helper doesn't take.
+        let replaced = control().replaced_gid.load(Ordering::SeqCst);
+        Claim {
+            tenure: if s.has_locks() {
+                s.tenure
+            } else {
+                since.map_or(0, |(tenure, _)| tenure)
+            },
+            slot: me(),
+            round: s
+                .transaction
+                .round
+                .unwrap_or_else(|| group_locks::with_table(|table| table.round(me()))),
+            is_covered: since.is_some(),
+            has_waited: claims.is_empty() && since.is_some_and(|(_, gid)| replaced <= gid.0),
+            is_awaited,
+        }
+    })))
+}

@@ -1,0 +1,276 @@
+//! The locks of PostgreSQL's lock manager: those of relations and other objects, and advisory ones.
+
+use super::ask::{self, Outcome};
+use super::{
+    Cover, advisory, await_tenure, begin, board, is_closed, lost, takes_part, unavailable, visible,
+    with,
+};
+use crate::capture::scope::{self, Scope};
+use crate::ids::Gid;
+use crate::locks::key::{Key, Lock, Mode, Space};
+use crate::locks::request::{Acquire, Locks, Patience, Question};
+use crate::pg::group_locks::{self, is_held};
+use crate::pg::guard::Result;
+use crate::pg::{backend, relation, sys, transaction};
+use crate::process::channel::{self, slot};
+use crate::process::phase::Phase;
+use std::ffi::c_int;
+
+fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
+    let is_ours = group_locks::has_key(tag, backend::database()) && takes_part();
+    is_ours.then(|| Lock {
+        key: group_locks::key_of(tag),
+        mode: Mode::of_lock(mode),
+    })
+}
+
+fn bar(lock: Lock) -> Lock {
+    Lock::new(Space::BARS, lock.key.id, lock.mode)
+}
+
+/// Called before the lock manager takes a lock. Returns false if the session doesn't wait, and one
+/// of another member is in the way.
+pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: bool) -> Result<bool> {
+    let Some(lock) = lock_of(tag, mode).filter(|_| channel::phase() == Phase::Open) else {
+        return Ok(true);
+    };
+    let patience = if waits {
+        Patience::Wait {}
+    } else {
+        Patience::Try {}
+    };
+    let is_advisory = lock.key.space.is_advisory();
+    if !board().is_on() {
+        if lock.mode != Mode::AccessShare && !is_advisory {
+            with(|s| s.transaction.cover = Cover::Broken);
+        }
+        Ok(true)
+    } else if is_advisory {
+        with(|s| s.transaction.has_advisory |= !is_session);
+        Ok(is_held(tag, mode) || advisory::acquire(lock, patience)?)
+    } else if lock.mode.is_weak() {
+        weak(bar(lock), patience, || is_held(tag, mode))
+    } else if is_held(tag, mode) || !concerns_others(tag)? {
+        Ok(true)
+    } else if is_maintenance() {
+        maintain(lock, patience)
+    } else {
+        strong(lock, patience)
+    }
+}
+
+fn is_maintenance() -> bool {
+    channel::in_maintenance() || transaction::in_vacuum()
+}
+
+fn has_group() -> bool {
+    board().tenure() != 0 && !is_closed()
+}
+
+/// Takes turns with the schema changes of other members. Maintenance changes only this member, so
+/// it raises no bars, and goes on without the group if it must.
+fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
+    // Under its first lock, it could block the helper that it would have to wait for.
+    if with(|s| s.has_locks()) || !has_group() {
+        return Ok(true);
+    }
+    acquire(lock, patience, false)
+}
+
+/// Whether sessions of other members can be in the way of a strong lock.
+fn concerns_others(tag: &sys::LOCKTAG) -> Result<bool> {
+    let is_own = scope::current() == Scope::Local && !is_maintenance();
+    // The creator of an object has this mode from the beginning.
+    if is_own || is_held(tag, sys::AccessExclusiveLock as c_int) {
+        return Ok(false);
+    }
+    if u32::from(tag.locktag_type) != sys::LOCKTAG_RELATION {
+        return Ok(scope::current() != Scope::Open);
+    }
+    let (persistence, _) = relation::persistence_and_kind(tag.locktag_field2)?;
+    Ok(matches!(persistence, b'p' | b'u'))
+}
+
+/// Passes the bars for a weak lock, unless the session `has_it`. Reads go on without the group if
+/// they must.
+pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
+    let writes = lock.mode != Mode::AccessShare;
+    loop {
+        let tenure = match board().tenure() {
+            0 if writes => await_tenure()?.unwrap_or(0),
+            tenure => tenure,
+        };
+        if writes {
+            with(|s| s.transaction.locks_in(tenure));
+        }
+        let outcome = match board().admit(&slot().seat, lock.key.id, lock.mode) {
+            Some(gid) if gid <= visible() => return Ok(true),
+            _ if tenure == 0 || has_it() => return Ok(true),
+            Some(gid) => Outcome::Granted(gid),
+            None => ask::patiently(patience, |patience, timeout| {
+                ask::ask(Question::Pass { lock, patience }, lock, tenure, timeout)
+            })?,
+        };
+        match outcome {
+            Outcome::Granted(gid) if !is_closed() => {
+                // Helpers apply the change that the strong lock was for. They would abort a reader.
+                return ask::await_grant(gid).map(|()| true);
+            }
+            Outcome::Busy => return Ok(false),
+            Outcome::Granted(_) | Outcome::Closed => {
+                with(|s| s.transaction.cover = Cover::Broken);
+                return Ok(true);
+            }
+            Outcome::Again | Outcome::Lost => ask::flush(),
+        }
+    }
+}
+
+/// Gets a lock from its home. If it conflicts with weak ones, raises its bars on the other members.
+pub(super) fn strong(lock: Lock, patience: Patience) -> Result<bool> {
+    acquire(lock, patience, has_bars(lock))
+}
+
+fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
+    while let Some(tenure) = begin()? {
+        // A subtransaction may have failed between the two locks.
+        let is_new = with(|s| !s.objects.contains(&lock));
+        if !is_new {
+            return Ok(true);
+        }
+        let had_locks = with(|s| s.has_locks());
+        with(|s| {
+            s.objects.insert(lock);
+            s.newest = Some(lock);
+        });
+        let outcome = ask_for(lock, patience, bars, tenure);
+        if let Ok(Outcome::Granted(gid)) = outcome {
+            ask::await_grant(gid)?;
+            return Ok(true);
+        }
+        release(lock);
+        let outcome = outcome?;
+        ask::flush();
+        match outcome {
+            Outcome::Busy => return Ok(false),
+            Outcome::Closed => return Err(unavailable()),
+            Outcome::Lost if had_locks && board().has_lost(tenure) => return Err(lost()),
+            _ => {}
+        }
+    }
+    Ok(true)
+}
+
+fn has_bars(lock: Lock) -> bool {
+    lock.key.space == Space::OBJECTS && lock.mode.bars()
+}
+
+fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {
+    let (locks, keeps) = (Locks::first_of(&[lock]), true);
+    let first = ask::acquire(
+        Acquire {
+            locks,
+            patience,
+            keeps,
+        },
+        tenure,
+    )?;
+    let (Outcome::Granted(gid), true) = (first, bars) else {
+        return Ok(first);
+    };
+    let lock = bar(lock);
+    let ask = |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
+    Ok(match ask::patiently(patience, ask)? {
+        Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
+        outcome => outcome,
+    })
+}
+
+fn release(lock: Lock) {
+    with(|s| {
+        if s.objects.remove(&lock) {
+            s.release(|table, me, gid| {
+                let bars = has_bars(lock).then(|| table.release(me, bar(lock), gid));
+                table.release(me, lock, gid).max(bars.unwrap_or_default())
+            });
+        }
+    });
+    if lock.key.space.is_advisory()
+        && !with(|s| s.objects.first().is_some_and(|l| l.key.space.is_advisory()))
+    {
+        advisory::forget();
+    }
+}
+
+/// Called when the lock manager has released a lock.
+pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
+    let Some(lock) = lock_of(tag, mode) else {
+        return;
+    };
+    if slot().seat.announced() == Some(bar(lock)) {
+        slot().seat.withdraw();
+    }
+    if lock.key.space.is_advisory() || !lock.mode.is_weak() {
+        release(lock);
+    }
+    // A certified transaction must not read its queue. It tells the manager at its end.
+    if channel::phase() == Phase::Open {
+        ask::flush();
+    } else if slot().seat.take_watch() {
+        ask::wake_manager();
+    }
+}
+
+fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
+    group_locks::tag_of(key, backend::database())
+        .is_some_and(|tag| is_held(&tag, mode.lock_number()))
+}
+
+/// Called when the lock manager has released many locks, as at the end of a transaction.
+pub fn unlocked_all() {
+    if !takes_part() {
+        return;
+    }
+    let held = with(|s| Vec::from_iter(s.objects.iter().copied()));
+    (held.into_iter().filter(|lock| !is_in_lock_manager(*lock))).for_each(release);
+    slot().seat.withdraw();
+    ask::flush();
+}
+
+/// Releases a lock for which the subtransaction was waiting in the lock manager.
+pub(super) fn subtransaction_aborted() {
+    if let Some(lock) = with(|s| s.newest.take()).filter(|lock| !is_in_lock_manager(*lock)) {
+        release(lock);
+    }
+    slot().seat.withdraw();
+    ask::flush();
+}
+
+/// Waits for the transactions of other members whose weak locks conflict with this lock now.
+pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
+    // A concurrent statement does its local work under a lock of the group.
+    let is_own = scope::current() == Scope::Local && !(has_group() && with(|s| s.has_locks()));
+    let lock = lock_of(tag, mode).filter(|_| board().is_on() && !is_own);
+    let Some(Lock {
+        key: Key { id, .. },
+        mode,
+    }) = lock
+    else {
+        return Ok(());
+    };
+    let lock = Lock::new(Space::BARS, id, mode);
+    let mut gid = Gid::ZERO;
+    while let Some(tenure) = begin()? {
+        let ask =
+            |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
+        match ask::patiently(Patience::Drain {}, ask)? {
+            Outcome::Granted(granted) => {
+                gid = granted;
+                break;
+            }
+            Outcome::Closed => return Err(unavailable()),
+            _ => ask::flush(),
+        }
+    }
+    ask::await_grant(gid)
+}

@@ -1,0 +1,282 @@
+//! Locks of rows and unique keys.
+
+use super::ask::{self, Outcome};
+use super::{Cover, begin, board, lost, me, takes_part, unavailable, visible, with};
+use crate::capture::row_locks::{self, Use, Wanted};
+use crate::capture::transaction as captured;
+use crate::ids::Gid;
+use crate::limits::KEYS_EXACT_MAX;
+use crate::locks::key::{Lock, Mode};
+use crate::locks::request::{Acquire, Locks, Patience};
+use crate::pg::group_locks::{self, Place, with_table};
+use crate::pg::guard::{PgError, Result};
+use crate::pg::relation::{self, Handle, Tuple};
+use crate::pg::{guc, transaction};
+use crate::worker::fairness;
+use std::cell::Cell;
+
+thread_local! {
+    /// Memory for the keys of one capture, kept for the next one.
+    static SPARE: Cell<Vec<Wanted>> = const { Cell::new(Vec::new()) };
+}
+
+/// What a session does if a row is locked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Policy {
+    /// It waits.
+    Wait,
+    /// SKIP LOCKED.
+    Skip,
+    /// NOWAIT.
+    Fail,
+}
+
+/// Whether the transaction asks for its rows only at COMMIT. A session that keeps losing waits.
+fn is_optimistic() -> bool {
+    guc::locks_rows_at_commit() && !fairness::keeps_losing()
+}
+
+fn waits() -> bool {
+    board().is_on() && takes_part() && !is_optimistic()
+}
+
+/// Called before the heap marks an existing row. Returns false if it is to be skipped.
+pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+    let Some(relation) = waits()
+        .then(|| row_locks::shared(rel))
+        .transpose()?
+        .flatten()
+    else {
+        return Ok(true);
+    };
+    let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
+        return Ok(true);
+    };
+    let patience = if policy == Policy::Wait {
+        Patience::Wait {}
+    } else {
+        Patience::Try {}
+    };
+    begin_try();
+    if acquire(&locks, patience, true)?.is_some() {
+        return Ok(true);
+    }
+    done(false);
+    if policy == Policy::Fail {
+        let name = relation::name(rel);
+        return Err(PgError::new(
+            "55P03",
+            format!("could not obtain lock on row in relation \"{name}\""),
+        ));
+    }
+    Ok(false)
+}
+
+/// Called before a row is inserted speculatively. Returns false if the session must look for a
+/// conflict again. Otherwise a unique index that is no arbiter could find it first, and fail.
+pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
+    if waits()
+        && let Some(relation) = row_locks::shared(rel)?
+    {
+        let (locks, seen) = (row_locks::of_new_row(rel, &relation, tuple)?, visible());
+        begin_try();
+        if acquire(&locks, Patience::Wait {}, true)? > Some(seen) {
+            done(false);
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Waits for the writers of a row that keeps a new one out. Returns whether the row has changed.
+pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
+    let Some(relation) = waits()
+        .then(|| row_locks::shared(rel))
+        .transpose()?
+        .flatten()
+    else {
+        return Ok(false);
+    };
+    // This also finds a row that the same command has inserted. No other member has seen that.
+    let Some(locks) = row_locks::of_old_row(rel, &relation, place, Use::Duplicate)? else {
+        return Ok(false);
+    };
+    acquire(&locks, Patience::Wait {}, false)?;
+    Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
+}
+
+fn begin_try() {
+    with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
+    group_locks::set_tries_row(true);
+}
+
+/// Called with the heap's result. One server has no lock on a row that is gone or was skipped.
+pub fn done(is_locked: bool) {
+    group_locks::set_tries_row(false);
+    if let Some(kept) = with(|s| s.transaction.tried.take()).filter(|_| !is_locked) {
+        release(kept);
+        ask::flush();
+    }
+}
+
+/// Releases the newest row locks, until `kept` are left.
+pub(super) fn release(kept: u32) {
+    with(|s| {
+        if s.transaction.round.is_some() {
+            s.release(|table, me, gid| table.release_rows(me, kept, gid));
+        }
+        (s.transaction.rows, s.transaction.tried) = (kept.min(s.transaction.rows), None);
+    });
+}
+
+/// Runs `capture`, and gets the locks for its keys.
+pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
+    if !(board().is_on() && takes_part()) {
+        with(|s| s.transaction.cover = Cover::Broken);
+        return capture();
+    }
+    let mut wanted = row_locks::collect(SPARE.take(), capture)?;
+    if !wanted.is_empty() {
+        let locks: smallvec::SmallVec<[Lock; 4]> = wanted.iter().map(|w| w.lock).collect();
+        if is_optimistic() {
+            claim_later(&locks);
+        } else {
+            // The heap has changed, so what was tried stays.
+            with(|s| s.transaction.tried = None);
+            acquire(&locks, Patience::Wait {}, true)?;
+        }
+    }
+    for Wanted { lock, usage } in wanted.drain(..) {
+        match usage {
+            Some(usage) => captured::key(lock.key.space.0, lock.key.id, usage)?,
+            None => drop(with(|s| s.transaction.exclusive.insert(lock.key.space.0))),
+        }
+    }
+    SPARE.set(wanted);
+    Ok(())
+}
+
+fn claim_later(locks: &[Lock]) {
+    with(|s| {
+        let t = &mut s.transaction;
+        if t.claims.len() + locks.len() > KEYS_EXACT_MAX {
+            t.cover = Cover::Broken;
+        } else {
+            t.claims.extend(locks);
+        }
+    });
+}
+
+/// Takes the locks that the transaction has put off. Returns a relation in which another member has
+/// one of them.
+pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
+    locks.sort_unstable();
+    locks.dedup();
+    for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
+        if acquire(same, Patience::Claim {}, true)?.is_none() {
+            return Ok(Some(same[0].key.space.0));
+        }
+    }
+    Ok(None)
+}
+
+/// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
+/// doesn't wait. The session holds them afterwards if `keeps`.
+fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
+    let mut rest = locks;
+    let mut gid = Gid::ZERO;
+    while let Some(first) = rest.first() {
+        let Some(tenure) = begin()? else {
+            return Ok(Some(gid));
+        };
+        let whole = Lock::new(first.key.space, 0, Mode::Whole);
+        let (request, count) = match next_request(rest, whole, keeps) {
+            Step::Held => {
+                rest = &rest[1..];
+                continue;
+            }
+            Step::Overflow => (
+                Acquire {
+                    locks: Locks::first_of(&[whole]),
+                    patience,
+                    keeps: true,
+                },
+                0,
+            ),
+            Step::Ask(locks, keeps) => (
+                Acquire {
+                    locks,
+                    patience,
+                    keeps,
+                },
+                locks.len(),
+            ),
+        };
+        let rows = with(|s| s.transaction.rows);
+        let outcome = ask::acquire(request, tenure);
+        if let Ok(Outcome::Granted(granted)) = outcome {
+            with(|s| {
+                s.transaction.rows += if request.keeps {
+                    request.locks.len() as u32
+                } else {
+                    0
+                }
+            });
+            (rest, gid) = (&rest[count..], gid.max(granted));
+            continue;
+        }
+        // The grant may have come just as the session gave up.
+        with(|s| s.release(|table, me, gid| table.release_rows(me, rows, gid)));
+        match outcome? {
+            Outcome::Busy => return Ok(None),
+            Outcome::Closed => return Err(unavailable()),
+            Outcome::Lost if with(|s| s.has_locks()) && board().has_lost(tenure) => {
+                return Err(lost());
+            }
+            _ => ask::flush(),
+        }
+    }
+    if patience != (Patience::Claim {}) {
+        ask::await_grant(gid)?;
+    }
+    Ok(Some(gid))
+}
+
+enum Step {
+    /// The transaction has the first lock.
+    Held,
+    /// It must lock the whole relation first.
+    Overflow,
+    /// It asks for these first locks, and records them or not.
+    Ask(Locks, bool),
+}
+
+fn next_request(locks: &[Lock], whole: Lock, keeps: bool) -> Step {
+    let (me, subtransaction) = (me(), transaction::current_subtransaction());
+    with(|s| {
+        let t = &mut s.transaction;
+        t.marks.before_capture(subtransaction, || t.rows);
+        with_table(|table| {
+            t.round.get_or_insert_with(|| table.next_round(me));
+            let first = Locks::first_of(locks);
+            match first
+                .iter()
+                .take_while(|lock| !table.holds(me, **lock))
+                .count()
+            {
+                0 => Step::Held,
+                count => {
+                    let new = Locks::first_of(&first[..count]);
+                    if !keeps || t.has_overflowed && table.holds(me, whole) {
+                        Step::Ask(new, false)
+                    } else if table.overflows(me) {
+                        t.has_overflowed = true;
+                        Step::Overflow
+                    } else {
+                        Step::Ask(new, true)
+                    }
+                }
+            }
+        })
+    })
+}
