@@ -1,6 +1,7 @@
 //! PostgreSQL's own isolation suite, its tester and its expected files, on a member whose database
-//! is replicated. Speaks TAP. See `README.md`.
+//! is replicated, or with `PGR_APART` on three. Speaks TAP. See `README.md`.
 
+mod balancer;
 mod head;
 #[path = "../group/support.rs"]
 #[allow(dead_code)]
@@ -8,6 +9,7 @@ mod support;
 #[path = "../isolation/wanted.rs"]
 mod wanted;
 
+use balancer::Balancer;
 use head::Head;
 use postgres::Client;
 use std::cell::Cell;
@@ -18,20 +20,40 @@ use std::time::{Duration, Instant};
 use support::TestGroup;
 
 /// Beyond it a specification hangs.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The tester asks one member whether a session waits. All PIDs are those of one machine here.
+const IS_BLOCKED: &str = "
+ALTER FUNCTION pg_isolation_test_session_is_blocked RENAME TO is_blocked_here;
+CREATE FUNCTION pg_catalog.pg_isolation_test_session_is_blocked(int4, int4[]) RETURNS bool
+RETURN is_blocked_here($1, $2) OR EXISTS (SELECT FROM pg_stat_get_replication_lock_waits() WHERE pid = $1 AND blocking_pid = ANY ($2))";
 
 fn main() {
     let is_wanted = wanted::names();
     let suite = Suite::new();
     let all = suite.schedule();
+    let is_apart = std::env::var_os("PGR_APART").is_some();
+    let mut different = listed(include_str!("different.txt"));
+    let is_compared =
+        |name: &str| !is_apart || !different.keys().any(|n| n.trim_end_matches('!') == name);
+    let all: Vec<String> = all.into_iter().filter(|name| is_compared(name)).collect();
     let names: Vec<&String> = all.iter().filter(|n| is_wanted(n)).collect();
-    let mut different = different();
-    let mut options = support::options(1);
+    let mut options = support::locking(if is_apart { 3 } else { 1 });
     options
         .configuration
         .push_str("lc_messages = 'C'\nautovacuum = off\nmax_prepared_transactions = 20\n");
-    let group = support::group_with("core-isolation", options, "");
-    group.execute(1, "ALTER DATABASE app STOP REPLICATION");
+    let group = support::group_with(
+        "core-isolation",
+        options,
+        if is_apart { IS_BLOCKED } else { "" },
+    );
+    let balancer =
+        is_apart.then(|| Balancer::start(group.servers.iter().map(|s| s.port).collect()));
+    if is_apart {
+        different = listed(include_str!("apart.txt"));
+    } else {
+        group.execute(1, "ALTER DATABASE app STOP REPLICATION");
+    }
     let mut server = connect(&group, "postgres");
     let mut failed = 0;
     for (number, name) in names.iter().enumerate() {
@@ -40,7 +62,10 @@ fn main() {
             println!("ok {number} - {name} # SKIP {why}");
             continue;
         }
-        let outcome = suite.run(name, &group, &mut server);
+        let outcome = match &balancer {
+            Some(balancer) => suite.run_apart(name, &group, balancer),
+            None => suite.run(name, &group, &mut server),
+        };
         let seconds = start.elapsed().as_secs_f64();
         match (outcome, different.remove(name.as_str())) {
             (Ok(through), None) => {
@@ -68,12 +93,14 @@ fn main() {
         assert!(commits > 500, "{commits} commits went through the group");
     }
     assert_eq!(failed, 0, "of {}", names.len());
+    if is_apart {
+        group.assert_identical();
+    }
 }
 
-/// Specifications that end otherwise, and why: `different.txt`.
-fn different() -> BTreeMap<&'static str, &'static str> {
-    include_str!("different.txt")
-        .lines()
+/// Specifications that end otherwise, and why.
+fn listed(list: &str) -> BTreeMap<&str, &str> {
+    list.lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
         .map(|line| line.split_once(": ").expect("NAME: REASON"))
         .collect()
@@ -118,13 +145,31 @@ impl Suite {
             .collect()
     }
 
+    fn text(&self, name: &str) -> Result<String, String> {
+        let file = self.source.join("specs").join(format!("{name}.spec"));
+        std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))
+    }
+
+    /// Runs a specification as it is. Each of its connections goes to the next member.
+    fn run_apart(&self, name: &str, group: &TestGroup, balancer: &Balancer) -> Result<u64, String> {
+        let all = || (1..=3).map(|n| commits(&mut group.client(n))).sum::<u64>();
+        let before = all();
+        balancer.begin_at(name.len());
+        let ended = self.test(name, &self.text(name)?, group, (balancer.port, "app"));
+        let ended = ended.and_then(|output| self.compare(name, &output));
+        if ended.is_err() {
+            let others = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name LIKE 'isolation/%'";
+            (1..=3).for_each(|number| group.execute(number, others));
+            group.execute(1, "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC");
+        }
+        self.committed.set(all());
+        ended.map(|()| self.committed.get() - before)
+    }
+
     /// Runs a specification in a database of its own; how many transactions committed through the
     /// group, or how its output differs from what is expected.
     fn run(&self, name: &str, group: &TestGroup, server: &mut Client) -> Result<u64, String> {
-        let file = self.source.join("specs").join(format!("{name}.spec"));
-        let text =
-            std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
-        let head = Head::parse(&text);
+        let head = Head::parse(&self.text(name)?);
         // If the database can't be made or dropped, that is no listed difference, and all later
         // specifications would fail for it.
         (server.batch_execute("CREATE DATABASE spec TEMPLATE template0"))
@@ -152,24 +197,36 @@ impl Suite {
             .batch_execute(&head.start())
             .map_err(|e| format!("START REPLICATION: {e:?}"))?;
         drop(client);
-        let output = self.test(name, &head.replicated(), group)?;
-        let mut expected = self.expected(name)?;
-        if expected.contains(&output) {
+        let port = group.member(1).expect("member").port;
+        self.compare(
+            name,
+            &self.test(name, &head.replicated(), group, (port, "spec"))?,
+        )
+    }
+
+    fn compare(&self, name: &str, output: &str) -> Result<(), String> {
+        let expected = self.expected(name)?;
+        if expected.iter().any(|one| one == output) {
             return Ok(());
         }
-        Err(difference(&expected.swap_remove(0), &output))
+        Err(difference(&expected[0], output))
     }
 
     /// What the tester prints.
-    fn test(&self, name: &str, spec: &str, group: &TestGroup) -> Result<String, String> {
+    fn test(
+        &self,
+        name: &str,
+        spec: &str,
+        group: &TestGroup,
+        (port, database): (u16, &str),
+    ) -> Result<String, String> {
         let file = group.dir.join("current.spec");
         std::fs::write(&file, spec).map_err(|e| e.to_string())?;
-        let port = group.member(1).expect("member").port;
         let output = Command::new("timeout")
             .arg(PATIENCE.as_secs().to_string())
             .arg(&self.tester)
             .arg(format!(
-                "host=127.0.0.1 port={port} user=postgres dbname=spec"
+                "host=127.0.0.1 port={port} user=postgres dbname={database}"
             ))
             .stdin(std::fs::File::open(&file).map_err(|e| e.to_string())?)
             .env("PGAPPNAME", format!("isolation/{name}"))

@@ -46,6 +46,7 @@ mod moving;
 mod network;
 mod notify;
 mod oid_shares;
+mod one_server;
 mod order;
 mod other_database;
 mod own_state;

@@ -1,0 +1,100 @@
+//! With the defaults of a new group, sessions of different members behave as those of one server.
+
+mod advisory;
+mod faults;
+mod reads;
+mod rows;
+mod sequences;
+mod signals;
+mod switch;
+mod tables;
+
+use crate::support::{PATIENCE, TestGroup, group_with, locking};
+use postgres::{Client, Error};
+use postgres_r::local_group::server::wait_for;
+use std::thread::JoinHandle;
+
+const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int8 NOT NULL DEFAULT 0);
+    INSERT INTO t SELECT generate_series(1, 10);";
+
+fn three(name: &str, init: &str) -> TestGroup {
+    group_with(name, locking(3), init)
+}
+
+fn run(client: &mut Client, sql: &str) {
+    (client.batch_execute(sql)).unwrap_or_else(|e| panic!("{sql}: {e:?}"));
+}
+
+/// A session on a member that has run `sql`.
+fn session(group: &TestGroup, number: usize, sql: &str) -> Client {
+    let mut client = group.client(number);
+    run(&mut client, sql);
+    client
+}
+
+/// The only value of a query, as a number.
+fn number(client: &mut Client, sql: &str) -> i64 {
+    let row = client.query_one(&format!("SELECT ({sql})::int8"), &[]);
+    row.unwrap_or_else(|e| panic!("{sql}: {e:?}")).get(0)
+}
+
+/// The SQLSTATE of an outcome; that of success is 00000.
+fn code<T>(outcome: &Result<T, Error>) -> &str {
+    match outcome {
+        Ok(_) => "00000",
+        Err(error) => error.code().map_or("lost", |code| code.code()),
+    }
+}
+
+/// A statement that waits for a lock.
+struct Waiting(JoinHandle<(Client, Result<(), Error>)>);
+
+impl Waiting {
+    /// Returns when the group shows that `sql` waits.
+    fn begin(group: &TestGroup, mut client: Client, sql: &str) -> Waiting {
+        let pid = number(&mut client, "SELECT pg_backend_pid()");
+        let text = sql.to_owned();
+        let thread = std::thread::spawn(move || {
+            let outcome = client.batch_execute(&text);
+            (client, outcome)
+        });
+        let first = group.running().next().expect("a member").number;
+        let mut watcher = group.client(first);
+        let waits =
+            format!("SELECT count(*) FROM pg_stat_replication_lock_waits WHERE pid = {pid}");
+        wait_for(PATIENCE, || {
+            assert!(!thread.is_finished(), "{sql} does not wait");
+            (number(&mut watcher, &waits) > 0).then_some(())
+        })
+        .unwrap_or_else(|| panic!("{sql} is not shown to wait"));
+        Waiting(thread)
+    }
+
+    /// Waits for its end. Returns the session and the SQLSTATE.
+    fn end(self) -> (Client, String) {
+        let (client, outcome) = self.0.join().expect("a session");
+        (client, code(&outcome).to_owned())
+    }
+
+    fn ends_with(self, wanted: &str) -> Client {
+        let (client, code) = self.end();
+        assert_eq!(code, wanted);
+        client
+    }
+}
+
+/// Runs `work` in so many sessions on each member at once. It gets the number of its session.
+fn everywhere<T: Send>(
+    group: &TestGroup,
+    each: usize,
+    work: impl Fn(usize, &mut Client) -> T + Sync,
+) -> Vec<T> {
+    let clients: Vec<Client> = (0..3 * each).map(|n| group.client(n % 3 + 1)).collect();
+    std::thread::scope(|scope| {
+        let work = &work;
+        let spawn = |(n, mut client)| scope.spawn(move || work(n, &mut client));
+        let threads: Vec<_> = clients.into_iter().enumerate().map(spawn).collect();
+        let results = threads.into_iter().map(|t| t.join().expect("a session"));
+        results.collect()
+    })
+}

@@ -1,0 +1,65 @@
+//! Fresh reads.
+
+use super::{TABLE, Waiting, number, run, session, three};
+use crate::support::PATIENCE;
+use nix::sys::signal::Signal;
+use postgres::fallible_iterator::FallibleIterator;
+
+#[test]
+fn a_statement_sees_what_was_acknowledged_on_another_member() {
+    let group = three("fresh", TABLE);
+    let mut clients = [1, 2, 3].map(|n| group.client(n));
+    for n in 0..300 {
+        run(&mut clients[n % 3], &format!("UPDATE t SET v = {n}"));
+        let seen = number(
+            &mut clients[(n + 1 + n / 3 % 2) % 3],
+            "SELECT min(v) FROM t",
+        );
+        assert_eq!(seen, n as i64);
+    }
+    for n in 0..30 {
+        run(
+            &mut clients[n % 3],
+            &format!("CREATE TABLE t{n} AS SELECT {n} v"),
+        );
+        assert_eq!(
+            number(&mut clients[(n + 1) % 3], &format!("TABLE t{n}")),
+            n as i64
+        );
+    }
+    // The client of a listener may look on any member.
+    let mut listener = session(&group, 2, "LISTEN news");
+    std::thread::scope(|scope| {
+        let [writer, _, reader] = &mut clients;
+        scope.spawn(|| {
+            (1000..1050)
+                .for_each(|n| run(writer, &format!("UPDATE t SET v = {n}; NOTIFY news, '{n}'")))
+        });
+        for _ in 0..50 {
+            let news = listener.notifications().timeout_iter(PATIENCE).next();
+            let told: i64 = news
+                .expect("a session")
+                .expect("news")
+                .payload()
+                .parse()
+                .expect("a number");
+            assert!(number(reader, "SELECT min(v) FROM t") >= told);
+        }
+    });
+}
+
+#[test]
+fn a_member_that_stood_still_holds_up_nobody_and_shows_nothing_old() {
+    let group = three("fresh-pause", TABLE);
+    let server = group.member(3).expect("member");
+    let mut reader = session(&group, 3, "TABLE t");
+    let mut holder = session(&group, 3, "BEGIN; UPDATE t SET v = -1 WHERE id = 1");
+    let waiting = Waiting::begin(&group, group.client(2), "UPDATE t SET v = 1 WHERE id = 1");
+    server.signal_all(Signal::SIGSTOP).expect("stop");
+    group.execute(1, "UPDATE t SET v = 1 WHERE id = 2");
+    waiting.ends_with("00000");
+    server.signal_all(Signal::SIGCONT).expect("go on");
+    assert_eq!(number(&mut reader, "SELECT sum(v) FROM t"), 2);
+    assert_eq!(super::code(&holder.batch_execute("COMMIT")), "40001");
+    group.assert_identical();
+}

@@ -1,0 +1,247 @@
+//! Rows and keys.
+
+use super::{TABLE, Waiting, code, everywhere, number, run, session, three};
+use crate::support::{group_with, locking};
+
+const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
+    CREATE TABLE child (id int4 PRIMARY KEY, parent int4 REFERENCES parent);
+    INSERT INTO parent SELECT i, i, 0 FROM generate_series(1, 10) i;";
+
+#[test]
+fn a_session_waits_for_a_row_of_another_member_and_then_sees_its_new_version() {
+    let group = three("row-waits", TABLE);
+    let increment = "UPDATE t SET v = v + 1 WHERE id = 1";
+    for (holder, waiter) in [(1, 2), (2, 1), (2, 3)] {
+        let before = number(&mut group.client(3), "SELECT v FROM t WHERE id = 1");
+        let mut first = session(&group, holder, &format!("BEGIN; {increment}"));
+        let mut second = group.client(waiter);
+        let nowait = second.batch_execute("SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT");
+        assert_eq!(code(&nowait), "55P03");
+        let free = "SELECT min(id) FROM (SELECT id FROM t FOR UPDATE SKIP LOCKED) s";
+        assert_eq!(number(&mut second, free), 2);
+        for (setting, wanted) in [("lock_timeout", "55P03"), ("statement_timeout", "57014")] {
+            let timed = second.batch_execute(&format!("SET LOCAL {setting} = 50; {increment}"));
+            assert_eq!(code(&timed), wanted);
+        }
+        let waiting = Waiting::begin(&group, second, increment);
+        let repeatable = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {increment}");
+        let repeatable = Waiting::begin(&group, group.client(waiter), &repeatable);
+        run(&mut first, "COMMIT");
+        let mut second = waiting.ends_with("00000");
+        repeatable.ends_with("40001");
+        assert_eq!(
+            number(&mut second, "SELECT v FROM t WHERE id = 1"),
+            before + 2
+        );
+    }
+
+    let mut first = session(&group, 3, &format!("BEGIN; SAVEPOINT s; {increment}"));
+    let waiting = Waiting::begin(&group, group.client(2), increment);
+    run(&mut first, "ROLLBACK TO s");
+    waiting.ends_with("00000");
+    run(&mut first, "DELETE FROM t WHERE id = 2");
+    let waiting = Waiting::begin(&group, group.client(2), "UPDATE t SET v = 7 WHERE id = 2");
+    drop(first);
+    let mut second = waiting.ends_with("00000");
+    assert_eq!(number(&mut second, "SELECT v FROM t WHERE id = 2"), 7);
+    group.assert_identical();
+}
+
+#[test]
+fn keys_and_foreign_keys_give_the_errors_of_one_server() {
+    let group = three("key-waits", FAMILY);
+    let merge = "MERGE INTO parent USING (VALUES (4)) n(id) ON parent.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 1";
+    let insert = |values: &str| format!("INSERT INTO parent VALUES {values}");
+    let upsert = insert("(23, 'd', 1) ON CONFLICT (id) DO UPDATE SET v = parent.v + 1");
+    let cases: [(&str, &str, &str, &str); 9] = [
+        (
+            &insert("(20, 'a')"),
+            &insert("(20, 'b')"),
+            "COMMIT",
+            "23505",
+        ),
+        (
+            &insert("(21, 'b')"),
+            &insert("(22, 'b')"),
+            "ROLLBACK",
+            "00000",
+        ),
+        (
+            &insert("(24, 'e')"),
+            &insert("(25, 'e') ON CONFLICT DO NOTHING"),
+            "COMMIT",
+            "00000",
+        ),
+        (&upsert, &upsert, "COMMIT", "00000"),
+        (
+            "DELETE FROM parent WHERE id = 1",
+            &insert("(1, 'c')"),
+            "COMMIT",
+            "00000",
+        ),
+        (
+            "DELETE FROM parent WHERE id = 2",
+            "INSERT INTO child VALUES (1, 2)",
+            "COMMIT",
+            "23503",
+        ),
+        (
+            "INSERT INTO child VALUES (2, 3)",
+            "DELETE FROM parent WHERE id = 3",
+            "COMMIT",
+            "23503",
+        ),
+        (
+            "INSERT INTO child VALUES (3, 5)",
+            "DELETE FROM parent WHERE id = 5",
+            "ROLLBACK",
+            "00000",
+        ),
+        (merge, merge, "COMMIT", "00000"),
+    ];
+    for (n, (first, second, end, wanted)) in cases.into_iter().enumerate() {
+        let mut holder = session(&group, n % 3 + 1, &format!("BEGIN; {first}"));
+        let waiting = Waiting::begin(&group, group.client((n + 1) % 3 + 1), second);
+        run(&mut holder, end);
+        assert_eq!(waiting.end().1, wanted, "{second}");
+    }
+    // A row on its way to a partition is in a slot of another kind.
+    group.execute(1, "CREATE TABLE parted (id int4 PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF parted DEFAULT");
+    let routed = "INSERT INTO parted VALUES (1) ON CONFLICT DO NOTHING";
+    let mut client = session(&group, 1, &format!("BEGIN; {routed}"));
+    let waiting = Waiting::begin(&group, group.client(2), routed);
+    run(&mut client, "COMMIT");
+    waiting.ends_with("00000");
+    assert_eq!(
+        number(&mut client, "SELECT sum(v) FROM parent WHERE id IN (4, 23)"),
+        4
+    );
+
+    // A check of a foreign key and an update of other columns don't meet.
+    run(&mut client, "BEGIN; INSERT INTO child VALUES (4, 6)");
+    group.execute(2, "UPDATE parent SET v = 1 WHERE id = 6");
+    run(&mut client, "COMMIT");
+    group.assert_identical();
+}
+
+#[test]
+fn a_deadlock_of_three_members_has_one_victim() {
+    let group = three("deadlock", TABLE);
+    let update = |id: usize| format!("UPDATE t SET v = v + 1 WHERE id = {id}");
+    let begin = |n| {
+        session(
+            &group,
+            n,
+            &format!("BEGIN; SET deadlock_timeout = 100; {}", update(n)),
+        )
+    };
+    let clients = [1, 2, 3].map(begin);
+    let threads = (1..).zip(clients).map(|(n, mut client)| {
+        let sql = format!("{}; COMMIT", update(n % 3 + 1));
+        std::thread::spawn(move || code(&client.batch_execute(&sql)).to_owned())
+    });
+    let threads: Vec<_> = threads.collect();
+    let mut codes: Vec<_> = threads
+        .into_iter()
+        .map(|t| t.join().expect("a session"))
+        .collect();
+    codes.sort();
+    assert_eq!(codes, ["00000", "00000", "40P01"]);
+    assert_eq!(number(&mut group.client(1), "SELECT sum(v) FROM t"), 4);
+}
+
+#[test]
+fn counters_and_queues_need_no_retry() {
+    let jobs =
+        "CREATE TABLE job (id int4 PRIMARY KEY); INSERT INTO job SELECT generate_series(1, 300);
+        CREATE TABLE done (id int4); CREATE TABLE tag (name int4 PRIMARY KEY, uses int4);";
+    let group = three("no-retry", &[TABLE, jobs].concat());
+    everywhere(&group, 2, |_, client| {
+        for n in 0..50 {
+            run(
+                client,
+                "WITH taken AS (DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY id FOR UPDATE SKIP LOCKED LIMIT 1) RETURNING id) INSERT INTO done TABLE taken",
+            );
+            run(client, "UPDATE t SET v = v + 1 WHERE id = 1");
+            run(
+                client,
+                &format!(
+                    "INSERT INTO tag VALUES ({n}, 1) ON CONFLICT (name) DO UPDATE SET uses = tag.uses + 1"
+                ),
+            );
+        }
+    });
+    for sql in [
+        "SELECT v FROM t WHERE id = 1",
+        "SELECT sum(uses) FROM tag",
+        "SELECT count(*) FROM done",
+        "SELECT count(DISTINCT id) FROM done",
+    ] {
+        assert_eq!(number(&mut group.client(3), sql), 300, "{sql}");
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn disjoint_changes_do_not_conflict() {
+    let tables = "CREATE TABLE booking (id int4 PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&));
+        CREATE TABLE keyless (name int4 UNIQUE NOT NULL, v int4); INSERT INTO keyless VALUES (1, 0);
+        CREATE TABLE follower (name int4 REFERENCES keyless (name));";
+    let group = three("disjoint", &[FAMILY, tables].concat());
+    everywhere(&group, 2, |session, client| {
+        for n in (session..120).step_by(6) {
+            run(
+                client,
+                &format!("INSERT INTO booking VALUES ({n}, int4range({n}, {n} + 1))"),
+            );
+            run(client, "INSERT INTO follower VALUES (1)");
+            run(client, "UPDATE keyless SET v = v + 1");
+        }
+    });
+    for member in [1, 2] {
+        let (first, last) = (member * 200_000, member * 200_000 + 120_000);
+        let bulk = format!("BEGIN; INSERT INTO parent SELECT generate_series({first}, {last})");
+        let mut loader = session(&group, 1, &bulk);
+        let mut other = session(
+            &group,
+            member,
+            &format!("BEGIN; INSERT INTO child VALUES ({member}, 1)"),
+        );
+        group.execute(member, &format!("INSERT INTO child VALUES (-{member}, 2)"));
+        run(&mut loader, "COMMIT");
+        run(&mut other, "COMMIT");
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn a_transaction_with_more_rows_than_lock_memory_keeps_other_members_out_of_its_table() {
+    let mut options = locking(3);
+    options.configuration += "replication_lock_buffers = 64kB\n";
+    let rows =
+        "INSERT INTO t SELECT generate_series(11, 10000); CREATE TABLE other (id int4 PRIMARY KEY)";
+    let group = group_with("overflow", options, &[TABLE, rows].concat());
+    for (holder, waiter) in [(1, 2), (3, 1)] {
+        let mut bulk = session(&group, holder, "BEGIN; UPDATE t SET v = v + 1");
+        group.execute(waiter, &format!("INSERT INTO other VALUES ({waiter})"));
+        let last = "UPDATE t SET v = v + 1 WHERE id = 9999";
+        let waiting = Waiting::begin(&group, group.client(waiter), last);
+        run(&mut bulk, "COMMIT");
+        waiting.ends_with("00000");
+    }
+    assert_eq!(number(&mut group.client(2), "SELECT sum(v) FROM t"), 20002);
+    group.assert_identical();
+}
+
+#[test]
+fn an_optimistic_session_does_not_wait_and_loses_to_a_lock() {
+    let group = three("optimistic", TABLE);
+    let increment = "BEGIN; UPDATE t SET v = v + 1 WHERE id = 1";
+    let mut waits = session(&group, 1, increment);
+    let mut optimist = group.client_with(2, "replication_row_locks", "commit");
+    run(&mut optimist, increment);
+    assert_eq!(code(&optimist.batch_execute("COMMIT")), "40001");
+    run(&mut waits, "COMMIT");
+    run(&mut optimist, &format!("{increment}; COMMIT"));
+    assert_eq!(number(&mut waits, "SELECT sum(v) FROM t"), 2);
+}

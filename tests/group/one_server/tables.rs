@@ -1,0 +1,77 @@
+//! Table locks and schema changes.
+
+use super::{TABLE, Waiting, code, everywhere, number, run, session, three};
+
+#[test]
+fn schema_changes_wait_and_are_waited_for() {
+    let group = three("ddl-waits", &[TABLE, "CREATE INDEX by_v ON t (v)"].concat());
+    let (read, write) = ("SELECT count(*) FROM t", "UPDATE t SET v = id WHERE id = 1");
+    let cases = [
+        (read, "ALTER TABLE t ADD a int4"),
+        ("ALTER TABLE t ADD b int4", "SELECT b FROM t"),
+        ("ALTER TABLE t ADD c int4", "ALTER TABLE t DROP c"),
+        (write, "CREATE INDEX ON t (a)"),
+        ("CREATE UNIQUE INDEX ON t (b)", write),
+        (write, "CREATE INDEX CONCURRENTLY ON t (a, b)"),
+        (read, "DROP INDEX CONCURRENTLY by_v"),
+        ("LOCK t IN SHARE MODE", write),
+        (write, "LOCK t IN EXCLUSIVE MODE; SELECT"),
+        ("ALTER TABLE t ADD d int4", "VACUUM t"),
+        (read, "TRUNCATE t"),
+    ];
+    for (n, (first, second)) in cases.into_iter().enumerate() {
+        let mut holder = session(&group, n % 3 + 1, &format!("BEGIN; {first}"));
+        let waiting = Waiting::begin(&group, group.client((n + 1) % 3 + 1), second);
+        run(&mut holder, "COMMIT");
+        assert_eq!(waiting.end().1, "00000", "{second} after {first}");
+    }
+    let mut reader = session(&group, 2, &format!("BEGIN; {read}"));
+    let nowait = group.client(3).batch_execute("LOCK t NOWAIT; SELECT");
+    assert_eq!(code(&nowait), "55P03");
+    let timed = group
+        .client(1)
+        .batch_execute("SET lock_timeout = 50; DROP TABLE t");
+    assert_eq!(code(&timed), "55P03");
+    // Neither has left anything in the way, and maintenance changes only its own member.
+    group.execute(1, "INSERT INTO t VALUES (1)");
+    group.execute(3, "VACUUM FULL t");
+    run(&mut reader, "COMMIT");
+    group.assert_identical();
+}
+
+#[test]
+fn writers_do_not_fail_beside_migrations() {
+    let rows = "INSERT INTO t SELECT i, i FROM generate_series(11, 20000) i; UPDATE t SET v = id";
+    let group = three("ddl-load", &[TABLE, rows].concat());
+    let done = std::sync::atomic::AtomicBool::new(false);
+    let counts = everywhere(&group, 2, |session, client| {
+        if session == 0 {
+            let _stop = crate::support::Stop(&done);
+            for sql in [
+                "CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)",
+                "DROP INDEX CONCURRENTLY one",
+                "CREATE UNIQUE INDEX one ON t (v)",
+                "ALTER TABLE t ADD a int4 DEFAULT 1",
+                "ALTER TABLE t ALTER a TYPE int8",
+                "ALTER TABLE t ADD CHECK (a > 0)",
+            ] {
+                run(client, sql);
+            }
+        }
+        let mut count = 0;
+        while !done.load(std::sync::atomic::Ordering::Relaxed) {
+            let id = session * 1_000_000 + count;
+            run(
+                client,
+                &format!(
+                    "INSERT INTO t VALUES ({id}, {id}); UPDATE t SET v = -v WHERE id = {session}"
+                ),
+            );
+            count += 1;
+        }
+        count as i64
+    });
+    let rows = number(&mut group.client(1), "SELECT count(*) FROM t");
+    assert_eq!(rows, 20000 + counts.iter().sum::<i64>());
+    group.assert_identical();
+}

@@ -1,0 +1,510 @@
+//! A client's session. It uses the table, the board and the manager as `src/worker/locks` does.
+
+use crate::check::Check;
+use crate::member::{Local, Machine};
+use crate::rng::Rng;
+use crate::world::{Payload, Plant, Scenario};
+use postgres_r::ids::Gid;
+use postgres_r::limits::READ_LEASE;
+use postgres_r::locks::directory::Claim;
+use postgres_r::locks::frame::Ticket;
+use postgres_r::locks::key::{Lock, Mode, Space};
+use postgres_r::locks::manager::Server;
+use postgres_r::locks::request::{Acquire, Answer, Locks, Patience, Question};
+use postgres_r::locks::table::Released;
+
+const DEADLOCK_TIMEOUT: u64 = 150_000;
+const SEQUENCE: Space = Space(30);
+
+/// What a session can reach in one step.
+pub struct Context<'a> {
+    pub now: u64,
+    pub machine: &'a Machine,
+    pub scenario: &'a Scenario,
+    pub rng: &'a mut Rng,
+    pub check: &'a mut Check,
+    pub questions: &'a mut Vec<(Ticket, Question)>,
+    pub multicasts: &'a mut Vec<Payload>,
+    /// The lock that it has got in this step.
+    pub taken: Option<Lock>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum State {
+    /// Between two statements.
+    Ready,
+    Asked(Lock, Question, Gid),
+    Granted(Lock, Gid),
+    /// It waits for the home of the sequence, or for its own request for values.
+    Value(i64, Option<Gid>),
+    Restocking(i64),
+    Flushing,
+    Multicast,
+    Committing(Gid),
+    Acknowledging(Gid),
+}
+
+#[derive(Debug)]
+pub struct Session {
+    slot: usize,
+    state: State,
+    /// The locks that the transaction still wants, last first.
+    plan: Vec<Lock>,
+    pub tenure: u64,
+    round: u32,
+    /// Strong and advisory locks that it has asked for.
+    objects: Vec<Lock>,
+    number: u64,
+    asked_at: u64,
+    pub answer: Option<(u64, Answer)>,
+    /// The verdict on its changeset: a GID, or none.
+    pub verdict: Option<Option<Gid>>,
+}
+
+impl Session {
+    pub fn new(slot: usize) -> Session {
+        Session {
+            slot,
+            state: State::Ready,
+            plan: Vec::new(),
+            tenure: 0,
+            round: 0,
+            objects: Vec::new(),
+            number: 0,
+            asked_at: 0,
+            answer: None,
+            verdict: None,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.state == State::Ready && self.tenure == 0
+    }
+
+    /// Whether its changeset is with the group.
+    pub fn is_committing(&self) -> bool {
+        matches!(self.state, State::Multicast | State::Committing(_))
+    }
+
+    fn local<T>(&self, c: &Context<'_>, body: impl FnOnce(&mut Local) -> T) -> T {
+        body(&mut c.machine.locals.borrow_mut()[self.slot])
+    }
+
+    fn ask(&mut self, c: &mut Context<'_>, question: Question) {
+        (self.number, self.asked_at) = (self.number + 1, c.now);
+        let (slot, number) = (self.slot as u32, self.number);
+        c.machine.with_table(|table| table.set_asking(slot, number));
+        c.questions.push((Ticket { slot, number }, question));
+    }
+
+    fn answer(&mut self) -> Option<Answer> {
+        self.answer
+            .take()
+            .filter(|(number, _)| *number == self.number)
+            .map(|(_, answer)| answer)
+    }
+
+    /// The timer of a session with advisory locks.
+    pub fn watch(&mut self, c: &mut Context<'_>) {
+        let has_advisory = self.local(c, |l| {
+            l.held.iter().any(|(lock, _)| lock.key.space.is_advisory())
+        });
+        let is_lost = has_advisory && !c.machine.board.keeps_advisory(self.tenure, c.machine.now());
+        if is_lost && c.scenario.plant != Some(Plant::NoTimer) {
+            c.check.count("ended");
+            if self.is_committing() {
+                c.machine.board.resign(self.tenure);
+            }
+            self.end(c, Gid::ZERO);
+        }
+    }
+
+    pub fn step(&mut self, c: &mut Context<'_>, may_begin: bool) {
+        let board = &c.machine.board;
+        let state = self.state;
+        match state {
+            State::Ready if self.tenure == 0 => self.begin(c, may_begin),
+            State::Ready | State::Asked(..) | State::Granted(..)
+                if board.tenure() != self.tenure =>
+            {
+                c.check.require(c.scenario.has_faults, || {
+                    "locks are lost without a fault".into()
+                });
+                self.end(c, Gid::ZERO);
+            }
+            // It is idle in its transaction.
+            State::Ready if may_begin && c.rng.per_mille(c.scenario.dawdling) => {}
+            State::Ready => match self.plan.pop() {
+                Some(lock) => self.lock(c, lock),
+                None if c.rng.per_mille(150) => self.end(c, Gid::ZERO),
+                None => self.commit(c),
+            },
+            State::Asked(lock, question, gid) => self.wait(c, lock, question, gid),
+            State::Granted(lock, gid) => self.take_locally(c, lock, gid),
+            State::Value(before, after) => self.next_value(c, before, after),
+            State::Restocking(before) => {
+                if let Some(gid) = self.verdict.take() {
+                    self.state = State::Value(before, gid);
+                }
+            }
+            State::Flushing if self.answer().is_some() || c.now > self.asked_at + 1_000_000 => {
+                self.state = State::Ready
+            }
+            State::Multicast => match self.verdict.take() {
+                Some(Some(gid)) => self.state = State::Committing(gid),
+                Some(None) => self.end(c, Gid::ZERO),
+                None => {}
+            },
+            State::Committing(gid) if c.machine.visible() >= gid => {
+                self.end(c, gid);
+                self.state = State::Acknowledging(gid);
+            }
+            State::Acknowledging(gid)
+                if board.acknowledged() >= gid
+                    || c.scenario.plant == Some(Plant::EarlyAcknowledgement) =>
+            {
+                c.check.acknowledged = c.check.acknowledged.max(gid);
+                self.state = State::Flushing;
+                self.ask(c, Question::Flush {});
+            }
+            State::Flushing | State::Committing(_) | State::Acknowledging(_) => {}
+        }
+    }
+
+    fn begin(&mut self, c: &mut Context<'_>, may_begin: bool) {
+        let board = &c.machine.board;
+        if let Some(promised) = board.fresh_from(c.machine.now()) {
+            let (seen, needed) = (promised.max(c.machine.visible()), c.check.acknowledged);
+            c.check.require(seen >= needed, || {
+                format!("stale read: {seen} after {needed}")
+            });
+            c.check.count("leased read");
+        }
+        if !may_begin
+            || board.tenure() == 0
+            || !board.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)
+        {
+            return;
+        }
+        if c.rng.per_mille(250) {
+            self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
+            return;
+        }
+        self.tenure = board.tenure();
+        self.round = c
+            .machine
+            .with_table(|table| table.next_round(self.slot as u32));
+        self.local(c, |local| local.transaction += 1);
+        let is_bulk = c.rng.per_mille(30);
+        let count = if is_bulk { 16 } else { c.rng.between(1, 4) };
+        self.plan = (0..count).map(|_| choose(c.rng, is_bulk)).collect();
+        if c.scenario.has_order {
+            self.plan.sort_unstable_by(|a, b| b.cmp(a));
+            self.plan.dedup_by_key(|lock| lock.key);
+            self.plan.truncate(2);
+        }
+    }
+
+    fn lock(&mut self, c: &mut Context<'_>, lock: Lock) {
+        let (slot, space) = (self.slot as u32, lock.key.space);
+        let patience = if c.rng.per_mille(100) {
+            Patience::Try {}
+        } else {
+            Patience::Wait {}
+        };
+        if self.local(c, |local| local.held.iter().any(|(held, _)| *held == lock)) {
+            return;
+        }
+        if lock.mode.is_weak() {
+            let unannounced =
+                (c.scenario.plant == Some(Plant::NoAnnouncement)).then_some(Gid::ZERO);
+            match unannounced.or_else(|| {
+                c.machine
+                    .board
+                    .admit(&c.machine.seats[self.slot], lock.key.id, lock.mode)
+            }) {
+                Some(gid) => self.state = State::Granted(lock, gid),
+                None => self.ask_for(
+                    c,
+                    lock,
+                    Question::Pass {
+                        lock: bar(lock),
+                        patience,
+                    },
+                    Gid::ZERO,
+                ),
+            }
+            return;
+        }
+        let whole = Lock::new(space, 0, Mode::Whole);
+        let (room, has_whole, overflows) = c
+            .machine
+            .with_table(|t| (t.room(), t.holds(slot, whole), t.overflows(slot)));
+        let lock = match space.is_relation() && overflows && !has_whole {
+            true => {
+                c.check.count("overflow");
+                self.plan.push(lock);
+                whole
+            }
+            false => lock,
+        };
+        let (locks, keeps) = (Locks::first_of(&[lock]), !has_whole);
+        if room < 2 {
+            return self.end(c, Gid::ZERO);
+        }
+        self.objects
+            .extend(Some(lock).filter(|_| !space.is_relation()));
+        match c
+            .machine
+            .with_table(|table| table.take(slot, &locks, keeps))
+        {
+            Some(gid) => self.granted(c, lock, patience, gid),
+            None => {
+                let (request, fetches) = (
+                    Acquire {
+                        locks,
+                        patience,
+                        keeps,
+                    },
+                    c.rng.per_mille(c.scenario.fetching),
+                );
+                self.ask_for(c, lock, Question::Acquire { request, fetches }, Gid::ZERO);
+            }
+        }
+    }
+
+    fn ask_for(&mut self, c: &mut Context<'_>, lock: Lock, question: Question, gid: Gid) {
+        self.ask(c, question);
+        self.state = State::Asked(lock, question, gid);
+    }
+
+    /// The home has granted a lock.
+    fn granted(&mut self, c: &mut Context<'_>, lock: Lock, patience: Patience, gid: Gid) {
+        if lock.mode == Mode::Whole {
+            self.state = State::Ready;
+        } else if lock.key.space == Space::OBJECTS && lock.mode.bars() {
+            self.ask_for(
+                c,
+                lock,
+                Question::Bar {
+                    lock: bar(lock),
+                    patience,
+                },
+                gid,
+            );
+        } else {
+            self.state = State::Granted(lock, gid);
+        }
+    }
+
+    fn wait(&mut self, c: &mut Context<'_>, lock: Lock, question: Question, first: Gid) {
+        let why = match (self.answer(), question) {
+            (Some(Answer::Granted { gid }), Question::Acquire { request, .. }) => {
+                return self.granted(c, lock, request.patience, gid);
+            }
+            (Some(Answer::Granted { gid }), _) => {
+                return self.state = State::Granted(lock, gid.max(first));
+            }
+            (Some(Answer::Deadlock { .. }), _) => {
+                c.check.require(!c.scenario.has_order, || {
+                    format!("a false deadlock for {lock:?}")
+                });
+                "deadlock"
+            }
+            (Some(Answer::Again {}), _) => "again",
+            (Some(_), _) => "busy",
+            (None, _) if c.rng.per_mille(c.scenario.cancelling) => "cancel",
+            (None, _) => {
+                if c.now > self.asked_at + DEADLOCK_TIMEOUT
+                    && c.scenario.plant != Some(Plant::NoSearch)
+                {
+                    self.asked_at = c.now;
+                    let (slot, number) = (self.slot as u32, self.number);
+                    c.questions
+                        .push((Ticket { slot, number }, Question::Search {}));
+                }
+                return;
+            }
+        };
+        c.check.count(why);
+        if why != "again" {
+            return self.end(c, Gid::ZERO);
+        }
+        let (slot, gid) = (self.slot as u32, c.machine.visible());
+        self.objects.retain(|held| *held != lock);
+        c.machine.with_table(|table| {
+            table.set_asking(slot, 0);
+            if !lock.key.space.is_relation() {
+                table.release(slot, lock, gid);
+                table.release(slot, bar(lock), gid);
+            }
+        });
+        self.plan
+            .extend(Some(lock).filter(|lock| lock.mode != Mode::Whole));
+        self.ask(c, Question::Flush {});
+        self.state = State::Flushing;
+    }
+
+    fn take_locally(&mut self, c: &mut Context<'_>, lock: Lock, gid: Gid) {
+        let visible = c.machine.visible();
+        if visible < gid && c.scenario.plant != Some(Plant::IgnoresGid) {
+            return;
+        }
+        if c.machine.rivals(self.slot, lock).is_empty() {
+            self.local(c, |local| {
+                local.held.push((lock, visible));
+                local.awaited = None;
+            });
+            self.state = State::Ready;
+            self.watch(c);
+            c.taken = Some(lock).filter(|_| self.tenure != 0);
+            return;
+        }
+        self.local(c, |local| *local.awaited.get_or_insert((lock, c.now)));
+        let mut reached = c.machine.blockers(self.slot);
+        for _ in 0..crate::member::SLOTS {
+            reached = reached
+                .into_iter()
+                .flat_map(|slot| c.machine.blockers(slot))
+                .collect();
+            if reached.contains(&self.slot) {
+                return self.end(c, Gid::ZERO);
+            }
+        }
+    }
+
+    fn commit(&mut self, c: &mut Context<'_>) {
+        let claim = Claim {
+            tenure: self.tenure,
+            slot: self.slot as u32,
+            round: self.round,
+            is_covered: true,
+            has_waited: true,
+            is_awaited: true,
+        };
+        self.number += 1;
+        c.multicasts.push(Payload::Changeset(
+            claim,
+            self.number,
+            self.local(c, |local| local.held.clone()),
+        ));
+        (self.state, self.verdict) = (State::Multicast, None);
+    }
+
+    /// Whether it waits for the verdict on the message with this number.
+    pub fn awaits(&self, number: u64) -> bool {
+        self.number == number
+    }
+
+    /// Ends the transaction, which has committed with `own` unless that is 0.
+    fn end(&mut self, c: &mut Context<'_>, own: Gid) {
+        let (slot, seat) = (self.slot as u32, &c.machine.seats[self.slot]);
+        let gid = match c.scenario.plant {
+            Some(Plant::ReleasesWithoutGid) => Gid::ZERO,
+            _ => own.max(c.machine.visible()),
+        };
+        self.local(c, |local| (local.held, local.awaited) = (Vec::new(), None));
+        let objects = std::mem::take(&mut self.objects);
+        let may_release = c.machine.board.tenure() == self.tenure;
+        let mut released = Released::Quietly;
+        c.machine.with_table(|table| {
+            table.set_asking(slot, 0);
+            for lock in objects
+                .iter()
+                .flat_map(|lock| [*lock, bar(*lock)])
+                .filter(|_| may_release)
+            {
+                released = released.max(table.release(slot, lock, gid));
+            }
+            if may_release {
+                released = released.max(table.release_rows(slot, 0, gid));
+            }
+        });
+        seat.withdraw();
+        let was_asking = matches!(self.state, State::Asked(..));
+        (self.tenure, self.state) = (0, State::Ready);
+        self.number += 1;
+        if released == Released::Elsewhere || was_asking {
+            self.ask(c, Question::Flush {});
+            self.state = State::Flushing;
+        } else if seat.take_watch() || released == Released::Awaited {
+            c.questions
+                .push((Ticket { slot, number: 0 }, Question::Flush {}));
+        }
+    }
+
+    /// `after` is set if the home is to be asked.
+    fn next_value(&mut self, c: &mut Context<'_>, before: i64, after: Option<Gid>) {
+        let may_take = c.machine.board.is_confirmed(c.machine.now(), READ_LEASE)
+            || c.scenario.plant == Some(Plant::ValuesWithoutLease);
+        let own =
+            (after.is_some() && may_take).then(|| c.machine.with_table(|t| t.next_value(SEQUENCE)));
+        match (
+            own.flatten()
+                .map(|value| Answer::Value { value })
+                .or_else(|| self.answer()),
+            after,
+        ) {
+            (Some(Answer::Value { value }), _) => {
+                c.check.value(SEQUENCE, value, before);
+                self.state = State::Ready;
+            }
+            (_, Some(after)) => {
+                let fetches = c.rng.per_mille(c.scenario.fetching);
+                self.ask(
+                    c,
+                    Question::Next {
+                        space: SEQUENCE,
+                        after,
+                        fetches,
+                    },
+                );
+                self.state = State::Value(before, None);
+            }
+            (Some(Answer::Busy {}), None) => {
+                self.number += 1;
+                c.multicasts
+                    .push(Payload::Values(SEQUENCE, self.slot as u32, self.number));
+                (self.state, self.verdict) = (State::Restocking(before), None);
+            }
+            (Some(_), None) => self.state = State::Value(before, Some(Gid::ZERO)),
+            (None, None) => {}
+        }
+    }
+}
+
+fn bar(lock: Lock) -> Lock {
+    // No key of another space is mistaken for that of a table.
+    let id = if lock.key.space == Space::OBJECTS {
+        lock.key.id
+    } else {
+        u64::MAX
+    };
+    Lock::new(Space::BARS, id, lock.mode)
+}
+
+fn choose(rng: &mut Rng, is_bulk: bool) -> Lock {
+    match rng.below(10) {
+        _ if is_bulk => Lock::new(Space(20), rng.between(1, 40), Mode::NoKeyWrite),
+        0 => Lock::new(
+            Space::ADVISORY,
+            rng.below(2),
+            rng.pick(&[Mode::Share, Mode::Exclusive]),
+        ),
+        1 => Lock::new(
+            Space::OBJECTS,
+            rng.between(1, 2),
+            rng.pick(&Mode::ALL[11..]),
+        ),
+        2 | 3 => Lock::new(
+            Space::OBJECTS,
+            rng.between(1, 2),
+            rng.pick(&Mode::ALL[8..11]),
+        ),
+        _ => Lock::new(
+            Space(rng.between(20, 21) as u32),
+            rng.between(1, 4),
+            rng.pick(&Mode::ALL[..7]),
+        ),
+    }
+}
