@@ -12,6 +12,7 @@ mod cpu_quota;
 mod curves;
 mod engines;
 mod instructions;
+mod locks;
 mod measure;
 mod pauses;
 mod report;
@@ -46,7 +47,7 @@ fn main() {
         scripts: list("BENCH_SCRIPTS", "simple,reads,tpcb"),
         out: settings::results(),
     };
-    let parts: Vec<String> = list("BENCH_PARTS", "throughput,migrations,instructions");
+    let parts: Vec<String> = list("BENCH_PARTS", "throughput,locks,migrations,instructions");
     if parts.iter().any(|part| part == "engines") {
         // Their daemons listen at all addresses.
         postgres_r::local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
@@ -88,6 +89,11 @@ fn compare(settings: &Settings, members: usize, parts: &[String], name: &str) {
                 }
             }
         }
+    }
+    if measures("locks") {
+        let table = locks::measure(&setups, settings.rounds, settings.seconds);
+        print!("{table}");
+        std::fs::write(settings.out.join("locks.txt"), table).expect("write the table");
     }
     let pauses = if measures("migrations") {
         pauses::measure(&mut setups)

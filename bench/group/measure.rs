@@ -15,6 +15,8 @@ pub enum Script {
     Simple,
     /// Nine of ten transactions are select-only, the others simple-update
     Reads,
+    /// select-only, `-S`
+    Select,
     /// TPC-B-like at SERIALIZABLE
     Serializable,
     /// The same, with small tables read by their indexes as if they were large
@@ -30,6 +32,7 @@ impl std::str::FromStr for Script {
             "tpcb" => Ok(Script::Tpcb),
             "simple" => Ok(Script::Simple),
             "reads" => Ok(Script::Reads),
+            "select" => Ok(Script::Select),
             "serializable" => Ok(Script::Serializable),
             "indexed" => Ok(Script::Indexed),
             other => other
@@ -48,6 +51,7 @@ impl Script {
             Script::Tpcb => "tpcb".to_owned(),
             Script::Simple => "simple".to_owned(),
             Script::Reads => "reads".to_owned(),
+            Script::Select => "select".to_owned(),
             Script::Serializable => "serializable".to_owned(),
             Script::Indexed => "indexed".to_owned(),
             Script::Hot(rows) => format!("hot{rows}"),
@@ -69,6 +73,9 @@ impl Script {
             }
             Script::Reads => {
                 pgbench.args(["-b", "select-only@9", "-b", "simple-update@1"]);
+            }
+            Script::Select => {
+                pgbench.arg("-S");
             }
             Script::Serializable => {
                 pgbench.env("PGOPTIONS", "-c default_transaction_isolation=serializable");
