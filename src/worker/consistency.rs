@@ -11,6 +11,7 @@ use crate::pg::guc::Reads;
 use crate::pg::{backend, elog, guc, latch, query, replorigin, sys, transaction};
 use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::process::disks::is_stalled;
 use crate::process::starting::{self, Stage};
 use crate::shmem::clock::since_boot;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
@@ -113,12 +114,19 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
         Reads::Eventual | Reads::Auto => return Ok(()),
         Reads::Before => Some(last_acknowledged()?),
         Reads::Fresh => match locks::board().fresh_from(since_boot()) {
-            None => ask(|ticket| ToCoordinator::ReadBarrier { ticket })?,
+            None => ask_unless(|ticket| ToCoordinator::ReadBarrier { ticket }, is_stalled)?,
             promised => promised,
         },
     };
+    let lacks = |gid: &Gid| *gid > control().visible.passed();
+    // A member whose disk stands still applies nothing more, and serves what it has.
+    let is_stuck = match gid.filter(|gid| reads == Reads::Fresh && lacks(gid)) {
+        Some(gid) => !await_visible_unless(gid, is_hopeless)? && is_stalled(),
+        None => false,
+    };
+    let gid = gid.filter(|_| !is_stuck);
     fresh::note(gid.is_some());
-    let gid = gid.filter(|gid| *gid > control().visible.passed());
+    let gid = gid.filter(lacks);
     query::set_waited(gid.map_or(Ok(true), await_for_statement)?);
     fresh::await_invalidations()
 }
@@ -141,6 +149,11 @@ fn last_acknowledged() -> Result<Gid> {
 /// deadlock.
 pub fn defers_abort() -> bool {
     (backend::is_ending() || backend::is_preparing()) && victim::abort_requested()
+}
+
+/// Whether a wait for a GID would last as long as the session does, or as a fault of the disk.
+pub fn is_hopeless() -> bool {
+    defers_abort() || is_stalled()
 }
 
 /// Waits until a GID is visible here. Returns false if the transaction is about to abort instead.
@@ -262,8 +275,17 @@ pub fn await_visible_unless(gid: Gid, gives_up: fn() -> bool) -> Result<bool> {
 /// that can have been acknowledged when the message was sent, or `None` if messages can't be
 /// ordered now.
 pub fn ask(question: impl FnOnce(u64) -> ToCoordinator) -> Result<Option<Gid>> {
+    ask_unless(question, || false)
+}
+
+/// The same, but returns `None` as soon as the session `gives_up`.
+fn ask_unless(
+    question: impl FnOnce(u64) -> ToCoordinator,
+    gives_up: fn() -> bool,
+) -> Result<Option<Gid>> {
     let wanted = next_wait();
-    let is_open = || state() == Some(GroupState::Online) && channel::has_coordinator();
+    let is_open =
+        || state() == Some(GroupState::Online) && channel::has_coordinator() && !gives_up();
     if !is_open() || channel::request(question(wanted)).is_err() {
         return Ok(None);
     }

@@ -1,7 +1,7 @@
 //! A member whose disk is full or stands still says so, ends its commits, and goes on afterwards.
 
 use crate::health::Health;
-use crate::support::{TestGroup, await_state, group};
+use crate::support::{TestGroup, await_state, group, group_with, locking};
 use postgres::error::SqlState;
 use postgres_r::local_group::server::StopMode;
 use std::process::Command;
@@ -47,12 +47,11 @@ impl Drop for Disk<'_> {
     }
 }
 
-fn assert_is_survived(name: &str, fault: &str, repair: &str) {
-    let group = group(name, 3, TABLES);
-    let Some(disk) = Disk::mount(&group) else {
+fn assert_is_survived(group: &TestGroup, fault: &str, repair: &str) {
+    let Some(disk) = Disk::mount(group) else {
         return;
     };
-    let health = Health::of(&group, 1);
+    let health = Health::of(group, 1);
     let mut client = group.client_with(1, "replication_commit_timeout", "'200ms'");
     // The next row then needs no new page.
     client
@@ -95,7 +94,7 @@ fn assert_is_survived(name: &str, fault: &str, repair: &str) {
 #[test]
 fn a_full_disk() {
     assert_is_survived(
-        "full-disk",
+        &group("full-disk", 3, TABLES),
         "cat /dev/zero >disk/fill || sync -f disk",
         "rm disk/fill",
     );
@@ -103,5 +102,12 @@ fn a_full_disk() {
 
 #[test]
 fn a_disk_that_stands_still() {
-    assert_is_survived("frozen-disk", "fsfreeze -f disk", "fsfreeze -u disk");
+    let group = group("frozen-disk", 3, TABLES);
+    assert_is_survived(&group, "fsfreeze -f disk", "fsfreeze -u disk");
+}
+
+#[test]
+fn fresh_statements_do_not_wait_for_a_disk_that_stands_still() {
+    let group = group_with("frozen-disk-locks", locking(3), TABLES);
+    assert_is_survived(&group, "fsfreeze -f disk", "fsfreeze -u disk");
 }
