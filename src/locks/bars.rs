@@ -26,11 +26,7 @@ enum State {
 
 #[derive(Debug)]
 struct Entry {
-    owner: Owner,
-    number: u64,
-    lock: Lock,
-    /// The weak lock that the owner has.
-    weak: Mode,
+    wait: Wait,
     state: State,
 }
 
@@ -87,28 +83,18 @@ impl Bars {
     pub fn raise(
         &mut self,
         server: &impl Server,
-        Wait {
-            owner,
-            number,
-            lock,
-            weak,
-        }: Wait,
+        wait: Wait,
         patience: Patience,
         out: &mut Answers,
     ) {
+        let Wait { owner, lock, .. } = wait;
         let state = if patience == (Patience::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
             server.board().raise_bar(lock.key.id);
             State::Raised
         };
-        let entry = Entry {
-            owner,
-            number,
-            lock,
-            weak,
-            state,
-        };
+        let entry = Entry { wait, state };
         if patience == (Patience::Try {}) && !self.weak_holders(server, owner, lock).is_empty() {
             server.board().lower_bar(lock.key.id, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
@@ -121,36 +107,25 @@ impl Bars {
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
         server.board().raise_bar(lock.key.id);
         let (number, weak, state) = (0, Mode::KeyShare, State::Held);
-        self.entries.push(Entry {
+        let wait = Wait {
             owner,
             number,
             lock,
             weak,
-            state,
-        });
+        };
+        self.entries.push(Entry { wait, state });
     }
 
     /// Handles a session of this member that wants a weak lock.
     pub fn pass(
         &mut self,
         server: &impl Server,
-        Wait {
-            owner,
-            number,
-            lock,
-            weak,
-        }: Wait,
+        wait: Wait,
         patience: Patience,
         out: &mut Answers,
     ) {
         let state = State::Kept;
-        self.entries.push(Entry {
-            owner,
-            number,
-            lock,
-            weak,
-            state,
-        });
+        self.entries.push(Entry { wait, state });
         self.is_due = true;
         if patience == (Patience::Try {})
             && !self.bars_of(server, self.entries.len() - 1).is_empty()
@@ -166,18 +141,18 @@ impl Bars {
     /// The bars that keep out the weak lock at this place. As in `JoinWaitQueue`, a session goes
     /// before a bar that waits for it anyway.
     fn bars_of(&self, server: &impl Server, place: usize) -> Vec<&Entry> {
-        let Entry { owner, lock, .. } = self.entries[place];
+        let Wait { owner, lock, .. } = self.entries[place].wait;
         let keeps_out = |(at, bar): &(usize, &Entry)| {
             let waits_for_it = || {
                 server
-                    .weak_holders(bar.lock)
+                    .weak_holders(bar.wait.lock)
                     .iter()
                     .any(|t| t.slot == owner.slot)
             };
             bar.is_bar()
-                && bar.owner != owner
-                && bar.lock.key == lock.key
-                && bar.lock.mode.conflicts(lock.mode)
+                && bar.wait.owner != owner
+                && bar.wait.lock.key == lock.key
+                && bar.wait.lock.mode.conflicts(lock.mode)
                 && (matches!(bar.state, State::Held) || *at < place && !waits_for_it())
         };
         (self.entries.iter().enumerate())
@@ -189,7 +164,7 @@ impl Bars {
     /// The transactions that the strong lock at this place waits for.
     fn awaited(&self, server: &impl Server, place: usize) -> Vec<Transaction> {
         let entry = &self.entries[place];
-        let mut holders = self.weak_holders(server, entry.owner, entry.lock);
+        let mut holders = self.weak_holders(server, entry.wait.owner, entry.wait.lock);
         if let State::Draining(first) = &entry.state {
             holders.retain(|holder| first.contains(holder));
         }
@@ -200,39 +175,31 @@ impl Bars {
     pub fn raised_against(&self, wanted: Lock) -> Vec<Wait> {
         let is_rival = |e: &&Entry| {
             matches!(e.state, State::Raised)
-                && e.lock.key.id == wanted.key.id
-                && e.lock.mode.conflicts(wanted.mode)
+                && e.wait.lock.key.id == wanted.key.id
+                && e.wait.lock.mode.conflicts(wanted.mode)
         };
-        let wait = |&Entry {
-                        owner,
-                        number,
-                        lock,
-                        weak,
-                        ..
-                    }| Wait {
-            owner,
-            number,
-            lock,
-            weak,
-        };
-        self.entries.iter().filter(is_rival).map(wait).collect()
+        self.entries
+            .iter()
+            .filter(is_rival)
+            .map(|e| e.wait)
+            .collect()
     }
 
     /// Withdraws the open question of a session, and releases these of its bars.
     pub fn release(&mut self, server: &impl Server, owner: Owner, locks: &[Lock], gid: Gid) {
-        let ends = |e: &Entry| !matches!(e.state, State::Held) || locks.contains(&e.lock);
-        self.remove(server, gid, |e| e.owner == owner && ends(e));
+        let ends = |e: &Entry| !matches!(e.state, State::Held) || locks.contains(&e.wait.lock);
+        self.remove(server, gid, |e| e.wait.owner == owner && ends(e));
     }
 
     /// Forgets a member whose tenure has ended at `gid`.
     pub fn forget_member(&mut self, server: &impl Server, member: MemberId, gid: Gid) {
-        self.remove(server, gid, |entry| entry.owner.member == member);
+        self.remove(server, gid, |entry| entry.wait.owner.member == member);
     }
 
     fn remove(&mut self, server: &impl Server, gid: Gid, ends: impl Fn(&Entry) -> bool) {
         for entry in self.entries.extract_if(.., |entry| ends(entry)) {
             if entry.is_bar() {
-                server.board().lower_bar(entry.lock.key.id, gid);
+                server.board().lower_bar(entry.wait.lock.key.id, gid);
                 self.is_due = true;
             }
         }
@@ -250,10 +217,10 @@ impl Bars {
             let entry = &self.entries[place];
             match entry.state {
                 State::Kept if self.bars_of(server, place).is_empty() => {
-                    let Lock { key, mode } = entry.lock;
+                    let Lock { key, mode } = entry.wait.lock;
                     server.with_table(|table| {
-                        if table.is_asking(entry.owner.slot, entry.number) {
-                            server.seat(entry.owner.slot).announce(key.id, mode);
+                        if table.is_asking(entry.wait.owner.slot, entry.wait.number) {
+                            server.seat(entry.wait.owner.slot).announce(key.id, mode);
                         }
                     });
                     let gid = server.board().last_bar(key.id);
@@ -279,9 +246,9 @@ impl Bars {
     pub fn edges(&self, server: &impl Server, out: &mut Vec<Edge>) {
         for (place, entry) in self.entries.iter().enumerate() {
             let edge = |(blocker, held)| Edge {
-                waiter: entry.owner,
-                wait: entry.number,
-                wanted: entry.lock,
+                waiter: entry.wait.owner,
+                wait: entry.wait.number,
+                wanted: entry.wait.lock,
                 blocker,
                 held,
                 is_queued: false,
@@ -301,7 +268,7 @@ impl Bars {
                 State::Kept => out.extend(
                     self.bars_of(server, place)
                         .iter()
-                        .map(|b| edge((b.owner, b.lock))),
+                        .map(|b| edge((b.wait.owner, b.wait.lock))),
                 ),
                 _ => out.extend(self.awaited(server, place).into_iter().map(weak).map(edge)),
             }
@@ -314,6 +281,6 @@ impl Bars {
 }
 
 fn answer(entry: &Entry, answer: Answer) -> (MemberId, Ticket, Answer) {
-    let (slot, number) = (entry.owner.slot, entry.number);
-    (entry.owner.member, Ticket { slot, number }, answer)
+    let (slot, number) = (entry.wait.owner.slot, entry.wait.number);
+    (entry.wait.owner.member, Ticket { slot, number }, answer)
 }

@@ -60,16 +60,22 @@ impl Outbox {
 
     /// The same, but the worker is woken with the others at the end of the turn.
     pub fn answer_soon(&mut self, to: SlotNo, message: ToWorker) {
-        if self
+        self.push(to, message);
+        self.wake_soon(to);
+    }
+
+    /// Puts an answer into a worker's queue. If that is full, keeps the answer and returns false.
+    fn push(&mut self, to: SlotNo, message: ToWorker) -> bool {
+        let is_sent = self
             .shared
             .slot(to)
             .replies_down
             .push(message.into())
-            .is_err()
-        {
+            .is_ok();
+        if !is_sent {
             self.answers.push_back((to, message));
         }
-        self.wake_soon(to);
+        is_sent
     }
 
     /// Wakes a worker at the end of the turn.
@@ -85,9 +91,7 @@ impl Outbox {
         // helper.
         slot.passed_gid.store(gid.0, Ordering::SeqCst);
         slot.passed_ticket.store(ticket, Ordering::SeqCst);
-        let message = ToWorker::Pass { ticket, gid };
-        if slot.replies_down.push(message.into()).is_err() {
-            self.answers.push_back((to, message));
+        if !self.push(to, ToWorker::Pass { ticket, gid }) {
             return;
         }
         if self.shared.control().logged.wait(gid, to.0) != Wait::Registered {
@@ -107,15 +111,7 @@ impl Outbox {
             let Some((to, message)) = self.answers.pop_front() else {
                 break;
             };
-            if self
-                .shared
-                .slot(to)
-                .replies_down
-                .push(message.into())
-                .is_err()
-            {
-                self.answers.push_back((to, message));
-            }
+            self.push(to, message);
             latch::wake(to);
         }
     }

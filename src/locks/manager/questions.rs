@@ -305,7 +305,12 @@ impl<S: Server> Manager<S> {
     }
 
     fn bar_message(&self, ticket: Ticket, lock: Lock, patience: Patience) -> Message {
-        let weak = self.weak_mode(ticket.slot, lock);
+        // Only a strong lock can be overtaken, so a weak one needs no look into the lock manager.
+        let weak = if lock.mode.is_weak() {
+            Mode::KeyShare
+        } else {
+            self.weak_mode(ticket.slot, lock)
+        };
         Message::Bar {
             ticket,
             lock,

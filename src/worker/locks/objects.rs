@@ -6,8 +6,7 @@ use super::{
     with,
 };
 use crate::capture::scope::{self, Scope};
-use crate::ids::Gid;
-use crate::locks::key::{Key, Lock, Mode, Space};
+use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
@@ -178,12 +177,16 @@ fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Ou
     let (Outcome::Granted(gid), true) = (first, bars) else {
         return Ok(first);
     };
-    let lock = bar(lock);
-    let ask = |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
-    Ok(match ask::patiently(patience, ask)? {
+    Ok(match ask_for_bars(lock, patience, tenure)? {
         Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
         outcome => outcome,
     })
+}
+
+fn ask_for_bars(lock: Lock, patience: Patience, tenure: u64) -> Result<Outcome> {
+    let lock = bar(lock);
+    let ask = |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
+    ask::patiently(patience, ask)
 }
 
 fn release(lock: Lock) {
@@ -250,27 +253,15 @@ pub(super) fn subtransaction_aborted() {
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // A concurrent statement does its local work under a lock of the group.
     let is_own = scope::current() == Scope::Local && !(has_group() && with(|s| s.has_locks()));
-    let lock = lock_of(tag, mode).filter(|_| board().is_on() && !is_own);
-    let Some(Lock {
-        key: Key { id, .. },
-        mode,
-    }) = lock
-    else {
+    let Some(lock) = lock_of(tag, mode).filter(|_| board().is_on() && !is_own) else {
         return Ok(());
     };
-    let lock = Lock::new(Space::BARS, id, mode);
-    let mut gid = Gid::ZERO;
     while let Some(tenure) = begin()? {
-        let ask =
-            |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
-        match ask::patiently(Patience::Drain {}, ask)? {
-            Outcome::Granted(granted) => {
-                gid = granted;
-                break;
-            }
+        match ask_for_bars(lock, Patience::Drain {}, tenure)? {
+            Outcome::Granted(gid) => return ask::await_grant(gid),
             Outcome::Closed => return Err(unavailable()),
             _ => ask::flush(),
         }
     }
-    ask::await_grant(gid)
+    Ok(())
 }

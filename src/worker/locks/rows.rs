@@ -2,6 +2,7 @@
 
 use super::ask::{self, Outcome};
 use super::{Cover, begin, board, lost, me, takes_part, unavailable, visible, with};
+use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::transaction as captured;
 use crate::ids::Gid;
@@ -14,6 +15,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guc, transaction};
 use crate::worker::fairness;
 use std::cell::Cell;
+use std::rc::Rc;
 
 thread_local! {
     /// Memory for the keys of one capture, kept for the next one.
@@ -36,17 +38,18 @@ fn is_optimistic() -> bool {
     guc::locks_rows_at_commit() && !fairness::keeps_losing()
 }
 
-fn waits() -> bool {
-    board().is_on() && takes_part() && !is_optimistic()
+/// The relation, if the session waits for the group before it touches its rows.
+fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
+    if board().is_on() && takes_part() && !is_optimistic() {
+        row_locks::shared(rel)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Called before the heap marks an existing row. Returns false if it is to be skipped.
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
-    let Some(relation) = waits()
-        .then(|| row_locks::shared(rel))
-        .transpose()?
-        .flatten()
-    else {
+    let Some(relation) = awaited(rel)? else {
         return Ok(true);
     };
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
@@ -75,9 +78,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 /// Called before a row is inserted speculatively. Returns false if the session must look for a
 /// conflict again. Otherwise a unique index that is no arbiter could find it first, and fail.
 pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
-    if waits()
-        && let Some(relation) = row_locks::shared(rel)?
-    {
+    if let Some(relation) = awaited(rel)? {
         let (locks, seen) = (row_locks::of_new_row(rel, &relation, tuple)?, visible());
         begin_try();
         if acquire(&locks, Patience::Wait {}, true)? > Some(seen) {
@@ -90,11 +91,7 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
 
 /// Waits for the writers of a row that keeps a new one out. Returns whether the row has changed.
 pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
-    let Some(relation) = waits()
-        .then(|| row_locks::shared(rel))
-        .transpose()?
-        .flatten()
-    else {
+    let Some(relation) = awaited(rel)? else {
         return Ok(false);
     };
     // This also finds a row that the same command has inserted. No other member has seen that.
