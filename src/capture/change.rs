@@ -6,7 +6,7 @@ use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{self, Aside, Kind, Relation, Unique};
 use super::roles;
 use super::row_hashes;
-use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
+use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
 use super::row_locks;
 use super::schema;
 use super::scratch::{Scratch, whole, with_scratch};
@@ -336,7 +336,7 @@ fn update_row(
         } else {
             Mode::NoKeyWrite
         };
-        row_locks::key(rel, relation, key, row_use, lock)?;
+        row_locks::own_key(rel, relation, key, row_use, lock)?;
     }
     if identity_changed && let Some(key) = relation.row_key(&s.new, new_row.data)? {
         row_locks::key(rel, relation, key, row_use, Mode::Insert)?;
@@ -423,7 +423,7 @@ pub fn delete(rel: Handle, old: Tuple, leaves: bool) -> Result<()> {
             (relation.uniques.iter()).any(|u| u.source.definition() == Some(digest))
         })?;
         if let Some(key) = relation.changed_key(&s.old, row.data)? {
-            row_locks::key(rel, &relation, key, WRITE, Mode::Write)?;
+            row_locks::own_key(rel, &relation, key, WRITE, Mode::Write)?;
         }
         for unique in &relation.uniques {
             if let Some(key) = unique_key(&relation, unique, was.as_ref(), (&s.old, row.data))? {
@@ -494,9 +494,18 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
     }
     with_scratch(|s| {
         let (_, row) = whole(rel, &relation, tuple, &mut s.old)?;
-        lock_keys(&relation, (&s.old, row.data), mode, |key, is_relation| {
-            let flags = KEY_LOCK_ONLY | if is_relation { KEY_RELATION } else { 0 };
-            row_locks::key(
+        lock_keys(&relation, (&s.old, row.data), mode, |key, of| {
+            let of_relation = if of == KeyOf::Relation {
+                KEY_RELATION
+            } else {
+                0
+            };
+            let flags = KEY_LOCK_ONLY | of_relation;
+            let add = match of {
+                KeyOf::Row => row_locks::own_key,
+                KeyOf::UniqueValue | KeyOf::Relation => row_locks::key,
+            };
+            add(
                 rel,
                 &relation,
                 key,

@@ -7,6 +7,8 @@ pub mod savepoints;
 #[cfg(feature = "server")]
 pub mod catalog;
 #[cfg(feature = "server")]
+pub mod catalog_locks;
+#[cfg(feature = "server")]
 pub mod change;
 #[cfg(feature = "server")]
 pub mod entries;

@@ -72,7 +72,15 @@ pub(super) fn unique_values(
     keys.collect()
 }
 
-/// Visits the keys of a row that is only locked, each with whether it is that of the relation.
+/// What a key of a locked row is made of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum KeyOf {
+    Row,
+    UniqueValue,
+    Relation,
+}
+
+/// Visits the keys of a row that is only locked.
 ///
 /// A row without an identity is also locked by its unique values. Unlike its content, they outlast
 /// updates of other columns. All that conflicts with FOR KEY SHARE has these keys: a delete writes
@@ -81,7 +89,7 @@ pub(super) fn lock_keys(
     relation: &Relation,
     row: (&[Span], &[u8]),
     mode: LockMode,
-    mut visit: impl FnMut(u64, bool) -> Result<()>,
+    mut visit: impl FnMut(u64, KeyOf) -> Result<()>,
 ) -> Result<()> {
     // A foreign key may refer to a unique index without a hash function, which has no keys.
     let needs_no_more = mode == LockMode::KeyShare
@@ -89,15 +97,17 @@ pub(super) fn lock_keys(
         && super::scope::all_have(crate::coordinator::message::feature::UNIQUE_LOCKS);
     if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
         let values = unique_values(relation, row)?;
-        values.iter().try_for_each(|hash| visit(*hash, false))?;
+        values
+            .iter()
+            .try_for_each(|hash| visit(*hash, KeyOf::UniqueValue))?;
         if needs_no_more && !values.is_empty() {
             return Ok(());
         }
     }
     match relation.changed_key(row.0, row.1)? {
-        Some(hash) => visit(hash, false),
+        Some(hash) => visit(hash, KeyOf::Row),
         // The identity has no hash function. Writers of such a relation exclude each other by its
         // key.
-        None => visit(relation.own_key(), true),
+        None => visit(relation.own_key(), KeyOf::Relation),
     }
 }

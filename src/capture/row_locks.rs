@@ -4,6 +4,7 @@
 //! Capture waits for nobody. So it only collects the keys, and the worker appends them when it has
 //! their locks. A new row has no index entries until then, so no helper can meet it.
 
+use super::catalog_locks;
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{self, Kind, Relation};
 use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
@@ -30,6 +31,8 @@ pub struct Wanted {
     /// How the writeset has the key. `None` for the turn to write a relation whose constraints no
     /// key can express.
     pub usage: Option<KeyUse>,
+    /// Whether equal rows share the key, so that two sessions of this member may have it.
+    pub has_twins: bool,
 }
 
 thread_local! {
@@ -61,37 +64,54 @@ pub(super) fn key(
     usage: KeyUse,
     mode: Mode,
 ) -> Result<()> {
-    let lock = Lock::new(Space(relation.oid), hash, mode);
-    if want(
-        rel,
-        relation,
-        Wanted {
-            lock,
-            usage: Some(usage),
-        },
-    ) {
+    let is_locked = match relation.kind {
+        Kind::Catalog => mode == Mode::Insert && catalog_locks::is_contested(relation.oid, usage),
+        _ => is_shared(rel, relation),
+    };
+    let wanted = Wanted {
+        lock: Lock::new(Space(relation.oid), hash, mode),
+        usage: Some(usage),
+        has_twins: false,
+    };
+    if is_locked && want(wanted) {
         return Ok(());
     }
     transaction::key(relation.oid, hash, usage)
 }
 
-/// Collects the turn to write an exclusive relation.
-pub(super) fn turn(rel: Handle, relation: &Relation) {
-    want(
-        rel,
-        relation,
-        Wanted {
-            lock: turn_of(relation),
-            usage: None,
-        },
-    );
+/// Like [`key`], for the key by which an existing row is known. That may be its content.
+pub(super) fn own_key(
+    rel: Handle,
+    relation: &Relation,
+    hash: u64,
+    usage: KeyUse,
+    mode: Mode,
+) -> Result<()> {
+    let wanted = Wanted {
+        lock: Lock::new(Space(relation.oid), hash, mode),
+        usage: Some(usage),
+        has_twins: true,
+    };
+    if relation.is_keyless() && !relation.exclusive && is_shared(rel, relation) && want(wanted) {
+        return Ok(());
+    }
+    key(rel, relation, hash, usage, mode)
 }
 
-fn want(rel: Handle, relation: &Relation, wanted: Wanted) -> bool {
-    WANTED.with_borrow_mut(|all| {
-        let all = all.as_mut().filter(|_| is_shared(rel, relation));
-        all.map(|all| all.push(wanted)).is_some()
-    })
+/// Collects the turn to write an exclusive relation.
+pub(super) fn turn(rel: Handle, relation: &Relation) {
+    if is_shared(rel, relation) {
+        want(Wanted {
+            lock: turn_of(relation),
+            usage: None,
+            has_twins: false,
+        });
+    }
+}
+
+/// Returns false if no keys are collected.
+fn want(wanted: Wanted) -> bool {
+    WANTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(wanted)).is_some())
 }
 
 fn turn_of(relation: &Relation) -> Lock {

@@ -93,6 +93,11 @@ unsafe extern "C" fn pgr_do_lock_old_row(
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_lock_catalog_row(catalog: u32, &tid: &sys::ItemPointerData) {
+    boundary(|| rows::before_catalog_row(catalog, tid));
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_lock_new_row(rel: sys::Relation, tuple: sys::HeapTuple) -> bool {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };

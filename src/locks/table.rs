@@ -50,6 +50,8 @@ pub struct Lists {
     released_gid: Gid,
     /// Counts its transactions that had row locks.
     round: u32,
+    /// Whether that transaction has passed [`Table::begin_commit`].
+    commits: bool,
     /// Number of the question whose answer it waits for; 0 for none.
     asking: u64,
 }
@@ -209,9 +211,35 @@ impl Table<'_> {
 
     /// Begins another transaction with row locks. Returns its round.
     pub fn next_round(&mut self, slot: u32) -> u32 {
-        let round = &mut self.lists[slot as usize].round;
-        *round = round.wrapping_add(1);
-        *round
+        let lists = &mut self.lists[slot as usize];
+        (lists.round, lists.commits) = (lists.round.wrapping_add(1), false);
+        lists.round
+    }
+
+    /// Lets a session commit, unless another one commits that has one of its rows in a conflicting
+    /// mode. Only equal rows without a key can be held so. Returns the GID that it must see first.
+    pub fn begin_commit(&mut self, slot: u32) -> Option<Gid> {
+        let mut gid = Gid::ZERO;
+        for lock in self
+            .listed(self.lists[slot as usize].rows)
+            .map(Record::lock)
+        {
+            let is_rival = |(holder, mode): (u32, Mode)| {
+                holder != slot && self.lists[holder as usize].commits && mode.conflicts(lock.mode)
+            };
+            if self.holders(lock.key).any(is_rival) {
+                return None;
+            }
+            gid = gid.max(self.last_gid(&[lock]));
+        }
+        self.lists[slot as usize].commits = true;
+        Some(gid)
+    }
+
+    /// The records of a list, from the newest one.
+    fn listed(&self, newest: u32) -> impl Iterator<Item = &Record> {
+        let some = |at: u32| (at != NONE).then(|| &self.records[at as usize]);
+        std::iter::successors(some(newest), move |record| some(record.older))
     }
 
     /// Says which question a session waits for; 0 for none. It gets no lock for any other one.
@@ -424,11 +452,10 @@ impl Table<'_> {
 
     /// All locks with their slots; those of rows only if `with_rows`.
     pub(super) fn all(&self, with_rows: bool) -> impl Iterator<Item = (u32, Lock)> {
-        let some = |at: u32| (at != NONE).then(|| &self.records[at as usize]);
         let firsts = (self.lists.iter())
             .flat_map(move |l| [l.objects, if with_rows { l.rows } else { NONE }]);
         firsts
-            .flat_map(move |first| std::iter::successors(some(first), move |r| some(r.older)))
+            .flat_map(|first| self.listed(first))
             .map(|record| (record.slot, record.lock()))
     }
 

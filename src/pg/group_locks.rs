@@ -126,6 +126,13 @@ pub fn live_row(rel: Handle, place: Place, is_key_share: bool) -> Result<Option<
     Ok((!copy.is_null()).then_some(Tuple(copy)))
 }
 
+/// Whether the current transaction has made this version of a row.
+#[must_use]
+pub fn is_own_row(tuple: Tuple) -> bool {
+    // SAFETY: a live tuple; the function raises no error.
+    unsafe { sys::pgr_shim_is_own_row(tuple.0) }
+}
+
 /// Whether this is a process whose locks the group is told of.
 #[must_use]
 pub fn is_session() -> bool {

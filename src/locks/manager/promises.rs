@@ -92,6 +92,7 @@ impl<S: Server> Manager<S> {
         if !self.directory.is_on {
             self.release_waiting(Gid::UNPLACED);
             self.promises.peers.clear();
+            self.ticks.switched_off();
         }
     }
 

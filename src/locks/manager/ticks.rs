@@ -56,6 +56,11 @@ impl State {
     pub fn lease_changed(&mut self) {
         self.steady = 0;
     }
+
+    /// The next switch to group locks begins with a lease at once.
+    pub fn switched_off(&mut self) {
+        self.had_lease = false;
+    }
 }
 
 impl<S: Server> Manager<S> {

@@ -70,6 +70,13 @@ pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool 
 	PGR_GUARD(edata, *out = live_row(rel, tid, cid, key_share));
 }
 
+/* Has the current transaction made this version of a row? */
+bool
+pgr_shim_is_own_row(HeapTuple tuple)
+{
+	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(tuple->t_data));
+}
+
 /* Is this a process whose locks the group is told of? */
 bool
 pgr_shim_is_session(void)

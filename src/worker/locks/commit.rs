@@ -1,17 +1,23 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
-use super::{Cover, board, check, me, objects, rows, takes_part, with};
+use super::{
+    Cover, ask, board, check, is_closed, me, objects, rows, takes_part, unavailable, with,
+};
 use crate::capture::relation::described;
 use crate::locks::directory::Claim;
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use crate::locks::request::Patience;
-use crate::pg::group_locks;
 use crate::pg::guard::Result;
+use crate::pg::{group_locks, latch, sys};
 use crate::process::channel::control;
 use crate::shmem::conflicts::Kind;
 use crate::worker::commit::serialization;
 use crate::worker::{fairness, retry};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often a commit looks whether that of an equal row has its verdict.
+const TWIN_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Takes the last locks before the multicast. `is_coarse`: the changeset has keys of whole
 /// relations. Returns `None` if the group doesn't lock across members.
@@ -44,7 +50,9 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
     exclusive
         .into_iter()
         .try_for_each(group_locks::lock_commits)?;
-    if is_coarse {
+    let (has_twins, has_overflowed) =
+        with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
+    if is_coarse || has_twins && has_overflowed {
         // Bars don't keep out each other.
         group_locks::lock_commits(0)?;
         objects::strong(
@@ -57,6 +65,9 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             Patience::Wait {},
             || false,
         )?;
+    }
+    if has_twins {
+        await_twins()?;
     }
     check()?;
     Ok(Some(with(|s| {
@@ -82,4 +93,20 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             is_awaited,
         }
     })))
+}
+
+/// Waits for the commits of this member that have a key of this transaction, for an equal row.
+/// Certification would take the two rows for one, unless the snapshot GID covers the first commit.
+fn await_twins() -> Result<()> {
+    loop {
+        check()?;
+        if let Some(gid) = group_locks::with_table(|table| table.begin_commit(me())) {
+            return ask::await_grant(gid);
+        }
+        if is_closed() {
+            return Err(unavailable());
+        }
+        let event = sys::WAIT_EVENT_REPLICATION_COMMIT_TURN;
+        latch::sleep_interruptible(Some(TWIN_RECHECK_INTERVAL), event)?;
+    }
 }

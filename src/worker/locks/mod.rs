@@ -73,6 +73,8 @@ struct Transaction {
     claims: Vec<Lock>,
     /// Relations whose writers commit one at a time.
     exclusive: BTreeSet<u32>,
+    /// Whether it has keys that equal rows share.
+    has_twins: bool,
     /// Whether it has taken an advisory lock that ends with it.
     has_advisory: bool,
 }
@@ -88,6 +90,7 @@ impl Transaction {
             has_overflowed: false,
             claims: Vec::new(),
             exclusive: BTreeSet::new(),
+            has_twins: false,
             has_advisory: false,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::ask::{self, Outcome};
 use super::{Cover, begin, board, lost, me, takes_part, unavailable, visible, with};
+use crate::capture::catalog_locks;
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::transaction as captured;
@@ -12,8 +13,11 @@ use crate::locks::request::{Acquire, Locks, Patience};
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guc, transaction};
+use crate::pg::{guc, sys, transaction};
+use crate::process::channel;
+use crate::process::phase::Phase;
 use crate::worker::fairness;
+use crate::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -73,6 +77,24 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         ));
     }
     Ok(false)
+}
+
+/// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
+/// another member does that first, the heap finds the row changed, as on one server.
+pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
+    let waits = board().is_on() && takes_part() && channel::phase() == Phase::Open;
+    if !waits || is_optimistic() || !catalog_locks::may_need(oid) {
+        return Ok(());
+    }
+    let Some(rel) = relation::open_unlocked(oid)? else {
+        return Ok(());
+    };
+    let locks = catalog_locks::of_row(rel, tid)?;
+    relation::close(rel, 0)?;
+    if let Some(locks) = locks {
+        acquire(&locks, Patience::Wait {}, true)?;
+    }
+    Ok(())
 }
 
 /// Called before a row is inserted speculatively. Returns false if the session must look for a
@@ -143,8 +165,20 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
             acquire(&locks, Patience::Wait {}, true)?;
         }
     }
-    for Wanted { lock, usage } in wanted.drain(..) {
+    for Wanted {
+        lock,
+        usage,
+        has_twins,
+    } in wanted.drain(..)
+    {
         match usage {
+            // The group's lock keeps other members away. A lock of the same key on this member was
+            // on another row.
+            Some(mut usage) if has_twins && !is_optimistic() => {
+                with(|s| s.transaction.has_twins = true);
+                usage.flags |= KEY_WRITES_ONLY;
+                captured::key(lock.key.space.0, lock.key.id, usage)?;
+            }
             Some(usage) => captured::key(lock.key.space.0, lock.key.id, usage)?,
             None => drop(with(|s| s.transaction.exclusive.insert(lock.key.space.0))),
         }

@@ -1,6 +1,7 @@
 //! With the defaults of a new group, sessions of different members behave as those of one server.
 
 mod advisory;
+mod catalogs;
 mod faults;
 mod reads;
 mod rows;

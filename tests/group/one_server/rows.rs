@@ -245,3 +245,28 @@ fn an_optimistic_session_does_not_wait_and_loses_to_a_lock() {
     run(&mut optimist, &format!("{increment}; COMMIT"));
     assert_eq!(number(&mut waits, "SELECT sum(v) FROM t"), 2);
 }
+
+#[test]
+fn sessions_of_one_member_share_out_equal_rows_without_a_key() {
+    let init =
+        "CREATE TABLE tokens (v int4); INSERT INTO tokens SELECT 1 FROM generate_series(1, 200);";
+    let group = three("twins", &format!("{TABLE} {init}"));
+    let one = "SELECT ctid FROM tokens FOR UPDATE SKIP LOCKED LIMIT 1";
+    let take = format!("DELETE FROM tokens WHERE ctid = ({one})");
+    for member in [1, 2] {
+        let holds = format!("BEGIN; {one}; UPDATE t SET v = v + 1 WHERE id = {member}");
+        let sessions = [&holds, &format!("BEGIN; {take}"), &format!("BEGIN; {take}")];
+        for mut client in sessions.map(|sql| session(&group, member, sql)) {
+            run(&mut client, "COMMIT");
+        }
+    }
+    let taken = everywhere(&group, 3, |_, client| {
+        let mut taken = 0;
+        while number(client, "SELECT count(*) FROM tokens") > 0 {
+            taken += client.execute(&take, &[]).expect("no conflict");
+        }
+        taken
+    });
+    assert_eq!(taken.iter().sum::<u64>(), 196);
+    group.assert_identical();
+}

@@ -30,6 +30,7 @@
 #include "access/xact.h"
 #include "access/xlogdefs.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_database_d.h"
 #include "executor/tuptable.h"
 #include "lib/stringinfo.h"
 #include "libpq/protocol.h"
@@ -805,6 +806,7 @@ extern bool pgr_do_lock_row(Relation rel, const ItemPointerData *tid, CommandId 
 							LockTupleMode mode, LockWaitPolicy policy);
 extern void pgr_do_lock_old_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 								HeapTuple newtup);
+extern void pgr_do_lock_catalog_row(Oid catalog, const ItemPointerData *tid);
 extern bool pgr_do_lock_new_row(Relation rel, HeapTuple tup);
 extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid,
 								   CommandId cid);
@@ -824,14 +826,34 @@ pgr_is_shared_lock(const LOCKTAG *tag)
 }
 
 /*
+ * A row of a catalog is about to be replaced or deleted.  This must come before
+ * InplaceUpdateTupleLock, which a helper needs to apply a change of the row.
+ */
+static inline void
+pgr_lock_catalog_row(Oid catalog, const ItemPointerData *tid)
+{
+	if (pgr_replicated())
+		pgr_do_lock_catalog_row(catalog, tid);
+}
+
+/*
  * A lock is about to be taken: waits for the sessions of other members that are
  * in its way.  Returns false if "dontWait", and one is.
  */
 static inline bool
 pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
 {
-	return !pgr_replicated() || !pgr_is_shared_lock(tag) ||
-		pgr_do_lock(tag, mode, sessionLock, dontWait);
+	if (!pgr_replicated())
+		return true;
+	/* ALTER DATABASE finds its row without SearchSysCacheLocked1() */
+	if (tag->locktag_type == LOCKTAG_TUPLE && tag->locktag_field2 == DatabaseRelationId)
+	{
+		ItemPointerData tid;
+
+		ItemPointerSet(&tid, tag->locktag_field3, tag->locktag_field4);
+		pgr_do_lock_catalog_row(DatabaseRelationId, &tid);
+	}
+	return !pgr_is_shared_lock(tag) || pgr_do_lock(tag, mode, sessionLock, dontWait);
 }
 
 /* The process no longer has a lock in this mode.  Raises nothing. */

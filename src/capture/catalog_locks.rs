@@ -1,0 +1,91 @@
+//! The rows of catalogs that the group locks.
+//!
+//! On one server, two transactions that change the same row of a catalog, or create the same name,
+//! wait for each other in the heap or in a unique index. Each lock may cost a round trip, so the
+//! group locks only what no lock of the object guards.
+
+use super::locality::{self, Locality};
+use super::relation::{self, Kind};
+use super::row_locks::{self, Locks, Use};
+use super::scope::{self, Scope};
+use super::server_objects;
+use super::transaction::KeyUse;
+use crate::pg::catalog::Row;
+use crate::pg::group_locks::{self, Place};
+use crate::pg::guard::Result;
+use crate::pg::relation::Handle;
+use crate::pg::sys;
+use crate::writeset::key::KEY_UNIQUE;
+
+/// Catalogs of the parts of a table. A statement locks the table before it changes these.
+const PARTS: [u32; 7] = [
+    sys::AttributeRelationId,
+    sys::AttrDefaultRelationId,
+    sys::ConstraintRelationId,
+    sys::IndexRelationId,
+    sys::PolicyRelationId,
+    sys::RewriteRelationId,
+    sys::TriggerRelationId,
+];
+
+/// Catalogs whose rows have no OID, and are changed without a lock that spans the group.
+const UNGUARDED: [u32; 4] = [
+    sys::DbRoleSettingRelationId,
+    sys::SharedDescriptionRelationId,
+    sys::SharedSecLabelRelationId,
+    sys::TSConfigMapRelationId,
+];
+
+/// Catalogs whose rows are known by their names, because their OIDs may differ between members.
+const NAMED: [u32; 3] = [
+    sys::AuthIdRelationId,
+    sys::AuthMemRelationId,
+    sys::ParameterAclRelationId,
+];
+
+/// Whether another member could add this new key of a catalog, too. It can't choose the same OID.
+pub(super) fn is_contested(catalog: u32, usage: KeyUse) -> bool {
+    if usage.flags & KEY_UNIQUE == 0 {
+        NAMED.contains(&catalog) || UNGUARDED.contains(&catalog)
+    } else {
+        !NAMED.contains(&catalog) && !PARTS.contains(&catalog)
+    }
+}
+
+/// The locks that must be had before a row of a catalog or a page of a large object is replaced or
+/// deleted. `None` if it needs none.
+pub fn of_row(rel: Handle, tid: sys::ItemPointerData) -> Result<Option<Locks>> {
+    let relation = relation::lookup(rel)?;
+    // With the last command, the transaction sees all that it has done.
+    let command = u32::MAX;
+    let place = Place { tid, command };
+    let Some(tuple) = group_locks::live_row(rel, place, false)? else {
+        return Ok(None);
+    };
+    let is_shared = match relation.kind {
+        _ if group_locks::is_own_row(tuple) => false,
+        Kind::Replicated => true,
+        Kind::Catalog => {
+            let row = Row::of(rel, tuple)?;
+            (row.object().is_some() || UNGUARDED.contains(&relation.oid))
+                && server_objects::is_replicated(&row)
+                && locality::of_row(&row)? == Locality::Group
+        }
+        Kind::Local | Kind::Unlogged | Kind::Ignored => false,
+    };
+    if is_shared {
+        row_locks::of_old_row(rel, &relation, place, Use::Delete)
+    } else {
+        Ok(None)
+    }
+}
+
+/// Whether [`of_row`] may return locks for this relation now.
+#[must_use]
+pub fn may_need(oid: u32) -> bool {
+    if relation::is_catalog(oid) {
+        matches!(scope::current(), Scope::Schema | Scope::Implicit) && !PARTS.contains(&oid)
+    } else {
+        scope::current() != Scope::Local
+    }
+}

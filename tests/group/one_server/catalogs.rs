@@ -1,0 +1,83 @@
+//! Rows of catalogs, and pages of large objects.
+
+use super::{TABLE, Waiting, code, everywhere, run, session, three};
+
+const OBJECTS: &str = "CREATE ROLE a; CREATE ROLE b; SELECT lo_from_bytea(5000, 'abc');
+    CREATE FUNCTION f() RETURNS int RETURN 0; ALTER ROLE b SET work_mem = 100;
+    CREATE TEXT SEARCH CONFIGURATION words (PARSER = default);";
+
+#[test]
+fn the_second_of_two_changes_waits_and_ends_as_on_one_server() {
+    let group = three("catalog-waits", &format!("{TABLE} {OBJECTS}"));
+    // A first statement, and what one server answers to the same one after a commit.
+    let cases = [
+        ("CREATE TABLE IF NOT EXISTS n (i int)", "23505"),
+        ("CREATE SCHEMA IF NOT EXISTS s", "23505"),
+        ("CREATE ROLE c", "23505"),
+        ("CREATE TYPE e AS ENUM ('x')", "23505"),
+        (
+            "CREATE OR REPLACE FUNCTION g() RETURNS int RETURN 1",
+            "23505",
+        ),
+        ("CREATE EXTENSION IF NOT EXISTS hstore", "23505"),
+        ("ALTER ROLE a SET work_mem = 200", "23505"),
+        ("ALTER ROLE b SET work_mem = 200", "XX000"),
+        ("ALTER ROLE a CONNECTION LIMIT 5", "XX000"),
+        (
+            "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 1",
+            "XX000",
+        ),
+        ("ALTER DATABASE app CONNECTION LIMIT 50", "XX000"),
+        ("SELECT lo_put(5000, 0, 'x')", "XX000"),
+        ("COMMENT ON DATABASE app IS 'x'", "23505"),
+        (
+            "ALTER TEXT SEARCH CONFIGURATION words ADD MAPPING FOR word WITH simple",
+            "23505",
+        ),
+        ("GRANT USAGE ON SCHEMA public TO a", "XX000"),
+        ("GRANT SELECT ON t TO a", "XX000"),
+        ("GRANT UPDATE (v) ON t TO b", "XX000"),
+    ];
+    for (n, (sql, wanted)) in cases.into_iter().enumerate() {
+        let begin = format!("BEGIN; {sql}");
+        let mut first = session(&group, n % 3 + 1, &begin);
+        let second = Waiting::begin(&group, group.client((n + 1) % 3 + 1), &begin);
+        run(&mut first, "ROLLBACK");
+        let mut second = second.ends_with("00000");
+        let third = Waiting::begin(&group, first, sql);
+        run(&mut second, "COMMIT");
+        let ended = third.end().1;
+        // GRANT looks again, and may find the new version of the row.
+        assert!(
+            ended == wanted || sql.starts_with("GRANT") && ended == "00000",
+            "{sql}: {ended}"
+        );
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn races_in_catalogs_give_no_serialization_failure() {
+    let group = three("catalog-races", &format!("{TABLE} {OBJECTS}"));
+    everywhere(&group, 1, |session, client| {
+        for n in 0..15 {
+            for sql in [
+                format!("CREATE TABLE IF NOT EXISTS n{n} (id serial PRIMARY KEY)"),
+                format!(
+                    "GRANT SELECT ON t TO a, b; REVOKE SELECT ON t FROM {}",
+                    ["a", "b"][n % 2]
+                ),
+                format!("CREATE OR REPLACE FUNCTION f() RETURNS int RETURN {n}{session}"),
+                format!("SELECT lo_put(5000, {session}, 'x')"),
+            ] {
+                let outcome = client.batch_execute(&sql);
+                let of_one_server = ["00000", "23505", "42P07", "42710", "XX000"];
+                assert!(
+                    of_one_server.contains(&code(&outcome)),
+                    "{sql}: {outcome:?}"
+                );
+            }
+        }
+    });
+    group.assert_identical();
+}
