@@ -173,7 +173,9 @@ pub const FRAME_PART_BYTES: usize = 1 << 20;
 pub const FRAME_WHOLE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + LOG_RECORD_BYTES_MAX;
 /// Maximum number of proposed entries that are not committed. While there are as many, the leader
 /// collects messages for the next entry.
-pub const PIPELINE_ENTRIES_MAX: u64 = 1;
+pub const PIPELINE_ENTRIES_MAX: u64 = 64;
+/// Likewise for their bytes. The last entry may exceed it.
+pub const PIPELINE_BYTES_MAX: usize = 16 << 20;
 /// Maximum payload of a member's own messages that are not delivered.
 pub const OUTBOX_BYTES_MAX: usize = 2 * CHANGESET_BYTES_MAX;
 /// Maximum payload of messages that the leader has not proposed yet.

@@ -519,7 +519,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         } else {
             Duration::ZERO
         };
-        self.backend.expect(self.gcs.answers_missing());
+        // Waiting for several completions saves processor time, but may hold up the next entry.
+        if self.awaited.is_some() {
+            self.backend.expect(self.gcs.answers_missing());
+        }
         let waited = self.backend.wait(timeout, &mut self.completions);
         if let Some(age) = self.host.awake() {
             self.delay.arrived(age, Instant::now());

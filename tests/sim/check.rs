@@ -55,6 +55,8 @@ pub struct Checker {
     visible: BTreeMap<MemberId, Gid>,
     /// Changesets that a member committed together with others.
     pub together: u64,
+    /// Messages that a follower has delivered before all others.
+    pub early: u64,
     /// Highest GID that a client was told of.
     acknowledged: Gid,
 }
@@ -71,7 +73,7 @@ impl Checker {
     }
 
     /// Total order: the same message at the same position everywhere, each message once.
-    pub fn delivered(&mut self, by: MemberId, d: &Delivery) {
+    pub fn delivered(&mut self, by: MemberId, leads: bool, d: &Delivery) {
         let at = d.seq as usize - 1;
         let this = (d.id, crc(&d.payload));
         match self.order.get(at) {
@@ -89,6 +91,7 @@ impl Checker {
                     d.id
                 );
                 self.order.push(this);
+                self.early += u64::from(!leads);
             }
         }
     }

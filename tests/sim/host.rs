@@ -323,7 +323,8 @@ impl Server {
         if self.running.as_ref().is_some_and(|r| r.core.has_ended()) {
             return;
         }
-        ctx.check.delivered(me, &delivery);
+        let leads = self.running.as_ref().is_some_and(|r| r.node.leads());
+        ctx.check.delivered(me, leads, &delivery);
         if let Some(running) = &mut self.running {
             running.log.insert(delivery.seq, delivery.payload.clone());
         }

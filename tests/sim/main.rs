@@ -74,6 +74,7 @@ fn run_all(
                             sum.compressed += one.compressed;
                             sum.compressed_ahead += one.compressed_ahead;
                             sum.together += one.together;
+                            sum.early += one.early;
                             sum.gids += one.gids;
                             sum.events += one.events;
                             sum.recovery_ticks = sum.recovery_ticks.max(one.recovery_ticks);
@@ -144,6 +145,10 @@ fn seeds_over(transport: Transport) {
     assert!(
         sum.together > count,
         "hardly anything is committed together: {sum:?}"
+    );
+    assert!(
+        sum.early > count,
+        "followers hardly commit by themselves: {sum:?}"
     );
 }
 

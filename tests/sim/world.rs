@@ -246,6 +246,8 @@ pub struct Summary {
     pub compressed_ahead: usize,
     /// Changesets that a member committed together with others.
     pub together: u64,
+    /// Messages that a follower has delivered before all others.
+    pub early: u64,
     pub gids: u64,
     /// Ticks from healing until every member had served a write.
     pub recovery_ticks: u64,
@@ -357,6 +359,7 @@ impl World {
             compressed: self.ctx.check.compressed,
             compressed_ahead: self.ctx.check.compressed_ahead,
             together: self.ctx.check.together,
+            early: self.ctx.check.early,
             gids: self.ctx.check.last_gid().0,
             recovery_ticks,
             events,

@@ -1,10 +1,10 @@
 //! Read barriers: where in the order everything lies that was acknowledged until now.
 //!
-//! The leader knows the answer, because it commits all entries. But it may have been replaced
-//! without knowing. Usually Raft finds out by a round of heartbeats. In a group of three the
-//! question itself is enough. Both the leader and the member that asks are in the same term. So
-//! when the question was sent, neither had voted in a later one, and no later leader could have a
-//! majority.
+//! The leader knows the answer, because no member commits an entry without its word (`quorum.rs`).
+//! But it may have been replaced without knowing. Usually Raft finds out by a round of heartbeats.
+//! In a group of three the question itself is enough. Both the leader and the member that asks are
+//! in the same term. So when the question was sent, neither had voted in a later one, and no later
+//! leader could have a majority.
 
 use super::node::{Node, RETRY_TICKS};
 use crate::gcs::Event;
@@ -66,6 +66,11 @@ impl Node {
             ..barrier
         });
         self.raft.read_index(context);
+    }
+
+    /// Drops the answer, which belongs to an earlier term.
+    pub(super) fn ask_for_barrier_again(&mut self) {
+        self.barrier = self.barrier.map(|barrier| Barrier::new(barrier.number));
     }
 
     /// Answers another member's question if that needs no heartbeats.

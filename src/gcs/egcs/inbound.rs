@@ -3,6 +3,7 @@
 use super::node::{AfterAppend, Node, Peer, message_bytes_max};
 use super::order::Order;
 use super::outbox::Offered;
+use super::quorum::GREETING;
 use super::wire::Frame;
 use crate::gcs::Chunks;
 use crate::ids::{Incarnation, MemberId, MessageId};
@@ -20,6 +21,7 @@ impl Node {
         if self.abstains {
             self.send(id, &Frame::Abstain);
         }
+        self.send(id, &GREETING);
         if self.order.is_gone(id) {
             self.send(id, &Frame::Gone);
         } else if self.other_leader() == Some(id) {
@@ -85,6 +87,7 @@ impl Node {
                     self.retry_removals();
                 }
             }
+            Frame::Stored { term, index } => self.heard_stored(from, term, index),
             Frame::Gone => self.removed(),
             Frame::Abstain => peer.abstains = true,
             Frame::Superseded => self.lose_log(format!(
@@ -136,8 +139,13 @@ impl Node {
         if from_leader && m.term >= term {
             self.silence = 0;
         }
+        let is_for_reader = m.get_msg_type() == MessageType::MsgReadIndexResp;
+        let (term, bound) = (m.term, m.commit);
         // Raft returns an error if the message is obsolete, for example after a change of leader.
         let _ = self.raft.step(m);
+        if is_for_reader {
+            self.heard_bound(term, bound);
+        }
     }
 
     /// Stops the member. The leader knows that this member had the entry on stable storage.

@@ -15,6 +15,7 @@ pub mod members;
 pub mod node;
 pub mod order;
 pub mod outbox;
+mod quorum;
 pub mod reader;
 mod ready;
 pub mod recover;

@@ -9,6 +9,7 @@ use super::kind::ByLibrary;
 use super::log::{Checkpoint, HardState, Record};
 use super::order::Order;
 use super::outbox::{Outbox, Proposals};
+use super::quorum::Quorum;
 use super::reader::LogReader;
 use super::recover::{Mark, Recovered};
 use super::store::Store;
@@ -19,6 +20,7 @@ use crate::gcs::{
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::limits::{
     CHANGESET_BYTES_MAX, ELECTION_TICKS, FRAME_PART_BYTES, HEARTBEAT_TICKS, LOG_RECORD_BYTES_MAX,
+    PIPELINE_ENTRIES_MAX,
 };
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
@@ -31,7 +33,7 @@ pub(super) const RETRY_TICKS: usize = 5;
 /// Maximum size of the entries in one Raft message.
 const APPEND_BYTES_MAX: u64 = FRAME_PART_BYTES as u64;
 /// Maximum number of Raft messages in flight to one member.
-const APPENDS_MAX: usize = 64;
+const APPENDS_MAX: usize = 2 * PIPELINE_ENTRIES_MAX as usize;
 /// Maximum size of the entries that are delivered together.
 const DELIVER_BYTES_MAX: u64 = 64 << 10;
 
@@ -106,6 +108,8 @@ pub(super) struct Peer {
     pub gone_ticks: usize,
     /// Whether it wants no vote. It says so before anything else on a connection.
     pub abstains: bool,
+    /// Whether its release knows [`Frame::Stored`]. It says so at the beginning of a connection.
+    pub counts_stored: bool,
 }
 
 /// One member's engine.
@@ -118,6 +122,7 @@ pub struct Node {
     pub(super) view: View,
     pub(super) outbox: Outbox,
     pub(super) proposals: Proposals,
+    pub(super) quorum: Quorum,
     /// See [`Gcs::hold`].
     pub(super) holds: bool,
     /// Members, and other servers that are connected. The next tick drops the rest.
@@ -217,6 +222,8 @@ impl Node {
             pre_vote: true,
             batch_append: true,
             skip_bcast_commit: true,
+            // With any limit, Raft counts these bytes.
+            max_uncommitted_size: raft::NO_LIMIT - 1,
             max_committed_size_per_ready: DELIVER_BYTES_MAX,
             ..raft::Config::default()
         };
@@ -230,6 +237,7 @@ impl Node {
             ^ u64::from(config.incarnation.0).rotate_left(48);
         let mut node = Self {
             order: Order::new(&checkpoint),
+            quorum: Quorum::new(raft.raft.raft_log.last_index()),
             view: View::default(),
             raft,
             life: Life::Running,
@@ -405,7 +413,8 @@ impl Node {
             // acknowledged.
             m.commit_term = self.raft.raft.prs().get(m.to).map_or(0, |p| p.matched);
         }
-        if self.is_known(&m) {
+        let is_for_reader = m.get_msg_type() == MessageType::MsgReadIndexResp;
+        if self.is_known(&m) || is_for_reader && !self.bound_answer(MemberId(to), &mut m) {
             return;
         }
         while m.entries.len() > 1 {

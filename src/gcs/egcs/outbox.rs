@@ -99,7 +99,7 @@ impl Outbox {
 pub struct Proposals {
     queue: VecDeque<(MessageId, Chunks)>,
     bytes: usize,
-    /// Messages of the last entry, less those that were delivered since.
+    /// Messages that were proposed and are not delivered.
     under_way: usize,
     /// Last message accepted from each member.
     last: BTreeMap<MemberId, (Incarnation, u64)>,
@@ -158,6 +158,11 @@ impl Proposals {
         self.under_way = self.under_way.saturating_sub(1);
     }
 
+    /// Notes that no entry is under way. The order may have dropped some of their messages.
+    pub fn all_delivered(&mut self) {
+        self.under_way = 0;
+    }
+
     /// The messages that are not delivered.
     pub fn backlog(&self) -> Backlog {
         Backlog {
@@ -186,7 +191,7 @@ impl Proposals {
             self.bytes -= payload.len();
             batch.extend(self.queue.pop_front());
         }
-        self.under_way = batch.len();
+        self.under_way += batch.len();
         // The others apply and commit consecutive changesets of a member together. Members keep the
         // order in which they came, because the first one wins a conflict.
         let mut members = Vec::new();

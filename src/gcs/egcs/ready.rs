@@ -9,9 +9,12 @@ use super::store;
 use super::wire::{self, Change, Frame};
 use crate::gcs::{Event, Output};
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_CACHE_BYTES_MIN, PIPELINE_ENTRIES_MAX};
+use crate::limits::{
+    LOG_CACHE_BYTES_MAX, LOG_CACHE_BYTES_MIN, PIPELINE_BYTES_MAX, PIPELINE_ENTRIES_MAX,
+};
 use bytes::Bytes;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, Snapshot};
+use smallvec::SmallVec;
 
 /// Length of the context of [`Node::ask_position`].
 const POSITION_CONTEXT_BYTES: usize = 14;
@@ -26,7 +29,10 @@ impl Node {
             let log = &mut self.raft.raft.raft_log;
             log.commit_to(log.last_index());
         }
+        self.follow_term();
         while self.life == Life::Running && self.out.len() < OUTPUTS_MAX {
+            self.tell_stored();
+            self.commit_stored();
             self.send_own();
             self.propose();
             self.announce();
@@ -98,14 +104,27 @@ impl Node {
         }
     }
 
-    /// Proposes queued messages. A single message is proposed immediately. While an entry is in
-    /// flight, messages are collected for the next one.
+    /// Whether the leader may propose another entry. An entry does not wait for the answers to
+    /// earlier ones. It waits for their write, because it could not be written sooner. So the disk
+    /// decides how many messages share an entry, and not the distance.
+    fn has_room_for_entry(&self) -> bool {
+        let (raft, log) = (&self.raft.raft, &self.raft.raft.raft_log);
+        let under_way = log.last_index() - log.committed;
+        let follows = log.persisted == log.last_index()
+            && under_way < PIPELINE_ENTRIES_MAX
+            && raft.uncommitted_size() < PIPELINE_BYTES_MAX;
+        (under_way == 0 || follows) && raft.lead_transferee.is_none()
+    }
+
+    /// Proposes queued messages.
     fn propose(&mut self) {
-        while self.is_leader() && !self.holds && !self.proposals.is_empty() {
-            let log = &self.raft.raft.raft_log;
-            let under_way = log.last_index() - log.committed;
-            if under_way >= PIPELINE_ENTRIES_MAX || self.raft.raft.lead_transferee.is_some() {
-                return;
+        while self.is_leader()
+            && !self.holds
+            && !self.proposals.is_empty()
+            && self.has_room_for_entry()
+        {
+            if self.order.index() == self.raft.raft.raft_log.last_index() {
+                self.proposals.all_delivered();
             }
             let data = wire::encode_batch(&self.proposals.take());
             if self.raft.propose(Vec::new(), data).is_err() {
@@ -118,13 +137,22 @@ impl Node {
         }
     }
 
-    /// Tells the followers the new commit index. Usually the next entry carries it; without one, it
-    /// is sent separately.
+    /// Tells the new commit index to the followers that can't find it out. Usually the next entry
+    /// carries it; without one, it is sent separately.
     fn announce(&mut self) {
         let committed = self.raft.raft.raft_log.committed;
-        if self.is_leader() && committed > self.announced {
-            self.announced = committed;
-            self.raft.raft.bcast_append();
+        if !self.is_leader() || committed <= self.announced {
+            return;
+        }
+        let announced = std::mem::replace(&mut self.announced, committed);
+        let others = self
+            .order
+            .members()
+            .keys()
+            .filter(|id| **id != self.config.me);
+        let unaware = others.filter(|id| !self.finds_out(**id, announced));
+        for id in unaware.copied().collect::<SmallVec<[MemberId; 8]>>() {
+            self.raft.raft.send_append(id.0.into());
         }
     }
 
@@ -215,6 +243,7 @@ impl Node {
             self.log_hard_state(self.hard_state.commit, &mut records);
         }
         self.raft.mut_store().append(&entries);
+        self.note_entries(&entries);
         // A new commit index is not worth a write of its own, but entries always carry it. A member
         // with a membership change must know that all entries before it are committed. The index
         // never covers entries after the record: if the log is torn there, it still has the entries
@@ -235,10 +264,11 @@ impl Node {
             if !state.request_ctx.starts_with(&self.this_life()) {
                 continue;
             }
+            let index = self.quorum.covering(state.index);
             if state.request_ctx.len() == POSITION_CONTEXT_BYTES {
-                self.position_known(state.index);
+                self.position_known(index);
             } else {
-                self.barrier_known(&state.request_ctx, state.index);
+                self.barrier_known(&state.request_ctx, index);
             }
         }
         if records.is_empty() && self.durable == self.ticket {
@@ -330,6 +360,7 @@ impl Node {
             log_bytes: self.log_bytes,
         };
         self.raft.mut_store().restore(&checkpoint);
+        self.quorum.restored(checkpoint.index);
         Some((checkpoint, mark))
     }
 

@@ -66,6 +66,13 @@ pub enum Frame {
     Abstain,
     /// Sent to a server whose member has had a later incarnation.
     Superseded,
+    /// The sender has the leader's log on stable storage, up to an entry of the sender's term.
+    Stored {
+        /// That term.
+        term: u64,
+        /// Index of the entry.
+        index: u64,
+    },
 }
 
 impl Frame {
@@ -128,6 +135,11 @@ impl Frame {
             Self::Gone => out.push(7),
             Self::Abstain => out.push(9),
             Self::Superseded => out.push(10),
+            Self::Stored { term, index } => {
+                out.push(11);
+                out.extend_from_slice(&term.to_le_bytes());
+                out.extend_from_slice(&index.to_le_bytes());
+            }
             Self::Move(address) => {
                 out.push(8);
                 put_bytes(out, address.as_bytes());
@@ -168,6 +180,10 @@ impl Frame {
             8 => Self::Move(f.string(ADDRESS_BYTES_MAX)?),
             9 => Self::Abstain,
             10 => Self::Superseded,
+            11 => Self::Stored {
+                term: f.u64()?,
+                index: f.u64()?,
+            },
             _ => return Err(CodecError::Value),
         };
         f.end()?;

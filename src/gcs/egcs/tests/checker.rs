@@ -62,6 +62,7 @@ impl MemoryGroup {
                     let last = (d.id.incarnation, d.id.number);
                     self.last.insert(d.id.member, last);
                     self.history.push((d.id, hash));
+                    self.early += u64::from(!s.node.as_ref().unwrap().is_leader());
                 }
                 assert_eq!(
                     self.history[d.seq as usize - 1],

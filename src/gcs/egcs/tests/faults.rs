@@ -3,6 +3,7 @@
 
 use super::memory_group::{Faults, GROUP, MemoryGroup, Server, id};
 use crate::gcs::egcs::log::Entry;
+use crate::gcs::egcs::quorum::GREETING;
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::wire::{Assembly, Frame};
 use crate::gcs::{Gcs, Input, Output};
@@ -21,9 +22,9 @@ fn any(c: &mut MemoryGroup) -> MemberId {
     all[n as usize]
 }
 
-/// One run: `steps` random events in a group of three, followed by a time without faults.
+/// One run: `steps` random events in a group of three or five, followed by a time without faults.
 fn storm(seed: u64, steps: u64, crashes: bool, joins: bool) -> MemoryGroup {
-    let mut c = MemoryGroup::of(seed, 3);
+    let mut c = MemoryGroup::of(seed, if !joins && seed % 3 == 2 { 5 } else { 3 });
     c.checkpoint_every = 1 + c.random().below(60);
     c.faults = Faults {
         loss: c.random().below(20),
@@ -163,12 +164,17 @@ fn storms_of_a_bad_network() {
 
 #[test]
 fn storms_with_crashes_that_lose_unsynced_writes() {
-    let (mut ordered, mut read) = (0, 0);
+    let (mut ordered, mut read, mut early) = (0, 0, 0);
     for seed in 1000..1060 {
         let group = storm(seed, 4_000, true, false);
         ordered += group.history.len();
         read += group.read;
+        early += group.early;
     }
+    assert!(
+        early > 500,
+        "followers delivered only {early} messages first"
+    );
     assert!(ordered > 5_000, "only {ordered} messages were ordered");
     assert!(read > 500, "only {read} readers were served");
 }
@@ -265,13 +271,13 @@ fn a_former_leader_keeps_no_message_that_is_delivered() {
     for o in c.up().into_iter().filter(|m| *m != leader) {
         c.cut.extend([(leader, o), (o, leader)]);
     }
-    // The first one is proposed, and the second one waits behind it.
+    // The first one is proposed, and the second one waits for its write.
     let messages = [payload(1), payload(2)];
     for message in &messages {
         c.multicast(leader, message.clone()).unwrap();
-        c.run(1);
     }
     assert!(!messages.iter().any(Bytes::is_unique));
+    c.run_without_disk(25);
     c.run_until("the others go on", |c| {
         c.leader().is_some_and(|l| l != leader)
     });
@@ -329,14 +335,10 @@ fn who_goes_on_alone_has_what_was_acknowledged() {
     let (dead, survivor) = (others[0], others[1]);
     c.crash(dead);
     c.multicast(leader, payload(1)).unwrap();
-    for _ in 0..1000 {
-        if c.servers[&leader].app.seq == 1 {
-            break;
-        }
-        c.flush(leader);
-        c.flush(survivor);
-        c.pass_one();
-    }
+    while c.pass_one() {}
+    c.flush(survivor);
+    while c.pass_one() {}
+    c.flush(leader);
     assert_eq!(c.acknowledged, 1);
     c.crash(leader);
     c.net.clear();
@@ -477,7 +479,7 @@ fn garbage_frames_change_nothing() {
             *first = 0;
         }
         if let Some(kind) = bytes.get_mut(1) {
-            *kind = (n % 8) as u8;
+            *kind = [0, 1, 2, 3, 4, 5, 6, 7, 11][n as usize % 9];
         }
         if bytes.get(..2) == Some(&[0, 7]) {
             continue; // "You are no member", said by a member, is believed.
@@ -529,7 +531,12 @@ fn lone_voter_is_silent_until_its_term_is_durable() {
         c.step(id(1), Input::Tick);
     }
     assert!(c.servers[&id(1)].node.as_ref().unwrap().is_leader());
-    assert!(c.net.iter().all(|(from, ..)| *from != id(1)));
+    let greeting = GREETING.encode().joined();
+    assert!(
+        c.net
+            .iter()
+            .all(|(from, _, bytes)| *from != id(1) || *bytes == greeting)
+    );
     c.run_until("both serve", |c| {
         c.level() && c.servers[&learner].app.view.members[1].voter
     });

@@ -102,6 +102,8 @@ pub struct MemoryGroup {
     /// Number of own messages whose delivery their origin saw.
     pub acknowledged: u64,
     pub taken: u64,
+    /// Number of messages that a follower has delivered before all others.
+    pub early: u64,
     /// Numbers of read barriers, and how many were reached.
     pub asked: u64,
     pub read: u64,

@@ -3,6 +3,7 @@
 mod checker;
 mod faults;
 mod group;
+mod latency;
 mod memory_group;
 mod segments;
 mod wire;
