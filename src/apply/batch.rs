@@ -86,6 +86,7 @@ impl Helper {
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
         let mut shown = visible::shown();
         let mut applier = self.begin(first)?;
+        applier.read_ahead_for(run.iter().map(|(request, _)| *request))?;
         transaction::xid()?;
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();

@@ -6,6 +6,7 @@ use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::Request;
 use super::new_version::Update;
+use super::read_ahead::Window;
 use super::row_change::{Change, Run};
 use super::row_check;
 use super::rows::NewRow;
@@ -108,13 +109,17 @@ impl<'c> EntryApplier<'c> {
     /// Like [`apply_entries`], but keeps rows waiting that can be written together with later ones.
     pub fn apply(
         &mut self,
-        entries: Entries<'c>,
+        mut entries: Entries<'c>,
         applier: &mut Applier<'_>,
         position: Option<(&Header, Gid)>,
     ) -> Result<()> {
-        for entry in entries {
-            let entry = entry.map_err(|e| damaged(&e))?;
-            match entry {
+        let mut window = Window::default();
+        loop {
+            window.advance(&entries, self.relation, applier)?;
+            let Some(entry) = entries.next() else {
+                return Ok(());
+            };
+            match entry.map_err(|e| damaged(&e))? {
                 Entry::Insert(row, indexes) => {
                     self.update(applier)?;
                     self.inserts.push((row, indexes));
@@ -151,7 +156,6 @@ impl<'c> EntryApplier<'c> {
                 entry => self.do_entry(entry, applier, position)?,
             }
         }
-        Ok(())
     }
 
     fn do_entry(

@@ -7,7 +7,7 @@ use super::mailbox::{Request, applied, fetch, log_pool, next, send};
 use super::set_aside::Failed;
 use super::tables::Tables;
 use super::visible::{self, is_committed, shown, wait_for};
-use super::{changeset, current, rebuild, set_aside};
+use super::{changeset, current, read_ahead, rebuild, set_aside};
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
 use crate::datadir::group_file;
 use crate::ids::Gid;
@@ -146,7 +146,7 @@ impl Helper {
             // Tables kept open from earlier transactions were not locked since, so an index may
             // have been replaced. Now everything is opened again, so the next failure has another
             // reason.
-            if gave_way || kept {
+            if read_ahead::takes_failure() || gave_way || kept {
                 continue;
             }
             if !self.sets_aside(&request, &report)? {
@@ -234,6 +234,7 @@ impl Helper {
         let _ =
             (control.invalidating).compare_exchange(last.0, 0, Ordering::SeqCst, Ordering::SeqCst);
         index_oids::committed();
+        read_ahead::committed();
         applied(last)?;
         transaction::report_statistics()
     }
@@ -259,7 +260,12 @@ impl Helper {
 
     fn attempt(&mut self, request: &Request) -> Result<()> {
         let changeset = changeset::reopen(request)?;
+        // After a crash, the next one must be the fault of this changeset.
+        let is_alone = request.gid <= self.alone_until || !request.outline.has_only_rows();
         let mut applier = self.begin(request)?;
+        if !is_alone {
+            applier.read_ahead_for(std::iter::once(request))?;
+        }
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         changeset::apply(&changeset, request.gid, &mut applier, |nth| {
             fetch(request.gid, nth)

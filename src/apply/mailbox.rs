@@ -77,6 +77,17 @@ pub(super) fn consecutive(
     })
 }
 
+/// The next changesets, as long as they are `wanted`. They stay where they are.
+pub(super) fn waiting(wanted: impl Fn(&Request) -> bool) -> Vec<Request> {
+    with_inbox(|inbox| {
+        let requests = inbox.iter().map_while(|message| match message {
+            ToHelper::Apply(request) if wanted(request) => Some(request.clone()),
+            _ => None,
+        });
+        requests.collect()
+    })
+}
+
 /// Makes these changesets the next messages again.
 pub(super) fn put_back(requests: &[Request]) {
     INBOX.with_borrow_mut(|inbox| {

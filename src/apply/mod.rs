@@ -11,6 +11,7 @@ pub mod keyless;
 mod libraries;
 mod mailbox;
 pub mod new_version;
+mod read_ahead;
 pub mod rebuild;
 pub mod row_change;
 mod row_check;

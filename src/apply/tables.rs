@@ -68,6 +68,16 @@ pub struct Finder {
     pub nulls: bool,
 }
 
+/// A B-tree of plain columns, whose pages can be read ahead.
+pub struct Tree {
+    /// Finds the pages.
+    pub finger: Finger,
+    /// Columns (from 0) of its keys.
+    pub columns: Vec<u16>,
+    /// Whether they identify a row.
+    pub is_identity: bool,
+}
+
 /// Computed entries of a table's rows in indexes with expressions or a predicate.
 pub struct Computations {
     /// Layout of the computed values.
@@ -110,6 +120,8 @@ pub struct Table {
     pub found: Slot,
     /// Computed entries of rows in indexes with expressions or a predicate.
     pub computed: Option<Computations>,
+    /// The indexes for reading ahead, once that was needed.
+    trees: Option<Vec<Tree>>,
     finger: Option<Finger>,
     search: Option<Search>,
     /// Number of the last transaction that locked the table.
@@ -260,6 +272,19 @@ impl Tables {
         self.get(oid)
     }
 
+    /// The columns and the B-trees of a table that [`Tables::get`] has just returned.
+    pub fn trees(&mut self, oid: u32) -> Result<(&Attrs, &mut [Tree])> {
+        let Kept {
+            table,
+            owner,
+            context,
+        } = self.open.get_mut(&oid).expect("an open table");
+        if table.trees.is_none() {
+            table.trees = Some(owner.within(|| context.within(|| trees(table)))?);
+        }
+        Ok((&table.attrs, table.trees.as_deref_mut().unwrap_or_default()))
+    }
+
     /// Finds a row with these values in the columns of the table's `finder`, as `snapshot` shows
     /// it. Puts it into the table's `found` slot.
     pub fn find(
@@ -406,6 +431,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         slots: vec![heap::slot_new(handle)?],
         found: heap::slot_new_buffered(handle)?,
         computed: None,
+        trees: None,
         finger: None,
         search: None,
         locked_in: 0,
@@ -474,6 +500,19 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         });
     }
     Ok(table)
+}
+
+fn trees(table: &Table) -> Result<Vec<Tree>> {
+    let identity = table.finder.as_ref().filter(|_| table.has_identity);
+    let mut trees = Vec::new();
+    for index in table.indexes.iter().filter(|i| !i.info.is_computed()) {
+        trees.extend(Finger::new(table.handle, index.handle)?.map(|finger| Tree {
+            finger,
+            columns: key_columns(index.handle),
+            is_identity: identity.is_some_and(|finder| finder.index == index.handle),
+        }));
+    }
+    Ok(trees)
 }
 
 /// Which columns of its table the entries of an index depend on.

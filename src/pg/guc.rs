@@ -181,6 +181,21 @@ pub fn leader_priority() -> u16 {
     priority as u16
 }
 
+/// `replication_max_lag`; `None` if the group's mode decides, and 0 for no bound.
+#[must_use]
+pub fn max_lag() -> Option<Duration> {
+    // SAFETY: as in `gcs`.
+    let ms = unsafe { sys::replication_max_lag };
+    u64::try_from(ms).ok().map(Duration::from_millis)
+}
+
+/// Whether `maintenance_io_concurrency` allows prefetching.
+#[must_use]
+pub fn prefetches() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::maintenance_io_concurrency > 0 }
+}
+
 /// `replication_idle_transaction_log_size` in bytes; `None` for no limit.
 #[must_use]
 pub fn idle_transaction_log_bytes() -> Option<u64> {

@@ -97,6 +97,22 @@ impl Search {
     }
 }
 
+/// What [`Finger::prefetch`] reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pages {
+    /// The leaf of the index.
+    Leaf,
+    /// The pages of the rows that the leaf names. This waits for the leaf.
+    Rows,
+}
+
+/// How many pages this process has read into shared buffers.
+#[must_use]
+pub fn pages_read() -> i64 {
+    // SAFETY: reads a variable of this process.
+    unsafe { sys::pgBufferUsage.shared_blks_read }
+}
+
 /// A search for one row by all columns of a B-tree, none of which is null. It begins where the last
 /// search ended. It lives in the memory context in which it was created.
 pub struct Finger(*mut sys::PgrFinger);
@@ -145,6 +161,15 @@ impl Finger {
             )
         })?;
         Ok((found >= 0).then_some(found > 0))
+    }
+
+    /// Begins to read pages that a search for these values will need.
+    pub fn prefetch(&mut self, values: &[sys::Datum], pages: Pages) -> Result<()> {
+        let mut datums = [0; sys::INDEX_MAX_KEYS as usize];
+        datums[..values.len()].copy_from_slice(values);
+        let rows = pages == Pages::Rows;
+        // SAFETY: as in `find`.
+        guard::call0(|e| unsafe { sys::pgr_shim_finger_prefetch(self.0, datums.as_ptr(), rows, e) })
     }
 
     /// Releases all buffers until the next search. The slot must be empty.

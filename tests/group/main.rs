@@ -56,6 +56,7 @@ mod power;
 mod preparing;
 mod processes;
 mod proxy;
+mod read_ahead;
 mod refused;
 mod rejoining;
 mod reload;

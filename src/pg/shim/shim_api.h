@@ -613,6 +613,8 @@ extern int	pgr_shim_btree_insert(Relation index, Relation heap, const PgrSortEnt
 extern int	pgr_shim_finger_new(Relation heap, Relation index, PgrFinger **out, ErrorData **edata);
 extern int	pgr_shim_finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values,
 								 TupleTableSlot *slot, int *out, ErrorData **edata);
+extern int	pgr_shim_finger_prefetch(PgrFinger *finger, const Datum *values, bool rows,
+									 ErrorData **edata);
 extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
 
 /* shim_proxy.c */

@@ -65,6 +65,9 @@ extern Buffer pgr_btree_getbuf(Relation index, BlockNumber block, int access);
  */
 extern Buffer pgr_btree_descend(Relation index, BTScanInsert key, int access);
 
+/* Begins to read the leaf at which pgr_btree_descend() would end. */
+extern void pgr_btree_prefetch_leaf(Relation index, BTScanInsert key);
+
 /* Looks at the row of an index entry, as _bt_check_unique() does. */
 extern PgrRowState pgr_row_state(Relation heap, ItemPointer tid);
 

@@ -566,6 +566,16 @@ find_tids(PgrFinger *finger, ItemPointerData *tids)
 	return count;
 }
 
+static void
+aim(PgrFinger *finger, const Datum *values)
+{
+	for (int i = 0; i < finger->key->keysz; i++)
+	{
+		finger->key->scankeys[i].sk_argument = values[i];
+		finger->key->scankeys[i].sk_flags &= ~SK_ISNULL;
+	}
+}
+
 /*
  * Finds the row with these values, as the MVCC snapshot shows it, and puts it
  * into a buffered slot.  Returns 1 if there is one and 0 if there is none.  -1
@@ -577,11 +587,7 @@ finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values, TupleTabl
 	ItemPointerData tids[FOUND_MAX];
 	int			count;
 
-	for (int i = 0; i < finger->key->keysz; i++)
-	{
-		finger->key->scankeys[i].sk_argument = values[i];
-		finger->key->scankeys[i].sk_flags &= ~SK_ISNULL;
-	}
+	aim(finger, values);
 	count = find_tids(finger, tids);
 	if (count < 0)
 		return -1;
@@ -609,6 +615,26 @@ pgr_shim_finger_find(PgrFinger *finger, Snapshot snapshot, const Datum *values,
 					 TupleTableSlot *slot, int *out, ErrorData **edata)
 {
 	GUARD(*out = finger_find(finger, snapshot, values, slot));
+}
+
+/* Begins to read the leaf for these values, or else the rows that it names. */
+static void
+finger_prefetch(PgrFinger *finger, const Datum *values, bool rows)
+{
+	ItemPointerData tids[FOUND_MAX];
+
+	aim(finger, values);
+	if (!rows)
+		pgr_btree_prefetch_leaf(finger->index, finger->key);
+	else
+		for (int i = find_tids(finger, tids) - 1; i >= 0; i--)
+			PrefetchBuffer(finger->heap, MAIN_FORKNUM, ItemPointerGetBlockNumber(&tids[i]));
+}
+
+int
+pgr_shim_finger_prefetch(PgrFinger *finger, const Datum *values, bool rows, ErrorData **edata)
+{
+	GUARD(finger_prefetch(finger, values, rows));
 }
 
 /* Releases all buffers until the next search. */

@@ -226,6 +226,38 @@ get_root(Relation index)
 	return _bt_getroot(index, NULL, BT_READ);
 }
 
+/* The child of an inner page in which a search for the key goes on. */
+static BlockNumber
+child_for(Relation index, BTScanInsert key, Page page)
+{
+	bool		equal;
+
+	/* The first pivot has no columns, and is below all keys. */
+	OffsetNumber low = P_FIRSTDATAKEY(BTPageGetOpaque(page)) + 1;
+	OffsetNumber next = pgr_btree_lower_bound(index, key, page, low, &equal);
+
+	return BTreeTupleGetDownLink(pgr_btree_entry(page, next - 1));
+}
+
+void
+pgr_btree_prefetch_leaf(Relation index, BTScanInsert key)
+{
+	Buffer		buf = get_root(index);
+
+	while (BufferIsValid(buf))
+	{
+		Page		page = BufferGetPage(buf);
+		BTPageOpaque opaque = BTPageGetOpaque(page);
+		uint32		level = P_IGNORE(opaque) || P_ISLEAF(opaque) ? 0 : opaque->btpo_level;
+		BlockNumber child = level > 0 ? child_for(index, key, page) : InvalidBlockNumber;
+
+		_bt_relbuf(index, buf);
+		if (level == 1)
+			PrefetchBuffer(index, MAIN_FORKNUM, child);
+		buf = level > 1 ? pgr_btree_getbuf(index, child, BT_READ) : InvalidBuffer;
+	}
+}
+
 Buffer
 pgr_btree_descend(Relation index, BTScanInsert key, int access)
 {
@@ -243,10 +275,8 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 	{
 		Page		page = BufferGetPage(buf);
 		BTPageOpaque opaque = BTPageGetOpaque(page);
-		OffsetNumber next;
 		BlockNumber child;
 		int			child_access = opaque->btpo_level == 1 ? access : BT_READ;
-		bool		equal;
 
 		if (P_IGNORE(opaque) || P_INCOMPLETE_SPLIT(opaque))
 		{
@@ -255,9 +285,7 @@ pgr_btree_descend(Relation index, BTScanInsert key, int access)
 		}
 		if (P_ISLEAF(opaque))
 			return buf;
-		/* The first pivot has no columns, and is below all keys. */
-		next = pgr_btree_lower_bound(index, key, page, P_FIRSTDATAKEY(opaque) + 1, &equal);
-		child = BTreeTupleGetDownLink(pgr_btree_entry(page, next - 1));
+		child = child_for(index, key, page);
 		_bt_relbuf(index, buf);
 		buf = pgr_btree_getbuf(index, child, child_access);
 	}
