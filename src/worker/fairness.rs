@@ -11,7 +11,8 @@ use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
 use crate::pg::{backend, transaction};
-use crate::process::channel;
+use crate::process::channel::{self, control};
+use crate::process::view;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -135,6 +136,10 @@ pub fn ask() -> Result<Option<Gid>> {
 /// Waits while this member lags. With a reservation, the writers of all other members would wait
 /// for that, too.
 fn await_in_step() -> Result<()> {
+    // The question would cost a round trip.
+    if control().health.of(view::me()).lag == Some(Duration::ZERO) {
+        return Ok(());
+    }
     for _ in 0..CATCH_UP_ROUNDS {
         let Some(gid) = consistency::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
             break;
