@@ -61,10 +61,14 @@ pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
         match obstacle(&member) {
             Some(error) if begun.elapsed() > NEWS_PATIENCE => return Err(error),
             Some(_) => {}
-            None if control().health.of(member.id).is_leader => return Ok(()),
-            None => drop(channel::request(ToCoordinator::SetLeader {
-                member: member.id,
-            })),
+            // A member that leads already must also learn that it was chosen.
+            None => {
+                let is_asked =
+                    channel::request(ToCoordinator::SetLeader { member: member.id }).is_ok();
+                if is_asked && control().health.of(member.id).is_leader {
+                    return Ok(());
+                }
+            }
         }
         if begun.elapsed() > PATIENCE {
             let message = format!("member {number} has not become the leader in time");

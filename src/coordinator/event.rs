@@ -10,7 +10,6 @@ use crate::locks::directory::{Claim, Directory, Order};
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
-use std::time::Duration;
 
 /// Configuration of a core. It doesn't change while the core exists.
 #[derive(Clone, Debug)]
@@ -490,8 +489,6 @@ pub struct Stats {
     pub applied: u64,
     /// Number of own changesets that helpers have committed in place of their workers.
     pub replays: u64,
-    /// How long a session pauses after a commit, because a member falls behind.
-    pub pause: Duration,
     /// Transactions of all members whose fragments wait for their changeset.
     pub open_transactions: Vec<OpenStats>,
     /// Number of failures of helpers, including those with a later success.

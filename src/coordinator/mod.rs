@@ -6,7 +6,6 @@ pub mod backoff;
 pub mod cancel;
 mod capabilities;
 mod claims;
-mod commit_throttle;
 pub mod compatibility;
 mod deliver;
 mod digests;

@@ -2,7 +2,6 @@
 
 use super::availability::Availability;
 use super::capabilities::PeerCapabilities;
-use super::commit_throttle::Pressure;
 use super::dispatch::{Applied, Dispatch};
 use super::event::{
     Config, Effect, Event, GcsCommand, MemberStats, Outcome, RecoveryAction, Stats,
@@ -43,8 +42,6 @@ pub struct Coordinator {
     pub(super) reserving: Reserving,
     /// Own transactions that other members stream.
     pub(super) flow_control: FlowControl,
-    /// Pauses of this member's sessions while a member falls behind.
-    pub(super) pressure: Pressure,
     /// Decides when the group accepts writes on this server.
     pub(super) availability: Availability,
     /// Whether this member only votes.
@@ -87,7 +84,6 @@ impl Coordinator {
             waiting: Waiting::default(),
             reserving: Reserving::default(),
             flow_control: FlowControl::default(),
-            pressure: Pressure::default(),
             dispatch: Dispatch::new(
                 config.helpers,
                 config.parameters.queue_bytes,
@@ -154,7 +150,6 @@ impl Coordinator {
             apply_queue_bytes: self.dispatch.bytes(),
             in_flight: self.in_flight.changesets(),
             open_transactions: self.replicated.open(),
-            pause: self.pressure.pause(),
             common: self.heard.common(&self.view),
             members: (self.view.members.iter())
                 .map(|m| {
@@ -427,12 +422,6 @@ impl Coordinator {
         for (first, applied) in self.dispatch.streams_to_report() {
             self.say_applied(first, Some(applied), out);
         }
-        let members = self.replicated.members().iter();
-        let members = members.filter(|(_, m)| m.voter);
-        self.pressure.tick(
-            self.replicated.last_gid(),
-            members.map(|(id, m)| (*id, m.report.committed)),
-        );
         if self.availability.tick() && self.state == GroupState::Online || self.opens_for_reads() {
             self.set_state(GroupState::NoQuorum, out);
             self.refuse_held(out);

@@ -1,4 +1,4 @@
-//! What members tell each other of their health, and who should lead.
+//! What members tell each other of their health, who should lead, and how fast they may commit.
 //!
 //! These frames go beside the total order, so that a member is heard whose disk or majority is
 //! gone. Nothing that members must agree on depends on them. Earlier releases drop them.
@@ -7,8 +7,10 @@
 //! releases may append more.
 
 mod lag;
+mod pace;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use crate::gcs::Leadership;
 use crate::gcs::egcs::kind::ByLibrary;
@@ -16,12 +18,14 @@ use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use bytes::{Buf, BufMut, Bytes};
 use lag::History;
+use pace::Pace;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use writers::Writers;
 
 /// No frame of an engine or of a transfer begins with this byte.
 const FIRST_BYTE: u8 = 0xC1;
-/// Time between two frames to a member, unless there is news.
+/// Time between two frames to a member, unless there is news or this one is behind.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// What a member has said counts for so long.
 const VALIDITY: Duration = Duration::from_secs(3);
@@ -155,6 +159,10 @@ pub struct Monitor {
     heard: BTreeMap<MemberId, PeerVitals>,
     told: BTreeMap<MemberId, Time>,
     history: History,
+    pace: Pace,
+    writers: Writers,
+    /// Whether an administrator has asked for this member, and no other one has led since.
+    is_chosen: bool,
 }
 
 impl Monitor {
@@ -169,6 +177,9 @@ impl Monitor {
             heard: BTreeMap::new(),
             told: BTreeMap::new(),
             history: History::default(),
+            pace: Pace::default(),
+            writers: Writers::default(),
+            is_chosen: false,
         }
     }
 
@@ -179,12 +190,36 @@ impl Monitor {
         }
         let leader = leadership.leader.filter(|_| self.led != Some(leadership))?;
         self.own.elections += u64::from(self.led.replace(leadership).is_some());
+        self.is_chosen &= leader == self.me;
+        self.writers = Writers::default();
         Some(leader)
+    }
+
+    /// Counts a commit that would be quicker if its member led.
+    pub fn wrote(&mut self, origin: MemberId) {
+        self.writers.count(origin);
+    }
+
+    /// The time between two commits of this member that keeps the lag of the `voters` below
+    /// `bound`. `commits` counts them. To be called after each [`Monitor::tick`].
+    pub fn pace(
+        &mut self,
+        bound: Option<Duration>,
+        commits: u64,
+        voters: &[MemberId],
+        now: Time,
+    ) -> Option<Duration> {
+        let is_online =
+            |heard: &PeerVitals| heard.frame.vitals.is_fit() && now - heard.at < VALIDITY;
+        let matters = |id| voters.contains(&id) && self.heard.get(&id).is_some_and(is_online);
+        self.pace
+            .tick(bound, (self.own.ordered, commits), matters, now)
     }
 
     /// Asks for another leader, for a while.
     pub fn wish(&mut self, leader: MemberId, now: Time) {
         self.wish = Some((leader, now));
+        self.is_chosen = leader == self.me;
         self.told.clear();
     }
 
@@ -196,9 +231,12 @@ impl Monitor {
         connected: &[MemberId],
         now: Time,
     ) -> Vec<(MemberId, Bytes)> {
-        if (own.state, own.priority) != (self.own.state, self.own.priority) {
+        // Origins pace their commits by these frames.
+        let is_behind = self.history.lag(own.committed, now) >= pace::LAG_MIN;
+        if is_behind || (own.state, own.priority) != (self.own.state, self.own.priority) {
             self.told.clear();
         }
+        self.writers.tick(now);
         self.own = Vitals {
             term: self.own.term,
             elections: self.own.elections,
@@ -241,6 +279,15 @@ impl Monitor {
             round_trip: round_trip.filter(|time| *time < VALIDITY * 10),
             lag: self.history.lag(frame.vitals.committed, now),
         };
+        // A wish may arrive after the election that it has caused.
+        if let Some(wish) = frame
+            .wish
+            .filter(|_| frame.vitals.term >= self.own.term.saturating_sub(1))
+        {
+            self.is_chosen = wish == self.me;
+        }
+        let ordered = self.own.ordered.max(frame.vitals.ordered);
+        (self.pace).heard(from, frame.vitals.committed, ordered, heard.lag, now);
         self.heard.insert(from, heard);
     }
 
@@ -329,8 +376,10 @@ impl Monitor {
             if let Some(wished) = wished {
                 return vec![wished];
             }
-            fit.retain(|(_, heard)| {
-                heard.frame.vitals.priority > self.own.priority && heard.lag < LAG_MAX
+            let writer = self.writers.main().filter(|_| !self.is_chosen);
+            fit.retain(|(id, heard)| {
+                let rank = (heard.frame.vitals.priority, Some(*id) == writer);
+                rank > (self.own.priority, false) && heard.lag < LAG_MAX
             });
         }
         let Some(best) = fit

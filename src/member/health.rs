@@ -10,7 +10,7 @@ use crate::ids::{Gid, MemberId};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::channel::control;
-use crate::process::disks;
+use crate::process::{disks, lag_bound};
 use crate::runtime::disk_probe::DiskProbe;
 use crate::runtime::flush_clock::Flushes;
 use crate::runtime::start::Site;
@@ -111,6 +111,10 @@ impl Health {
         self.monitor.wish(leader, now());
     }
 
+    pub fn wrote(&mut self, origin: MemberId) {
+        self.monitor.wrote(origin);
+    }
+
     pub fn frame(&mut self, from: MemberId, frame: Bytes) {
         self.monitor.frame(from, frame, now());
     }
@@ -125,6 +129,12 @@ impl Health {
         } else {
             self.monitor.role(member)
         }
+    }
+
+    /// The round trip to the nearest voter.
+    pub fn round_trip(&self) -> Duration {
+        let of = |id: &MemberId| self.monitor.health(*id, Gid::ZERO, true, now()).round_trip;
+        self.voters.iter().filter_map(of).min().unwrap_or_default()
     }
 
     pub fn successors(&self, is_stopping: bool) -> Vec<MemberId> {
@@ -155,6 +165,8 @@ impl Health {
             .tick(own, &others.map(|m| m.id).collect::<Vec<_>>(), now);
         self.monitor
             .retain(|id| connected(id) || stats.members.iter().any(|m| m.info.id == id));
+        let interval = (self.monitor).pace(lag_bound::bound(), stats.passed, &self.voters, now);
+        control().pacer.set(interval);
         collations::set_differing(self.monitor.differing_collations());
         let row = |id: MemberId, reported| {
             let health = self.monitor.health(id, reported, connected(id), now);
@@ -213,6 +225,7 @@ impl Health {
 impl Drop for Health {
     fn drop(&mut self) {
         control().health.set(&[]);
+        control().pacer.set(None);
         control().disks.work_since.store(0, Relaxed);
     }
 }

@@ -501,6 +501,10 @@ impl Host for PgHost {
         guc::commit_delay()
     }
 
+    fn round_trip(&self) -> Duration {
+        self.health.round_trip()
+    }
+
     fn awake(&mut self) -> Option<Duration> {
         wake::end_sleep(self.control())
     }
@@ -806,9 +810,6 @@ impl Host for PgHost {
             .changeset_kb
             .store(common.changeset_kb, Ordering::Relaxed);
         control
-            .pause_us
-            .store(count(stats.pause.as_micros() as usize), Ordering::Relaxed);
-        control
             .apply_queue
             .store(count(stats.apply_queue), Ordering::Relaxed);
         control
@@ -893,6 +894,9 @@ impl Host for PgHost {
 
     fn passed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
         self.locks.manager.committed(gid, origin, claim);
+        if claim.is_some() {
+            self.health.wrote(origin);
+        }
     }
 }
 

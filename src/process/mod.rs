@@ -12,6 +12,8 @@ pub mod commit_order;
 #[cfg(feature = "server")]
 pub mod disks;
 #[cfg(feature = "server")]
+pub mod lag_bound;
+#[cfg(feature = "server")]
 pub mod left;
 #[cfg(feature = "server")]
 pub mod log_dir;

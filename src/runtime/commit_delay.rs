@@ -15,6 +15,9 @@ const STARVED_FROM: f64 = 0.1;
 /// If this part of all transactions meets others, commits wait half as long. The sessions that are
 /// missing may wait for their locks.
 const CONTENDED_FROM: f64 = 0.05;
+/// If a round trip takes as long as the delay, the sessions that are missing wait for the network.
+/// Then commits wait only this part of the time, unless the server uses up its quota.
+const DISTANT_PART: u32 = 5;
 /// With fewer commits at a time, none is delayed.
 const SIBLINGS_MIN: usize = 3;
 /// From this size on, the cost of an entry is that of its bytes.
@@ -36,6 +39,9 @@ pub struct CommitDelay {
     longest: Duration,
     /// Moving average of the stronger sign of a [`Shortage`].
     starved: f64,
+    /// Moving average of [`Shortage::throttled`].
+    throttled: f64,
+    round_trip: Duration,
     /// Moving average of the part of all transactions that meets others.
     contended: f64,
     /// The counts at the last tick.
@@ -47,6 +53,11 @@ pub struct CommitDelay {
 }
 
 impl CommitDelay {
+    /// Records the round trip to the nearest voter.
+    pub fn set_round_trip(&mut self, time: Duration) {
+        self.round_trip = time;
+    }
+
     /// Counts a tick.
     pub fn tick(&mut self, setting: Duration, shortage: Shortage, counted: Contention) {
         let before = std::mem::replace(&mut self.counted, counted);
@@ -55,7 +66,10 @@ impl CommitDelay {
         self.contended += (contended - self.contended) / 4.0;
         let starved = shortage.run_queue.max(shortage.throttled).min(1.0);
         self.starved += (starved - self.starved) / 4.0;
-        self.longest = if self.contended < CONTENDED_FROM {
+        self.throttled += (shortage.throttled - self.throttled) / 4.0;
+        self.longest = if self.round_trip >= setting && self.throttled < STARVED_FROM {
+            setting / DISTANT_PART
+        } else if self.contended < CONTENDED_FROM {
             setting
         } else {
             setting / 2
@@ -204,6 +218,31 @@ mod tests {
         };
         let longest = [1, 30, 1].map(&mut longest_after);
         assert_eq!(longest, [LONGEST, LONGEST / 2, LONGEST]);
+    }
+
+    #[test]
+    fn commits_of_distant_members_wait_briefly_unless_a_quota_is_used_up() {
+        let longest = |round_trip, throttled| {
+            let (mut delay, run_queue) = (CommitDelay::default(), 0.5);
+            delay.set_round_trip(round_trip);
+            (0..10).for_each(|_| {
+                delay.tick(
+                    LONGEST,
+                    Shortage {
+                        run_queue,
+                        throttled,
+                    },
+                    Contention::default(),
+                )
+            });
+            delay
+                .awaits(backlog(0, 10), Instant::now())
+                .expect("a delay")
+                .1
+        };
+        assert_eq!(longest(LONGEST / 2, 0.0), LONGEST);
+        assert_eq!(longest(LONGEST * 2, 0.0), LONGEST / 5);
+        assert_eq!(longest(LONGEST * 2, 0.5), LONGEST);
     }
 
     #[test]

@@ -57,6 +57,10 @@ pub trait Host {
     fn commit_delay(&self) -> Duration {
         Duration::ZERO
     }
+    /// The round trip to the nearest voter, as far as it is known.
+    fn round_trip(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Announces that the loop is awake, so senders need not wake it. If commits have come without
     /// waking it, returns the age of the first.
     fn awake(&mut self) -> Option<Duration>;
@@ -499,6 +503,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             run_queue: self.run_queue.share(now).unwrap_or_default(),
             throttled: throttled.flatten().unwrap_or_default(),
         };
+        self.delay.set_round_trip(self.host.round_trip());
         (self.delay).tick(self.host.commit_delay(), shortage, stats.contention);
     }
 

@@ -12,6 +12,7 @@ use super::index_builds::IndexBuilds;
 use super::maintenance_delay::MaintenanceDelayBudget;
 use super::members::{MemberTable, OpenTable, Text};
 use super::offer::Offer;
+use super::pacer::Pacer;
 use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
 use super::role_oids::RoleOids;
@@ -83,9 +84,8 @@ pub struct Control {
     /// Size in kilobytes of the largest changeset that all members have room for, as far as they
     /// have reported it. Written by the coordinator.
     pub changeset_kb: AtomicU32,
-    /// How long a session pauses after a commit, in µs, because a member falls behind. Written by
-    /// the coordinator.
-    pub pause_us: AtomicU32,
+    /// The limit on commits while a member falls behind.
+    pub pacer: Pacer,
     /// Changesets that wait for a helper or are being applied. Written by the coordinator.
     pub apply_queue: AtomicU32,
     /// Multicasts of this member that have no verdict yet. Written by the coordinator.
@@ -331,7 +331,7 @@ impl Control {
             ordered_gid: zero(),
             features: AtomicU32::new(0),
             changeset_kb: AtomicU32::new(0),
-            pause_us: AtomicU32::new(0),
+            pacer: Pacer::default(),
             apply_queue: AtomicU32::new(0),
             in_flight: AtomicU32::new(0),
             coordinator_sleeping: AtomicU32::new(0),

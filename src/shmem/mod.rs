@@ -13,6 +13,7 @@ pub mod layout;
 pub mod maintenance_delay;
 pub mod members;
 pub mod offer;
+pub mod pacer;
 pub mod ranges;
 pub mod readers;
 pub mod role_oids;

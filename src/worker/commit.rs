@@ -117,7 +117,7 @@ pub fn pre_commit() -> Result<bool> {
     }
     if guc::consistent_after() {
         consistency::await_visible_everywhere(gid);
-    } else if control().pause_us.load(Ordering::Relaxed) != 0 {
+    } else if control().pacer.is_on() {
         consistency::pause_after_commit(sent.since);
     }
     let commits = wait_turn(gid, &mut sent, local_effects);

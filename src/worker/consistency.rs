@@ -12,7 +12,9 @@ use crate::pg::{backend, elog, guc, latch, query, replorigin, sys, transaction};
 use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::disks::is_stalled;
+use crate::process::lag_bound;
 use crate::process::starting::{self, Stage};
+use crate::shmem::clock;
 use crate::shmem::clock::since_boot;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::{Cell, RefCell};
@@ -27,6 +29,9 @@ const WAITS: u64 = 1 << 63;
 /// How long a transaction waits before it tries again to change a table whose unique index is being
 /// built.
 const INDEX_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How often a session that pauses looks for interrupts.
+const PAUSE_RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
     static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
@@ -317,11 +322,25 @@ pub fn await_acknowledged(gid: Gid) {
     backend::set_awaits_shown(true);
 }
 
-/// Makes the session pause after its commit, because a member falls behind. It pauses no longer
-/// than the commit takes.
+/// Makes the session pause after its commit, because a member falls behind.
 pub fn pause_after_commit(began: Instant) {
     PAUSES.set(Some(began));
     backend::set_awaits_shown(true);
+}
+
+/// Waits for the session's turn under the limit on commits. An interrupt ends that.
+fn pause(longest: Duration) {
+    let pacer = &control().pacer;
+    let turn = pacer.take_turn(clock::now_us(), longest);
+    while let Some(left @ 1..) = turn.checked_sub(clock::now_us())
+        && pacer.is_on()
+        && !backend::is_interrupted()
+    {
+        let time = Duration::from_micros(left).min(PAUSE_RECHECK_INTERVAL);
+        latch::pause(time, sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
+    }
+    // The transaction is committed, so a cancel ends only the wait.
+    backend::forget_cancel();
 }
 
 /// Waits after the commit, when the transaction holds nothing any more: for a moment if a member
@@ -330,9 +349,7 @@ pub fn pause_after_commit(began: Instant) {
 pub fn after_commit() {
     backend::set_awaits_shown(false);
     if let Some(began) = PAUSES.take() {
-        let pause = Duration::from_micros(control().pause_us.load(Ordering::Relaxed).into());
-        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-        latch::pause(pause.min(began.elapsed()), event);
+        pause(lag_bound::longest_pause(began.elapsed()));
     }
     let gid = AWAITED.replace(Gid::ZERO);
     if fresh::await_commit(UNACKNOWLEDGED.replace(Gid::ZERO))

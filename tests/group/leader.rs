@@ -1,8 +1,10 @@
 //! The leader is visible, can be moved, and hands over before it stops.
 
-use crate::support::{TestGroup, group};
+use crate::support::{PATIENCE, TestGroup, group, group_with, locking};
+use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::StopMode;
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::time::Duration;
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 
@@ -83,5 +85,37 @@ fn a_leader_that_stops_has_seen_its_successor() {
     assert!(after_request.contains("is the leader"), "{log}");
     group.execute(2, "INSERT INTO t VALUES (1)");
     group.start(1);
+    group.assert_identical();
+}
+
+#[test]
+fn the_leader_moves_to_a_lone_writer_unless_it_was_chosen() {
+    let group = group_with("leader-writer", locking(3), TABLE);
+    let leader =
+        "SELECT coalesce(min(member_id), 0)::int8 FROM pg_stat_replication_health WHERE is_leader";
+    let mut rows = 0;
+    // Returns the leader after one more commit of this client.
+    let mut write = |client: &mut Client| -> i64 {
+        rows += 1;
+        client
+            .execute("INSERT INTO t VALUES ($1)", &[&rows])
+            .expect("no error during a move");
+        client.query_one(leader, &[]).expect(leader).get(0)
+    };
+    for writer in [2, 3] {
+        let mut client = group.client(writer);
+        let moved = wait_for(PATIENCE, || {
+            (write(&mut client) == writer as i64).then_some(())
+        });
+        moved.expect("the leader moves");
+    }
+    for chosen in [3, 1] {
+        group.execute(2, &format!("ALTER DATABASE app SET LEADER NUMBER {chosen}"));
+        let mut client = group.client(2);
+        let moved = wait_for(Duration::from_secs(4), || {
+            (write(&mut client) != chosen).then_some(())
+        });
+        assert_eq!(moved, None, "member {chosen} was chosen");
+    }
     group.assert_identical();
 }

@@ -1,6 +1,9 @@
 //! pgbench and other loads on all members at the same time.
 
-use crate::support::{Stop, TestGroup, group, group_with, options, scale, until_committed};
+use crate::support::{
+    PATIENCE, Stop, TestGroup, group, group_with, options, scale, until_committed,
+};
+use postgres_r::local_group::server::wait_for;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -147,7 +150,32 @@ fn sessions_pause_while_a_member_falls_behind() {
             });
         }
         let pauses = "SELECT least(count(*), 1) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'";
-        group.await_value(group.member(1).expect("member"), pauses, 1);
+        let first = group.member(1).expect("member");
+        group.await_value(first, pauses, 1);
+        group.execute(1, "ALTER SYSTEM SET replication_max_lag = '1s'");
+        group.execute(1, "SELECT pg_reload_conf()");
+        // The member applies 20 transactions a second. Without a limit, the writers make thousands.
+        let mut client = group.client(1);
+        let mut total = || {
+            client
+                .query_one("SELECT sum(v) FROM t", &[])
+                .expect("a sum")
+                .get::<_, i64>(0)
+        };
+        let (mut third, mut last) = (group.client(3), (total(), 0));
+        let keeps_up = wait_for(PATIENCE, || {
+            let shown: i64 = third
+                .query_one("SELECT sum(v) FROM t", &[])
+                .expect("a sum")
+                .get(0);
+            if shown < last.1 + 20 {
+                return None;
+            }
+            let (made, applied) = (total() - last.0, shown - last.1);
+            last = (last.0 + made, shown);
+            (made <= applied).then_some(())
+        });
+        keeps_up.expect("the backlog stops growing");
     });
     drop(holder);
     group.assert_identical();

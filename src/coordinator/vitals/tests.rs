@@ -117,6 +117,46 @@ fn a_wish_ends_with_its_term() {
     assert_eq!(monitor.successors(&[TWO, THREE], false, ms(3)), []);
 }
 
+/// Runs for some seconds, in each of which members 1 and 2 commit so often. Returns the successors.
+fn after_writes(
+    monitor: &mut Monitor,
+    second: Vitals,
+    seconds: std::ops::Range<u64>,
+    commits: [u32; 2],
+) -> Vec<MemberId> {
+    for now in seconds.clone().map(|second| ms(second * 1000)) {
+        (0..commits[0]).for_each(|_| monitor.wrote(ONE));
+        (0..commits[1]).for_each(|_| monitor.wrote(TWO));
+        monitor.frame(TWO, frame(second, None), now);
+        monitor.tick(online(1), &[], now);
+    }
+    monitor.successors(&[TWO], false, ms(seconds.end * 1000))
+}
+
+#[test]
+fn the_member_that_does_nearly_all_writes_leads_unless_another_was_chosen() {
+    let mut monitor = Monitor::new(ONE);
+    let m = &mut monitor;
+    assert_eq!(after_writes(m, online(1), 1..9, [20, 80]), []);
+    assert_eq!(after_writes(m, online(1), 9..19, [0, 1]), []);
+    assert_eq!(after_writes(m, online(1), 19..20, [5, 95]), []);
+    assert_eq!(after_writes(m, online(1), 20..21, [5, 95]), [TWO]);
+    assert_eq!(
+        after_writes(m, online(0), 21..25, [5, 95]),
+        [],
+        "a lower priority"
+    );
+    m.wish(ONE, ms(25_000));
+    assert_eq!(after_writes(m, online(1), 25..60, [0, 100]), []);
+    for (term, leader) in [(2, THREE), (3, ONE)] {
+        m.led_by(Leadership {
+            term,
+            leader: Some(leader),
+        });
+    }
+    assert_eq!(after_writes(m, online(1), 60..63, [0, 100]), [TWO]);
+}
+
 proptest! {
     #[test]
     fn any_frame_is_survived(state in 0..12u8, role in 0..4u8, rest in prop::collection::vec(any::<u8>(), 55..75)) {
