@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-galera bench-apply bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -30,8 +30,11 @@ fuzz: setup ## the decoders of changesets, frames and log segments, each for FUZ
 history: pg-check pg-stock ## transactions on all members under faults, judged for isolation anomalies
 	scripts/history --long
 
-bench: pg pg-stock ## throughput and cost of 3 and 5 members against stock PostgreSQL, and Galera if installed
+bench: pg pg-stock ## bench-zones; costs of 3 and 5 members against stock PostgreSQL; Galera if installed
 	scripts/bench
+
+bench-zones: pg pg-stock ## a group against a primary with standbys, with distance, slow disks and cold data
+	scripts/bench zones
 
 bench-galera: pg ## writes on all members against a MariaDB Galera cluster, with sysbench
 	scripts/bench galera

@@ -6,6 +6,8 @@
 mod comparison;
 #[path = "../cpu_quota.rs"]
 mod cpu_quota;
+#[path = "../delay_line.rs"]
+mod delay_line;
 mod nodes;
 #[path = "../running_group.rs"]
 mod running_group;
@@ -15,12 +17,17 @@ mod settings;
 mod steal;
 #[path = "../sysbench.rs"]
 mod sysbench;
+#[path = "../wire.rs"]
+mod wire;
 
 use comparison::{median, share, spread};
 use nodes::Cluster;
+use postgres_r::local_group::Server;
+use postgres_r::local_group::group::GROUP_PORT_OFFSET;
 use running_group::Group;
 use settings::{list, setting};
 use sysbench::Target;
+use wire::Wire;
 
 const SERVERS: usize = 3;
 const GROUP_PORT: u16 = 6301;
@@ -87,8 +94,14 @@ fn main() {
     let clients = list::<u32>("BENCH_CLIENTS", "12").into_iter().max();
     let threads = (clients.unwrap_or_default() / SERVERS as u32).max(1);
 
+    let Some(wire) = Wire::lay() else {
+        return println!("the comparison with Galera makes a network, so only root can run it");
+    };
     let group = Group::up("galera", SERVERS, GROUP_PORT);
     let servers = &group.group.servers;
+    let far = |server: &Server| wire::gcs(server.port + GROUP_PORT_OFFSET + 100);
+    let moved = servers[0].execute("app", "moving to the wire", &group.group.set_gcs(far));
+    moved.unwrap_or_else(|e| panic!("{e}"));
     println!("making a Galera cluster");
     let cluster = Cluster::new(&group.dir.join("galera"), SERVERS);
 
@@ -113,24 +126,37 @@ fn main() {
         }
     }
 
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for round in 0..rounds {
-        for (name, targets, runs) in [
-            ("group", &members, &mut ours),
-            ("Galera", &nodes, &mut theirs),
-        ] {
-            let run = run(targets, threads, seconds);
-            println!("round {round} {}", run.line(name));
-            runs.push(run);
+    let (mut text, mut json) = (String::new(), Vec::new());
+    for round_trip in list("BENCH_ROUND_TRIPS", "0,2,20") {
+        wire.set_round_trip(round_trip);
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for round in 0..rounds {
+            for (name, targets, runs) in [
+                ("group", &members, &mut ours),
+                ("Galera", &nodes, &mut theirs),
+            ] {
+                let run = run(targets, threads, seconds);
+                println!("round {round} {}", run.line(name));
+                runs.push(run);
+            }
         }
+        let (table, object) = report(&cpu_quota::describe(&quotas), round_trip, &ours, &theirs);
+        text += &table;
+        json.push(object);
     }
-    report(&cpu_quota::describe(&quotas), &ours, &theirs);
+    print!("{text}");
+    for (name, content) in [
+        ("galera.txt", text),
+        ("galera.json", format!("[{}]\n", json.join(",\n"))),
+    ] {
+        std::fs::write(settings::results().join(name), content).expect(name);
+    }
     // The control groups can be removed only when their processes are gone.
     drop((cluster, group));
 }
 
-/// Writes galera.txt and galera.json, and prints the table.
-fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
+/// The table for one round trip, and the same as JSON.
+fn report(machines: &str, round_trip: u32, ours: &[Run], theirs: &[Run]) -> (String, String) {
     let rounds = || ours.iter().zip(theirs);
     let ratio = median(rounds().map(|(a, b)| a.tps / b.tps));
     let ratios = spread(rounds().map(|(a, b)| a.tps / b.tps));
@@ -146,15 +172,14 @@ fn report(machines: &str, ours: &[Run], theirs: &[Run]) {
     let stolen = steal::describe(ours.iter().chain(theirs).map(|run| run.stolen), "runs");
     let (ours, theirs) = (Run::median(ours), Run::median(theirs));
     let text = format!(
-        "sysbench oltp_write_only on all of {SERVERS} servers; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {}; {of_undisturbed}\n",
+        "\nsysbench oltp_write_only on all of {SERVERS} servers; round trip {round_trip} ms; {machines}\n{stolen}\n{}\n{}\ngroup / Galera: {}; {of_undisturbed}\n",
         ours.line("group"),
         theirs.line("Galera"),
         ratios
     );
     let (ours, theirs) = (ours.json(), theirs.json());
-    let json = format!("{{\"group\": {ours}, \"galera\": {theirs}, \"ratio\": {ratio:.4}}}\n");
-    print!("\n{text}");
-    for (name, content) in [("galera.txt", text), ("galera.json", json)] {
-        std::fs::write(settings::results().join(name), content).expect(name);
-    }
+    let json = format!(
+        "{{\"round_trip_ms\": {round_trip}, \"group\": {ours}, \"galera\": {theirs}, \"ratio\": {ratio:.4}}}"
+    );
+    (text, json)
 }

@@ -1,5 +1,6 @@
-//! Nodes of a MariaDB Galera cluster on loopback, from Debian's packages.
+//! Nodes of a MariaDB Galera cluster on the benchmark's wire, from Debian's packages.
 
+use crate::wire::FAR;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use postgres_r::local_group::Account;
@@ -91,7 +92,7 @@ impl Cluster {
             String::from_utf8_lossy(&installed.stderr)
         );
         let others: Vec<String> = (0..number)
-            .map(|other| format!("127.0.0.1:{}", FIRST_PORT + other as u16 + TRAFFIC))
+            .map(|other| format!("{FAR}:{}", FIRST_PORT + other as u16 + TRAFFIC))
             .collect();
         let log = std::fs::File::create(self.dir.join(format!("{number}.log"))).expect("a log");
         let (traffic, transfer) = (port + TRAFFIC, port + TRANSFER);
@@ -108,9 +109,9 @@ impl Cluster {
             .arg(format!("--wsrep-provider={PROVIDER}"))
             .arg(format!("--wsrep-cluster-address=gcomm://{}", others.join(",")))
             .arg(format!("--wsrep-sst-receive-address=127.0.0.1:{}", port + COPY))
-            .arg(format!("--wsrep-node-address=127.0.0.1:{traffic}"))
+            .arg(format!("--wsrep-node-address={FAR}:{traffic}"))
             .arg(format!(
-                "--wsrep-provider-options=gmcast.listen_addr=tcp://127.0.0.1:{traffic};ist.recv_addr=127.0.0.1:{transfer}"
+                "--wsrep-provider-options=gmcast.listen_addr=tcp://0.0.0.0:{traffic};ist.recv_addr=127.0.0.1:{transfer}"
             ))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -153,10 +153,6 @@ pub fn run(setup: &Setup, script: Script, clients: u32, seconds: u32) -> Run {
                 .unwrap_or_else(|e| panic!("{e}"));
         }
     }
-    for server in &setup.servers {
-        // Everybody begins with clean buffers; a standby checkpoints when it can.
-        let _ = server.execute("postgres", "checkpoint", "CHECKPOINT");
-    }
     let writers = setup.writers.len() as u32;
     let changesets = || changeset_bytes(&setup.servers).unwrap_or_default();
     let (wire, wal, changesets_before) = (

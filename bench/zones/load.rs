@@ -1,0 +1,144 @@
+//! What clients do, by pgbench.
+
+use postgres_r::local_group::Server;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+/// The transactions of `orders.sql`, with their parts in per cent.
+const ORDERS: [(&str, u32); 5] = [
+    ("new_order(:w, :d, :c)", 45),
+    ("payment(:w, :d, :c)", 43),
+    ("order_status(:w, :d, :c)", 4),
+    ("delivery(:w, :d)", 4),
+    ("stock_level(:w, :d)", 4),
+];
+const SCHEMA_CHANGES: &str = "CREATE TABLE d (id serial PRIMARY KEY, v text UNIQUE);
+    ALTER TABLE d ADD w int;
+    CREATE INDEX ON d (w);
+    DROP TABLE d;";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Load {
+    /// `-N`
+    Simple,
+    /// `-S`
+    Select,
+    /// Nine of ten transactions are `-S`, the others `-N`.
+    Reads,
+    Tpcb,
+    Tpcc,
+    /// Four statements, each with its own commit.
+    Schema,
+}
+
+impl Load {
+    pub fn name(self) -> &'static str {
+        match self {
+            Load::Simple => "simple updates",
+            Load::Select => "reads",
+            Load::Reads => "90 % reads",
+            Load::Tpcb => "TPC-B-like",
+            Load::Tpcc => "TPC-C-like",
+            Load::Schema => "four schema changes",
+        }
+    }
+
+    fn add_to(self, pgbench: &mut Command, dir: &Path) {
+        let mut script = |name: &str, text: &str, weight: u32| {
+            let file = dir.join(name);
+            std::fs::write(&file, text).expect("write a script");
+            pgbench.arg(format!("--file={}@{weight}", file.display()));
+        };
+        match self {
+            Load::Tpcb => {}
+            Load::Schema => script("schema.sql", SCHEMA_CHANGES, 1),
+            Load::Tpcc => {
+                let choose = "\\set w random(1, 10)\n\\set d random(1, 10)\n\\set c random(1, 300)";
+                for (n, (call, weight)) in ORDERS.into_iter().enumerate() {
+                    script(
+                        &format!("orders{n}.sql"),
+                        &format!("{choose}\nSELECT {call};"),
+                        weight,
+                    );
+                }
+            }
+            Load::Simple => drop(pgbench.arg("-N")),
+            Load::Select => drop(pgbench.arg("-S")),
+            Load::Reads => drop(pgbench.args(["-b", "select-only@9", "-b", "simple-update@1"])),
+        }
+    }
+}
+
+/// Some clients of one server.
+#[derive(Clone, Copy)]
+pub struct Clients<'s> {
+    pub server: &'s Server,
+    pub load: Load,
+    pub count: u32,
+}
+
+/// What they did.
+pub struct Outcome {
+    pub tps: f64,
+    /// Of each transaction, with its retries, in ms.
+    pub latencies: Vec<f64>,
+    pub retries: f64,
+}
+
+/// Runs all clients at once. `dir` takes scripts and logs.
+pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
+    let prepare = |Clients {
+                       server,
+                       load,
+                       count,
+                   }: &Clients<'_>| {
+        let mut pgbench = server.program("pgbench");
+        pgbench.args(["-n", "-M", "prepared", "--max-tries=0", "--log"]);
+        pgbench.arg(format!("--log-prefix={}/log", dir.display()));
+        pgbench.args([format!("--time={seconds}"), format!("--client={count}")]);
+        load.add_to(&mut pgbench, dir);
+        pgbench
+            .arg(server.url("app"))
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        pgbench
+    };
+    let commands = Vec::from_iter(all.iter().map(prepare));
+    let running = Vec::from_iter(
+        commands
+            .into_iter()
+            .map(|mut pgbench| pgbench.spawn().expect("pgbench")),
+    );
+    running
+        .into_iter()
+        .map(|child| outcome(child, dir))
+        .collect()
+}
+
+fn outcome(child: Child, dir: &Path) -> Outcome {
+    let log = dir.join(format!("log.{}", child.id()));
+    let output = child.wait_with_output().expect("pgbench ends");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success(),
+        "pgbench: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let value = |prefix: &str| {
+        let rest = text.lines().find_map(|line| line.strip_prefix(prefix));
+        let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
+        number.unwrap_or_else(|| panic!("no \"{prefix}\" in {text}"))
+    };
+    let lines = std::fs::read_to_string(&log).expect("the log of pgbench");
+    std::fs::remove_file(log).expect("the log of pgbench");
+    // The third field is the time in µs, or says that the transaction has failed.
+    let micros = lines
+        .lines()
+        .filter_map(|line| line.split(' ').nth(2)?.parse::<f64>().ok());
+    Outcome {
+        tps: value("tps = "),
+        latencies: micros.map(|micros| micros / 1000.0).collect(),
+        retries: value("total number of retries:"),
+    }
+}

@@ -1,0 +1,102 @@
+//! A group against a stock primary with two synchronous standbys, on hosts that are some distance
+//! apart and whose disks take time. bench/README.md lists what can be set.
+
+mod cases;
+#[path = "../comparison.rs"]
+#[allow(dead_code, reason = "these servers have settings of their own")]
+mod comparison;
+#[path = "../cpu_quota.rs"]
+mod cpu_quota;
+#[path = "../delay_line.rs"]
+mod delay_line;
+mod disk;
+mod hosts;
+mod load;
+mod measure;
+mod memory;
+mod report;
+#[path = "../servers.rs"]
+mod servers;
+#[path = "../settings.rs"]
+mod settings;
+#[path = "../steal.rs"]
+mod steal;
+#[path = "../usage.rs"]
+#[allow(dead_code, reason = "bytes are not counted here")]
+mod usage;
+#[path = "../wire.rs"]
+mod wire;
+
+use cases::Case;
+use hosts::{Data, Hosts};
+use nix::sched::{CloneFlags, unshare};
+use report::Measured;
+use settings::{list, setting};
+use wire::Wire;
+
+fn main() {
+    if !nix::unistd::geteuid().is_root() {
+        return println!(
+            "the benchmark of zones makes a network and disks, so only root can run it"
+        );
+    }
+    // Before any thread begins, so that all see the same mounts.
+    unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
+    wire::tool("mount", &["--make-rprivate", "/"]);
+    let wire = Wire::lay().expect("root");
+    let wanted: Vec<String> = list("BENCH_CASES", "");
+    let is_wanted = |case: &Case| wanted.iter().any(|text| case.title().contains(text));
+    let mut all = Vec::new();
+    for data in [Data::Warm, Data::Cold] {
+        let cases = Vec::from_iter(
+            cases::all()
+                .into_iter()
+                .filter(|case| case.data == data && is_wanted(case)),
+        );
+        if !cases.is_empty() {
+            wire.set_round_trip(0);
+            let hosts = Hosts::make(data);
+            for case in cases {
+                wire.set_round_trip(case.round_trip_ms);
+                all.push(compare(&hosts, case));
+            }
+            hosts.compare();
+        }
+    }
+    let stolen = all
+        .iter()
+        .flat_map(|measured| measured.runs.concat())
+        .map(|run| run.stolen);
+    let text = String::from_iter(all.iter().map(Measured::table))
+        + "\n"
+        + &steal::describe(stolen, "runs");
+    println!("{text}");
+    for (name, content) in [("zones.txt", text), ("zones.svg", report::plot(&all))] {
+        std::fs::write(settings::results().join(name), content).expect(name);
+    }
+}
+
+/// Runs all rounds of a case. The contenders take turns, and another one begins in each round.
+fn compare(hosts: &Hosts, case: Case) -> Measured {
+    let share = if case.has_quotas {
+        setting("BENCH_CPU", comparison::share(3))
+    } else {
+        0.0
+    };
+    let quotas = cpu_quota::for_servers(share, hosts.members.iter().chain(&hosts.stock));
+    println!("{}; {}", case.title(), cpu_quota::describe(&quotas));
+    let count = case.contenders.len();
+    let mut runs = vec![Vec::new(); count];
+    for round in 0..setting("BENCH_ROUNDS", 3) {
+        for place in (0..count).map(|n| (n + round) % count) {
+            let contender = case.contenders[place];
+            let run = measure::run(hosts, &case, contender, setting("BENCH_SECONDS", 3));
+            println!("  {:<28} {run:.2?}", contender.name());
+            runs[place].push(run);
+        }
+    }
+    if let Ok(quotas) = quotas {
+        quotas.lift().expect("end the quotas");
+    }
+    Measured { case, runs }
+}

@@ -1,0 +1,140 @@
+//! One run of one contender.
+
+use crate::cases::{Case, Contender, Locks, Writers};
+use crate::comparison::sorted;
+use crate::hosts::{Data, Hosts, catch_up, set, sql};
+use crate::load::{self, Clients, Load, Outcome};
+use crate::steal::Ticks;
+use crate::usage::{WORK, cpu_by_work};
+use postgres_r::local_group::Server;
+
+/// With the group's locks, homes and the leader move to a lone writer. They get so long for that.
+const MOVE_SECONDS: u32 = 3;
+/// Some runs are so many times as long as others: on cold data, so that a backlog can grow, and with
+/// many clients, which take seconds to connect.
+const LONG_FACTOR: u32 = 5;
+const MANY_CLIENTS: u32 = 500;
+/// Part of the transactions of [`Load::Reads`] that write.
+const WRITES: f64 = 0.1;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Run {
+    /// Transactions a second. The time includes the lag, so a backlog doesn't count.
+    pub tps: f64,
+    pub mean_ms: f64,
+    pub p99_ms: f64,
+    /// Time from the end of the run until all servers show it.
+    pub lag_seconds: f64,
+    /// Attempts that failed, a transaction.
+    pub retries: f64,
+    /// Processor time of the busiest coordinator, a transaction.
+    pub coordinator_us: f64,
+    pub stolen: f64,
+}
+
+/// Spreads the clients evenly.
+fn spread<'s>(servers: &'s [Server], load: Load, clients: u32) -> Vec<Clients<'s>> {
+    let n = servers.len() as u32;
+    let of = |(i, server)| Clients {
+        server,
+        load,
+        count: clients / n + u32::from(i < clients % n),
+    };
+    (0..).zip(servers).map(of).collect()
+}
+
+/// Sets the servers up. Returns them, and their clients.
+fn prepare<'h>(
+    hosts: &'h Hosts,
+    case: &Case,
+    contender: Contender,
+) -> (&'h [Server], Vec<Clients<'h>>) {
+    let Case { load, clients, .. } = *case;
+    match contender {
+        Contender::Primary(delay) => {
+            let (primary, standbys) = hosts.stock.split_at(1);
+            set(&primary[0], "commit_delay", &delay.to_string());
+            // The writes take about a third of the processor time, so the standbys serve all reads.
+            let clients = match load {
+                Load::Reads => [
+                    spread(primary, Load::Simple, clients / 2),
+                    spread(standbys, Load::Select, clients / 2),
+                ]
+                .concat(),
+                _ => spread(primary, load, clients),
+            };
+            (&hosts.stock, clients)
+        }
+        Contender::Group(locks, writers) => {
+            let mode = if locks == Locks::Local {
+                "local"
+            } else {
+                "group"
+            };
+            sql(
+                &hosts.members[0],
+                &format!("ALTER DATABASE app SET replication_locks = '{mode}'"),
+            );
+            let one = |place: usize| std::slice::from_ref(&hosts.members[place % 3]);
+            let servers = match writers {
+                Writers::Leader => one(hosts.leader()),
+                Writers::Follower => one(hosts.leader() + 1),
+                Writers::All => &hosts.members,
+            };
+            if locks == Locks::Group && writers != Writers::All {
+                load::run(
+                    &spread(servers, load, clients.min(24)),
+                    MOVE_SECONDS,
+                    &hosts.dir,
+                );
+            }
+            (&hosts.members, spread(servers, load, clients))
+        }
+    }
+}
+
+fn coordinator_seconds(server: &Server) -> f64 {
+    let ordering = WORK.iter().position(|work| *work == "ordering");
+    cpu_by_work(std::slice::from_ref(server))[ordering.expect("a kind of work")]
+}
+
+pub fn run(hosts: &Hosts, case: &Case, contender: Contender, seconds: u32) -> Run {
+    let (servers, clients) = prepare(hosts, case, contender);
+    let is_long = case.data == Data::Cold || case.clients >= MANY_CLIENTS;
+    let seconds = seconds * if is_long { LONG_FACTOR } else { 1 };
+    catch_up(servers, clients[0].server);
+    let (ticks, before) = (
+        Ticks::now(),
+        Vec::from_iter(servers.iter().map(coordinator_seconds)),
+    );
+    let outcomes = load::run(&clients, seconds, &hosts.dir);
+    let lag_seconds = catch_up(servers, clients[0].server).as_secs_f64();
+    let used = servers
+        .iter()
+        .zip(before)
+        .map(|(server, before)| coordinator_seconds(server) - before);
+    let sum = |outcomes: &[Outcome]| outcomes.iter().map(|outcome| outcome.tps).sum::<f64>();
+    // If reads and writes have their own clients, only what fits the mix counts.
+    let tps = match clients[0].load == case.load {
+        true => sum(&outcomes),
+        false => f64::min(
+            sum(&outcomes[..1]) / WRITES,
+            sum(&outcomes[1..]) / (1.0 - WRITES),
+        ),
+    };
+    let latencies = sorted(
+        outcomes
+            .iter()
+            .flat_map(|outcome| outcome.latencies.iter().copied()),
+    );
+    let count = latencies.len() as f64;
+    Run {
+        tps: tps * f64::from(seconds) / (f64::from(seconds) + lag_seconds),
+        mean_ms: latencies.iter().sum::<f64>() / count,
+        p99_ms: latencies[latencies.len() * 99 / 100],
+        lag_seconds,
+        retries: outcomes.iter().map(|outcome| outcome.retries).sum::<f64>() / count,
+        coordinator_us: used.fold(0.0, f64::max) * 1e6 / count,
+        stolen: ticks.stolen_since(),
+    }
+}
