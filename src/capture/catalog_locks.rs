@@ -5,14 +5,16 @@
 //! group locks only what no lock of the object guards.
 
 use super::locality::{self, Locality};
-use super::relation::{self, Kind};
+use super::relation::{self, Kind, Relation};
 use super::row_locks::{self, Locks, Use};
 use super::scope::{self, Scope};
+use super::scratch::with_scratch;
 use super::server_objects;
 use super::transaction::KeyUse;
 use crate::pg::catalog::Row;
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
+use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::Handle;
 use crate::pg::sys;
 use crate::writeset::key::KEY_UNIQUE;
@@ -59,25 +61,27 @@ pub fn of_row(rel: Handle, tid: sys::ItemPointerData) -> Result<Option<Locks>> {
     // With the last command, the transaction sees all that it has done.
     let command = u32::MAX;
     let place = Place { tid, command };
-    let Some(tuple) = group_locks::live_row(rel, place, false)? else {
-        return Ok(None);
-    };
-    let is_shared = match relation.kind {
-        _ if group_locks::is_own_row(tuple) => false,
-        Kind::Replicated => true,
-        Kind::Catalog => {
-            let row = Row::of(rel, tuple)?;
-            (row.object().is_some() || UNGUARDED.contains(&relation.oid))
-                && server_objects::is_replicated(&row)
-                && locality::of_row(&row)? == Locality::Group
-        }
-        Kind::Local | Kind::Unlogged | Kind::Ignored => false,
-    };
-    if is_shared {
+    if relation.kind != Kind::Ignored && with_scratch(|_| is_shared(rel, &relation, place))? {
         row_locks::of_old_row(rel, &relation, place, Use::Delete)
     } else {
         Ok(None)
     }
+}
+
+fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Result<bool> {
+    let live = group_locks::live_row(rel, place, false)?;
+    let Some(tuple) = live.filter(|tuple| !group_locks::is_own_row(*tuple)) else {
+        return Ok(false);
+    };
+    if relation.kind != Kind::Catalog {
+        return Ok(true);
+    }
+    let row = Row::of(rel, tuple)?;
+    Ok(
+        (row.object().is_some() || UNGUARDED.contains(&relation.oid))
+            && server_objects::is_replicated(&row)
+            && locality::of_row(&row)? == Locality::Group,
+    )
 }
 
 /// Whether [`of_row`] may return locks for this relation now.
@@ -86,6 +90,6 @@ pub fn may_need(oid: u32) -> bool {
     if relation::is_catalog(oid) {
         matches!(scope::current(), Scope::Schema | Scope::Implicit) && !PARTS.contains(&oid)
     } else {
-        scope::current() != Scope::Local
+        [PAGES, METADATA].contains(&oid) && scope::current() != Scope::Local
     }
 }
