@@ -10,8 +10,8 @@ use postgres_r::local_group::Server;
 
 /// With the group's locks, homes and the leader move to a lone writer. They get so long for that.
 const MOVE_SECONDS: u32 = 3;
-/// Some runs are so many times as long as others: on cold data, so that a backlog can grow, and with
-/// many clients, which take seconds to connect.
+/// Some runs are so many times as long as others: on cold data, so that a backlog can grow, and
+/// with many clients, which take seconds to connect.
 const LONG_FACTOR: u32 = 5;
 const MANY_CLIENTS: u32 = 500;
 /// Part of the transactions of [`Load::Reads`] that write.

@@ -1,8 +1,9 @@
 //! Begins to read the pages that coming changes need, so that the disk works on many at a time.
 //!
 //! Changes name their rows by keys. Each stage asks for all its pages before the next one waits for
-//! any: the leaves for these keys, the rows that the leaves name, and the leaves for the index entries
-//! of the new versions. Only speed depends on this. A helper whose pages are in shared buffers skips it.
+//! any: the leaves for these keys, the rows that the leaves name, and the leaves for the index
+//! entries of the new versions. Only speed depends on this. A helper whose pages are in shared
+//! buffers skips it.
 
 use super::applier::Applier;
 use super::changeset;
@@ -39,8 +40,8 @@ thread_local! {
     static FAILED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// Whether an attempt has failed in reading ahead. The next one does without. So a damaged index, or
-/// an operator class that raises errors, is handled where its entries are made.
+/// Whether an attempt has failed in reading ahead. The next one does without. So a damaged index,
+/// or an operator class that raises errors, is handled where its entries are made.
 pub(super) fn takes_failure() -> bool {
     FAILED.replace(FAILED.get().map(|_| true)) == Some(false)
 }
@@ -94,8 +95,8 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Takes changes of rows from `entries`, up to anything else. That may change or lock the tables
-    /// behind it.
+    /// Takes changes of rows from `entries`, up to anything else. That may change or lock the
+    /// tables behind it.
     fn fill<'c>(
         &mut self,
         entries: Entries<'c>,

@@ -14,8 +14,7 @@ use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::disks::is_stalled;
 use crate::process::lag_bound;
 use crate::process::starting::{self, Stage};
-use crate::shmem::clock;
-use crate::shmem::clock::since_boot;
+use crate::shmem::clock::{self, since_boot};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
@@ -339,8 +338,6 @@ fn pause(longest: Duration) {
         let time = Duration::from_micros(left).min(PAUSE_RECHECK_INTERVAL);
         latch::pause(time, sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
     }
-    // The transaction is committed, so a cancel ends only the wait.
-    backend::forget_cancel();
 }
 
 /// Waits after the commit, when the transaction holds nothing any more: for a moment if a member

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// Commits are counted in periods of this length.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A member must make nine tenths of them in so many periods in a row, and at least so many in each.
+/// A member must make nine tenths of them in so many periods in a row, and at least so many in
+/// each.
 const PERIODS: u32 = 2;
 const COMMITS_MIN: u64 = 4;
 
