@@ -6,11 +6,11 @@
 //! buffers skips it.
 
 use super::applier::Applier;
-use super::changeset;
 use super::mailbox::{self, Request};
 use super::tables::BATCH_ROWS;
 use super::visible;
 use crate::capture::relation::is_catalog;
+use crate::changeset::decode::Changeset;
 use crate::changeset::entry::{Entries, Entry};
 use crate::ids::Gid;
 use crate::limits::POOL_BLOCK_BYTES;
@@ -164,10 +164,10 @@ impl Applier<'_> {
         let requests: Vec<Request> = own.cloned().chain(waiting).filter(is_new).collect();
         // A large one is read ahead while it is applied.
         let opened = requests.iter().filter_map(|request| {
-            let small = changeset::reopen(request)
+            let small = Changeset::reopen(&request.changeset, request.outline)
                 .ok()
                 .filter(|c| c.entries_bytes() <= POOL_BLOCK_BYTES)?;
-            Some((request.gid, changeset::open(&small).ok()?))
+            Some((request.gid, small.open().ok()?))
         });
         let opened: Vec<_> = opened.collect();
         let mut changes = Vec::new();

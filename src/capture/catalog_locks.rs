@@ -31,12 +31,7 @@ const PARTS: [u32; 7] = [
 ];
 
 /// Catalogs whose rows have no OID, and are changed without a lock that spans the group.
-const UNGUARDED: [u32; 4] = [
-    sys::DbRoleSettingRelationId,
-    sys::SharedDescriptionRelationId,
-    sys::SharedSecLabelRelationId,
-    sys::TSConfigMapRelationId,
-];
+const UNGUARDED: [u32; 2] = [sys::DbRoleSettingRelationId, sys::TSConfigMapRelationId];
 
 /// Catalogs whose rows are known by their names, because their OIDs may differ between members.
 const NAMED: [u32; 3] = [
@@ -54,15 +49,15 @@ pub(super) fn is_contested(catalog: u32, usage: KeyUse) -> bool {
     }
 }
 
-/// The locks that must be had before a row of a catalog or a page of a large object is replaced or
-/// deleted. `None` if it needs none.
-pub fn of_row(rel: Handle, tid: sys::ItemPointerData) -> Result<Option<Locks>> {
+/// The locks that must be had before a row of a catalog or a page of a large object is used so.
+/// `None` if it needs none.
+pub fn of_row(rel: Handle, tid: sys::ItemPointerData, usage: Use) -> Result<Option<Locks>> {
     let relation = relation::lookup(rel)?;
     // With the last command, the transaction sees all that it has done.
     let command = u32::MAX;
     let place = Place { tid, command };
     if relation.kind != Kind::Ignored && with_scratch(|_| is_shared(rel, &relation, place))? {
-        row_locks::of_old_row(rel, &relation, place, Use::Delete)
+        row_locks::of_old_row(rel, &relation, place, usage)
     } else {
         Ok(None)
     }

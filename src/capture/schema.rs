@@ -15,7 +15,8 @@ use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, library, locks, rebuild, replorigin, sys, tuple};
+use crate::pg::{backend, group_locks, library, locks, rebuild, replorigin, sys, tuple};
+use crate::process::channel::control;
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_LOCK_ONLY;
 use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE};
@@ -130,6 +131,11 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     }
     let place = transaction::place();
     with(|state| state.locks.insert((object, mode), place));
+    // PostgreSQL releases some locks early, such as that of a table whose name has changed. But
+    // certification and helpers would still go by the lock, and fail those who came after it.
+    if control().board.is_on() {
+        group_locks::keep(object.class, object.oid, mode)?;
+    }
     let weakest = if is_relation {
         STRONG
     } else {

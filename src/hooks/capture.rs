@@ -130,6 +130,7 @@ unsafe extern "C" fn pgr_do_truncates(rel: sys::Relation) {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
     capture(|| truncate::begins(rel));
+    boundary(|| rows::before_storage_change(rel));
 }
 
 #[unsafe(no_mangle)]

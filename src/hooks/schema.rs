@@ -9,6 +9,7 @@ use crate::pg::unlogged::Heap;
 use crate::pg::{maintenance, shmem, sys};
 use crate::process::membership;
 use crate::utility::{index_builds, reindex, unlogged};
+use crate::worker::locks::rows;
 use crate::worker::{large, sequence};
 use std::ffi::{c_char, c_int};
 
@@ -71,6 +72,9 @@ unsafe extern "C" fn pgr_do_index_built(table: sys::Relation, index: sys::Relati
         let form = relation::index_form(index);
         if !again && (form.indisunique || form.indisexclusion) {
             unlogged::before_check(table, false)?;
+        }
+        if scope::current() != Scope::Local {
+            rows::before_storage_change(table)?;
         }
         if schema::index_built(table, index, again)? {
             large::send_ahead()?;

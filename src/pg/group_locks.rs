@@ -126,6 +126,20 @@ pub fn live_row(rel: Handle, place: Place, is_key_share: bool) -> Result<Option<
     Ok((!copy.is_null()).then_some(Tuple(copy)))
 }
 
+/// Lets a lock that the process has last until the end of the transaction or savepoint.
+pub fn keep(catalog: u32, object: u32, mode: c_int) -> Result<()> {
+    // SAFETY: plain integers.
+    guard::call0(|e| unsafe { sys::pgr_shim_keep_lock(catalog, object, mode, e) })
+}
+
+/// Where `pg_class` has the row of a relation.
+pub fn class_row(relation: u32) -> Result<sys::ItemPointerData> {
+    // SAFETY: all bytes 0 are a valid position, which the shim replaces.
+    guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
+        sys::pgr_shim_class_row(relation, out, e)
+    })
+}
+
 /// Whether the current transaction has made this version of a row.
 #[must_use]
 pub fn is_own_row(tuple: Tuple) -> bool {

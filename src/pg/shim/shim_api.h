@@ -626,6 +626,8 @@ extern void pgr_shim_proxy_committed(XLogRecPtr end);
 /* shim_group_locks.c */
 extern void pgr_shim_lock_table_lock(void);
 extern void pgr_shim_lock_table_unlock(void);
+extern int	pgr_shim_keep_lock(Oid catalog, Oid object, LOCKMODE mode, ErrorData **edata);
+extern int	pgr_shim_class_row(Oid relation, ItemPointerData *out, ErrorData **edata);
 extern bool pgr_shim_is_own_row(HeapTuple tuple);
 extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 							  bool key_share, HeapTuple *out, ErrorData **edata);

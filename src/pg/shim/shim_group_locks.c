@@ -5,6 +5,7 @@
 #include "shim.h"
 
 #include "access/heapam.h"
+#include "catalog/catalog.h"
 #include "catalog/pg_authid.h"
 #include "libpq/libpq-be.h"
 #include "miscadmin.h"
@@ -18,6 +19,7 @@
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/fmgrprotos.h"
+#include "utils/syscache.h"
 #include "utils/timeout.h"
 
 void
@@ -68,6 +70,47 @@ pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool 
 				  HeapTuple *out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = live_row(rel, tid, cid, key_share));
+}
+
+static void
+keep_lock(Oid catalog, Oid object, LOCKMODE mode)
+{
+	Oid			database = IsSharedRelation(catalog) ? InvalidOid : MyDatabaseId;
+	LOCKTAG		tag;
+
+	if (catalog == RelationRelationId)
+		SET_LOCKTAG_RELATION(tag, database, object);
+	else
+		SET_LOCKTAG_OBJECT(tag, database, catalog, object, 0);
+	if (LockHeldByMe(&tag, mode, false))
+		LockAcquire(&tag, mode, false, false);
+}
+
+/* Takes a lock that the process has once more, so that it outlasts its release. */
+int
+pgr_shim_keep_lock(Oid catalog, Oid object, LOCKMODE mode, ErrorData **edata)
+{
+	PGR_GUARD(edata, keep_lock(catalog, object, mode));
+}
+
+static ItemPointerData
+class_row(Oid relation)
+{
+	HeapTuple	row = SearchSysCache1(RELOID, ObjectIdGetDatum(relation));
+	ItemPointerData tid;
+
+	if (!HeapTupleIsValid(row))
+		elog(ERROR, "cache lookup failed for relation %u", relation);
+	tid = row->t_self;
+	ReleaseSysCache(row);
+	return tid;
+}
+
+/* Where pg_class has the row of a relation. */
+int
+pgr_shim_class_row(Oid relation, ItemPointerData *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = class_row(relation));
 }
 
 /* Has the current transaction made this version of a row? */

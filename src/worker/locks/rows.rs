@@ -6,6 +6,7 @@ use crate::capture::catalog_locks;
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::transaction as captured;
+use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
 use crate::locks::key::{Lock, Mode};
@@ -82,14 +83,32 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 /// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
 /// another member does that first, the heap finds the row changed, as on one server.
 pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
-    let waits = board().is_on() && takes_part() && channel::phase() == Phase::Open;
-    if !waits || is_optimistic() || !catalog_locks::may_need(oid) {
-        return Ok(());
+    if waits_for_catalogs() && catalog_locks::may_need(oid) {
+        lock_catalog_row(oid, tid, Use::Delete)?;
     }
+    Ok(())
+}
+
+/// Called before a table is truncated or gets an index. Helpers then write its row of `pg_class`,
+/// which GRANT changes without a lock that would keep it away.
+pub fn before_storage_change(table: Handle) -> Result<()> {
+    let is_permanent = relation::form(table).relpersistence as u8 != b't';
+    if waits_for_catalogs() && is_permanent && !relation::is_created_here(table) {
+        let tid = group_locks::class_row(relation::oid(table))?;
+        lock_catalog_row(sys::RelationRelationId, tid, Use::Lock(LockMode::Share))?;
+    }
+    Ok(())
+}
+
+fn waits_for_catalogs() -> bool {
+    board().is_on() && takes_part() && channel::phase() == Phase::Open && !is_optimistic()
+}
+
+fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use) -> Result<()> {
     let Some(rel) = relation::open_unlocked(oid)? else {
         return Ok(());
     };
-    let locks = catalog_locks::of_row(rel, tid)?;
+    let locks = catalog_locks::of_row(rel, tid, usage)?;
     relation::close(rel, 0)?;
     if let Some(locks) = locks {
         acquire(&locks, Patience::Wait {}, true)?;

@@ -29,7 +29,6 @@ fn the_second_of_two_changes_waits_and_ends_as_on_one_server() {
         ),
         ("ALTER DATABASE app CONNECTION LIMIT 50", "XX000"),
         ("SELECT lo_put(5000, 0, 'x')", "XX000"),
-        ("COMMENT ON DATABASE app IS 'x'", "23505"),
         (
             "ALTER TEXT SEARCH CONFIGURATION words ADD MAPPING FOR word WITH simple",
             "23505",
@@ -79,5 +78,45 @@ fn races_in_catalogs_give_no_serialization_failure() {
             }
         }
     });
+    group.assert_identical();
+}
+
+#[test]
+fn grants_without_a_table_lock_wait_for_new_indexes_and_truncate() {
+    let group = three("catalog-storage", &format!("{TABLE} {OBJECTS}"));
+    let grant = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO a";
+    for change in ["CREATE INDEX ON t (v)", "TRUNCATE t"] {
+        for (first, second) in [(change, grant), (grant, change)] {
+            let mut holder = session(&group, 2, &format!("BEGIN; {first}"));
+            let waiting = Waiting::begin(&group, group.client(3), second);
+            run(&mut holder, "COMMIT");
+            let ended = waiting.end().1;
+            assert!(["00000", "XX000"].contains(&&*ended), "{second}: {ended}");
+        }
+    }
+    // As on one server, two new indexes don't wait for each other.
+    let builders =
+        [2, 3].map(|n| session(&group, n, &format!("BEGIN; CREATE INDEX i{n} ON t (v)")));
+    for mut builder in builders {
+        run(&mut builder, "COMMIT");
+    }
+    group.assert_identical();
+}
+
+/// DROP TABLE locks the table of that name, finds that it was renamed meanwhile, and lets go of it.
+#[test]
+fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
+    let group = three("catalog-released", TABLE);
+    let mut renaming = session(
+        &group,
+        1,
+        "BEGIN; ALTER TABLE t RENAME TO u; CREATE TABLE t ()",
+    );
+    let dropping = Waiting::begin(&group, group.client(2), "BEGIN; DROP TABLE t");
+    run(&mut renaming, "COMMIT");
+    let mut dropping = dropping.ends_with("00000");
+    let writing = Waiting::begin(&group, group.client(3), "BEGIN; UPDATE u SET v = 1");
+    run(&mut dropping, "COMMIT");
+    run(&mut writing.ends_with("00000"), "COMMIT");
     group.assert_identical();
 }
