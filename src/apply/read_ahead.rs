@@ -6,6 +6,7 @@
 //! buffers skips it.
 
 use super::applier::Applier;
+use super::current::set_relation;
 use super::mailbox::{self, Request};
 use super::tables::BATCH_ROWS;
 use super::visible;
@@ -142,6 +143,7 @@ impl Window {
             let mut changes = Vec::new();
             self.fill(entries.clone(), (table, None), &mut changes);
             applier.read_ahead(&changes)?;
+            set_relation(table);
         }
         self.ahead = self.ahead.saturating_sub(1);
         Ok(())
@@ -200,6 +202,8 @@ impl Applier<'_> {
         if is_catalog(oid) {
             return Ok(());
         }
+        // Whoever has to give way is told the table.
+        set_relation(oid);
         let table = self.tables.get(oid)?;
         if fingerprint.is_some_and(|origins| origins != table.fingerprint) {
             return Ok(());
