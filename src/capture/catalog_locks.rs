@@ -6,9 +6,7 @@
 
 use super::locality::{self, Locality};
 use super::relation::{self, Kind, Relation};
-use super::row_locks::{self, Locks, Use};
 use super::scope::{self, Scope};
-use super::scratch::with_scratch;
 use super::server_objects;
 use super::transaction::KeyUse;
 use crate::pg::catalog::Row;
@@ -49,21 +47,8 @@ pub(super) fn is_contested(catalog: u32, usage: KeyUse) -> bool {
     }
 }
 
-/// The locks that must be had before a row of a catalog or a page of a large object is used so.
-/// `None` if it needs none.
-pub fn of_row(rel: Handle, tid: sys::ItemPointerData, usage: Use) -> Result<Option<Locks>> {
-    let relation = relation::lookup(rel)?;
-    // With the last command, the transaction sees all that it has done.
-    let command = u32::MAX;
-    let place = Place { tid, command };
-    if relation.kind != Kind::Ignored && with_scratch(|_| is_shared(rel, &relation, place))? {
-        row_locks::of_old_row(rel, &relation, place, usage)
-    } else {
-        Ok(None)
-    }
-}
-
-fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Result<bool> {
+/// Whether another member could change this row, too.
+pub(super) fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Result<bool> {
     let live = group_locks::live_row(rel, place, false)?;
     let Some(tuple) = live.filter(|tuple| !group_locks::is_own_row(*tuple)) else {
         return Ok(false);
@@ -79,7 +64,7 @@ fn is_shared(rel: Handle, relation: &Relation, place: Place) -> Result<bool> {
     )
 }
 
-/// Whether [`of_row`] may return locks for this relation now.
+/// Whether a row of this relation may need a lock now.
 #[must_use]
 pub fn may_need(oid: u32) -> bool {
     if relation::is_catalog(oid) {

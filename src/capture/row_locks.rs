@@ -15,7 +15,7 @@ use crate::locks::key::{Lock, Mode, Space};
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::sequence;
+use crate::pg::{sequence, sys};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -181,6 +181,22 @@ pub fn of_old_row(
         }
         Ok(Some(locks))
     })
+}
+
+/// The locks that must be had before a row of a catalog or a page of a large object is used so.
+/// `None` if it needs none.
+pub fn of_catalog_row(rel: Handle, tid: sys::ItemPointerData, usage: Use) -> Result<Option<Locks>> {
+    let relation = relation::lookup(rel)?;
+    // With the last command, the transaction sees all that it has done.
+    let command = u32::MAX;
+    let place = Place { tid, command };
+    if relation.kind != Kind::Ignored
+        && with_scratch(|_| catalog_locks::is_shared(rel, &relation, place))?
+    {
+        of_old_row(rel, &relation, place, usage)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Whether an update leaves all columns alone that a foreign key could refer to. `s.old` describes

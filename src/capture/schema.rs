@@ -131,9 +131,10 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     }
     let place = transaction::place();
     with(|state| state.locks.insert((object, mode), place));
-    // PostgreSQL releases some locks early, such as that of a table whose name has changed. But
+    // PostgreSQL releases a strong lock early if its object was renamed or dropped meanwhile. But
     // certification and helpers would still go by the lock, and fail those who came after it.
-    if control().board.is_on() {
+    // Weaker ones are released early all the time, and seldom conflict.
+    if mode >= SHARE && control().board.is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {

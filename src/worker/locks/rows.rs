@@ -108,7 +108,7 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use) -> Result<(
     let Some(rel) = relation::open_unlocked(oid)? else {
         return Ok(());
     };
-    let locks = catalog_locks::of_row(rel, tid, usage)?;
+    let locks = row_locks::of_catalog_row(rel, tid, usage)?;
     relation::close(rel, 0)?;
     if let Some(locks) = locks {
         acquire(&locks, Patience::Wait {}, true)?;
