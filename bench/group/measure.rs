@@ -89,7 +89,10 @@ impl Script {
                 let sql = format!(
                     "\\set aid random(1, {rows})\nUPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid = :aid;\n"
                 );
-                std::fs::write(&file, sql).expect("write the script");
+                // The pgbench of another server may be reading it.
+                if !file.exists() {
+                    std::fs::write(&file, sql).expect("write the script");
+                }
                 pgbench.arg("-f").arg(file);
             }
         }
