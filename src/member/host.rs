@@ -588,10 +588,11 @@ impl Host for PgHost {
     }
 
     fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>) {
-        if let ToHelper::Apply(request) = &message
-            && (request.origin == view::me() || Some(request.origin) == self.former)
-        {
-            take_down(request);
+        if let ToHelper::Apply(request) = &message {
+            (self.control().ordered_gid).fetch_max(request.gid.0, Ordering::Relaxed);
+            if request.origin == view::me() || Some(request.origin) == self.former {
+                take_down(request);
+            }
         }
         if let Err(reason) = self.outbox.queue(helper, message) {
             self.broken = Some(reason);

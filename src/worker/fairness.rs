@@ -15,6 +15,7 @@ use crate::process::channel::{self, control};
 use crate::process::view;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A member is in step if it shows what was ordered within this time.
@@ -136,8 +137,10 @@ pub fn ask() -> Result<Option<Gid>> {
 /// Waits while this member lags. With a reservation, the writers of all other members would wait
 /// for that, too.
 fn await_in_step() -> Result<()> {
-    // The question would cost a round trip.
-    if control().health.of(view::me()).lag == Some(Duration::ZERO) {
+    // The question would cost a round trip. The lag is that of the last tick, so it may miss what
+    // helpers have got since.
+    let shows_all = control().visible.passed().0 >= control().ordered_gid.load(Ordering::Relaxed);
+    if shows_all && control().health.of(view::me()).lag == Some(Duration::ZERO) {
         return Ok(());
     }
     for _ in 0..CATCH_UP_ROUNDS {
