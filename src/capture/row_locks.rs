@@ -68,15 +68,7 @@ pub(super) fn key(
         Kind::Catalog => mode == Mode::Insert && catalog_locks::is_contested(relation.oid, usage),
         _ => is_shared(rel, relation),
     };
-    let wanted = Wanted {
-        lock: Lock::new(Space(relation.oid), hash, mode),
-        usage: Some(usage),
-        has_twins: false,
-    };
-    if is_locked && want(wanted) {
-        return Ok(());
-    }
-    transaction::key(relation.oid, hash, usage)
+    add(relation, (hash, usage), is_locked.then_some(mode), false)
 }
 
 /// Like [`key`], for the key by which an existing row is known. That may be its content.
@@ -87,15 +79,29 @@ pub(super) fn own_key(
     usage: KeyUse,
     mode: Mode,
 ) -> Result<()> {
-    let wanted = Wanted {
+    if relation.is_keyless() && !relation.exclusive && is_shared(rel, relation) {
+        add(relation, (hash, usage), Some(mode), true)
+    } else {
+        key(rel, relation, hash, usage, mode)
+    }
+}
+
+/// Collects a key that needs a `lock`, if keys are collected. Otherwise appends it to the writeset.
+fn add(
+    relation: &Relation,
+    (hash, usage): (u64, KeyUse),
+    lock: Option<Mode>,
+    has_twins: bool,
+) -> Result<()> {
+    let wanted = lock.map(|mode| Wanted {
         lock: Lock::new(Space(relation.oid), hash, mode),
         usage: Some(usage),
-        has_twins: true,
-    };
-    if relation.is_keyless() && !relation.exclusive && is_shared(rel, relation) && want(wanted) {
+        has_twins,
+    });
+    if wanted.is_some_and(want) {
         return Ok(());
     }
-    key(rel, relation, hash, usage, mode)
+    transaction::key(relation.oid, hash, usage)
 }
 
 /// Collects the turn to write an exclusive relation.

@@ -43,9 +43,13 @@ fn is_optimistic() -> bool {
     guc::locks_rows_at_commit() && !fairness::keeps_losing()
 }
 
+fn waits() -> bool {
+    board().is_on() && takes_part() && !is_optimistic()
+}
+
 /// The relation, if the session waits for the group before it touches its rows.
 fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
-    if board().is_on() && takes_part() && !is_optimistic() {
+    if waits() {
         row_locks::shared(rel)
     } else {
         Ok(None)
@@ -101,7 +105,7 @@ pub fn before_storage_change(table: Handle) -> Result<()> {
 }
 
 fn waits_for_catalogs() -> bool {
-    board().is_on() && takes_part() && channel::phase() == Phase::Open && !is_optimistic()
+    waits() && channel::phase() == Phase::Open
 }
 
 fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use) -> Result<()> {
