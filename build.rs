@@ -74,8 +74,10 @@ mod server {
 
     impl bindgen::callbacks::ParseCallbacks for Derives {
         fn add_derives(&self, info: &bindgen::callbacks::DeriveInfo<'_>) -> Vec<String> {
-            const PLAIN: [&str; 8] = [
+            const PLAIN: [&str; 10] = [
                 "PgrAttribute",
+                "PgrDatabasePlan",
+                "PgrPrepared",
                 "PgrFile",
                 "PgrNewIndex",
                 "PgrRange",

@@ -123,8 +123,22 @@ pub const COMMIT_TURNS: usize = 4096;
 pub const PROXY_RUN_MAX: usize = 32;
 /// Maximum length of a group's name, as for a PostgreSQL identifier.
 pub const GROUP_NAME_BYTES_MAX: usize = 63;
-/// Maximum value of `replication_helpers`.
-pub const HELPERS_MAX: usize = 64;
+/// Highest number of a helper: the maximum values of `replication_helpers` and
+/// `replication_max_helpers`, and the helper that is kept for the next GID of further databases.
+pub const HELPERS_MAX: usize = 64 + 256 + 1;
+
+/// Ticks after which an idle helper of a further database ends: 10 s.
+pub const HELPER_IDLE_TICKS: u64 = 100;
+
+/// Replicated databases beside the first one.
+pub const DATABASES_MAX: usize = 10_000;
+
+/// Row locks of a prepared transaction that sessions of other members can wait for. Each takes an
+/// entry of PostgreSQL's lock table, which has 64 for a transaction by default.
+pub const PREPARED_ROW_LOCKS_MAX: usize = 48;
+
+/// How long the keys of a transaction stay pinned while it commits on foreign servers, in µs.
+pub const FOREIGN_COMMIT_MICROS: i64 = 30_000_000;
 /// Size of the key in the file of the group secret.
 pub const SECRET_BYTES: usize = 32;
 /// Number of GIDs between two comparisons of the members' verdict digests.

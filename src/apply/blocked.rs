@@ -9,7 +9,7 @@ use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
 use crate::shmem::layout::role;
 use crate::shmem::{ProcSlot, SlotNo};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,8 @@ struct Blocker {
 }
 
 thread_local! {
+    /// The GID that waits for a prepared transaction at its turn, and since when.
+    static STUCK: Cell<Option<(Gid, Instant)>> = const { Cell::new(None) };
     /// Those transactions, as long as the wait lasts.
     static BLOCKERS: RefCell<Vec<Blocker>> = const { RefCell::new(Vec::new()) };
 }
@@ -59,7 +61,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     let now = Instant::now();
     let blockers = victim::blockers(tag, mode)?;
     // A prepared transaction can hold locks indefinitely, so streaming apply gives way. Certified
-    // changesets meet such locks only in triggers.
+    // changesets meet such locks only in triggers, or until an earlier decision is applied.
     if blockers.prepared && cause.gid == Gid::UNPLACED {
         return Err(current::gives_way());
     }
@@ -68,6 +70,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
             "a prepared transaction has a lock that it needs",
         ));
     }
+    check_prepared(blockers.prepared, now)?;
     let mut known = BLOCKERS.take();
     known.retain(|m| blockers.running.contains(&m.who));
     for who in blockers.running {
@@ -82,7 +85,11 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     }
     for blocker in &mut known {
         let slot = shmem::shared().slot(SlotNo(blocker.who.process.cast_unsigned()));
-        if in_trigger && slot.stays_ticket.load(Ordering::Relaxed) == u64::from(blocker.who.id) {
+        let stays = slot.stays_ticket.load(Ordering::Relaxed) == u64::from(blocker.who.id);
+        if stays && cause.gid == Gid::UNPLACED {
+            return Err(current::gives_way());
+        }
+        if in_trigger && stays {
             return Err(unavailable(
                 "a transaction that is to be committed later has a lock that it needs",
             ));
@@ -116,6 +123,25 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         mailbox::hand_on(cause.gid)?;
     }
     victim::look_again_in(BLOCKERS_RECHECK_INTERVAL_MS)
+}
+
+/// Fails if a prepared transaction has been in the way of the next GID for a while. Pins are to
+/// prevent that. Its decision would come later, so this member would stand still for good.
+fn check_prepared(is_in_way: bool, now: Instant) -> Result<()> {
+    let next = shmem::shared().control().visible.passed().next();
+    let is_stuck = is_in_way && current::positions().is_some_and(|(first, _)| first == next);
+    let since = STUCK
+        .take()
+        .filter(|(gid, _)| *gid == next)
+        .map_or(now, |(_, since)| since);
+    if is_stuck && now - since > GRACE {
+        return Err(PgError::new(
+            "55P03",
+            "a prepared transaction has a lock that is needed",
+        ));
+    }
+    STUCK.set(is_stuck.then_some((next, since)));
+    Ok(())
 }
 
 /// The error for a trigger that may not get a lock before its own transaction is over.

@@ -4,6 +4,7 @@ pub(super) mod index_oids;
 
 use super::applier::Applier;
 use super::current::set_relation;
+use super::databases;
 use super::mailbox::Request;
 use super::new_version::Update;
 use super::read_ahead::Window;
@@ -12,7 +13,8 @@ use super::row_check;
 use super::rows::NewRow;
 use super::sequences;
 use super::tables::BATCH_ROWS;
-use crate::capture::message::{CHECKS, INDEX_OIDS, ROLES};
+use crate::capture::message::{CHECKS, DATABASES, INDEX_OIDS, ROLES};
+use crate::certifier::pins;
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
 use crate::changeset::entry::{Entries, Entry, SequenceChange};
@@ -216,6 +218,11 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == CHECKS => {
                 row_check::handle(content, position)
             }
+            Entry::Message { prefix, content } if prefix == DATABASES => {
+                let (header, _) = position.ok_or_else(|| internal("a message has no GID"))?;
+                beside_rows(memory, relation, || databases::handle(content, header))
+            }
+            Entry::Message { prefix, .. } if prefix == pins::PREFIX => Ok(()),
             Entry::Message { prefix, content } if prefix == ROLES => {
                 position.map_or(Ok(()), |(header, _)| roles::handle(content, header.origin))
             }

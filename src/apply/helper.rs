@@ -6,13 +6,15 @@ use super::changeset::index_oids;
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
 use super::set_aside::Failed;
 use super::tables::Tables;
+use super::two_phase;
 use super::visible::{self, is_committed, shown, wait_for};
 use super::{changeset, current, read_ahead, rebuild, set_aside};
+use crate::changeset::decode::Changeset;
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
-use crate::datadir::group_file;
 use crate::ids::Gid;
 use crate::member::helpers::system_views;
 use crate::member::prepared;
+use crate::pg;
 use crate::pg::guard::{self, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::replorigin::OriginSession;
@@ -20,8 +22,10 @@ use crate::pg::victim::Cause;
 use crate::pg::{backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order;
+use crate::process::databases;
 use crate::process::lost_xids;
 use crate::process::phase::Phase;
+use crate::shmem::clock;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
 use crate::worker::{commit, victim};
 use std::path::Path;
@@ -31,33 +35,34 @@ use std::time::{Duration, Instant};
 /// How long an index may fail for lack of memory or disk space before it is set aside.
 const LACK_PATIENCE: Duration = Duration::from_secs(60);
 
+/// How often a helper that starts looks whether helper 0 has read the marks of databases.
+const MARKS_RECHECK_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
     guard::install_panic_hook();
-    let database = control().database.load(Ordering::SeqCst);
-    if database == 0 {
+    let wanted = pg::databases::of_worker();
+    let Some(database) = choose_database(wanted)? else {
         return Ok(());
-    }
+    };
     backend::start_helper(database)?;
     channel::attach(true);
     lost_xids::pass()?;
     visible::attach(number);
     if number == 0 {
         transaction::begin()?;
-        let name = backend::database_name(database)?;
-        transaction::commit()?;
-        let name = name.unwrap_or_default();
-        control().database_name.set(&name);
-        if let Err(error) = group_file::keep_database_name(Path::new(shmem::DATA_DIR), &name) {
-            elog::log(
-                sys::WARNING,
-                &format!("could not keep the name of the database: {error}"),
-            );
+        // Other helpers wait for this, so that none drops a database meanwhile.
+        if control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
+            databases::load_all()?;
+            control().databases.is_loaded.store(1, Ordering::SeqCst);
         }
+        databases::keep_first_name()?;
+        transaction::commit()?;
         let is_copy = prepared::roll_back_copied()?;
         rebuild::go_on_after_start(is_copy)?;
         system_views::look()?;
     }
+    await_marks()?;
     crash_mark::attach(number)?;
     let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shown())
         .map_err(|e| internal(format!("could not read the crashes of helpers: {e}")))?;
@@ -66,6 +71,7 @@ pub fn main(number: u32) -> Result<()> {
         memory: Context::scratch(c"pgr helper")?,
         alone_until: crashes.last_suspect(),
         doubted: None,
+        dropped: Some(wanted).filter(|wanted| *wanted != 0 && *wanted != database),
         crashes,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
@@ -73,9 +79,18 @@ pub fn main(number: u32) -> Result<()> {
         crash_mark::clear();
         guc::reload_if_asked()?;
         match next() {
+            Some(ToHelper::Apply(request)) if helper.dropped.is_some() => {
+                // A new database may have got the number. The next process goes there.
+                if helper.dropped.is_some_and(databases::is_further) {
+                    return Ok(());
+                }
+                helper.apply(request)?;
+            }
             Some(ToHelper::Apply(request)) => helper.apply_next(request)?,
             // The transaction is applied at its turn, where crashes count against its GID.
-            Some(ToHelper::StreamBegin { first, .. }) if helper.crashes.bar_stream(first) => {
+            Some(ToHelper::StreamBegin { first, .. })
+                if helper.dropped.is_some() || helper.crashes.bar_stream(first) =>
+            {
                 send(ToCoordinator::StreamEnded { first })?;
             }
             Some(ToHelper::StreamBegin { first, origin }) => {
@@ -90,6 +105,10 @@ pub fn main(number: u32) -> Result<()> {
             ) => {}
             // After STOP REPLICATION, so it is no error.
             None if backend::is_terminated() && commit::has_left_group() => return Ok(()),
+            // It is not needed any more, or its database is copied or dropped.
+            None if backend::is_terminated() && (wanted != 0 || is_closing(database)) => {
+                return Ok(());
+            }
             None => {
                 if backend::logs_memory() {
                     log_pool();
@@ -101,6 +120,29 @@ pub fn main(number: u32) -> Result<()> {
     }
 }
 
+fn is_closing(database: u32) -> bool {
+    control().databases.closing.load(Ordering::SeqCst) == database
+}
+
+/// Waits until helper 0 has read which databases are replicated. Returns false if there is no group.
+fn await_marks() -> Result<bool> {
+    while databases::first() != 0 && control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
+        latch::sleep_interruptible(
+            Some(MARKS_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
+        )?;
+    }
+    Ok(databases::first() != 0)
+}
+
+/// The database in which a helper works for the one with this number. If that was dropped, it
+/// passes the turns of the last changesets from the first one.
+fn choose_database(number: u32) -> Result<Option<u32>> {
+    let is_there =
+        number != 0 && pg::databases::mortal(await_marks)? && databases::is_further(number);
+    Ok(Some(if is_there { number } else { databases::first() }).filter(|oid| *oid != 0))
+}
+
 /// The state of a helper's process.
 pub struct Helper {
     pub(super) tables: Tables,
@@ -109,6 +151,8 @@ pub struct Helper {
     pub(super) alone_until: Gid,
     /// The GID at which an index has failed, and when it failed first.
     doubted: Option<(Gid, Instant)>,
+    /// The database for which this helper was started, if that was dropped before.
+    dropped: Option<u32>,
     /// Crashes before this helper began.
     pub(super) crashes: Crashes,
 }
@@ -224,15 +268,19 @@ impl Helper {
         &mut self,
         requests: impl Iterator<Item = &'r Request>,
     ) -> Result<()> {
-        let (control, mut last) = (control(), Gid::ZERO);
+        let (control, mut last, mut is_remote) = (control(), Gid::ZERO, false);
         for request in requests {
             if u32::from(request.origin.0) != control.member.load(Ordering::Relaxed) {
                 control.counters.applied.fetch_add(1, Ordering::Relaxed);
+                is_remote = true;
             }
             last = request.gid;
         }
         let _ =
             (control.invalidating).compare_exchange(last.0, 0, Ordering::SeqCst, Ordering::SeqCst);
+        if is_remote {
+            control.applied_at.store(clock::now_us(), Ordering::Relaxed);
+        }
         index_oids::committed();
         read_ahead::committed();
         applied(last)?;
@@ -258,8 +306,29 @@ impl Helper {
         settled
     }
 
+    /// Commits an empty transaction that has the GID of a changeset.
+    fn pass_turn(&mut self, request: &Request) -> Result<()> {
+        current::set(Some(cause(request)));
+        let applier = self.begin(request)?;
+        transaction::xid()?;
+        applier.finish()?;
+        transaction::commit()
+    }
+
+    /// Ends the transaction in which a changeset was applied, and passes its turn.
+    pub(super) fn conclude(&mut self, request: &Request, changeset: &Changeset<'_>) -> Result<()> {
+        if two_phase::conclude(request, changeset)? {
+            Ok(())
+        } else {
+            self.pass_turn(request)
+        }
+    }
+
     fn attempt(&mut self, request: &Request) -> Result<()> {
         let changeset = changeset::reopen(request)?;
+        if self.dropped.is_some() || two_phase::is_prepared(&changeset) {
+            return self.pass_turn(request);
+        }
         // After a crash, the next one must be the fault of this changeset.
         let is_alone = request.gid <= self.alone_until || !request.outline.has_only_rows();
         let mut applier = self.begin(request)?;
@@ -271,7 +340,7 @@ impl Helper {
             fetch(request.gid, nth)
         })?;
         applier.finish()?;
-        transaction::commit()
+        self.conclude(request, &changeset)
     }
 }
 

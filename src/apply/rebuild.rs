@@ -18,6 +18,8 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::Unfinished;
 use crate::pg::{elog, guc, heap, latch, rebuild, sys, transaction};
 use crate::process::channel::control;
+use crate::process::{databases, membership};
+use crate::shmem::databases::Chore;
 use crate::utility::maintenance;
 use crate::worker::commit;
 use std::collections::HashMap;
@@ -46,7 +48,7 @@ pub(super) fn set_aside(index: u32, gid: Gid, why: &str) -> Result<bool> {
             "index {name} can't take an entry of transaction {gid}, and is not used until it is rebuilt: {why}"
         ),
     );
-    index_builder::begin()?;
+    index_builder::begin(membership::number())?;
     Ok(true)
 }
 
@@ -55,7 +57,7 @@ pub(super) fn go_on() -> Result<()> {
     let mut next = rebuild::next_unfinished(0)?;
     while let Some((index, state)) = next {
         if state != Unfinished::Built || asked(index).is_some() {
-            return index_builder::begin();
+            return index_builder::begin(membership::number());
         }
         next = rebuild::next_unfinished(index)?;
     }
@@ -73,9 +75,15 @@ pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
     if is_copy {
         rebuild::build_again()?;
     }
+    for database in control().databases.all() {
+        if is_copy {
+            control().databases.want(database, Chore::Copied);
+        }
+        control().databases.want(database, Chore::Indexes);
+    }
     match rebuild::next_unfinished(0)? {
-        Some(_) => index_builder::begin(),
-        None => Ok(()),
+        Some(_) => index_builder::begin(membership::number()),
+        None => index_builder::go_on(),
     }
 }
 
@@ -117,7 +125,6 @@ pub fn main() -> Result<()> {
     index_builder::begun();
     transaction::before_exit(ended)?;
     rebuild::start()?;
-    let database = control().database.load(Ordering::SeqCst);
     // A member that is catching up lets nobody in.
     while !commit::is_open() {
         if has_stopped() {
@@ -126,8 +133,16 @@ pub fn main() -> Result<()> {
         }
         latch::sleep_interruptible(Some(BUSY_PAUSE), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
     }
-    rebuild::connect(database)?;
+    let Some(database) = index_builder::next_database() else {
+        index_builder::leave();
+        return index_builder::go_on();
+    };
+    rebuild::connect(databases::oid(database))?;
     scope::replace(Scope::Local);
+    let chores = &control().databases;
+    if chores.take(database, Chore::Copied) {
+        rebuild::build_again()?;
+    }
     // An error that ends the process lies in this memory when it is reported.
     let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr rebuild")?);
     answer_again(&memory)?;
@@ -140,12 +155,20 @@ pub fn main() -> Result<()> {
             return Ok(());
         }
         let Some(wait) = build_all(&memory, &mut failures)? else {
+            chores.take(database, Chore::Indexes);
             index_builder::leave();
             latch::stop_point(c"replication-indexes-built");
             // This may have been asked for after the last look.
-            return memory.within(go_on);
+            return memory.within(go_on).and_then(|()| index_builder::go_on());
         };
         let begun = Instant::now();
+        if chores
+            .wanting(Chore::Indexes)
+            .any(|other| other != database)
+        {
+            // The coordinator starts the next process, after a pause.
+            return Ok(());
+        }
         latch::sleep_interruptible(Some(wait), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
         if begun.elapsed() < wait {
             failures.hurry();

@@ -26,14 +26,14 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
     };
     let checks = &control().checks;
     match content {
-        Content::Begin => row_check::start_if_absent(),
-        Content::Ask { relation } => match checks.process() {
+        Content::Begin => row_check::begin_here(),
+        Content::Ask { relation } => match checks.process().filter(|_| row_check::is_due_here()) {
             Some(process) => {
                 let about = (process, relation.0);
                 await_snapshot(&checks.question, about, gid, SNAPSHOT_PATIENCE)?;
             }
             None => {
-                row_check::start_if_absent();
+                row_check::begin_here();
                 row_check::does_not_know(gid)?;
             }
         },

@@ -16,10 +16,12 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, latch, locks, shmem, sys, victim};
 use crate::process::channel::control;
+use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
 use crate::sequence::{State, advance};
 use crate::shmem::SlotNo;
 use crate::shmem::ranges::Answer;
+use crate::shmem::ranges::name;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -86,8 +88,13 @@ fn apply(rel: Handle, change: SequenceChange, header: &Header, gid: Gid) -> Resu
         SequenceChange::Set { last, called } => {
             let state = State { last, called };
             sequence::write(rel, None, Tuple::new(state, 0))?;
-            with_ranges(|ranges| ranges.forget(oid.0, gid));
-            with_table(|table| table.head.stocks.set(Space(oid.0), gid));
+            with_ranges(|ranges| ranges.forget(name(membership::number(), oid.0), gid));
+            with_table(|table| {
+                table
+                    .head
+                    .stocks
+                    .set(Space(oid.0, membership::number()), gid)
+            });
         }
         SequenceChange::Take {
             want,
@@ -95,7 +102,12 @@ fn apply(rel: Handle, change: SequenceChange, header: &Header, gid: Gid) -> Resu
             ..
         } => {
             if let Some(Answer::Values(_, values)) = take(rel, want, gid)? {
-                with_table(|table| table.head.stocks.extend(Space(oid.0), gid, values));
+                with_table(|table| {
+                    table
+                        .head
+                        .stocks
+                        .extend(Space(oid.0, membership::number()), gid, values)
+                });
             }
         }
         SequenceChange::Take { want, slot, ticket } => {
@@ -152,7 +164,7 @@ fn give(oid: Oid, want: u32, who: SlotNo, ticket: u64, answer: Answer) {
             // A single value is not kept, because it would be handed out after later ones.
             && want > 1
         {
-            ranges.keep(oid.0, gid, values);
+            ranges.keep(name(membership::number(), oid.0), gid, values);
         }
     });
     latch::wake(who);

@@ -24,7 +24,7 @@ use super::helper::Helper;
 use super::mailbox::{self, Request, next, send};
 use super::stream_needs::{Needs, StreamLock};
 use super::visible;
-use super::{rebuild, set_aside};
+use super::{rebuild, set_aside, two_phase};
 use crate::changeset::compress::Opened;
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
@@ -179,6 +179,9 @@ impl Helper {
         slot().gid.store(request.gid.0, Ordering::SeqCst);
         set_phase(Phase::Certified);
         visible::wait_for(request.depends_on, || Ok(()))?;
+        if two_phase::is_prepared(&changeset) {
+            return Ok(false);
+        }
         applier.resume()?;
         let _origin_session = changeset.replorigin().map(OriginSession::new).transpose()?;
         let position = (changeset.header(), request.gid);
@@ -196,7 +199,7 @@ impl Helper {
             position,
         )?;
         applier.finish()?;
-        transaction::commit()?;
+        self.conclude(request, &changeset)?;
         Ok(true)
     }
 }

@@ -2,6 +2,7 @@
 //! logical decoding there.
 
 use super::{transaction, trigger};
+use crate::certifier::pins;
 use crate::coordinator::message::feature;
 use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
@@ -17,10 +18,13 @@ pub const CHECKS: &CStr = c"postgres_r checks";
 /// Prefix of messages about the OIDs of roles (`worker/roles.rs`). No session can send one.
 pub const ROLES: &CStr = c"postgres_r roles";
 
+/// Prefix of messages about databases (`member/databases.rs`). No session can send one.
+pub const DATABASES: &CStr = c"postgres_r databases";
+
 /// Whether messages with this prefix are between members only.
 #[must_use]
 pub fn is_reserved(prefix: &CStr) -> bool {
-    prefix == INDEX_OIDS || prefix == CHECKS || prefix == ROLES
+    [INDEX_OIDS, CHECKS, ROLES, DATABASES, pins::PREFIX].contains(&prefix)
 }
 
 /// Sends the OIDs of indexes to the other members, at the commit of the current transaction.

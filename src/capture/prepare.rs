@@ -1,26 +1,168 @@
-//! PREPARE TRANSACTION, and the early release of locks.
+//! The locks of a prepared transaction, and the early release of locks.
 //!
 //! A prepared transaction lasts, and it can't be told to abort. So no helper may ever have to wait
-//! for one. A transaction that has changed or locked replicated data is refused. One that has only
-//! read it releases its locks: nothing of it is left to run, so they protect nothing.
+//! for one. It keeps only locks that have keys, which certification pins. It releases those under
+//! which it has only read: nothing of it is left to run, so they protect nothing.
+//!
+//! Until all members can prepare transactions, one that has changed or locked replicated data is
+//! refused.
 
 use super::relation::FIRST_NORMAL_OID;
-use super::serializable;
 use super::transaction::{self, Extent};
-use crate::pg::guard::{PgError, Result};
+use super::{serializable, table_lock};
+use crate::changeset::Key;
+use crate::limits::PREPARED_ROW_LOCKS_MAX;
+use crate::locks::key::{Lock, Mode, Space, object};
+use crate::pg::guard::Result;
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
-use crate::pg::relation;
-use crate::process::refused;
-use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE};
+use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase};
+use crate::process::{membership, refused};
+use crate::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION};
+use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, ROW_SHARE};
+use std::collections::BTreeSet;
 
-/// Checks a transaction that is about to be prepared, and releases its locks on relations that it
-/// only read.
-pub fn check() -> Result<()> {
+/// The last field of the advisory lock that stands for a row which a prepared transaction has
+/// locked and not written. Helpers know no such row, but only its key.
+const LOCKED_ROW: u16 = 9800;
+
+/// Lists the locks that all members are to hold for the transaction, and adds keys for those of
+/// relations. Refuses what helpers can't prepare.
+pub fn list_locks() -> Result<Vec<Lock>> {
+    let unsupported =
+        || refused::prepare("changed the schema, or replaced the storage of a relation");
+    if transaction::has_changed_schema() {
+        return Err(unsupported());
+    }
+    transaction::enter()?;
+    let (mut listed, database) = (Vec::new(), membership::number());
+    for lock in locks::of_relations()? {
+        let oid = lock.relation;
+        if lock.database == 0 || oid < FIRST_NORMAL_OID {
+            // Row locks in catalogs have no keys.
+            if lock
+                .modes()
+                .any(|mode| mode > ROW_EXCLUSIVE || mode == ROW_SHARE)
+            {
+                return Err(refused::prepare(&strong(oid)?));
+            }
+            continue;
+        }
+        if lock.modes().any(|mode| mode > ROW_EXCLUSIVE) && has_new_storage(oid)? {
+            return Err(unsupported());
+        }
+        let (persistence, kind) = relation::persistence_and_kind(oid)?;
+        for mode in lock
+            .modes()
+            .filter(|mode| *mode > ACCESS_SHARE && b"rpvmf".contains(&kind))
+        {
+            table_lock::held(oid, mode)?;
+            if persistence == b'p' {
+                let id = object(sys::RelationRelationId, oid);
+                listed.push(Lock::new(
+                    Space::OBJECTS.of(database),
+                    id,
+                    Mode::of_lock(mode),
+                ));
+            }
+        }
+    }
+    let is_locked_row =
+        |key: &&Key| key.flags & (KEY_LOCK_ONLY | KEY_RELATION | KEY_READ) == KEY_LOCK_ONLY;
+    let of_row = |key: &Key| {
+        Lock::new(
+            Space(key.relation, database),
+            key.hash,
+            Mode::of_row(key.mode),
+        )
+    };
+    let rows: BTreeSet<Lock> = transaction::keys()
+        .0
+        .iter()
+        .filter(is_locked_row)
+        .map(of_row)
+        .collect();
+    listed.extend(rows.into_iter().take(PREPARED_ROW_LOCKS_MAX));
+    Ok(listed)
+}
+
+fn has_new_storage(oid: u32) -> Result<bool> {
+    let Some(rel) = relation::open_unlocked(oid)? else {
+        return Ok(false);
+    };
+    let is_new = sequence::is_new(rel);
+    relation::close(rel, 0).map(|()| is_new)
+}
+
+/// A listed lock as PostgreSQL's lock manager has it.
+fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
+    if !lock.key.space.is_relation() {
+        return Some((
+            group_locks::tag_of(lock.key, backend::database())?,
+            lock.mode.lock_number(),
+        ));
+    }
+    let key = crate::locks::key::Key {
+        space: Space::ADVISORY,
+        ..lock.key
+    };
+    let tag = sys::LOCKTAG {
+        locktag_field4: LOCKED_ROW,
+        ..group_locks::tag_of(key, backend::database())?
+    };
+    Some((tag, lock.mode.of_tuple().lock_number()))
+}
+
+/// Leaves the transaction with the listed locks, and those of this member's own tables if it is a
+/// session's. Called at its turn.
+pub fn keep_only(listed: &[Lock]) -> Result<()> {
+    let mut kept = BTreeSet::new();
+    for lock in listed {
+        let Some((tag, mode)) = tagged(*lock) else {
+            continue;
+        };
+        // The other locks only make sessions wait, and no session can be told to release one.
+        let is_relation = lock.key.space.is(Space::OBJECTS);
+        if !group_locks::is_held(&tag, mode) {
+            two_phase::take_lock(&tag, mode, is_relation)?;
+        }
+        kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
+    }
+    for lock in locks::of_relations()? {
+        let is_own = !backend::is_helper() && weak_modes(lock)?.is_none();
+        for mode in lock
+            .modes()
+            .filter(|mode| !is_own && !kept.contains(&(lock.relation, *mode)))
+        {
+            locks::release(lock, mode)?;
+        }
+    }
+    two_phase::release_object_locks()
+}
+
+/// Waits for the prepared transactions that have locked these rows. Returns false if there is one,
+/// and the session doesn't wait.
+pub fn await_rows(rows: &[Lock], waits: bool) -> Result<bool> {
+    for (tag, mode) in rows
+        .iter()
+        .filter(|_| two_phase::has_any())
+        .filter_map(|lock| tagged(*lock))
+    {
+        if !two_phase::take_lock(&tag, mode, waits)? {
+            return Ok(false);
+        }
+        two_phase::release_lock(&tag, mode)?;
+    }
+    Ok(true)
+}
+
+/// Checks a transaction that is about to be prepared on this server alone, and releases its locks
+/// on relations that it only read.
+pub fn check_alone() -> Result<()> {
     serializable::check_uncaptured()?;
     match transaction::extent() {
-        Extent::Changes => return Err(refused("changed data that is replicated")),
-        Extent::Locks => return Err(refused("locked data that is replicated")),
+        Extent::Changes => return Err(refused::prepare_alone("changed data that is replicated")),
+        Extent::Locks => return Err(refused::prepare_alone("locked data that is replicated")),
         Extent::Nothing => {}
     }
     let mut given_back = Vec::new();
@@ -30,7 +172,7 @@ pub fn check() -> Result<()> {
         };
         for mode in lock.modes() {
             if mode > weak {
-                return Err(refused(&strong(lock.relation)?));
+                return Err(refused::prepare_alone(&strong(lock.relation)?));
             }
             given_back.push((lock, mode));
         }
@@ -82,8 +224,4 @@ fn strong(relation: u32) -> Result<String> {
         (_, b'S') => format!("used sequence \"{name}\""),
         _ => format!("locked relation \"{name}\""),
     })
-}
-
-fn refused(what: &str) -> PgError {
-    refused::prepare(what)
 }

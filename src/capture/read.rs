@@ -17,17 +17,15 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
 use crate::pg::{backend, relation as pg_relation, sys, transaction};
 use crate::process::channel::control;
+use crate::process::membership;
 use crate::process::starting::{self, Stage};
 use crate::writeset::range::SEARCH;
-use std::sync::atomic::Ordering;
 
 /// Called before a SERIALIZABLE transaction takes its snapshot. Returns false if there is no group
 /// yet, so that predicate.c serves the transaction.
 pub fn begin(imported: bool) -> Result<bool> {
     // Read the stage first: the database is set before the stage ends.
-    if starting::stage() != Stage::None
-        || control().database.load(Ordering::SeqCst) != backend::database()
-    {
+    if starting::stage() != Stage::None || !membership::is_member() {
         return Ok(false);
     }
     if transaction::is_read_only() {

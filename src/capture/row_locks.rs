@@ -16,6 +16,8 @@ use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{sequence, sys};
+use crate::process::membership;
+use crate::writeset::database::is_of_server;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -48,6 +50,17 @@ pub fn collect(wanted: Vec<Wanted>, capture: impl FnOnce() -> Result<()>) -> Res
     let captured = capture();
     let wanted = WANTED.replace(outer).unwrap_or_default();
     captured.map(|()| wanted)
+}
+
+fn space(relation: &Relation) -> Space {
+    Space(
+        relation.oid,
+        if is_of_server(relation.oid) {
+            0
+        } else {
+            membership::number()
+        },
+    )
 }
 
 /// Whether other members can reach the rows of a relation. They can't if this transaction has made
@@ -94,7 +107,7 @@ fn add(
     has_twins: bool,
 ) -> Result<()> {
     let wanted = lock.map(|mode| Wanted {
-        lock: Lock::new(Space(relation.oid), hash, mode),
+        lock: Lock::new(space(relation), hash, mode),
         usage: Some(usage),
         has_twins,
     });
@@ -121,7 +134,7 @@ fn want(wanted: Wanted) -> bool {
 }
 
 fn turn_of(relation: &Relation) -> Lock {
-    Lock::new(Space(relation.oid), relation.own_key(), Mode::Update)
+    Lock::new(space(relation), relation.own_key(), Mode::Update)
 }
 
 /// What is about to happen to an existing row.
@@ -170,7 +183,7 @@ pub fn of_old_row(
             Use::Update(_) | Use::Delete => Mode::Write,
             Use::Duplicate => Mode::Insert,
         };
-        let mut add = |hash| locks.push(Lock::new(Space(relation.oid), hash, mode));
+        let mut add = |hash| locks.push(Lock::new(space(relation), hash, mode));
         let values = (&s.old[..], row.data);
         match usage {
             Use::Lock(mode) => lock_keys(relation, values, mode, |hash, _| {
@@ -243,7 +256,7 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
                 .any(|u| u.source.definition() == Some(digest))
         };
         let computed = evaluate(evaluator.as_ref(), tuple, false, is_unique)?;
-        let insert = |hash| Lock::new(Space(relation.oid), hash, Mode::Insert);
+        let insert = |hash| Lock::new(space(relation), hash, Mode::Insert);
         locks.extend(relation.row_key(&s.new, row.data)?.map(insert));
         for unique in &relation.uniques {
             locks.extend(

@@ -9,6 +9,7 @@ use super::transaction::{self, KeyUse, keeps};
 use super::{savepoints, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
+use crate::coordinator::message::feature;
 use crate::ids::{Gid, Oid};
 use crate::limits::INDEX_AHEAD_PAGES;
 use crate::pg::catalog::{self, Row};
@@ -152,14 +153,16 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     })
 }
 
-fn object_key(object: Object) -> u64 {
+/// The key of an object, by its OID.
+#[must_use]
+pub fn object_key(object: Object) -> u64 {
     KeyHash::new(object.class, What::Object)
         .add(object.oid.into())
         .finish()
 }
 
 /// Key by names. Roles can have another OID on each member.
-fn named_key<'n>(class: u32, names: impl IntoIterator<Item = &'n CStr>) -> u64 {
+pub fn named_key<'n>(class: u32, names: impl IntoIterator<Item = &'n CStr>) -> u64 {
     let hash = names
         .into_iter()
         .fold(KeyHash::new(class, What::Object), |hash, name| {
@@ -170,8 +173,8 @@ fn named_key<'n>(class: u32, names: impl IntoIterator<Item = &'n CStr>) -> u64 {
 
 /// Adds the keys by which changes of the same role, membership or setting conflict, whatever OIDs
 /// members have for it.
-fn name_row(relation: u32, row: Tuple, roles: &[Object], mode: LockMode) -> Result<()> {
-    let mut names = Vec::new();
+fn name_row(rel: Handle, row: Tuple, roles: &[Object], mode: LockMode) -> Result<()> {
+    let (relation, mut names) = (relation::oid(rel), Vec::new());
     match relation {
         // The columns are `oid` and `rolname`. A role that is being renamed has its old name here,
         // too.
@@ -200,6 +203,7 @@ fn name_row(relation: u32, row: Tuple, roles: &[Object], mode: LockMode) -> Resu
         _ => return Ok(()),
     }
     let hash = named_key(relation, names.iter().map(CString::as_c_str));
+    let hash = hash ^ u64::from(server_objects::database_number(&Row::of(rel, row)?));
     let (mode, flags) = (LockMode::Update, 0);
     transaction::key(relation, hash, KeyUse { mode, flags })
 }
@@ -383,7 +387,18 @@ pub fn missing_cleared(table: u32) -> Result<()> {
 }
 
 /// Captures that cached facts about a relation are void; 0 stands for all relations.
+///
+/// Outside of schema changes, that counts for tables whose rows the transaction has changed.
+/// Extensions such as pg_cron tell their processes of changed rows in this way.
 pub fn invalidated(relation: u32) -> Result<()> {
+    let is_news = || {
+        scope::current() == Scope::Open
+            && transaction::has_keys_of(relation)
+            && scope::all_have(feature::SCHEMA_CHANGES)
+    };
+    if !schema::is_captured() && !is_news() {
+        return Ok(());
+    }
     let is_catalog = relation != 0 && relation < FIRST_NORMAL_OID;
     let again = with(|state| state.invalidated) == Some(relation);
     if is_catalog || again || is_known_local(Object::relation(relation)) {
@@ -418,7 +433,7 @@ pub(super) fn takes(
         }
     }
     let roles = server_objects::of_row(rel, row)?;
-    name_row(relation.oid, row, &roles, mode)?;
+    name_row(rel, row, &roles, mode)?;
     roles.into_iter().try_for_each(name_server_object)?;
     if new
         && relation.oid == sys::ProcedureRelationId

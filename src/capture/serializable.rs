@@ -123,3 +123,13 @@ fn moved() -> PgError {
     )
     .hint("The transaction might succeed if retried.")
 }
+
+/// The keys that [`take`] would return.
+pub fn keys() -> Vec<Key> {
+    READS.with(|reads| {
+        reads
+            .borrow()
+            .as_ref()
+            .map_or_else(Vec::new, |r| r.keys().collect())
+    })
+}

@@ -8,7 +8,7 @@ use crate::pg::guard::Result;
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::schema::Object;
 use crate::pg::sys;
-use crate::process::membership;
+use crate::process::{databases, membership};
 use std::collections::HashSet;
 
 const ROLES: u32 = sys::AuthIdRelationId;
@@ -57,17 +57,29 @@ fn object_columns(catalog: u32) -> &'static [(u32, u32)] {
     }
 }
 
+/// Whether all members have this database.
+#[must_use]
+pub fn is_shared(database: u32) -> bool {
+    database == membership::database() || databases::is_replicated(database)
+}
+
+/// The number of the database that a row of a shared catalog is about; 0 if there is none.
+pub(super) fn database_number(row: &Row) -> u32 {
+    let oid = database_column(row.catalog()).map_or(0, |column| row.number(column));
+    databases::number(oid)
+}
+
 /// Whether all members have this row of a catalog. Others belong to this server.
 pub(super) fn is_replicated(row: &Row) -> bool {
     let catalog = row.catalog();
     let is_apart = |object: Object| match object.class {
-        DATABASES => object.oid != membership::database(),
+        DATABASES => !is_shared(object.oid),
         class => class == TABLESPACES,
     };
     let database = database_column(catalog).map_or(0, |column| row.number(column));
     let subject = object_columns(catalog).first();
     !matches!(catalog, TABLESPACES | sys::ReplicationOriginRelationId)
-        && (database == 0 || database == membership::database())
+        && (database == 0 || is_shared(database))
         && !subject.is_some_and(|&(class, oid)| is_apart(row.reference(class, oid)))
 }
 

@@ -4,13 +4,15 @@ use super::budget::{Budget, SMALL_BYTES};
 use super::relation::Relation;
 use super::savepoints::{KeyTruncations, Place, Savepoints};
 use super::{row_hashes, serializable, trigger};
-use crate::changeset::encode::{Builder, Mark, Taken};
+use crate::certifier::pins::{self, Step};
+use crate::changeset::encode::{Builder, Mark, Relations, Taken};
 use crate::changeset::entry::{ReplOrigin, SequenceChange};
 use crate::changeset::fragment::FragmentsOf;
 use crate::changeset::sink::Full;
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, Oid};
 use crate::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, FRAGMENT_BYTES, POOL_BLOCK_BYTES};
+use crate::locks::codec::Codec;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
@@ -80,6 +82,41 @@ pub fn place() -> Place {
         let keys = state.builder.as_ref().map_or(0, |b| b.counts().0);
         state.cuts.place(keys)
     })
+}
+
+/// The relations of the keys so far, in ascending order.
+pub fn relations() -> Relations {
+    with(|state| {
+        state
+            .builder
+            .as_ref()
+            .map(Builder::relations)
+            .unwrap_or_default()
+    })
+}
+
+/// Whether the changeset has changes, and keys of this relation.
+pub fn has_keys_of(relation: u32) -> bool {
+    extent() == Extent::Changes && relations().binary_search(&relation).is_ok()
+}
+
+/// The keys that the changeset would have if it ended now, and whether some stand for whole
+/// relations.
+pub fn keys() -> (Vec<Key>, bool) {
+    let (mut keys, coarse) = with(|state| {
+        state
+            .builder
+            .as_ref()
+            .map(|b| (b.keys(), b.coarse()))
+            .unwrap_or_default()
+    });
+    keys.extend(
+        coarse
+            .iter()
+            .flat_map(|(relation, coarse)| table_mode::coarse(*relation, coarse)),
+    );
+    keys.extend(serializable::keys());
+    (keys, !coarse.is_empty())
 }
 
 /// Number of keys so far.
@@ -275,6 +312,11 @@ pub fn entries(
         builder.relation(Oid(relation.oid), relation.fingerprint, natts)?;
         add(builder)
     })
+}
+
+/// Appends what the changeset does to pins. It must be the last entry, so that it is in no fragment.
+pub fn add_step(step: &Step) -> Result<()> {
+    append(|builder| builder.message(pins::PREFIX, &step.encoded()))
 }
 
 /// Appends a notification.

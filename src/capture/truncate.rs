@@ -14,7 +14,6 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, catalog, rebuild, sys};
 use crate::process::channel::control;
 use crate::process::left;
-use crate::process::refused;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_RELATION;
 use crate::writeset::table_mode;
@@ -22,9 +21,6 @@ use std::sync::atomic::Ordering;
 
 /// Called when a relation is locked and about to be truncated.
 pub fn begins(rel: Handle) -> Result<()> {
-    if relation::form(rel).relkind as u8 == b'f' {
-        return refused::foreign(&relation::name(rel));
-    }
     if backend::is_helper() {
         let permanent = relation::form(rel).relpersistence as u8 == b'p';
         return if permanent {
@@ -52,7 +48,7 @@ pub fn truncated(
     for rel in relations {
         let oid = relation::oid(rel);
         match relation::form(rel).relpersistence as u8 {
-            _ if oid < FIRST_NORMAL_OID => {}
+            _ if oid < FIRST_NORMAL_OID || relation::form(rel).relkind as u8 == b'f' => {}
             b'p' => oids.push(oid),
             persistence => {
                 if persistence == b'u' && serializable::is_tracked() {

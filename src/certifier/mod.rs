@@ -7,6 +7,7 @@
 mod checkpoint;
 mod history;
 mod index;
+pub mod pins;
 #[cfg(test)]
 mod reference;
 mod reservation;

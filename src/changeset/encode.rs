@@ -650,6 +650,13 @@ impl<S: Sink> Builder<S> {
         written
     }
 
+    /// The keys so far, without those of [`Builder::coarse`].
+    pub fn keys(&self) -> Vec<Key> {
+        let mut bytes = Vec::with_capacity(self.keys.len());
+        self.keys.each(&mut |piece| bytes.extend_from_slice(piece));
+        Keys::new(&bytes).collect()
+    }
+
     /// Whether there are so many keys that [`Builder::coarsen`] should be called.
     #[must_use]
     pub fn has_many_keys(&self) -> bool {
@@ -662,9 +669,7 @@ impl<S: Sink> Builder<S> {
     pub fn coarsen(&mut self, mut fresh: S) -> Result<(), Full> {
         let mut exact: BTreeMap<(u32, u64, u8, u8), Key> = BTreeMap::new();
         let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
-        let mut bytes = Vec::with_capacity(self.keys.len());
-        self.keys.each(&mut |piece| bytes.extend_from_slice(piece));
-        for key in Keys::new(&bytes) {
+        for key in self.keys() {
             let name = (key.relation, key.hash, key.mode as u8, key.flags);
             let known = exact.entry(name).or_insert_with(|| {
                 if is_of_row(&key) {

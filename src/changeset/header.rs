@@ -21,9 +21,18 @@ pub const FLAG_DETACHED: u16 = 8;
 /// The transaction has changed the schema. Members apply it after all transactions before it, and
 /// later ones after it.
 pub const FLAG_SCHEMA: u16 = 32;
+/// The database is not the group's first one. Its OID is the same on all members.
+pub const FLAG_FURTHER: u16 = 64;
+/// A message among the entries pins the keys, or ends their pins (`certifier/pins.rs`).
+pub const FLAG_PINS: u16 = 128;
 /// All flags. A header with any other bit is refused.
-pub const FLAGS: u16 =
-    FLAG_LOCAL_EFFECTS | FLAG_AWAITED | FLAG_RESERVED | FLAG_DETACHED | FLAG_SCHEMA;
+pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
+    | FLAG_AWAITED
+    | FLAG_RESERVED
+    | FLAG_DETACHED
+    | FLAG_SCHEMA
+    | FLAG_FURTHER
+    | FLAG_PINS;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 
@@ -72,6 +81,16 @@ pub struct Header {
 }
 
 impl Header {
+    /// The number by which all members know the database: its OID, or 0 for the group's first one.
+    #[must_use]
+    pub const fn database_number(&self) -> u32 {
+        if self.flags & FLAG_FURTHER == 0 {
+            0
+        } else {
+            self.database.0
+        }
+    }
+
     /// Decodes what follows the checksum. Returns the header, whether the entries are compressed,
     /// the size of the writeset, and the remaining bytes. `None` if no builder writes such a
     /// header.

@@ -18,6 +18,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;
 use crate::pg::{elog, guc, latch, library, query, relation, schema, sys};
 use crate::process::channel::control;
+use crate::process::databases;
 use crate::row::packed::{self, Rows};
 use crate::worker::commit;
 use std::collections::HashMap;
@@ -235,6 +236,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     })?;
     let _claim = Claim::take()?;
     start_stop::check_no_group()?;
+    databases::unmark_all()?;
     let (name, group) = (name.to_string_lossy(), group.to_string_lossy());
     if let Some(content) = query::first(CONTENT)? {
         let message = format!("database \"{name}\" is not empty");

@@ -5,7 +5,7 @@
 
 use super::stat::{Rows, null, some};
 use crate::ids::MemberId;
-use crate::locks::key::{Lock, Mode, Owner};
+use crate::locks::key::{Lock, Owner};
 use crate::locks::request::Question;
 use crate::locks::survey::{Findings, Scope};
 use crate::pg::group_locks::{self, Lacks};
@@ -119,14 +119,7 @@ pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
         let (Some(tag), Some(pid)) = (tag(lock), shown_pid(&findings, owner)) else {
             continue;
         };
-        // The modes of tuple locks, as in `tupleLockExtraInfo`.
-        let mode = match lock.mode {
-            Mode::KeyShare => Mode::AccessShare,
-            Mode::RowShared => Mode::RowShare,
-            Mode::NoKeyUpdate | Mode::NoKeyWrite => Mode::Exclusive,
-            Mode::Update | Mode::Write | Mode::Insert | Mode::Whole => Mode::AccessExclusive,
-            mode => mode,
-        };
+        let mode = lock.mode.of_tuple();
         // SAFETY: by the caller.
         guard::call0(|e| unsafe {
             sys::pgr_shim_add_lock(data, &raw const tag, mode.lock_number(), is_granted, pid, e)

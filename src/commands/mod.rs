@@ -1,6 +1,7 @@
 //! The SQL commands and functions of Postgres-R. See `README.md`.
 
 pub mod accepting;
+pub mod add_database;
 pub mod lock_waits;
 pub mod provider;
 pub mod remove_member;

@@ -14,6 +14,7 @@ use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
 use crate::pg::{copy, latch, locks, query, relation, sequence, shmem, sys, transaction, tuple};
 use crate::process::channel::{self, control};
+use crate::process::databases;
 use crate::row::packed;
 use std::mem::ManuallyDrop;
 use std::path::Path;
@@ -109,6 +110,18 @@ fn await_order() -> Result<Gid> {
 }
 
 fn begin() -> Result<Begun> {
+    if databases::are_several() {
+        let message = "cannot copy one database of a replication group that has several";
+        return Err(PgError::new("0A000", message)
+            .hint("Add the member with pgr join, or from a base backup."));
+    }
+    // The copy would lack them when they are committed.
+    if query::first("SELECT min(gid) FROM pg_prepared_xacts WHERE database = current_database()")?
+        .is_some()
+    {
+        let message = "no copy can begin while a transaction is prepared";
+        return Err(PgError::new("55P03", message).hint("Try again."));
+    }
     let relations = query::first(RELATIONS)?.unwrap_or_default();
     for oid in relations.split(' ').filter_map(|oid| oid.parse().ok()) {
         // A later snapshot would not show what a table had before it was truncated or rewritten.

@@ -11,6 +11,7 @@ use crate::pg::relation;
 use crate::pg::sequence::{self, Tuple};
 use crate::pg::{elog, guc, latch, query, shmem, sys};
 use crate::process::channel;
+use crate::process::databases;
 use crate::process::left;
 use crate::process::starting::{self, Stage, Starting};
 use crate::runtime::resolve;
@@ -24,7 +25,7 @@ use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-mod suitable;
+pub(super) mod suitable;
 
 /// How long to wait for an answer of another member's host.
 const HOST_PATIENCE: Duration = Duration::from_secs(1);
@@ -36,11 +37,27 @@ const REPLY_RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// The group is formed after all transactions have ended that were not captured from their
 /// beginning. Until then an error or a cancel leaves no traces. Afterwards neither can happen.
-pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> Result<()> {
+///
+/// Returns false if this server is in that group already, which is to add the database.
+pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> Result<bool> {
     let statement = c"ALTER DATABASE ... START REPLICATION";
     privileged("start")?;
     not_in_block(top_level, statement)?;
     let database = current_database(name, "starts")?;
+    let group = check_start(group, gcs)?;
+    if databases::first() != 0 && !databases::is_replicated(database) && is_own_group(&group) {
+        return Ok(false);
+    }
+    start_group(database, &group).map(|()| true)
+}
+
+/// Whether this server's group has this name.
+pub(super) fn is_own_group(group: &str) -> bool {
+    shmem::shared().control().group_name.get() == group
+}
+
+/// Checks the server and the arguments of START REPLICATION. Returns the name of the group.
+pub(super) fn check_start(group: &CStr, gcs: Option<&CStr>) -> Result<String> {
     let configured = configured()?;
     if let Some(using) = gcs.map(CStr::to_string_lossy).filter(|u| *u != configured) {
         return Err(PgError::new("0A000", format!("this server's group communication is \"{configured}\", not \"{using}\""))
@@ -54,24 +71,27 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
             format!("\"{group}\" is not a name for a group"),
         ));
     }
+    Ok(group)
+}
+
+/// Forms a group whose first database is that of the session.
+pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     // These checks are repeated below. Here they only give an early answer.
     suitable::check()?;
     suitable::check_prepared()?;
 
     let claim = Claim::take()?;
     check_no_group()?;
-    if let Some(place) = coordinator::answers_elsewhere(&group) {
+    if let Some(place) = coordinator::answers_elsewhere(group) {
         return Err(PgError::new("55000", format!("this server has left replication group \"{group}\", which goes on without it"))
             .detail(format!("A member of it answers at {place}."))
             .hint(format!("To take part again, replace this server's data directory by a base backup of a member, set \"seeds={place}\" in \"replication_gcs\" and start it. For a group of its own choose another name.")));
     }
-    if left::database() == database {
+    if left::has(database) {
         left::allow_writes()?;
     }
-    system_views::create_functions()?;
-    for statement in system_views::statements() {
-        query::system(&statement)?;
-    }
+    databases::unmark_all()?;
+    create_views()?;
     let mut id = 0;
     // SAFETY: a place for eight bytes.
     if !unsafe { sys::pgr_shim_strong_random(&raw mut id) } || id == 0 {
@@ -90,7 +110,22 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
         )?;
     }
     // Captured changes refer to these positions.
-    coordinator::begin_at(GroupId(id), &group, Gid::ZERO);
+    coordinator::begin_at(GroupId(id), group, Gid::ZERO);
+    let _starting = close_for_start(database)?;
+    // The coordinator answers at once, and a cancel would have no effect any more.
+    let _held = HeldInterrupts::new();
+    claim.request(ToCoordinator::StartGroup, "start replication")
+}
+
+/// Gives the database of the session the functions and views of Postgres-R.
+pub(super) fn create_views() -> Result<()> {
+    system_views::create_functions()?;
+    system_views::statements().try_for_each(|statement| query::system(&statement))
+}
+
+/// Returns when the database of the session has committed all that is not captured. Its commits
+/// wait as long as the result exists.
+pub(super) fn close_for_start(database: u32) -> Result<Starting> {
     let starting = Starting::begin(database)?;
     // This also waits for transactions that have been prepared by now.
     // SAFETY: the transaction holds no lock that another one could wait for.
@@ -100,9 +135,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
     starting.close()?;
     // The group's log doesn't contain what was committed without the group.
     flush_all_wal()?;
-    // The coordinator answers at once, and a cancel would have no effect any more.
-    let _held = HeldInterrupts::new();
-    claim.request(ToCoordinator::StartGroup, "start replication")
+    Ok(starting)
 }
 
 /// Returns `replication_gcs`, which must be set.
@@ -137,7 +170,7 @@ pub(super) fn check_no_group() -> Result<()> {
         "0A000",
         format!("this server is a member of replication group \"{other}\" already"),
     )
-    .detail("A server replicates one database.")
+    .detail("A server belongs to one group.")
     .hint("ALTER DATABASE ... STOP REPLICATION ends its membership."))
 }
 
@@ -179,13 +212,19 @@ fn settle_sequences() -> Result<()> {
 pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
     privileged("stop")?;
     not_in_block(top_level, c"ALTER DATABASE ... STOP REPLICATION")?;
-    let database = replicated(name)?;
+    replicated(name)?;
+    if databases::all().len() > 1 {
+        elog::log(
+            sys::NOTICE,
+            "this server leaves the replication group with all its databases",
+        );
+    }
     if guc::gcs().is_none() {
         return leave_unconfigured();
     }
     let has_begun = !lacks_majority();
     if has_begun {
-        match leave(database, ToCoordinator::StopGroup, "stop replication")? {
+        match leave(ToCoordinator::StopGroup, "stop replication")? {
             Leaving::Alone => return Ok(()),
             Leaving::OthersStay => {
                 tell_of_no_writes(name);
@@ -195,7 +234,7 @@ pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
         }
     }
     if others_are_down() {
-        leave(database, ToCoordinator::AbandonGroup, "stop replication")?;
+        leave(ToCoordinator::AbandonGroup, "stop replication")?;
         left::allow_writes()?;
         warn_of_loss();
         return Ok(());
@@ -218,7 +257,7 @@ pub fn stop(name: &CStr, top_level: bool) -> Result<()> {
 pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
     privileged("abandon")?;
     not_in_block(top_level, c"ALTER DATABASE ... ABANDON REPLICATION")?;
-    let database = replicated(name)?;
+    replicated(name)?;
     if !lacks_majority() {
         let message = "cannot abandon a replication group that has a majority of its members";
         let name = name.to_string_lossy();
@@ -226,7 +265,7 @@ pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
             "Run ALTER DATABASE \"{name}\" STOP REPLICATION to leave it."
         )));
     }
-    if leave(database, ToCoordinator::AbandonGroup, "abandon replication")? == Leaving::OthersStay {
+    if leave(ToCoordinator::AbandonGroup, "abandon replication")? == Leaving::OthersStay {
         tell_of_no_writes(name);
     }
     warn_of_loss();
@@ -302,7 +341,7 @@ enum Leaving {
     NoMajority,
 }
 
-fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<Leaving> {
+fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {
     let claim = Claim::take()?;
     let others = !is_alone();
     shmem::server()
@@ -311,7 +350,9 @@ fn leave(database: u32, request: ToCoordinator, what: &str) -> Result<Leaving> {
     if others {
         // This must be on disk before another member runs the subscriptions, because this server
         // may crash after it has left.
-        subscription::give_up(database)?;
+        databases::all()
+            .into_iter()
+            .try_for_each(subscription::give_up)?;
         next_transaction()?;
         flush_all_wal()?;
     }
@@ -331,11 +372,10 @@ fn database_oid(name: &CStr) -> Result<u32> {
     })
 }
 
-/// OID of the database `name`, which must be the replicated one.
+/// OID of the database `name`, which must be replicated.
 pub(super) fn replicated(name: &CStr) -> Result<u32> {
     let database = database_oid(name)?;
-    let replicated = shmem::try_shared().map_or(0, |s| s.control().database.load(Ordering::SeqCst));
-    if replicated == 0 || replicated != database {
+    if !databases::is_replicated(database) {
         return Err(PgError::new(
             "55000",
             format!("database \"{}\" is not replicated", name.to_string_lossy()),
@@ -349,7 +389,7 @@ pub(super) fn replicated(name: &CStr) -> Result<u32> {
 pub fn allow_writes(name: &CStr) -> Result<()> {
     privileged("allow writes after")?;
     let database = database_oid(name)?;
-    if database != left::database() {
+    if !left::has(database) {
         let name = name.to_string_lossy();
         return Err(PgError::new(
             "55000",
@@ -360,7 +400,7 @@ pub fn allow_writes(name: &CStr) -> Result<()> {
 }
 
 /// Whether this server is the only remaining member of its group, as far as it knows.
-fn is_alone() -> bool {
+pub(super) fn is_alone() -> bool {
     let control = shmem::shared().control();
     let me = control.member.load(Ordering::Relaxed);
     control
@@ -371,7 +411,7 @@ fn is_alone() -> bool {
         .eq([me])
 }
 
-pub(super) fn is_superuser() -> bool {
+pub fn is_superuser() -> bool {
     // SAFETY: reads the state of this session.
     unsafe { sys::pgr_shim_is_superuser() }
 }
@@ -386,7 +426,7 @@ pub(super) fn privileged(verb: &str) -> Result<()> {
     )
 }
 
-pub(super) fn not_in_block(top_level: bool, statement: &CStr) -> Result<()> {
+pub fn not_in_block(top_level: bool, statement: &CStr) -> Result<()> {
     // SAFETY: a C string.
     guard::call0(|e| unsafe { sys::pgr_shim_not_in_block(top_level, statement.as_ptr(), e) })
 }

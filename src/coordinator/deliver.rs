@@ -10,6 +10,8 @@ use super::replicated::Replicated;
 use super::step::Coordinator;
 use super::streaming::StreamingState;
 use crate::certifier::Verdict;
+use crate::certifier::pins::Step;
+use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
     FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
@@ -17,6 +19,8 @@ use crate::changeset::header::{
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MessageId};
+use crate::writeset::database::{existence, scoped};
+use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
 
@@ -128,8 +132,9 @@ impl Coordinator {
                     && id.member != self.config.me
                 {
                     let (base, may_begin) = (report.committed, self.state == GroupState::Online);
+                    let source = (id.member, message::database(&delivery.payload));
                     self.dispatch
-                        .stream_fragment(id.member, fragments, base, bytes, may_begin, out);
+                        .stream_fragment(source, fragments, base, bytes, may_begin, out);
                     if let Some(first) = first
                         && head.number == 0
                     {
@@ -222,10 +227,13 @@ impl Coordinator {
             }
         };
         let claim = message::claim(&delivery.payload);
-        if claim.is_some_and(|claim| self.replicated.directory.fences(origin, claim)) {
+        let (header, outline) = (changeset.header(), changeset.outline());
+        let step = Step::of(&changeset);
+        if claim.is_some_and(|claim| self.replicated.directory.fences(origin, claim))
+            && !self.replicated.pins.is_held(header, step.as_ref())
+        {
             return self.verdict(ticket, Outcome::Fenced, out);
         }
-        let (header, outline) = (changeset.header(), changeset.outline());
         if header.isolation == ISOLATION_SERIALIZABLE {
             // Writers learn of the search even if this transaction now fails because of them. So a
             // retry can pass.
@@ -235,29 +243,37 @@ impl Coordinator {
             }));
         }
         let detached = header.flags & FLAG_DETACHED != 0;
-        let keys = changeset.keys().map(self.narrowing(header, claim));
-        let verdict = (self.replicated).certify(origin, header.snapshot_gid, keys, digest_gids);
+        let database = header.database_number();
+        // A transaction fails if its database was dropped. A detached changeset keeps no entries
+        // from being forgotten, so helpers skip it instead.
+        let exists = (database != 0 && !detached)
+            .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
+        let keys = changeset.keys().map(scoped(database)).chain(exists);
+        let keys = keys.map(self.narrowing(header, claim));
+        let verdict = (self.replicated).certify((header, step.as_ref()), keys, digest_gids);
         self.counts.contention.certified += 1;
-        self.counts.contention.contended += u64::from(is_contended(&changeset, verdict));
+        let is_contended = verdict.map_or(true, |verdict| is_contended(&changeset, verdict));
+        self.counts.contention.contended += u64::from(is_contended);
         if header.flags & FLAG_RESERVED != 0 {
             self.replicated.reservation_used(origin);
             self.reserving.used(ticket);
         }
         let (gid, depends_on) = match verdict {
-            Verdict::Pass { gid, depends_on } => (gid, depends_on),
+            Ok(Verdict::Pass { gid, depends_on }) => (gid, depends_on),
             failed => {
                 self.counts.certification_failures += u64::from(own.is_some());
                 let outcome = match failed {
-                    Verdict::Conflict {
+                    Err(refusal) => Outcome::Refused(refusal),
+                    Ok(Verdict::Conflict {
                         relation,
                         gid,
                         origin,
-                    } => Outcome::Conflict {
+                    }) => Outcome::Conflict {
                         relation,
                         gid,
                         origin,
                     },
-                    Verdict::Reserved { relation, member } => {
+                    Ok(Verdict::Reserved { relation, member }) => {
                         Outcome::Reserved { relation, member }
                     }
                     _ => Outcome::BelowFloor,
@@ -265,7 +281,9 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
-        self.passed((gid, origin), header, claim, out);
+        // The transaction of a hold goes on, and keeps its locks.
+        let ends = claim.filter(|_| !matches!(step, Some(Step::Hold { .. })));
+        self.passed((gid, origin), header, ends, out);
         if origin == self.config.me {
             self.witnessing.last_own = gid;
         }
@@ -276,6 +294,9 @@ impl Coordinator {
         // applied alone.
         let depends_on = if header.flags & FLAG_SCHEMA != 0 {
             self.schema_gid = gid;
+            if detached && database == 0 {
+                self.dispatch.databases_change(gid);
+            }
             Gid(gid.0 - 1)
         } else {
             depends_on.max(self.schema_gid)
@@ -316,6 +337,7 @@ impl Coordinator {
             self.dispatch.stream_passed(first, gid);
         }
         let work = Work {
+            database,
             depends_on,
             origin,
             outline,

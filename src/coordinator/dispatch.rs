@@ -24,6 +24,7 @@
 use super::event::{Effect, Failure, GcsCommand};
 use super::gid_map::GidMap;
 use super::open_transactions::Place;
+use super::pool::Pool;
 use super::streaming::StreamedApplies;
 use crate::changeset::outline::Outline;
 use crate::gcs::Delivery;
@@ -40,6 +41,8 @@ use std::collections::BTreeMap;
 /// A certified changeset that a helper must commit.
 #[derive(Clone, Debug)]
 pub struct Work {
+    /// Number of its database.
+    pub database: u32,
     /// Highest lower GID with a conflicting key.
     pub depends_on: Gid,
     /// Member on which the transaction ran.
@@ -135,12 +138,13 @@ pub struct Applied {
 pub struct Dispatch {
     queue: GidMap<Work>,
     pub(super) helpers: Vec<Helper>,
+    pub(super) pool: Pool,
     pub(super) streamed: StreamedApplies,
     bytes: usize,
     bytes_max: usize,
     /// Number of small changesets that a busy helper may have.
     small_max: usize,
-    ticks: u64,
+    pub(super) ticks: u64,
     /// Number of queued changesets that are only in the log and are not being read.
     unread: usize,
     /// Log positions of the queued changesets that are being read.
@@ -151,15 +155,17 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// Creates an empty queue for `helpers` ordinary helpers and helper 0. At most about
-    /// `bytes_max` bytes of changesets wait in memory. A busy helper has up to `small_max` small
-    /// ones.
-    pub fn new(helpers: u32, bytes_max: usize, small_max: usize) -> Dispatch {
+    /// Creates an empty queue for `helpers` ordinary helpers, and `shared` ones in the pool. At
+    /// most about `bytes_max` bytes of changesets wait in memory. A busy helper has up to
+    /// `small_max` small ones.
+    pub fn new((helpers, shared): (u32, u32), bytes_max: usize, small_max: usize) -> Dispatch {
         assert!(helpers >= 1, "changesets of other members need a helper");
-        assert!(helpers as usize <= HELPERS_MAX);
+        let pool = Pool::new(helpers as usize, shared as usize);
+        assert!(pool.len() <= HELPERS_MAX + 1);
         Dispatch {
             queue: GidMap::new(),
-            helpers: vec![Helper::Absent; helpers as usize + 1],
+            helpers: vec![Helper::Absent; pool.len()],
+            pool,
             streamed: StreamedApplies::default(),
             bytes: 0,
             bytes_max,
@@ -209,7 +215,7 @@ impl Dispatch {
         if let Payload::Memory(bytes) = &work.payload {
             self.bytes += bytes.len();
         }
-        assert!(
+        debug_assert!(
             self.helpers.iter().all(|h| h.work(gid).is_none()),
             "GID {gid} dispatched twice"
         );
@@ -307,7 +313,12 @@ impl Dispatch {
         helper: u32,
         last_committed: Gid,
     ) -> Result<Vec<(Gid, Applied)>, (Gid, u32)> {
-        match std::mem::replace(&mut self.helpers[helper as usize], Helper::Absent) {
+        let was = std::mem::replace(&mut self.helpers[helper as usize], Helper::Absent);
+        // One that was told to end may be starting in its next database.
+        if !matches!(was, Helper::Absent) {
+            self.pool.vacate(helper);
+        }
+        match was {
             Helper::Busy(mut given) => {
                 let done = finished(&mut given, last_committed);
                 if let Some((gid, work)) = given.pop_first() {
@@ -354,16 +365,18 @@ impl Dispatch {
     }
 
     /// Counts a tick.
-    pub fn tick(&mut self) {
+    pub fn tick(&mut self, out: &mut Vec<Effect>) {
         self.ticks += 1;
+        self.dismiss_idle(out);
     }
 
     /// Assigns work to free helpers.
     pub fn run(&mut self, last_committed: Gid, out: &mut Vec<Effect>) {
+        self.pool.committed(last_committed);
         self.begin_awaited(out);
         let mut read_at_least = 0;
         while let Some((gid, work)) = self.queue.first() {
-            if work.not_before > self.ticks {
+            if work.not_before > self.ticks || !self.pool.is_settled(work.database, gid) {
                 break;
             }
             if let Some(helper) = self.helper_before(gid, work) {
@@ -371,22 +384,25 @@ impl Dispatch {
                 continue;
             }
             let streaming = self.streaming_helper(gid);
-            let free = || self.free_helper(gid, work.attempts, last_committed);
+            let (database, is_next) = (work.database, gid == last_committed.next());
+            let free = || self.free_helper(work, is_next);
             let Some(helper) = streaming.or_else(free) else {
+                self.summon(database, is_next, out);
                 break;
             };
             if let Payload::Log { .. } = work.payload {
-                read_at_least = self.helpers.len();
+                read_at_least = self.pool.ordinary + 1;
                 break;
             }
-            let mut room = self.room(helper);
+            let mut room = self.room(helper, database);
             let mut given = 0;
             while let Some((gid, work)) = self.queue.first() {
                 let Payload::Memory(changeset) = &work.payload else {
                     break;
                 };
                 let alone = !work.is_one_of_many() || self.streamed.has(gid);
-                if given > 0 && (alone || changeset.len() > room.bytes) {
+                let belongs = work.database == database && self.pool.is_settled(database, gid);
+                if given > 0 && (alone || !belongs || changeset.len() > room.bytes) {
                     break;
                 }
                 room.bytes = room.bytes.saturating_sub(changeset.len());
@@ -418,6 +434,7 @@ impl Dispatch {
         });
         out.push(Effect::ToHelper { helper, message });
         self.stream_taken(gid);
+        self.pool.touch(helper, self.ticks);
         let slot = &mut self.helpers[helper as usize];
         if slot.given().is_none() {
             *slot = Helper::Busy(GidMap::new());
@@ -441,11 +458,13 @@ impl Dispatch {
         let is_before = |(has, work): (Gid, &Work)| has < gid && self.is_small(has, work);
         let takes =
             |given: &GidMap<Work>| given.len() < self.small_max && given.iter().all(is_before);
-        let ordinary = 1..self.helpers.len();
+        let ordinary = self.pool.of(work.database);
         // The last busy one becomes free for a schema change that waits.
         let is_busy = |h: &usize| matches!(self.helpers[*h], Helper::Busy(_));
-        let lacks = self.streamed.lacks_helper();
-        let spared = ordinary.clone().rev().find(is_busy).filter(|_| lacks);
+        let lacks = self.streamed.lacks_helper(work.database);
+        let spared = lacks
+            .then(|| ordinary.clone().rev().find(is_busy))
+            .flatten();
         ordinary
             .filter(|h| Some(*h) != spared)
             .find(|h| self.helpers[*h].given().is_some_and(takes))
@@ -453,11 +472,10 @@ impl Dispatch {
     }
 
     /// The number and size of changesets that a free helper gets at once.
-    fn room(&self, helper: u32) -> Room {
-        let ordinary = self.helpers.len() - 1;
-        let share = self.queue.len().div_ceil(ordinary);
+    fn room(&self, helper: u32, database: u32) -> Room {
+        let share = self.queue.len().div_ceil(self.pool.ordinary);
         Room {
-            changesets: if helper == 0 {
+            changesets: if self.pool.kept(database) == Some(helper as usize) {
                 1
             } else {
                 share.min(HELPER_RUN_MAX)
@@ -468,11 +486,11 @@ impl Dispatch {
 
     /// Finds a free helper. Each attempt begins the search at another ordinary helper. Helper 0
     /// takes only the next GID to commit.
-    fn free_helper(&self, gid: Gid, attempts: u32, last_committed: Gid) -> Option<u32> {
-        let ordinary = self.helpers.len() - 1;
-        (0..ordinary)
-            .map(|i| 1 + (i + attempts as usize) % ordinary)
-            .chain((gid == last_committed.next()).then_some(0))
+    fn free_helper(&self, work: &Work, is_next: bool) -> Option<u32> {
+        let ordinary = self.pool.of(work.database);
+        let first = work.attempts as usize % self.pool.ordinary;
+        (ordinary.clone().skip(first).chain(ordinary.take(first)))
+            .chain(self.pool.kept(work.database).filter(|_| is_next))
             .find(|&h| matches!(self.helpers[h], Helper::Free))
             .map(|h| h as u32)
     }
@@ -480,7 +498,7 @@ impl Dispatch {
     /// Reads changesets at the head of the queue that are only in the log. It reads several for
     /// each helper as far as memory allows, and in any case the first `at_least`.
     fn read_ahead(&mut self, at_least: usize, out: &mut Vec<Effect>) {
-        let ordinary = self.helpers.len() - 1;
+        let ordinary = self.pool.ordinary;
         let room = self.bytes_max.min(ordinary * HELPER_RUN_BYTES);
         let head = self.queue.iter_mut().take(ordinary * READ_AHEAD_MAX);
         let mut bytes_so_far = 0;

@@ -2,6 +2,7 @@
 
 use super::message::{Capabilities, Relations, Role};
 use super::open_transactions::{Bounds, OpenStats};
+use crate::certifier::pins::Refusal;
 use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
@@ -25,6 +26,9 @@ pub struct Config {
     /// Number of ordinary helpers, at least 1. Their numbers begin at 1. One more helper, number 0,
     /// commits only the next GID.
     pub helpers: u32,
+    /// Number of helpers for further databases. They follow the others, and so does one more that
+    /// commits only the next GID.
+    pub pool: u32,
     /// True for a new member, which opens when it becomes a voter. False for a member that
     /// restarts.
     pub joining: bool,
@@ -116,6 +120,8 @@ pub enum Event {
         worker: u32,
         /// Number of the multicast that follows.
         ticket: u64,
+        /// Number of its database.
+        database: u32,
         /// The fragment.
         fragment: Chunks,
     },
@@ -318,6 +324,13 @@ pub enum Effect {
         /// The message, with the bytes of its changeset or fragment.
         message: ToHelper<Bytes>,
     },
+    /// A helper of the pool must end if it runs, and then start in another database.
+    MoveHelper {
+        /// Number of the helper.
+        helper: u32,
+        /// Number of the database; 0 if it is not to start again.
+        database: u32,
+    },
     /// A SERIALIZABLE transaction has searched a relation by parts of an index. If writers on this
     /// member name their new entries in that detail, they don't conflict with such searches.
     Searched {
@@ -426,6 +439,8 @@ pub enum Outcome {
     BelowFloor,
     /// The member has lost its tenure, and so the locks of the transaction (40001).
     Fenced,
+    /// The changeset does not agree with the prepared transactions.
+    Refused(Refusal),
     /// The result for one fragment. It may come after the worker has multicast the changeset.
     Fragment {
         /// True if the fragment is ordered and waits for its changeset. Otherwise it was not sent,

@@ -23,6 +23,7 @@
 //! | swap | a message of a hot swap, as in [`super::swap::message`] |
 //! | claimed changeset | a [`Claim`], then the changeset |
 //! | locks | an [`Order`] |
+//! | fragment of a further database | OID of the database u32, then the fragment |
 
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
@@ -50,11 +51,13 @@ const KIND_APPLIED: u8 = 7;
 const KIND_SWAP: u8 = 8;
 const KIND_CLAIMED: u8 = 9;
 const KIND_LOCKS: u8 = 10;
+const KIND_FRAGMENT_IN: u8 = 11;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
 const CLAIMED_BYTES: usize = ENVELOPE_BYTES + Claim::BYTES;
+const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
 const DROP_BYTES: usize = ENVELOPE_BYTES + FRAGMENTS_OF_BYTES;
 
 /// OIDs of relations for a reservation; 0 means none.
@@ -112,8 +115,10 @@ pub mod feature {
     pub const UNIQUE_LOCKS: u8 = 12;
     /// Locks, sequences and read leases that span the group.
     pub const LOCKS: u8 = 13;
+    /// Further databases, and keys that stay pinned for a prepared transaction.
+    pub const WHOLE_SERVER: u8 = 14;
     /// Newest feature of this release.
-    pub const ALL: u8 = LOCKS;
+    pub const ALL: u8 = WHOLE_SERVER;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.
@@ -249,6 +254,26 @@ pub fn fragment(sender: impl Into<Sender>, fragment: Chunks) -> Chunks {
     enveloped(KIND_FRAGMENT, sender, fragment)
 }
 
+/// Encodes [`Message::Fragment`] of the database with this number.
+#[must_use]
+pub fn fragment_in(sender: impl Into<Sender>, database: u32, content: Chunks) -> Chunks {
+    if database == 0 {
+        return fragment(sender, content);
+    }
+    let mut out = [0; FRAGMENT_IN_BYTES];
+    envelope(&mut out, KIND_FRAGMENT_IN, sender);
+    out[ENVELOPE_BYTES..].copy_from_slice(&database.to_le_bytes());
+    content.behind(Bytes::from_owner(out))
+}
+
+/// The number of the database of a delivered fragment.
+#[must_use]
+pub fn database(payload: &[u8]) -> u32 {
+    let number = payload.get(ENVELOPE_BYTES..).and_then(<[u8]>::first_chunk);
+    let number = number.filter(|_| payload[0] == KIND_FRAGMENT_IN);
+    number.map_or(0, |bytes| u32::from_le_bytes(*bytes))
+}
+
 fn enveloped(kind: u8, sender: impl Into<Sender>, content: Chunks) -> Chunks {
     let mut out = [0; ENVELOPE_BYTES];
     envelope(&mut out, kind, sender);
@@ -357,8 +382,13 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
             let position = get(payload, ENVELOPE_BYTES + 8);
             Ok(Message::Release(report, MemberId(member), position))
         }
-        KIND_FRAGMENT => {
-            let fragment = payload.slice(ENVELOPE_BYTES..);
+        kind @ (KIND_FRAGMENT | KIND_FRAGMENT_IN) => {
+            let at = if kind == KIND_FRAGMENT {
+                ENVELOPE_BYTES
+            } else {
+                FRAGMENT_IN_BYTES
+            };
+            let fragment = payload.slice(at.min(payload.len())..);
             let head = fragment_head(&fragment).ok_or(MessageError::Length(payload.len()))?;
             Ok(Message::Fragment(report, head, fragment))
         }

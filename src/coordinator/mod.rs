@@ -18,6 +18,7 @@ mod in_flight;
 pub mod message;
 mod multicast;
 mod open_transactions;
+mod pool;
 mod replicated;
 mod reserving;
 pub mod row_check;

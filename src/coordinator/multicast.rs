@@ -6,6 +6,8 @@ use super::event::{Effect, GcsCommand, Outcome};
 use super::in_flight::{Abandoned, Ahead, Asker, Passed, Ticket};
 use super::message;
 use super::step::Coordinator;
+use crate::certifier::pins::Step;
+use crate::changeset::decode::Changeset;
 use crate::changeset::fragment::{FragmentsOf, decode_header};
 use crate::gcs::{Chunks, Refused};
 use crate::group_state::GroupState;
@@ -40,7 +42,13 @@ impl Coordinator {
     }
 
     /// Accepts a fragment from a worker whose transaction continues.
-    pub(super) fn fragment(&mut self, ticket: Ticket, fragment: Chunks, out: &mut Vec<Effect>) {
+    pub(super) fn fragment(
+        &mut self,
+        ticket: Ticket,
+        database: u32,
+        fragment: Chunks,
+        out: &mut Vec<Effect>,
+    ) {
         let head = fragment
             .first()
             .and_then(|header| decode_header(&header, fragment.len()));
@@ -48,7 +56,7 @@ impl Coordinator {
         if self.state != GroupState::Online || self.stopping || !is_its {
             return self.verdict(Some(ticket), Outcome::Fragment { kept: false }, out);
         }
-        let message = message::fragment(self.sender(), fragment);
+        let message = message::fragment_in(self.sender(), database, fragment);
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
         let what = Ahead::Fragment(ticket);
@@ -160,14 +168,19 @@ impl Coordinator {
                     fragments,
                     ..
                 } = passed;
+                let reopened = Changeset::reopen(&changeset, outline).expect("it has passed");
+                let database = reopened.header().database_number();
+                // A helper passes the turn of every prepared transaction.
+                let is_replay = !matches!(Step::of(&reopened), Some(Step::Prepare { .. }));
                 let payload = Payload::Memory(changeset);
                 let work = Work {
+                    database,
                     depends_on,
                     origin,
                     outline,
                     payload,
                     fragments,
-                    replay_for: Some(ticket),
+                    replay_for: is_replay.then_some(ticket),
                     attempts: 0,
                     not_before: 0,
                     was_blocked: false,

@@ -5,11 +5,14 @@ use super::digests::Digests;
 use super::event::GroupParameters;
 use super::message::{DigestPoint, Relations, Report, Role};
 use super::open_transactions::{Bounds, Fragments, Open, OpenStats, Place};
+use crate::certifier::pins::{Pins, Refusal, Step};
 use crate::certifier::{self, Certifier, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
+use crate::changeset::header::Header;
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, MemberId, MessageId};
+use crate::locks::codec::Codec;
 use crate::locks::directory::Directory;
 use std::collections::BTreeMap;
 
@@ -18,6 +21,8 @@ const VERSION: u32 = 1;
 /// Version 1 with three more fields: position and size of the newest checkpoint of version 1, and
 /// the number of bytes delivered since.
 const BETWEEN: u32 = 2;
+/// Added to either version if keys are pinned. The pins follow the version.
+const WITH_PINS: u32 = 0x100;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -41,6 +46,8 @@ pub struct Replicated {
     bounds: Bounds,
     /// A checkpoint has it only if the group has ever locked across members.
     pub directory: Directory,
+    /// The keys of prepared transactions.
+    pub pins: Pins,
 }
 
 /// State of a member in the total order.
@@ -71,6 +78,7 @@ impl Replicated {
             open: Open::default(),
             bounds: parameters.open,
             directory: Directory::default(),
+            pins: Pins::default(),
         }
     }
 
@@ -242,12 +250,11 @@ impl Replicated {
     /// Certifies a delivered changeset.
     pub fn certify(
         &mut self,
-        origin: MemberId,
-        snapshot: Gid,
+        changeset: (&Header, Option<&Step>),
         keys: impl Iterator<Item = Key> + Clone,
         digest_gids: u64,
-    ) -> Verdict {
-        let verdict = self.certifier.certify(origin, snapshot, keys);
+    ) -> Result<Verdict, Refusal> {
+        let verdict = self.pins.certify(&mut self.certifier, changeset, keys)?;
         if let Verdict::Pass { gid, .. } = verdict
             && gid.0.is_multiple_of(digest_gids)
         {
@@ -256,7 +263,7 @@ impl Replicated {
                 digest: self.certifier.digest(),
             };
         }
-        verdict
+        Ok(verdict)
     }
 
     /// Records that the member's reservation has served its purpose, because a changeset that used
@@ -319,7 +326,12 @@ impl Replicated {
     fn encode_as(&self, version: u32, places: &[u64]) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&MAGIC.to_le_bytes());
-        out.extend_from_slice(&version.to_le_bytes());
+        if self.pins.is_empty() {
+            version.put(&mut out);
+        } else {
+            (version | WITH_PINS).put(&mut out);
+            self.pins.put(&mut out);
+        }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
         }
@@ -364,7 +376,12 @@ impl Replicated {
             return Err(damaged());
         }
         let mut places = None;
-        match from.u32() {
+        let version = from.u32();
+        let pins = match version.filter(|version| version & WITH_PINS != 0) {
+            Some(_) => Pins::get(&mut from.0).ok_or_else(damaged)?,
+            None => Pins::default(),
+        };
+        match version.map(|version| version & !WITH_PINS) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
                 let mut word = || from.u64().ok_or_else(damaged);
@@ -382,7 +399,7 @@ impl Replicated {
         if let Some((checkpoint, since)) = places {
             (replicated.checkpoint, replicated.since_checkpoint) = (checkpoint, since);
         }
-        Ok(replicated)
+        Ok(Replicated { pins, ..replicated })
     }
 
     fn decode_body(
@@ -438,6 +455,7 @@ impl Replicated {
                     open: Open::default(),
                     bounds: parameters.open,
                     directory,
+                    pins: Pins::default(),
                 })
                 .map_err(|error| format!("checkpoint: {error}")),
         )

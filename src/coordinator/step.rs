@@ -85,7 +85,7 @@ impl Coordinator {
             reserving: Reserving::default(),
             flow_control: FlowControl::default(),
             dispatch: Dispatch::new(
-                config.helpers,
+                (config.helpers, config.pool),
                 config.parameters.queue_bytes,
                 config.parameters.small_max,
             ),
@@ -193,8 +193,9 @@ impl Coordinator {
             Event::Fragment {
                 worker,
                 ticket,
+                database,
                 fragment,
-            } => self.fragment((worker, ticket), fragment, out),
+            } => self.fragment((worker, ticket), database, fragment, out),
             Event::DropFragments { worker, ticket } => self.drop_fragments((worker, ticket), out),
             Event::FragmentWanted { helper, gid, nth } => {
                 self.dispatch.fragment_wanted(helper, gid, nth, out);
@@ -417,7 +418,7 @@ impl Coordinator {
 
     fn tick(&mut self, out: &mut Vec<Effect>) {
         self.waiting.engine_refuses(false);
-        self.dispatch.tick();
+        self.dispatch.tick(out);
         self.pace_tick(out);
         for (first, applied) in self.dispatch.streams_to_report() {
             self.say_applied(first, Some(applied), out);

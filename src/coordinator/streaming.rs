@@ -69,10 +69,11 @@ struct GivenUp {
     again: u32,
 }
 
-/// A schema change that waits for a helper.
+/// A schema change that waits for a helper, or a transaction whose helper is starting.
 #[derive(Clone, Copy, Debug)]
 struct Awaited {
     origin: MemberId,
+    database: u32,
     /// Number of ordered fragments.
     ordered: u32,
 }
@@ -111,9 +112,11 @@ impl StreamedApplies {
         }
     }
 
-    /// Whether a schema change waits for a helper.
-    pub(super) fn lacks_helper(&self) -> bool {
-        !self.awaited.is_empty()
+    /// Whether a transaction waits for a helper of this database.
+    pub(super) fn lacks_helper(&self, database: u32) -> bool {
+        self.awaited
+            .values()
+            .any(|awaited| awaited.database == database)
     }
 
     /// Whether a helper streams the transaction with this GID.
@@ -130,7 +133,7 @@ impl Dispatch {
     /// others remain for other work.
     pub fn stream_fragment(
         &mut self,
-        origin: MemberId,
+        (origin, database): (MemberId, u32),
         fragments: &Fragments,
         base: Gid,
         bytes: Bytes,
@@ -152,12 +155,18 @@ impl Dispatch {
             if !may_begin || again.is_some_and(|a| ordered < a) {
                 return;
             }
-            let has_room = self.streamed.applies.len() < (self.helpers.len() - 1) / 2;
-            let helper = self.free_for_stream();
+            let has_room = self.streamed.applies.len() < self.pool.ordinary / 2;
+            let helper = self.free_for_stream(database);
             if let Some(helper) = helper.filter(|_| has_room) {
                 self.begin_stream(helper, first, origin, ordered, again.is_some(), out);
-            } else if begins_schema_change(&bytes) {
-                let awaited = Awaited { origin, ordered };
+            } else if begins_schema_change(&bytes)
+                || has_room && self.summon_for_stream(database, out)
+            {
+                let awaited = Awaited {
+                    origin,
+                    database,
+                    ordered,
+                };
                 self.streamed.awaited.insert(first, awaited);
                 return;
             } else {
@@ -198,20 +207,31 @@ impl Dispatch {
         });
     }
 
-    fn free_for_stream(&self) -> Option<u32> {
-        let mut ordinary = (1..self.helpers.len()).rev();
-        ordinary
-            .find(|h| matches!(self.helpers[*h], Helper::Free))
+    fn free_for_stream(&self, database: u32) -> Option<u32> {
+        let is_free = |h: &usize| matches!(self.helpers[*h], Helper::Free);
+        let free = self.pool.of(database).rfind(is_free);
+        free.filter(|_| self.pool.is_settled(database, Gid::UNPLACED))
             .map(|h| h as u32)
     }
 
-    /// Gives free helpers to the schema changes that wait for one.
+    fn summon_for_stream(&mut self, database: u32, out: &mut Vec<Effect>) -> bool {
+        self.pool.is_settled(database, Gid::UNPLACED) && self.summon(database, false, out)
+    }
+
+    /// Gives free helpers to the transactions that wait for one.
     pub(super) fn begin_awaited(&mut self, out: &mut Vec<Effect>) {
-        while self.streamed.lacks_helper()
-            && let Some(helper) = self.free_for_stream()
-            && let Some((first, Awaited { origin, ordered })) = self.streamed.awaited.pop_first()
-        {
-            self.begin_stream(helper, first, origin, ordered, false, out);
+        for (first, awaited) in std::mem::take(&mut self.streamed.awaited) {
+            let Awaited {
+                origin,
+                database,
+                ordered,
+            } = awaited;
+            if let Some(helper) = self.free_for_stream(database) {
+                self.begin_stream(helper, first, origin, ordered, false, out);
+            } else {
+                self.summon_for_stream(database, out);
+                self.streamed.awaited.insert(first, awaited);
+            }
         }
     }
 

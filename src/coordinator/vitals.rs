@@ -62,6 +62,8 @@ pub struct Vitals {
     pub flush: Option<Duration>,
     /// Its [versions](crate::gcs::egcs::kind::versions) of the collation libraries.
     pub collations: ByLibrary<u16>,
+    /// Its `max_prepared_transactions`. Earlier releases and witnesses tell none.
+    pub max_prepared: Option<u32>,
 }
 
 impl Vitals {
@@ -103,14 +105,18 @@ impl Frame {
         out.put_u16_le(self.wish.map_or(0, |member| member.0));
         out.put_u64_le(micros(Some(self.sent)));
         out.put_u64_le(micros(self.echo));
+        v.max_prepared
+            .into_iter()
+            .for_each(|max| out.put_u32_le(max));
         out.into()
     }
 
     fn decode(mut bytes: Bytes) -> Option<Frame> {
         let time = |micros| (micros != u64::MAX).then(|| Duration::from_micros(micros));
         bytes.try_get_u8().ok()?;
-        Some(Frame {
+        let mut frame = Frame {
             vitals: Vitals {
+                max_prepared: None,
                 state: GroupState::from_u32(bytes.try_get_u8().ok()?.into())?,
                 role: MemberRole::from_u8(bytes.try_get_u8().ok()?)?,
                 priority: bytes.try_get_u16_le().ok()?,
@@ -124,7 +130,9 @@ impl Frame {
             wish: Some(MemberId(bytes.try_get_u16_le().ok()?)).filter(|member| member.0 != 0),
             sent: time(bytes.try_get_u64_le().ok()?)?,
             echo: time(bytes.try_get_u64_le().ok()?),
-        })
+        };
+        frame.vitals.max_prepared = bytes.try_get_u32_le().ok();
+        Some(frame)
     }
 }
 
@@ -166,6 +174,15 @@ pub struct Monitor {
 }
 
 impl Monitor {
+    /// The lowest `max_prepared_transactions` that another member has told.
+    #[must_use]
+    pub fn max_prepared(&self) -> Option<u32> {
+        self.heard
+            .values()
+            .filter_map(|peer| peer.frame.vitals.max_prepared)
+            .min()
+    }
+
     /// Begins an incarnation.
     #[must_use]
     pub fn new(me: MemberId) -> Monitor {

@@ -171,7 +171,7 @@ impl Coordinator {
     fn become_witness(&mut self, needs: Gid, reason: String, out: &mut Vec<Effect>) {
         self.witnessing.needs = Some(needs);
         self.witnessing.given_up = None;
-        self.dispatch = Dispatch::new(self.config.helpers, 0, 0);
+        self.dispatch = Dispatch::new((self.config.helpers, self.config.pool), 0, 0);
         self.state = self.state.to(GroupState::Failed);
         self.failure = Some(reason.clone());
         out.push(Effect::Witness(reason));

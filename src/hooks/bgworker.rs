@@ -6,7 +6,7 @@ use crate::datadir::new_copy::{self, Adoption};
 use crate::group_state::GroupState;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
-use crate::process::disks;
+use crate::process::{databases, disks};
 use crate::shmem::{Control, Shared};
 use crate::utility::classify;
 use std::ffi::c_int;
@@ -83,10 +83,18 @@ pub fn gate() -> Result<()> {
             sys::pgr_shim_in_recovery(),
         )
     };
-    if mine == 0 || control.database.load(Ordering::SeqCst) != mine || !client || standby {
+    if !databases::is_replicated(mine) || !client || standby {
         return Ok(());
     }
-    check_open(control)?;
+    if let Err(closed) = check_open(control) {
+        // SAFETY: a variable that the postmaster has set.
+        let is_upgrade = unsafe { sys::IsBinaryUpgrade };
+        if is_upgrade || !databases::is_for_repairs(mine) || !crate::pg::databases::is_monitor()? {
+            return Err(closed);
+        }
+        let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
+        elog::log(sys::NOTICE, notice);
+    }
     if let Some(why) = obstacle_to_writes() {
         backend::set_default_read_only(true)?;
         set_read_only(true);
@@ -107,8 +115,10 @@ pub fn early_gate(database: &str) -> Result<()> {
     if database.is_empty() {
         return check_right(control);
     }
+    let is_replicated =
+        control.database_name.get() == database || control.databases.has_name(database.as_bytes());
     // SAFETY: reads the state of the server.
-    if control.database_name.get() != database || unsafe { sys::pgr_shim_in_recovery() } {
+    if !is_replicated || unsafe { sys::pgr_shim_in_recovery() } {
         return Ok(());
     }
     check_open(control)

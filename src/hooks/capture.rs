@@ -7,6 +7,7 @@ use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
+use crate::worker::foreign;
 use crate::worker::locks::rows;
 use crate::worker::{self, large, unlogged};
 use std::ffi::{CStr, c_char, c_int};
@@ -129,6 +130,9 @@ extern "C" fn pgr_do_relation_locked(relation: u32, mode: c_int) {
 unsafe extern "C" fn pgr_do_truncates(rel: sys::Relation) {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
+    if relation::form(rel).relkind as u8 == b'f' {
+        return boundary(|| foreign::before_write(&relation::name(rel)));
+    }
     capture(|| truncate::begins(rel));
     boundary(|| rows::before_storage_change(rel));
 }

@@ -1,11 +1,11 @@
 //! START and STOP REPLICATION, and refused statements.
 
-use crate::commands::{accepting, start_stop};
-use crate::pg::guard::boundary;
-use crate::pg::relation::{self, Handle};
-use crate::pg::sys;
-use crate::process::refused;
-use crate::utility::classify;
+use crate::commands::{accepting, add_database, start_stop};
+use crate::pg::guard::{boundary, boundary_nofail};
+use crate::pg::relation::Handle;
+use crate::pg::{guc, sys};
+use crate::process::{databases, singleton};
+use crate::utility::{self, classify};
 use std::ffi::{CStr, c_char};
 
 #[unsafe(no_mangle)]
@@ -23,7 +23,32 @@ unsafe extern "C" fn pgr_start_replication(
             start_stop::optional(gcs),
         )
     };
-    boundary(|| start_stop::start(name, group, gcs, top_level));
+    boundary(|| match start_stop::start(name, group, gcs, top_level)? {
+        true => Ok(()),
+        false => add_database::add_current(),
+    });
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
+    // SAFETY: the grammar makes a list of two strings; only the second one may be null.
+    let [group, gcs] = [0, 1].map(|nth| unsafe {
+        let string = (*(*arguments).elements.add(nth))
+            .ptr_value
+            .cast::<sys::String>();
+        string.as_ref().map(|string| CStr::from_ptr(string.sval))
+    });
+    boundary(|| utility::databases::start_server(group.unwrap_or_default(), gcs));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_shares_unlogged() -> bool {
+    boundary_nofail(|| guc::shares_unlogged().unwrap_or_else(databases::is_whole_server))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_worker_connected() {
+    boundary(singleton::enter);
 }
 
 #[unsafe(no_mangle)]
@@ -49,18 +74,6 @@ unsafe extern "C" fn pgr_refuse_database(oid: u32, name: *const c_char) {
     // SAFETY: PostgreSQL passes a C string.
     let name = unsafe { CStr::from_ptr(name) };
     boundary(|| classify::database(oid, name));
-}
-
-#[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_do_refuse_foreign(rel: sys::Relation) {
-    boundary(|| {
-        if classify::is_explained_only() {
-            return Ok(());
-        }
-        // SAFETY: PostgreSQL passes an open relation.
-        let rel = unsafe { Handle::from_raw(rel) };
-        refused::foreign(&relation::name(rel))
-    });
 }
 
 #[unsafe(no_mangle)]

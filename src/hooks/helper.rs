@@ -1,7 +1,7 @@
 //! Main functions of helpers, and of the processes that rebuild indexes and create views.
 
 use crate::apply::{helper, rebuild};
-use crate::commands::accepting;
+use crate::commands::{accepting, add_database};
 use crate::member;
 use crate::member::helpers::system_views;
 use crate::pg::guard::boundary;
@@ -20,6 +20,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         system_views::FOR_POSTGRES => system_views::main_for_postgres(),
         member::collations::NUMBER => member::collations::main(),
         row_check::NUMBER => member::row_check::main(),
+        work @ (add_database::CHECKS | add_database::ADDS) => add_database::visitor(work),
         copy::NUMBER => accepting::copier(),
         healing::SENDER => member::healing::processes::sender(),
         healing::RECEIVER => member::healing::processes::receiver(),

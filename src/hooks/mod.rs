@@ -22,6 +22,7 @@ mod subscription;
 mod timeline;
 mod transactions;
 mod trigger;
+mod two_phase;
 mod version;
 mod victim;
 mod wal;

@@ -4,7 +4,7 @@ use super::bgworker;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{guc, shmem, sys};
-use crate::process::membership;
+use crate::process::{databases, membership};
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_void};
 
@@ -39,6 +39,9 @@ extern "C" fn pgr_shmem_size() -> usize {
 extern "C" fn pgr_shmem_init() {
     boundary(|| {
         shmem::init()?;
+        if guc::gcs().is_some() {
+            crate::pg::databases::keep_singletons()?;
+        }
         let epoch = shmem::try_shared().map_or(&raw const membership::NO_EPOCH, |s| {
             s.control().epoch.as_ptr().cast_const()
         });
@@ -62,6 +65,7 @@ extern "C" fn pgr_backend_gate() {
     boundary(|| {
         if shmem::try_shared().is_some() {
             super::transactions::watch()?;
+            databases::load_own()?;
         }
         membership::refresh();
         bgworker::gate()

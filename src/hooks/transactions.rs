@@ -1,8 +1,8 @@
 //! Callbacks for the end of transactions and of the process. Every process of a server in a group
 //! has them.
 
-use crate::capture::transaction::{self as captured, Extent, extent};
-use crate::capture::{prepare, schema, scope, serializable, unlogged};
+use crate::capture::transaction::{self as captured};
+use crate::capture::{schema, scope, serializable, unlogged};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::phase::Phase;
@@ -19,11 +19,6 @@ pub fn watch() -> Result<()> {
 
 /// Transaction callback; xact.h has the events.
 extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
-    if event == sys::XACT_EVENT_PRE_PREPARE
-        && (membership::enabled() || extent() != Extent::Nothing)
-    {
-        boundary(|| locks::check_prepare().and_then(|()| prepare::check()));
-    }
     if !membership::enabled()
         && matches!(
             event,
@@ -40,6 +35,9 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     ];
     if ends.contains(&event) {
         boundary_nofail(|| {
+            if event == sys::XACT_EVENT_ABORT {
+                worker::two_phase::hand_over();
+            }
             captured::discard();
             schema::transaction_ended();
             unlogged::forget(0);

@@ -56,6 +56,7 @@ fn startup() -> Result<()> {
     };
     control.group_id.store(state.group.0, Ordering::Relaxed);
     control.group_name.set(&state.name);
+    process::databases::belong_to(Some(state.group));
     let database = group_file::database_name(Path::new(shmem::DATA_DIR));
     control.database_name.set(&database);
     recovered(state.gid);
@@ -121,6 +122,7 @@ fn left(control: &Control) -> Result<()> {
         .hint("Remove it if the database is to be one of its own.")
     })?;
     if let Some(left) = left {
+        process::databases::belong_to(Some(left.group));
         control.left.store(left.database.0, Ordering::SeqCst);
         control.epoch.fetch_add(1, Ordering::SeqCst);
     }

@@ -23,6 +23,8 @@ pub struct UpOptions {
     pub database: String,
     /// Name of the group.
     pub group: String,
+    /// Whether all other databases are replicated, too.
+    pub whole_server: bool,
     /// File with SQL that fills the database before it is replicated.
     pub init: Option<PathBuf>,
     /// Fills the database with pgbench's tables at this scale instead.
@@ -45,6 +47,7 @@ impl UpOptions {
             group: "app".into(),
             init: None,
             pgbench_scale: None,
+            whole_server: false,
             configuration: String::new(),
             template: None,
             bin,
@@ -190,7 +193,9 @@ impl LocalGroup {
             .map_err(|e| LocalGroupError::new("writing cluster.conf", e))
     }
 
-    fn server(&self, number: usize) -> Server {
+    /// The server with this number, which need not exist yet.
+    #[must_use]
+    pub fn server(&self, number: usize) -> Server {
         Server {
             number,
             data: self.dir.join(format!("m{number}")),
@@ -345,11 +350,16 @@ impl LocalGroup {
             )?;
         }
         say(&format!("member 1: starting group {}", self.group));
+        let what = if options.whole_server {
+            "SYSTEM".into()
+        } else {
+            format!("DATABASE {database}")
+        };
         server.execute(
             &self.database,
             "starting replication",
             &format!(
-                "ALTER DATABASE {database} START REPLICATION IN GROUP {}",
+                "ALTER {what} START REPLICATION IN GROUP {}",
                 quote(&self.group)
             ),
         )?;

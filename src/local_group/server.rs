@@ -275,6 +275,10 @@ impl Server {
 
     /// Connection string for a database of this server.
     pub fn url(&self, database: &str) -> String {
+        let database = match database.contains([' ', '\'', '\\']) {
+            true => format!("'{}'", database.replace('\\', "\\\\").replace('\'', "\\'")),
+            false => database.to_owned(),
+        };
         format!(
             "host=127.0.0.1 port={} user=postgres dbname={database} connect_timeout=5",
             self.port

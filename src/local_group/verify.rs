@@ -94,11 +94,17 @@ impl Members {
 
 /// Compares the members of a local group.
 pub fn verify(group: &LocalGroup, timeout: Duration) -> Result<Report> {
-    let mut members = Members::default();
-    for server in &group.servers {
-        members.add(server.number, reach(group, server));
-    }
-    compare_members(members, timeout).map_err(|mut error| {
+    let members = |database: Option<&str>| {
+        let mut members = Members::default();
+        for server in &group.servers {
+            members.add(
+                server.number,
+                reach(database.unwrap_or(&group.database), server),
+            );
+        }
+        Ok(members)
+    };
+    compare_databases(members, timeout).map_err(|mut error| {
         let server = (group.servers.iter()).find(|s| Some(s.number) == error.member);
         error.log = server.map_or_else(String::new, |s| s.log_tail(30));
         error
@@ -175,12 +181,58 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
     }
 }
 
+/// Compares all replicated databases, one after the other. `reach` connects to one of them on all
+/// members; without a name, to the group's first one.
+pub fn compare_databases(
+    reach: impl Fn(Option<&str>) -> Result<Members>,
+    timeout: Duration,
+) -> Result<Report> {
+    let mut first = reach(None)?;
+    let mut lists = BTreeMap::new();
+    for (client, member) in first.clients.iter_mut().zip(&first.numbers) {
+        let rows = client
+            .query(FURTHER_DATABASES)
+            .map_err(|e| LocalGroupError::of(*member, "listing databases", e))?;
+        lists.extend(
+            rows.iter()
+                .map(|row| (row.text(0).to_owned(), row.is_true(1))),
+        );
+    }
+    let mut all = compare_members(first, timeout)?;
+    for (name, takes_connections) in lists {
+        if !takes_connections {
+            all.unchecked
+                .push(format!("database {} takes no connections", quote(&name)));
+            continue;
+        }
+        let report = compare_members(reach(Some(&name))?, timeout)?;
+        let named = |line: &String| format!("database {}: {line}", quote(&name));
+        let is_new = |line: &&String| !all.unreached.contains(line);
+        all.differences.extend(
+            report
+                .differences
+                .iter()
+                .chain(report.unreached.iter().filter(is_new))
+                .map(named),
+        );
+        all.tables += report.tables;
+        all.rows += report.rows;
+        all.sequences += report.sequences;
+        all.indexes += report.indexes;
+    }
+    Ok(all)
+}
+
+/// The replicated databases beside the first one. Earlier releases lack the view that shows them.
+const FURTHER_DATABASES: &str = "SELECT datname, datallowconn FROM pg_database d JOIN pg_shdepend m
+    ON (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g')";
+
 /// Connects to the database of a member. The error says why the member can't be compared.
-fn reach(group: &LocalGroup, server: &Server) -> std::result::Result<Connection, String> {
+fn reach(database: &str, server: &Server) -> std::result::Result<Connection, String> {
     if server.pid().is_none() {
         return Err("the server is not running".into());
     }
-    let mut client = server.open(&group.database).map_err(|e| e.to_string())?;
+    let mut client = server.open(database).map_err(|e| e.to_string())?;
     let member = "SELECT FROM pg_stat_get_replication_group() WHERE database IS NOT NULL";
     match client.query_opt(member) {
         Ok(Some(_)) => Ok(client),

@@ -220,7 +220,9 @@ impl Bars {
                     let Lock { key, mode } = entry.wait.lock;
                     server.with_table(|table| {
                         if table.is_asking(entry.wait.owner.slot, entry.wait.number) {
-                            server.seat(entry.wait.owner.slot).announce(key.id, mode);
+                            server
+                                .seat(entry.wait.owner.slot)
+                                .announce(Lock { key, mode });
                         }
                     });
                     let gid = server.board().last_bar(key.id);

@@ -128,9 +128,10 @@ impl Board {
     /// Announces that a session takes a weak lock. Returns the GID that it must see first. `None`
     /// if it must ask its manager, because somebody may have a strong one.
     #[must_use]
-    pub fn admit(&self, seat: &Seat, id: u64, mode: Mode) -> Option<Gid> {
+    pub fn admit(&self, seat: &Seat, lock: Lock) -> Option<Gid> {
+        let id = lock.key.id;
         // Either this sees a new bar, or the manager sees the announcement.
-        seat.announce(id, mode);
+        seat.announce(lock);
         if self.bar_bucket(id).count.load(SeqCst) != 0 {
             seat.withdraw();
             return None;
@@ -173,6 +174,8 @@ pub struct Seat {
     /// The weak lock that it takes or took last: the mode in the highest byte, and the id. 0 for
     /// none. PostgreSQL's lock manager may not know it yet.
     announced: AtomicU64,
+    /// The number of its database.
+    database: AtomicU32,
     /// A strong lock waits for it. Set by the manager, reset by the session.
     is_watched: AtomicBool,
     /// It waits for a lock of the group. Only views read this.
@@ -182,8 +185,9 @@ pub struct Seat {
 impl Seat {
     const MODE_SHIFT: u32 = 56;
 
-    pub(super) fn announce(&self, id: u64, mode: Mode) {
-        (self.announced).store(id | (mode as u64) << Seat::MODE_SHIFT, SeqCst);
+    pub(super) fn announce(&self, Lock { key, mode }: Lock) {
+        self.database.store(key.space.1, Relaxed);
+        (self.announced).store(key.id | (mode as u64) << Seat::MODE_SHIFT, SeqCst);
     }
 
     /// Takes the announcement back, because the lock is released or was not taken.
@@ -199,7 +203,11 @@ impl Seat {
         let word = self.announced.load(SeqCst);
         let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|m| m.is_weak())?;
         let id = word & ((1 << Seat::MODE_SHIFT) - 1);
-        Some(Lock::new(Space::BARS, id, mode))
+        Some(Lock::new(
+            Space::BARS.of(self.database.load(Relaxed)),
+            id,
+            mode,
+        ))
     }
 
     /// Returns whether the manager wants to hear of the locks that the session has just released.

@@ -59,7 +59,7 @@ macro_rules! fields {
         }
     };
 }
-pub(super) use fields;
+pub(crate) use fields;
 
 /// Implements [`Codec`] for an enum: the number of the variant as u8, then its fields in this
 /// order.
@@ -85,15 +85,36 @@ macro_rules! variants {
         }
     };
 }
-pub(super) use variants;
+pub(crate) use variants;
 
 fields!(Gid { 0 });
 fields!(MemberId { 0 });
 fields!(Incarnation { 0 });
-fields!(Space { 0 });
 fields!(Key { space, id });
 fields!(Lock { key, mode });
 fields!(Owner { member, slot });
+
+/// Stands before the space of a further database. It is the OID of no relation.
+const IN_DATABASE: u32 = 5;
+
+impl Codec for Space {
+    fn put(&self, out: &mut Vec<u8>) {
+        if self.1 != 0 {
+            (IN_DATABASE, self.1).put(out);
+        }
+        self.0.put(out);
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        match u32::get(bytes)? {
+            IN_DATABASE => {
+                let (database, oid) = Codec::get(bytes)?;
+                (database != 0).then_some(Space(oid, database))
+            }
+            oid => Some(Space(oid, 0)),
+        }
+    }
+}
 
 impl Codec for bool {
     fn put(&self, out: &mut Vec<u8>) {

@@ -4,22 +4,34 @@ use crate::ids::MemberId;
 use crate::writeset::key::LockMode;
 
 /// A set of keys with one home. The OID of a relation names the space of its rows, or of its values
-/// if it is a sequence.
+/// if it is a sequence. The second field is the number of the database.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-#[repr(transparent)]
-pub struct Space(pub u32);
+#[repr(C)]
+pub struct Space(pub u32, pub u32);
 
 impl Space {
     /// Stands for all spaces that have no home of their own.
-    pub const DEFAULT: Space = Space(0);
+    pub const DEFAULT: Space = Space(0, 0);
     /// Advisory locks with one 64-bit key. As in their tags, they have number 1.
-    pub const ADVISORY: Space = Space(1);
+    pub const ADVISORY: Space = Space(1, 0);
     /// Advisory locks with two 32-bit keys.
-    pub const ADVISORY_PAIR: Space = Space(2);
+    pub const ADVISORY_PAIR: Space = Space(2, 0);
     /// Strong locks of relations and other objects.
-    pub const OBJECTS: Space = Space(3);
+    pub const OBJECTS: Space = Space(3, 0);
     /// The same locks, as they keep out the weak ones. Each member is the home of its weak locks.
-    pub const BARS: Space = Space(4);
+    pub const BARS: Space = Space(4, 0);
+
+    /// The same space in the database with this number.
+    #[must_use]
+    pub const fn of(self, database: u32) -> Space {
+        Space(self.0, database)
+    }
+
+    /// Whether this is `kind`, in whatever database.
+    #[must_use]
+    pub const fn is(self, kind: Space) -> bool {
+        self.0 == kind.0
+    }
 
     /// Whether this is the space of a relation.
     #[must_use]
@@ -30,7 +42,7 @@ impl Space {
     /// Whether it has advisory locks.
     #[must_use]
     pub const fn is_advisory(self) -> bool {
-        matches!(self, Space::ADVISORY | Space::ADVISORY_PAIR)
+        self.is(Space::ADVISORY) || self.is(Space::ADVISORY_PAIR)
     }
 }
 
@@ -53,7 +65,8 @@ impl Key {
     /// An index into an array whose length is a power of two.
     #[must_use]
     pub const fn bucket(self, length: usize) -> usize {
-        let mixed = (self.id ^ (self.space.0 as u64) << 40).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.id ^ (self.space.0 as u64) << 40 ^ (self.space.1 as u64) << 8)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed >> 40) as usize & (length - 1)
     }
 }
@@ -153,6 +166,18 @@ impl Mode {
     #[must_use]
     pub const fn of_row(mode: LockMode) -> Mode {
         Mode::ALL[mode as usize]
+    }
+
+    /// The mode of the lock manager that stands for this one, as in `tupleLockExtraInfo`.
+    #[must_use]
+    pub const fn of_tuple(self) -> Mode {
+        match self {
+            Mode::KeyShare => Mode::AccessShare,
+            Mode::RowShared => Mode::RowShare,
+            Mode::NoKeyUpdate | Mode::NoKeyWrite => Mode::Exclusive,
+            Mode::Update | Mode::Write | Mode::Insert | Mode::Whole => Mode::AccessExclusive,
+            mode => mode,
+        }
     }
 
     /// The modes that this one conflicts with, a bit each.
@@ -261,9 +286,17 @@ impl Lock {
     #[must_use]
     pub fn as_object(self) -> Lock {
         match self.key.space {
-            Space::BARS => Lock::new(Space::OBJECTS, self.key.id, self.mode),
+            space if space.is(Space::BARS) => {
+                Lock::new(Space::OBJECTS.of(space.1), self.key.id, self.mode)
+            }
             _ => self,
         }
+    }
+
+    /// The bar of a lock on an object.
+    #[must_use]
+    pub const fn as_bar(self) -> Lock {
+        Lock::new(Space::BARS.of(self.key.space.1), self.key.id, self.mode)
     }
 }
 

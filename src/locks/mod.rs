@@ -2,7 +2,7 @@
 
 mod bars;
 pub mod board;
-mod codec;
+pub mod codec;
 mod deadlock;
 pub mod directory;
 pub mod frame;

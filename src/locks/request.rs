@@ -25,7 +25,8 @@ impl Locks {
         let space = all[0].key.space;
         let same = all
             .iter()
-            .take(KEYS_MAX)
+            // The number of a database takes the room of a key.
+            .take(KEYS_MAX - usize::from(space.1 != 0))
             .take_while(|l| l.key.space == space);
         let (mut locks, count) = ([Lock::default(); KEYS_MAX], same.count());
         locks[..count].copy_from_slice(&all[..count]);

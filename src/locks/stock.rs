@@ -128,6 +128,15 @@ impl Stocks {
         self.cells.fill(Stock::default());
     }
 
+    /// Drops the values of a database, whose number a new one gets.
+    pub fn forget_database(&mut self, database: u32) {
+        let cells = self
+            .cells
+            .iter_mut()
+            .filter(|cell| cell.space.1 == database);
+        cells.for_each(|cell| *cell = Stock::default());
+    }
+
     /// The GID that a home must show before it answers a session of this member.
     #[must_use]
     pub fn last_set(&self) -> Gid {

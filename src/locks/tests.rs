@@ -11,7 +11,7 @@ use crate::sequence::Range;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-const TABLE: Space = Space(16384);
+const TABLE: Space = Space(16384, 0);
 
 /// A conflict table as in PostgreSQL's manual, "Explicit Locking".
 fn table_of(modes: &[Mode]) -> Vec<String> {
@@ -113,7 +113,7 @@ fn an_expelled_member_loses_its_homes_and_its_say() {
 #[test]
 fn homes_are_bounded_and_whatever_moves_gets_a_new_epoch() {
     let mut directory = three();
-    let spaces = (0..2 * LOCK_HOMES_MAX as u32).map(|n| Space(TABLE.0 + n));
+    let spaces = (0..2 * LOCK_HOMES_MAX as u32).map(|n| Space(TABLE.0 + n, n % 2));
     for space in spaces {
         let (member, epoch, first) = (
             MemberId(2),

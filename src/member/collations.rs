@@ -13,6 +13,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
+use crate::process::databases;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -101,6 +102,10 @@ pub fn main() -> Result<()> {
 pub fn survey() -> Result<()> {
     let mut providers = query::first(PROVIDERS)?.unwrap_or_default();
     providers.retain(|provider| LETTERS.contains(&provider));
+    // This process sees only one database.
+    if databases::are_several() {
+        providers = String::from_iter(LETTERS);
+    }
     store(&shmem::server().used_collations, parse(&providers));
     if parse(&providers) == stored() {
         return Ok(());

@@ -27,6 +27,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
+use crate::process::databases;
 use crate::process::left;
 use crate::process::starting::{self, Stage};
 use crate::runtime::backend::Choice;
@@ -211,6 +212,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
     let control = shmem::shared().control();
     control.group_id.store(group.0, Ordering::Relaxed);
     control.group_name.set(name);
+    databases::belong_to(Some(group));
     for turn in [&control.logged, &control.visible] {
         turn.start(gid);
     }
@@ -893,6 +895,7 @@ fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String>
         },
         log_keep_bytes: guc::log_keep_bytes(),
         helpers: guc::helpers(),
+        pool: guc::max_helpers(),
         backend: Choice::from_env(),
         capabilities: capabilities(),
         features: shmem::shared().control().features.load(Ordering::Relaxed) as u8,

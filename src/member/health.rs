@@ -8,6 +8,7 @@ use crate::gcs::egcs::kind::{self, ByLibrary};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::pg::guard::{PgError, Result};
+use crate::pg::two_phase;
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::channel::control;
 use crate::process::{disks, lag_bound};
@@ -158,6 +159,7 @@ impl Health {
             committed,
             flush: self.flushes.mean,
             collations: self.collations,
+            max_prepared: (self.role != MemberRole::Witness).then(two_phase::limit),
             ..Vitals::default()
         };
         self.frames = self
@@ -168,6 +170,11 @@ impl Health {
         let interval = (self.monitor).pace(lag_bound::bound(), stats.passed, &self.voters, now);
         control().pacer.set(interval);
         collations::set_differing(self.monitor.differing_collations());
+        let lowest = self
+            .monitor
+            .max_prepared()
+            .map_or(0, |max| max.saturating_add(1));
+        control().others_max_prepared.store(lowest, Relaxed);
         let row = |id: MemberId, reported| {
             let health = self.monitor.health(id, reported, connected(id), now);
             HealthRow {

@@ -20,6 +20,8 @@ enum Life {
     Starting,
     /// It is ready and uses this slot.
     Ready(SlotNo),
+    /// It belongs to the pool, and nobody needs it.
+    Vacant,
 }
 
 impl Life {
@@ -27,9 +29,9 @@ impl Life {
     fn allows(self, next: Life) -> bool {
         matches!(
             (self, next),
-            (Life::Due(_), Life::Due(_) | Life::Starting)
-                | (Life::Starting, Life::Ready(_) | Life::Due(_))
-                | (Life::Ready(_), Life::Due(_))
+            (_, Life::Due(_) | Life::Vacant)
+                | (Life::Due(_), Life::Starting)
+                | (Life::Starting, Life::Ready(_))
         )
     }
 }
@@ -37,6 +39,8 @@ impl Life {
 struct Helper {
     life: Life,
     pause: u32,
+    /// For a helper of the pool, the database in which it is to start next; otherwise 0.
+    database: u32,
 }
 
 impl Helper {
@@ -53,6 +57,8 @@ impl Helper {
 /// All helpers by number. Helper 0 commits only the next GID.
 pub struct Helpers {
     helpers: Vec<Helper>,
+    /// Number of the last helper of the first database.
+    ordinary: u32,
     begun: bool,
     /// Helpers that had ended at the last tick.
     ended: Vec<u32>,
@@ -61,17 +67,24 @@ pub struct Helpers {
 }
 
 impl Helpers {
-    /// Creates `ordinary` helpers and helper 0. None is started before the first tick.
+    /// Creates helper 0, `ordinary` helpers, and a pool with `shared` ones and one more. None is
+    /// started before the first tick.
     #[must_use]
-    pub fn new(ordinary: u32) -> Helpers {
-        let helpers = (0..=ordinary)
-            .map(|_| Helper {
-                life: Life::Due(0),
+    pub fn new(ordinary: u32, shared: u32) -> Helpers {
+        let helpers = (0..=ordinary + shared + 1)
+            .map(|number| Helper {
+                life: if number <= ordinary {
+                    Life::Due(0)
+                } else {
+                    Life::Vacant
+                },
                 pause: PAUSE_TICKS,
+                database: 0,
             })
             .collect();
         Helpers {
             helpers,
+            ordinary,
             begun: false,
             ended: Vec::new(),
             view_maker: system_views::Maker::default(),
@@ -90,7 +103,7 @@ impl Helpers {
     pub fn stop(&mut self) -> std::ops::Range<u32> {
         stop_all();
         let all = self.helpers.len() as u32;
-        *self = Helpers::new(all - 1);
+        *self = Helpers::new(self.ordinary, all - self.ordinary - 2);
         0..all
     }
 
@@ -102,7 +115,7 @@ impl Helpers {
             }
         }
         for (number, helper) in self.helpers.iter().enumerate() {
-            if matches!(helper.life, Life::Due(_)) {
+            if matches!(helper.life, Life::Due(_) | Life::Vacant) {
                 continue;
             }
             // SAFETY: reads the postmaster's state of a worker that this process has registered.
@@ -125,13 +138,13 @@ impl Helpers {
             // SAFETY: the coordinator is a process that may register workers, and a setting limits
             // the number.
             let started = guard::call(false, |out, e| unsafe {
-                sys::pgr_shim_start_helper(number as u32, out, e)
+                sys::pgr_shim_start_helper(number as u32, helper.database, out, e)
             });
             match started {
                 Ok(true) => helper.become_(Life::Starting),
                 // No slot is free. The slot of a process that has just ended will soon be
                 // available.
-                Ok(false) => helper.become_(Life::Due(PAUSE_TICKS)),
+                Ok(false) => helper.become_(Life::Due(1)),
                 Err(e) => {
                     elog::log(
                         sys::WARNING,
@@ -149,10 +162,25 @@ impl Helpers {
         match self.helpers.get_mut(number as usize) {
             Some(helper) if helper.life == Life::Starting => {
                 helper.become_(Life::Ready(slot));
-                helper.pause = PAUSE_TICKS;
+                (helper.pause, helper.database) = (PAUSE_TICKS, 0);
                 true
             }
             _ => false,
+        }
+    }
+
+    /// Ends a helper of the pool if it runs, and then starts it in this database, unless that is 0.
+    pub fn move_to(&mut self, number: u32, database: u32) {
+        let helper = &mut self.helpers[number as usize];
+        helper.database = database;
+        match helper.life {
+            // SAFETY: the handle of a worker that this process has started.
+            Life::Ready(_) => unsafe { sys::pgr_shim_stop_helper(number) },
+            Life::Vacant if database != 0 => {
+                helper.become_(Life::Due(0));
+                self.start_due();
+            }
+            _ => {}
         }
     }
 
@@ -179,10 +207,19 @@ impl Helpers {
     pub fn gone(&mut self, number: u32) -> bool {
         let helper = &mut self.helpers[number as usize];
         let was_ready = match helper.life {
-            Life::Due(_) => return false,
+            Life::Due(_) | Life::Vacant => return false,
             Life::Starting => false,
             Life::Ready(_) => true,
         };
+        if was_ready && number > self.ordinary {
+            helper.become_(if helper.database == 0 {
+                Life::Vacant
+            } else {
+                Life::Due(0)
+            });
+            self.start_due();
+            return true;
+        }
         helper.become_(Life::Due(helper.pause));
         helper.pause = (helper.pause * 2).min(PAUSE_TICKS_MAX);
         was_ready

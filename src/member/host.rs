@@ -13,6 +13,7 @@ use super::moving::Moving;
 use super::outbox::Outbox;
 use super::positions::Positions;
 use super::{coordinator, subscription};
+use crate::certifier::pins;
 use crate::changeset::decode::Changeset;
 use crate::coordinator::healing::Step;
 use crate::coordinator::message::Role;
@@ -35,7 +36,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::announce::announce;
-use crate::process::{starting, view};
+use crate::process::{databases, starting, view};
 use crate::runtime::event_loop::Host;
 use crate::runtime::flush_clock::Flushes;
 use crate::runtime::listeners::Listeners;
@@ -111,7 +112,7 @@ impl PgHost {
         moving: Moving,
     ) -> PgHost {
         let (shared, has_data) = (shmem::shared(), site.role != MemberRole::Witness);
-        let mut helpers = Helpers::new(guc::helpers());
+        let mut helpers = Helpers::new(guc::helpers(), guc::max_helpers());
         if has_data && shared.control().database.load(Ordering::SeqCst) != 0 {
             helpers.begin();
         }
@@ -227,6 +228,7 @@ impl PgHost {
                     out.push_back(Event::Fragment {
                         worker: from.0,
                         ticket,
+                        database: self.shared.slot(from).database.load(Ordering::Relaxed),
                         fragment,
                     });
                 }
@@ -550,6 +552,10 @@ impl Host for PgHost {
                 .confirmed(matches!(outcome, Outcome::BarrierReached { .. }));
         }
         let message = match outcome {
+            Outcome::Refused(refusal) => ToWorker::Refused {
+                ticket,
+                reason: refusal.to_bits(),
+            },
             Outcome::Fenced => ToWorker::Fenced { ticket },
             Outcome::Pass { gid } => return self.outbox.pass(SlotNo(worker), ticket, gid),
             Outcome::Conflict {
@@ -597,6 +603,10 @@ impl Host for PgHost {
         if let Err(reason) = self.outbox.queue(helper, message) {
             self.broken = Some(reason);
         }
+    }
+
+    fn move_helper(&mut self, helper: u32, database: u32) {
+        self.helpers.move_to(helper, database);
     }
 
     fn searched(&mut self, relation: u32, detail: Detail) {
@@ -709,7 +719,9 @@ impl Host for PgHost {
             self.outbox.withdraw(helper);
         }
         // Writers of other members stop waiting for this one, so nobody may read here any more.
-        healing::terminate_sessions(self.control().database.load(Ordering::SeqCst));
+        databases::all()
+            .into_iter()
+            .for_each(healing::terminate_sessions);
         self.locks.manager.set_open(false);
         self.healer = Some(Healer::new(reason));
         let news = "this member closes its database, and goes on voting in its replication group";
@@ -915,7 +927,9 @@ pub(super) fn is_reloaded(seen: &mut u32) -> bool {
 /// transaction's own id as rolled back.
 fn take_down(request: &ApplyRequest<Bytes>) {
     let changeset = Changeset::reopen(&request.changeset, request.outline);
-    let xid = changeset.map_or(0, |c| c.header().xid);
+    // A transaction that is prepared may still be rolled back.
+    let commits = |c: &Changeset| !matches!(pins::Step::of(c), Some(pins::Step::Prepare { .. }));
+    let xid = changeset.ok().filter(commits).map_or(0, |c| c.header().xid);
     if xid == 0 {
         return;
     }

@@ -5,6 +5,7 @@ use crate::pg::guard::Result;
 use crate::pg::{elog, latch, rebuild, shmem, sys};
 use crate::process::channel::control;
 use crate::shmem::SlotNo;
+use crate::shmem::databases::Chore;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
@@ -28,8 +29,17 @@ fn state() -> &'static AtomicU32 {
     &control().rebuilding
 }
 
-/// Starts the process, or tells it that there is more to do.
-pub fn begin() -> Result<()> {
+/// Starts the process, or tells it that there is more to do in the database with this number.
+pub fn begin(database: u32) -> Result<()> {
+    control().databases.want(database, Chore::Indexes);
+    go_on()
+}
+
+/// The same for all databases that wait for it, if there are any.
+pub fn go_on() -> Result<()> {
+    if control().databases.wanting(Chore::Indexes).next().is_none() {
+        return Ok(());
+    }
     match state().compare_exchange(NONE, STARTING, SeqCst, SeqCst) {
         Ok(_) => start(),
         Err(STARTING | DUE) => Ok(()),
@@ -69,6 +79,18 @@ pub fn start_if_due() {
 
 fn mine() -> u32 {
     shmem::my_slot().0 + FIRST_SLOT
+}
+
+/// Chooses the number of the database in which the process is to work. They take turns.
+pub fn next_database() -> Option<u32> {
+    let last = &control().rebuilt_database;
+    let after = last.load(SeqCst);
+    let next = control()
+        .databases
+        .wanting(Chore::Indexes)
+        .min_by_key(|number| (*number <= after, *number))?;
+    last.store(next, SeqCst);
+    Some(next)
 }
 
 /// Called by the process when it begins.

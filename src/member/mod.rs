@@ -4,6 +4,7 @@ pub mod backup;
 pub mod cancels;
 pub mod collations;
 pub mod coordinator;
+pub mod databases;
 pub mod healing;
 mod health;
 pub mod helpers;

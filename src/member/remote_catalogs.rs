@@ -10,11 +10,12 @@ use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, File, Object};
 use crate::pg::{backend, sys};
+use crate::process::databases;
 use std::collections::BTreeSet;
 
 /// Owns nothing, and may do no more than any other role. Functions run with the rights of their
 /// owner, so it takes the place of a role that this server lacks.
-const POWERLESS_ROLE: u32 = sys::ROLE_PG_USE_RESERVED_CONNECTIONS;
+pub const POWERLESS_ROLE: u32 = sys::ROLE_PG_USE_RESERVED_CONNECTIONS;
 
 const SHARED_DEPENDENCIES: u32 = sys::SharedDependRelationId;
 /// Values of `pg_shdepend.deptype`.
@@ -31,10 +32,15 @@ pub struct ServerObject {
 }
 
 /// Privileges for a role that this server lacks are left out. A tablespace that it lacks becomes
-/// that of the database. Rows of the origin are about one database at most: the replicated one.
+/// that of the database. A database has another OID only in a group that has no other one.
 fn local_oid(object: Object, part: Part, known: &[ServerObject]) -> u32 {
     if object.class == sys::DatabaseRelationId {
-        return backend::database();
+        let is_same = databases::is_replicated(object.oid);
+        return if is_same {
+            object.oid
+        } else {
+            backend::database()
+        };
     }
     match known.iter().find(|k| k.origin == object).map(|k| k.local) {
         Some(0) if object.class == sys::AuthIdRelationId && part == Part::Needed => POWERLESS_ROLE,

@@ -25,6 +25,7 @@ use crate::pg::{
     elog, guc, heap, latch, locks, query, rebuild, row_check, shmem, sys, transaction,
 };
 use crate::process::channel::{self, control};
+use crate::process::{databases, membership};
 use crate::row::text::{self, Columns};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
@@ -117,6 +118,21 @@ extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| control().checks.leave(shmem::my_slot()));
 }
 
+/// Whether the tables of this process's database are the ones that are compared now.
+#[must_use]
+pub fn is_due_here() -> bool {
+    control().checks.database.load(Ordering::SeqCst) == membership::number()
+}
+
+/// Makes them the ones, and has the process of this server go there.
+pub fn begin_here() {
+    control()
+        .checks
+        .database
+        .store(membership::number(), Ordering::SeqCst);
+    start_if_absent();
+}
+
 /// Main function of the process.
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
@@ -131,7 +147,13 @@ pub fn main() -> Result<()> {
             sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
         )?;
     }
-    rebuild::connect(control().database.load(Ordering::SeqCst))?;
+    let checks = &control().checks;
+    if leads() && checks.groups.load(Ordering::SeqCst) == 0
+        || !databases::is_replicated(databases::oid(checks.database.load(Ordering::SeqCst)))
+    {
+        checks.database.store(0, Ordering::SeqCst);
+    }
+    rebuild::connect(databases::oid(checks.database.load(Ordering::SeqCst)))?;
     for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
         row_check::fix_setting(name, value)?;
     }
@@ -157,6 +179,11 @@ pub fn main() -> Result<()> {
     while commit::is_open() && guc::check_interval().is_some() {
         guc::reload_if_asked()?;
         memory.reset();
+        if !is_due_here() {
+            checks.leave(shmem::my_slot());
+            start_if_absent();
+            return Ok(());
+        }
         if let Some((gid, relation)) = control().checks.question.asked() {
             checker.read(gid, Oid(relation))?;
         }
@@ -393,7 +420,10 @@ struct Pass {
 impl Pass {
     /// Returns `None` if there is no table to read.
     fn begin() -> Result<Option<Pass>> {
-        let groups = control().row_hashes.take_unread();
+        let groups = match control().checks.groups.swap(0, Ordering::SeqCst) {
+            0 => control().row_hashes.take_unread(),
+            of_last_database => of_last_database,
+        };
         if groups == 0 {
             return Ok(None);
         }
@@ -447,7 +477,17 @@ impl Pass {
                     "members have compared their tables: {equal} are equal, {others} differ or could not be compared"
                 ),
             );
-            return Ok(false);
+            let later = control()
+                .databases
+                .all()
+                .filter(|oid| *oid > membership::number());
+            return Ok(later
+                .min()
+                .inspect(|next| {
+                    control().checks.groups.store(self.groups, Ordering::SeqCst);
+                    control().checks.database.store(*next, Ordering::SeqCst);
+                })
+                .is_some());
         };
         (self.last, self.asked) = (next, Some(Instant::now()));
         say(Content::Ask {

@@ -3,6 +3,7 @@
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, latch, maintenance, shmem, sys};
+use crate::process::singleton;
 use crate::worker::consistency;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +15,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// launcher must be woken. Only the coordinator calls this.
 pub fn run(runs: bool) -> bool {
     let word = &shmem::shared().control().runs_subscriptions;
-    word.swap(runs.into(), Ordering::SeqCst) == 0 && runs
+    let ran = word.swap(runs.into(), Ordering::SeqCst) == 1;
+    if ran && !runs {
+        singleton::dismiss_all();
+    }
+    runs && !ran
 }
 
 /// Makes the launcher check which workers are missing.
@@ -26,11 +31,7 @@ pub fn wake_launcher() {
 /// Whether this server runs the subscriptions of this database now.
 #[must_use]
 pub fn are_run_here(database: u32) -> bool {
-    shmem::try_shared().is_none_or(|shared| {
-        let control = shared.control();
-        control.database.load(Ordering::SeqCst) != database
-            || control.runs_subscriptions.load(Ordering::SeqCst) == 1
-    })
+    singleton::may_run(database)
 }
 
 /// Gives up the subscriptions, because this server leaves a group that continues with them. This

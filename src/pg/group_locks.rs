@@ -26,15 +26,16 @@ pub fn with_table<T>(body: impl FnOnce(&mut Table<'_>) -> T) -> T {
 }
 
 /// The key of a tag for which `pgr_is_shared_lock` holds. That of an object is in
-/// [`Space::OBJECTS`].
+/// [`Space::OBJECTS`]. `database` is the number of the session's database.
 #[must_use]
-pub fn key_of(tag: &sys::LOCKTAG) -> Key {
+pub fn key_of(tag: &sys::LOCKTAG, database: u32) -> Key {
     let (first, second) = (tag.locktag_field2, tag.locktag_field3);
     let (space, id) = match u32::from(tag.locktag_type) {
-        sys::LOCKTAG_ADVISORY => (Space(tag.locktag_field4.into()), object(first, second)),
+        sys::LOCKTAG_ADVISORY => (Space(tag.locktag_field4.into(), 0), object(first, second)),
         sys::LOCKTAG_RELATION => (Space::OBJECTS, object(sys::RelationRelationId, first)),
         _ => (Space::OBJECTS, object(first, second)),
     };
+    let space = space.of(if tag.locktag_field1 == 0 { 0 } else { database });
     Key { space, id }
 }
 
@@ -46,7 +47,7 @@ pub fn has_key(tag: &sys::LOCKTAG, database: u32) -> bool {
     let catalog =
         (u32::from(tag.locktag_type) == sys::LOCKTAG_OBJECT).then_some(tag.locktag_field2);
     tag.locktag_field1 == database_of(catalog, database)
-        && (!is_advisory || Space(tag.locktag_field4.into()).is_advisory())
+        && (!is_advisory || Space(tag.locktag_field4.into(), 0).is_advisory())
 }
 
 /// The database in the tag of an object of this catalog. Roles are replicated, too.
@@ -58,9 +59,14 @@ fn database_of(catalog: Option<u32>, database: u32) -> u32 {
 }
 
 /// Reverses [`key_of`]. The key of a row gives the tag of a tuple of its relation, at no position.
-/// The commit gate has none.
+/// The commit gate has none. `database` is the OID of the database that has number 0.
 #[must_use]
 pub fn tag_of(key: Key, database: u32) -> Option<sys::LOCKTAG> {
+    let database = if key.space.1 == 0 {
+        database
+    } else {
+        key.space.1
+    };
     let (first, second) = ((key.id >> 32) as u32, key.id as u32);
     let (kind, fields) = match key.space {
         space if space.is_relation() => (sys::LOCKTAG_TUPLE, (space.0, 0, 0)),

@@ -415,3 +415,18 @@ pub fn enable_proxy_commit() -> bool {
     // SAFETY: as in `gcs`.
     unsafe { sys::replication_enable_proxy_commit }
 }
+
+/// `replication_max_helpers`.
+#[must_use]
+pub fn max_helpers() -> u32 {
+    // SAFETY: a setting, which only this process's main thread writes.
+    unsafe { sys::replication_max_helpers }.cast_unsigned()
+}
+
+/// Whether `replication_unlogged_tables` is `shared`; `None` for `auto`.
+#[must_use]
+pub fn shares_unlogged() -> Option<bool> {
+    // SAFETY: a setting, which only this process's main thread writes.
+    let value = unsafe { sys::replication_unlogged_tables }.cast_unsigned();
+    (value != sys::PGR_UNLOGGED_AUTO).then_some(value == sys::PGR_UNLOGGED_SHARED)
+}

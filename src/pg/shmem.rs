@@ -72,7 +72,7 @@ fn shape() -> Shape {
     } else {
         IDLE_POOL_BYTES
     };
-    Shape::new(slots, pool, guc::helpers()).with_locks(guc::lock_bytes())
+    Shape::new(slots, pool, guc::helpers() + guc::max_helpers()).with_locks(guc::lock_bytes())
 }
 
 /// How much shared memory to reserve, in bytes.

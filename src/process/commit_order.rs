@@ -50,6 +50,13 @@ pub fn enter(first: Gid, last: Gid) {
     commit_gid::set(group_id, last);
 }
 
+/// Takes [`enter`] back after an error, unless the commit record is written.
+pub fn withdraw(gid: Gid) {
+    if control().logged.is(gid) {
+        commit_gid::clear();
+    }
+}
+
 /// Passes the turn on after the commit record was written to WAL, which ends at `end`. This runs in
 /// a critical section, so it may use only atomics and a latch.
 pub fn logged(end: u64) {

@@ -1,6 +1,7 @@
 //! A database whose server has left its group while other members continued. It accepts no writes.
 
 use super::announce::{announce, tell_all};
+use super::databases;
 use crate::datadir::group_file;
 use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
@@ -16,6 +17,13 @@ pub fn database() -> u32 {
     shmem::try_shared().map_or(0, |s| s.control().left.load(Ordering::SeqCst))
 }
 
+/// Whether a database has belonged to that group.
+#[must_use]
+pub fn has(oid: u32) -> bool {
+    let first = database();
+    first != 0 && (oid == first || databases::is_further(oid))
+}
+
 /// Ends the membership of this server. If others go on with the group, `left` describes it, and the
 /// database takes no writes.
 pub fn leave(left: Option<&Left>) -> io::Result<()> {
@@ -29,6 +37,9 @@ pub fn leave(left: Option<&Left>) -> io::Result<()> {
         }
         group_file::remove(data_dir)?;
         control.database.store(0, Ordering::SeqCst);
+        if left.is_none() {
+            databases::belong_to(None);
+        }
         Ok::<_, io::Error>(())
     })?;
     announce(GroupState::Off);
@@ -38,8 +49,7 @@ pub fn leave(left: Option<&Left>) -> io::Result<()> {
 
 /// Returns an error if this session uses that database.
 pub fn check_writes() -> Result<()> {
-    let left = database();
-    if left == 0 || left != backend::database() {
+    if !has(backend::database()) {
         return Ok(());
     }
     Err(refused())
@@ -63,6 +73,7 @@ pub fn allow_writes() -> Result<()> {
         )
     })?;
     shmem::shared().control().left.store(0, Ordering::SeqCst);
+    databases::belong_to(None);
     tell_all();
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Tells whether the database of this process is replicated, so that its changes are captured.
 
-use super::starting;
+use super::{databases, starting};
 use crate::pg::{backend, shmem, sys, transaction};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -49,6 +49,18 @@ pub fn database() -> u32 {
     }
 }
 
+/// The number of that database.
+#[must_use]
+pub fn number() -> u32 {
+    databases::number(database())
+}
+
+/// Whether that database belongs to this server's group.
+#[must_use]
+pub fn is_member() -> bool {
+    databases::is_replicated(database())
+}
+
 /// Whether changes of this process are captured.
 #[must_use]
 pub fn enabled() -> bool {
@@ -75,7 +87,9 @@ pub fn derive() {
         // A helper sets this variable itself while it calls a trigger.
         if !sys::pgr_is_helper {
             let mine = sys::MyDatabaseId;
-            let is_replicated = [database, starting, left].contains(&mine) || ENTERED.get() != 0;
+            let is_replicated = [database, starting, left].contains(&mine)
+                || ENTERED.get() != 0
+                || (database != 0 || left != 0) && databases::is_further(mine);
             pgr_enabled = mine != 0 && is_replicated && !sys::pgr_shim_in_recovery();
         }
         pgr_epoch_seen = epoch;

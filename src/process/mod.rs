@@ -1,6 +1,10 @@
 //! Parts that every process of a server in a group needs. See `README.md`.
 
+#[cfg(feature = "server")]
+pub mod databases;
 pub mod phase;
+#[cfg(feature = "server")]
+pub mod singleton;
 pub mod wait_rule;
 
 #[cfg(feature = "server")]

@@ -73,6 +73,8 @@ pub trait Host {
     fn verdict(&mut self, worker: u32, ticket: u64, outcome: Outcome);
     /// Sends a message to a helper.
     fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>);
+    /// See [`Effect::MoveHelper`].
+    fn move_helper(&mut self, helper: u32, database: u32);
     /// See [`Effect::Searched`].
     fn searched(&mut self, relation: u32, detail: Detail);
     /// Handles a change of the group's state on this server.
@@ -406,6 +408,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 outcome,
             } => self.host.verdict(worker, ticket, outcome),
             Effect::ToHelper { helper, message } => self.host.to_helper(helper, message),
+            Effect::MoveHelper { helper, database } => self.host.move_helper(helper, database),
             Effect::Searched { relation, detail } => self.host.searched(relation, detail),
             Effect::SetState(state) => {
                 self.host.leads(self.gcs.leads());

@@ -55,6 +55,8 @@ pub struct Site {
     pub log_keep_bytes: u64,
     /// Number of helpers that will report to the core.
     pub helpers: u32,
+    /// Number of helpers for further databases.
+    pub pool: u32,
     /// Selection of the I/O backend.
     pub backend: Choice,
     /// Capabilities of this server.
@@ -271,6 +273,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
         group,
         recovered,
         helpers: site.helpers,
+        pool: site.pool,
         joining,
         capabilities: site.capabilities,
         features: site.features,

@@ -2,6 +2,7 @@
 
 use super::cancels::Cancels;
 use super::conflicts::Conflicts;
+use super::databases::Databases;
 use super::dependents::Dependents;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
@@ -145,6 +146,15 @@ pub struct Control {
     pub checks: Checks,
     /// Roles that other members have under the same OIDs. Written by workers and helpers.
     pub role_oids: RoleOids,
+    /// The replicated databases beside `database`.
+    pub databases: Databases,
+    /// The lowest `max_prepared_transactions` of the other members, plus 1; 0 if none is known.
+    /// Written by the coordinator.
+    pub others_max_prepared: AtomicU32,
+    /// Number of the database in which indexes were built last.
+    pub rebuilt_database: AtomicU32,
+    /// When a helper last committed a transaction of another member, in µs.
+    pub applied_at: AtomicU64,
     /// Hashes of changed rows, which members compare too.
     pub row_hashes: RowHashes,
     /// Asks the session that gives a copy of the database for its snapshot.
@@ -252,6 +262,11 @@ pub struct ProcSlot {
     /// Ticket of a transaction that was told to give way but stays. It has passed certification,
     /// and its session would lose local effects. Written by the process (relaxed).
     pub stays_ticket: AtomicU64,
+    /// Number of the database of the fragments that the process sends.
+    pub database: AtomicU32,
+    /// For a background worker that runs on one member only, its database in the high half and its
+    /// PID in the low one; otherwise 0.
+    pub singleton: AtomicU64,
     /// 1 while the process runs a maintenance command, which may keep its locks for a limited time.
     /// Written by the process (relaxed).
     pub maintenance: AtomicU32,
@@ -296,6 +311,8 @@ impl ProcSlot {
             victim_relation: AtomicU32::new(0),
             victim_firm: AtomicU32::new(0),
             stays_ticket: AtomicU64::new(0),
+            database: AtomicU32::new(0),
+            singleton: AtomicU64::new(0),
             maintenance: AtomicU32::new(0),
             grant: Grant::new(),
             offer: Offer::new(),
@@ -365,6 +382,10 @@ impl Control {
             unlogged: Unlogged::new(),
             checks: Checks::new(),
             role_oids: RoleOids::new(),
+            databases: Databases::new(),
+            others_max_prepared: AtomicU32::new(0),
+            rebuilt_database: AtomicU32::new(0),
+            applied_at: AtomicU64::new(0),
             row_hashes: RowHashes::new(),
             copy: Question::new(),
             copying: Copying::new(),

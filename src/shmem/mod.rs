@@ -3,6 +3,7 @@
 pub mod cancels;
 pub mod clock;
 pub mod conflicts;
+pub mod databases;
 pub mod dependents;
 pub mod firing;
 pub mod health;

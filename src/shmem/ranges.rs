@@ -20,8 +20,8 @@ const TICKETS: u64 = 1 << 62;
 #[repr(C)]
 #[derive(Debug)]
 struct Cell {
-    /// OID of the sequence, 0 while the cell is free.
-    sequence: AtomicU32,
+    /// The sequence (see [`name`]), 0 while the cell is free.
+    sequence: AtomicU64,
     /// GID at which the range was given to this member.
     gid: AtomicU64,
     first: AtomicU64,
@@ -46,7 +46,7 @@ impl Cell {
 #[repr(C)]
 #[derive(Debug)]
 struct Reset {
-    sequence: AtomicU32,
+    sequence: AtomicU64,
     gid: AtomicU64,
 }
 
@@ -69,6 +69,12 @@ pub struct Ranges {
     buckets: [Bucket; BUCKETS],
 }
 
+/// How the ranges know a sequence: by the number of its database, and its OID.
+#[must_use]
+pub const fn name(database: u32, sequence: u32) -> u64 {
+    (database as u64) << 32 | sequence as u64
+}
+
 fn load(word: &AtomicU64) -> u64 {
     word.load(Ordering::Relaxed)
 }
@@ -88,7 +94,7 @@ impl Ranges {
     #[must_use]
     pub fn new() -> Self {
         let cell = |_| Cell {
-            sequence: AtomicU32::new(0),
+            sequence: AtomicU64::new(0),
             gid: AtomicU64::new(0),
             first: AtomicU64::new(0),
             step: AtomicU64::new(0),
@@ -100,7 +106,7 @@ impl Ranges {
             clock: AtomicU64::new(0),
             buckets: std::array::from_fn(|_| Bucket {
                 resets: std::array::from_fn(|_| Reset {
-                    sequence: AtomicU32::new(0),
+                    sequence: AtomicU64::new(0),
                     gid: AtomicU64::new(0),
                 }),
                 floor: AtomicU64::new(0),
@@ -122,6 +128,14 @@ impl Ranges {
         }
     }
 
+    /// Drops the ranges of a database, whose number a new one gets.
+    pub fn forget_database(&self, database: u32) {
+        let cells = self.buckets.iter().flat_map(|bucket| &bucket.cells);
+        for cell in cells.filter(|cell| load(&cell.sequence) >> 32 == u64::from(database)) {
+            store(&cell.sequence, 0);
+        }
+    }
+
     /// A new ticket for a wait. It is unique until the server restarts.
     #[must_use]
     pub fn ticket(&self) -> u64 {
@@ -130,7 +144,7 @@ impl Ranges {
 
     /// Takes the next value of a sequence, from the range with the lowest GID.
     #[must_use]
-    pub fn next(&self, sequence: u32) -> Option<i64> {
+    pub fn next(&self, sequence: u64) -> Option<i64> {
         let cell = self
             .of(sequence)
             .filter(|c| c.sequence.load(Ordering::Relaxed) == sequence)
@@ -145,7 +159,7 @@ impl Ranges {
 
     /// Stores a range that was given to this member at `gid`. The range is dropped if the sequence
     /// was set after that.
-    pub fn keep(&self, sequence: u32, gid: Gid, range: Range) {
+    pub fn keep(&self, sequence: u64, gid: Gid, range: Range) {
         let bucket = self.bucket(sequence);
         let is_newer =
             |r: &Reset| r.sequence.load(Ordering::Relaxed) == sequence && gid.0 < load(&r.gid);
@@ -157,7 +171,7 @@ impl Ranges {
 
     /// Stores a range. Adjacent ranges are merged: sessions that ask at the same time get such
     /// ranges.
-    fn put(&self, sequence: u32, gid: Gid, range: Range) {
+    fn put(&self, sequence: u64, gid: Gid, range: Range) {
         let neighbour = self
             .of(sequence)
             .filter(|c| c.sequence.load(Ordering::Relaxed) == sequence)
@@ -176,7 +190,7 @@ impl Ranges {
     }
 
     /// Drops the ranges that are older than `gid`, at which the sequence was set.
-    pub fn forget(&self, sequence: u32, gid: Gid) {
+    pub fn forget(&self, sequence: u64, gid: Gid) {
         let Bucket { resets, floor, .. } = self.bucket(sequence);
         let is_other = |r: &Reset| r.sequence.load(Ordering::Relaxed) != sequence;
         let own_or_oldest = resets.iter().min_by_key(|r| (is_other(r), load(&r.gid)));
@@ -200,12 +214,13 @@ impl Ranges {
         store(&cell.used, self.clock.fetch_add(1, Ordering::Relaxed) + 1);
     }
 
-    fn bucket(&self, sequence: u32) -> &Bucket {
+    fn bucket(&self, sequence: u64) -> &Bucket {
         // OIDs of sequences of serial columns often differ by a constant.
-        &self.buckets[(sequence.wrapping_mul(0x9e37_79b9) >> 26) as usize]
+        let mixed = (sequence ^ sequence >> 29) as u32;
+        &self.buckets[(mixed.wrapping_mul(0x9e37_79b9) >> 26) as usize]
     }
 
-    fn of(&self, sequence: u32) -> impl Iterator<Item = &Cell> {
+    fn of(&self, sequence: u64) -> impl Iterator<Item = &Cell> {
         self.bucket(sequence).cells.iter()
     }
 }
@@ -323,7 +338,7 @@ mod tests {
         }
     }
 
-    fn all(ranges: &Ranges, sequence: u32) -> Vec<i64> {
+    fn all(ranges: &Ranges, sequence: u64) -> Vec<i64> {
         std::iter::from_fn(|| ranges.next(sequence)).collect()
     }
 
@@ -386,8 +401,8 @@ mod tests {
     fn of_too_many_the_one_that_was_not_used_for_longest_goes() {
         let ranges = Ranges::new();
         // Sequences that share a bucket.
-        let bucket = |s: u32| std::ptr::from_ref(ranges.bucket(s));
-        let mates: Vec<u32> = (1..u32::MAX)
+        let bucket = |s: u64| std::ptr::from_ref(ranges.bucket(s));
+        let mates: Vec<u64> = (1..u64::MAX)
             .filter(|s| bucket(*s) == bucket(1))
             .take(CELLS + 1)
             .collect();
@@ -424,8 +439,8 @@ mod tests {
     #[test]
     fn a_range_on_its_way_is_dropped_for_its_own_reset_and_not_for_a_neighbour() {
         let ranges = Ranges::new();
-        let is_neighbour = |other: &u32| std::ptr::eq(ranges.bucket(*other), ranges.bucket(1));
-        let neighbours: Vec<u32> = (2..).filter(is_neighbour).take(RESETS + 1).collect();
+        let is_neighbour = |other: &u64| std::ptr::eq(ranges.bucket(*other), ranges.bucket(1));
+        let neighbours: Vec<u64> = (2..).filter(is_neighbour).take(RESETS + 1).collect();
         let is_kept = |sequence, gid| {
             let (first, step, count) = (1, 1, 1);
             ranges.keep(sequence, Gid(gid), Range { first, step, count });

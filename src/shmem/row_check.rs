@@ -28,6 +28,10 @@ pub struct Question {
 #[repr(C)]
 #[derive(Debug)]
 pub struct Checks {
+    /// Number of the database whose tables are compared.
+    pub database: AtomicU32,
+    /// On the member that leads, the groups of tables that are still to be read there, or 0.
+    pub groups: AtomicU32,
     /// Slot + 1 of the process that reads the rows on this server, 0 while there is none. Written
     /// by that process.
     process: AtomicU32,
@@ -75,6 +79,8 @@ impl Question {
 impl Checks {
     pub(super) fn new() -> Self {
         Self {
+            database: AtomicU32::new(0),
+            groups: AtomicU32::new(0),
             process: AtomicU32::new(0),
             question: Question::new(),
             answers: std::array::from_fn(|_| Words::new()),

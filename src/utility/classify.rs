@@ -13,6 +13,7 @@ mod nodes;
 pub mod server_wide;
 mod targets;
 mod verdict;
+mod whole_server;
 
 pub use explain::is_explained_only;
 
@@ -26,9 +27,9 @@ use crate::coordinator::message::feature;
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::Handle;
-use crate::pg::{backend, local, names, query, relation, shmem, sys};
-use crate::process::left;
+use crate::pg::{backend, local, names, query, relation, sys};
 use crate::process::membership;
+use crate::process::{databases, left};
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
@@ -73,9 +74,9 @@ unsafe extern "C" fn process_utility(
     receiver: *mut sys::DestReceiver,
     completion: *mut sys::QueryCompletion,
 ) {
-    // SAFETY: PostgreSQL passes a statement.
-    let statement = unsafe { (*planned).utilityStmt };
-    let Some(after) = boundary(|| utility(statement, context)) else {
+    // SAFETY: PostgreSQL passes a statement, and its text.
+    let (statement, query_text) = unsafe { ((*planned).utilityStmt, CStr::from_ptr(text)) };
+    let Some(after) = boundary(|| utility(statement, query_text, context)) else {
         return;
     };
     // SAFETY: all arguments are passed on unchanged.
@@ -110,6 +111,7 @@ unsafe extern "C" fn process_utility(
 /// Checks a statement. Returns `None` if the statement is already completed.
 fn utility(
     statement: *mut sys::Node,
+    text: &CStr,
     context: sys::ProcessUtilityContext,
 ) -> Result<Option<After>> {
     // The transaction must be announced before it reads START's epoch, because START does both in
@@ -142,6 +144,9 @@ fn utility(
     }
     if let Some((database, values)) = sets_gcs(statement) {
         return set_gcs::set(database, &values, top_level).map(|()| None);
+    }
+    if whole_server::run(statement, text, top_level)? {
+        return Ok(None);
     }
     if !membership::enabled() {
         server_wide::begin(statement, context)?;
@@ -197,7 +202,10 @@ fn utility(
             {
                 subscription::before_drop(drop)?;
             }
-            fairness::expect(&changed_tables(statement)?);
+            let tables = changed_tables(statement)?;
+            if !(top_level && fairness::tries_without(&tables, text)?) {
+                fairness::expect(&tables);
+            }
             // See LOCK TABLE in `verdict`.
             if fairness::wants() {
                 consistency::before_snapshot()?;
@@ -218,7 +226,7 @@ fn utility(
             }
             Ok(Some(After::Schema))
         }
-        Refused(_) if left::database() == backend::database() => Err(left::refused()),
+        Refused(_) if left::has(backend::database()) => Err(left::refused()),
         Refused(hint) => {
             // SAFETY: PostgreSQL passes a statement.
             let name = names::command(unsafe { &*statement })?;
@@ -310,10 +318,10 @@ pub fn catalog(rel: Handle) -> Result<()> {
     .hint("Use the statement that makes this change."))
 }
 
-/// Refuses DROP DATABASE for the replicated database.
+/// Refuses DROP DATABASE for the first database of the group, and on this member alone for others.
 pub fn database(oid: u32, name: &CStr) -> Result<()> {
-    let replicated = shmem::try_shared().map_or(0, |s| s.control().database.load(Ordering::SeqCst));
-    if replicated != oid || oid == 0 {
+    let is_for_all = backend::is_helper() || crate::pg::databases::is_checking();
+    if !databases::is_replicated(oid) || oid != databases::first() && is_for_all {
         return Ok(());
     }
     let name = name.to_string_lossy();

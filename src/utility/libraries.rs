@@ -45,7 +45,7 @@ pub fn check() -> Result<()> {
 }
 
 /// Number for the task of finding a library. Members whose numbers are close never choose the same.
-fn task(ticket: u64) -> Oid {
+pub(super) fn task(ticket: u64) -> Oid {
     const OF_MEMBER: u32 = 256;
     let member = control().member.load(Ordering::Relaxed);
     let shares = FIRST_NORMAL_OID / OF_MEMBER - 1;

@@ -1,5 +1,6 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
+use super::foreign;
 use super::sequence;
 use super::{
     consistency, fairness, fragments, fresh, large, locks as group_locks, outcome, retry, victim,
@@ -7,10 +8,11 @@ use super::{
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
 use crate::capture::{prepare, row_hashes, serializable};
+use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED, FLAG_SCHEMA, Header,
+    FLAG_AWAITED, FLAG_FURTHER, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA, Header,
 };
 use crate::changeset::sink::Sink;
 use crate::group_state::GroupState;
@@ -26,6 +28,7 @@ use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
 use crate::process::membership;
 use crate::process::phase::Phase;
 use crate::process::proxy::{self, Plain};
+use crate::process::singleton;
 use crate::process::starting::{self, Stage};
 use crate::process::wait_rule::{self, Answer};
 use crate::process::{disks, left};
@@ -58,12 +61,23 @@ pub fn last_gid_in_group() -> Gid {
     if is_present { LAST.get() } else { Gid::ZERO }
 }
 
+/// Records the GID of the session's last change.
+pub(super) fn passed(gid: Gid) {
+    LAST.set(gid);
+    LAST_GROUP.set(control().group_id.load(Ordering::Relaxed));
+    backend::report_last_gid();
+}
+
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
 /// because its turn has come or it needs none, or if a proxy has committed it. Returns false if its
 /// local work must be rolled back, because a helper commits it.
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
-    let Some(mut pending) = captured::take() else {
+    let held = foreign::held();
+    if held.is_some() {
+        captured::add_step(&Step::Use {})?;
+    }
+    let Some(pending) = captured::take() else {
         // Its client may have relied on rows that it has only locked.
         group_locks::check()?;
         serializable::check_uncaptured()?;
@@ -81,9 +95,38 @@ pub fn pre_commit() -> Result<bool> {
         replorigin::committed();
         return Ok(true);
     }
+    let mut certified = certify(pending, held.is_some(), held)?;
+    foreign::used();
+    let commits = certified.wait_turn(false);
+    replorigin::committed();
+    if commits {
+        control().counters.commits.fetch_add(1, Ordering::Relaxed);
+    } else {
+        replorigin::set_aside();
+    }
+    Ok(commits)
+}
+
+/// A transaction that has passed. The process serves no interrupts while this exists.
+pub(super) struct Certified {
+    pub gid: Gid,
+    pub sent: Sent,
+    local_effects: bool,
+    _held: backend::HeldInterrupts,
+}
+
+/// Multicasts a changeset, and waits for its verdict. `claimed` is given if the transaction has
+/// taken its last locks already.
+pub(super) fn certify(
+    mut pending: Pending,
+    has_step: bool,
+    claimed: Option<Option<Claim>>,
+) -> Result<Certified> {
     serializable::check_grouped()?;
     await_disk()?;
-    large::send_schema_change(&mut pending)?;
+    if !has_step {
+        large::send_schema_change(&mut pending)?;
+    }
     pending.add_reads()?;
     let replorigin = replorigin::current()?;
     if let Some(replorigin) = &replorigin {
@@ -94,21 +137,22 @@ pub fn pre_commit() -> Result<bool> {
         consistency::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
-    let claim = group_locks::commit::before_multicast(!coarse.is_empty(), fresh::is_awaited())?;
-    if claim.is_none()
-        && let Some(gid) = fairness::ask_for(&coarse)?
-    {
-        consistency::await_visible(gid)?;
-    }
+    let claim = match claimed {
+        Some(claim) => claim,
+        None => last_locks(&coarse)?,
+    };
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
-    let mut sent = multicast(pending, local_effects, replorigin.as_ref(), claim)?;
+    let mut sent = multicast(
+        pending,
+        (local_effects, has_step),
+        replorigin.as_ref(),
+        claim,
+    )?;
     let gid = wait_verdict(&mut sent)?;
     backend::end_transaction_timeout();
     fairness::won();
-    LAST.set(gid);
-    LAST_GROUP.set(control().group_id.load(Ordering::Relaxed));
-    backend::report_last_gid();
+    passed(gid);
     slot().gid.store(gid.0, Ordering::SeqCst);
     set_phase(Phase::Certified);
     sequence::certified(gid);
@@ -120,14 +164,23 @@ pub fn pre_commit() -> Result<bool> {
     } else if control().pacer.is_on() {
         consistency::pause_after_commit(sent.since);
     }
-    let commits = wait_turn(gid, &mut sent, local_effects);
-    replorigin::committed();
-    if commits {
-        control().counters.commits.fetch_add(1, Ordering::Relaxed);
-    } else {
-        replorigin::set_aside();
+    Ok(Certified {
+        gid,
+        sent,
+        local_effects,
+        _held,
+    })
+}
+
+/// Takes the locks or the reservation for a changeset that has keys of these whole relations.
+fn last_locks(coarse: &[u32]) -> Result<Option<Claim>> {
+    let claim = group_locks::commit::before_multicast(!coarse.is_empty(), fresh::is_awaited())?;
+    if claim.is_none()
+        && let Some(gid) = fairness::ask_for(coarse)?
+    {
+        consistency::await_visible(gid)?;
     }
-    Ok(commits)
+    Ok(claim)
 }
 
 /// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail
@@ -160,7 +213,7 @@ fn is_overdue(since: Instant) -> bool {
 }
 
 /// Whether the session wants to wait no longer for a commit that was sent at `since`.
-fn is_impatient(since: Instant) -> bool {
+pub(super) fn is_impatient(since: Instant) -> bool {
     backend::is_interrupted() || backend::is_timed_out() || is_overdue(since)
 }
 
@@ -174,7 +227,7 @@ pub fn has_group() -> Result<bool> {
         // The stage must be read before the database, because START publishes the database before
         // it ends the stage.
         let stage = starting::stage();
-        if control().database.load(Ordering::SeqCst) == membership::database() {
+        if membership::is_member() {
             set_phase(Phase::Open);
             if stage != Stage::Forming {
                 return Ok(true);
@@ -219,7 +272,9 @@ pub fn replay_wait() -> Result<()> {
 }
 
 /// A changeset that was sent.
-struct Sent {
+pub(super) struct Sent {
+    /// The time in its header.
+    pub at: i64,
     ticket: u64,
     incarnation: u32,
     /// Relations of the changeset's keys. Certification orders changes in them.
@@ -244,14 +299,14 @@ impl Sent {
 
 fn multicast(
     pending: Pending,
-    local_effects: bool,
+    (local_effects, has_step): (bool, bool),
     replorigin: Option<&CurrentOrigin>,
     claim: Option<Claim>,
 ) -> Result<Sent> {
     if state() != Some(GroupState::Online) || !channel::has_coordinator() {
         return Err(closed(state()));
     }
-    let mut flags = 0;
+    let mut flags = if has_step { FLAG_PINS } else { 0 };
     if local_effects {
         flags |= FLAG_LOCAL_EFFECTS;
     }
@@ -275,8 +330,10 @@ fn multicast(
     if replorigin::is_subscriber() && control().runs_subscriptions.load(Ordering::SeqCst) == 0 {
         return Err(serialization().detail("Another member runs the subscription now."));
     }
+    singleton::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
-    let has_more_to_do = pending.changes_schema || pending.notifies || sequence::has_restarted();
+    let has_more_to_do =
+        has_step || pending.changes_schema || pending.notifies || sequence::has_restarted();
     let offer = (guc::enable_proxy_commit() && !has_more_to_do && is_plain()?).then(|| Plain {
         xid,
         sums: row_hashes::sums(),
@@ -286,6 +343,7 @@ fn multicast(
     send(changeset, claim)?;
     count_sent(changeset.len);
     Ok(Sent {
+        at: header.commit_ts,
         ticket: channel::ticket(),
         incarnation,
         relations,
@@ -306,7 +364,12 @@ pub fn count_sent(bytes: u32) {
 pub fn header(flags: u16, xid: u64) -> Header {
     let control = control();
     Header {
-        flags,
+        flags: flags
+            | if membership::number() == 0 {
+                0
+            } else {
+                FLAG_FURTHER
+            },
         group: GroupId(control.group_id.load(Ordering::Relaxed)),
         origin: MemberId(control.member.load(Ordering::Relaxed) as u16),
         incarnation: Incarnation(control.incarnation.load(Ordering::SeqCst)),
@@ -402,6 +465,16 @@ fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
                 fragments::judged();
                 return Err(fragments::lost());
             }
+            Some(ToWorker::Refused { ticket, reason }) if ticket == sent.ticket => {
+                let refusal = Refusal::from_bits(reason);
+                let relation = if let Refusal::Pinned(relation) = refusal {
+                    relation
+                } else {
+                    0
+                };
+                failed(relation, Kind::Certification);
+                return Err(refused(refusal));
+            }
             Some(ToWorker::Fenced { ticket }) if ticket == sent.ticket => {
                 failed(0, Kind::Certification);
                 return Err(group_locks::lost());
@@ -431,8 +504,25 @@ fn failed(relation: u32, kind: Kind) {
     fragments::judged();
 }
 
-/// Waits for the commit turn. Returns false if a helper commits the transaction instead.
-fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool) -> bool {
+impl Certified {
+    /// Waits for the commit turn, or if it `prepares`, until all earlier transactions are visible.
+    /// Returns false if a helper does the rest instead.
+    pub(super) fn wait_turn(&mut self, prepares: bool) -> bool {
+        wait_turn(self.gid, &mut self.sent, self.local_effects, prepares)
+    }
+
+    /// Leaves the rest to a helper.
+    pub(super) fn give_up(&self) {
+        replaced(self.gid, self.local_effects, 0);
+    }
+}
+
+fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool, prepares: bool) -> bool {
+    let turn = if prepares {
+        &control().visible
+    } else {
+        &control().logged
+    };
     // Functions may also have left effects on the session. This is checked only if it matters. If
     // the check fails, the transaction counts as one with local effects.
     let local_effects = || local_effects || transaction::keeps_session_state().unwrap_or(true);
@@ -446,8 +536,10 @@ fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool) -> bool {
             backend::forget_cancel();
             return true;
         }
-        let until_turn = commit_order::until_turn(&control().logged, gid);
-        if until_turn.is_none() {
+        let until_turn = commit_order::until_turn(turn, gid);
+        if until_turn.is_none() && prepares {
+            return true;
+        } else if until_turn.is_none() {
             match notify::queue_ordered(&mut queued) {
                 Ok(()) => {
                     commit_order::enter(gid, gid);
@@ -463,7 +555,13 @@ fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool) -> bool {
         }
         // If the coordinator ends, its successor adopts the transactions that wait here.
         let is_stuck = disks::is_stalled() && is_impatient(sent.since);
-        if is_stuck || has_left_group() || backend::is_terminated() && !channel::has_coordinator() {
+        // A helper with a lower GID may wait for the end of this process.
+        let is_awaited =
+            || control().databases.closing.load(Ordering::SeqCst) == backend::database();
+        if is_stuck
+            || has_left_group()
+            || backend::is_terminated() && (!channel::has_coordinator() || is_awaited())
+        {
             replaced(gid, local_effects(), 0);
             return false;
         }
@@ -543,7 +641,7 @@ pub fn state() -> Option<GroupState> {
     GroupState::from_u32(control().state.load(Ordering::SeqCst))
 }
 
-fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
+pub(super) fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     let what = if transaction::is_serializable() {
         "data that this one had read or changed,"
     } else {
@@ -568,11 +666,28 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
 
 /// This error doesn't count as a loss, because the session with the reservation has lost more
 /// often.
-fn reserved(relation: u32, member: MemberId) -> PgError {
+pub(super) fn reserved(relation: u32, member: MemberId) -> PgError {
     serialization().detail(format!(
         "{} is reserved by member {member} for another transaction.",
         capitalized(&described(relation))
     ))
+}
+
+/// The error for a changeset that does not agree with the prepared transactions.
+pub(super) fn refused(refusal: Refusal) -> PgError {
+    match refusal {
+        Refusal::Pinned(relation) => could_not_serialize("a prepared transaction").detail(format!(
+            "A transaction that is prepared, or that commits on a foreign server, has used the same data of {}.",
+            described(relation)
+        )),
+        Refusal::NameInUse => PgError::new("42710", "transaction identifier is already in use"),
+        Refusal::TooMany => PgError::new("53200", "maximum number of prepared transactions reached")
+            .hint("Increase \"max_prepared_transactions\" on the members that have the least."),
+        Refusal::TooLarge => PgError::new("53200", "the prepared transactions of the replication group have too many keys")
+            .hint("Finish some of them first."),
+        Refusal::NotPrepared => PgError::new("42704", "prepared transaction does not exist"),
+        Refusal::Unseen => serialization(),
+    }
 }
 
 fn capitalized(text: &str) -> String {
@@ -603,7 +718,7 @@ fn could_not_serialize(why: &str) -> PgError {
         .hint("The transaction might succeed if retried.")
 }
 
-fn too_old() -> PgError {
+pub(super) fn too_old() -> PgError {
     PgError::new(
         "40001",
         "could not serialize access: the transaction ran for too long",

@@ -13,6 +13,7 @@ use crate::process::channel::{self, control, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::disks::is_stalled;
 use crate::process::lag_bound;
+use crate::process::membership;
 use crate::process::starting::{self, Stage};
 use crate::shmem::clock::{self, since_boot};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
@@ -138,9 +139,7 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
 fn is_client_of_group() -> bool {
     // Until START has ended, no group has acknowledged anything. The stage must be read before the
     // database, because START publishes the database before it ends the stage.
-    backend::is_client()
-        && starting::stage() == Stage::None
-        && control().database.load(Ordering::SeqCst) == backend::database()
+    backend::is_client() && starting::stage() == Stage::None && membership::is_member()
 }
 
 /// The highest GID that any member can have acknowledged by now.
@@ -222,9 +221,7 @@ fn await_index_builds() -> Result<()> {
 /// if unknown). This member must show everything that was confirmed to the publisher. The publisher
 /// won't send it again, and later changes depend on it.
 pub fn before_subscription(start: u64) -> Result<()> {
-    if starting::stage() != Stage::None
-        || control().database.load(Ordering::SeqCst) != backend::database()
-    {
+    if starting::stage() != Stage::None || !membership::is_member() {
         return Ok(());
     }
     channel::attach(false);

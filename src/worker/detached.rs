@@ -2,19 +2,27 @@
 //! included.
 
 use super::commit::{self, state};
+use super::locks;
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
+use crate::certifier::pins::{self, Refusal, Step};
+use crate::changeset::Key;
+use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_SCHEMA, Header};
 use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
+use crate::locks::codec::Codec;
+use crate::locks::directory::Claim;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, shmem, sys};
+use crate::pg::{elog, latch, shmem, sys};
 use crate::process::channel;
+use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::process::disks;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::ranges::Ranges;
 use crate::shmem::{ChainWriter, Class};
+use std::time::Instant;
 
 /// A changeset that was sent.
 pub struct Sent {
@@ -33,11 +41,51 @@ impl Sent {
                 ToWorker::NotPrimary { ticket } if ticket == self.ticket => {
                     return Err(commit::closed(Some(GroupState::NoQuorum)));
                 }
+                ToWorker::Conflict {
+                    ticket,
+                    relation,
+                    gid,
+                    origin,
+                } if ticket == self.ticket => {
+                    return Err(commit::lost(relation, gid, origin));
+                }
+                ToWorker::Reserved {
+                    ticket,
+                    relation,
+                    member,
+                } if ticket == self.ticket => {
+                    return Err(commit::reserved(relation, member));
+                }
+                ToWorker::Refused { ticket, reason } if ticket == self.ticket => {
+                    return Err(commit::refused(Refusal::from_bits(reason)));
+                }
+                ToWorker::BelowFloor { ticket } if ticket == self.ticket => {
+                    return Err(commit::too_old());
+                }
+                ToWorker::Fenced { ticket } if ticket == self.ticket => return Err(locks::lost()),
                 ToWorker::Busy { ticket } if ticket == self.ticket => return Err(commit::busy()),
                 _ => {}
             }
         }
         Ok(None)
+    }
+
+    /// Waits for the verdict, and serves no interrupts. `None` if it can't be awaited.
+    pub fn verdict(&self) -> Result<Option<Gid>> {
+        let since = Instant::now();
+        loop {
+            let is_stuck = state() == Some(GroupState::NoQuorum) || disks::is_stalled();
+            match self.ordered()? {
+                None if !self.is_same_incarnation() || is_stuck && commit::is_impatient(since) => {
+                    return Ok(None);
+                }
+                None => latch::sleep(
+                    Some(GROUP_RECHECK_INTERVAL),
+                    sys::WAIT_EVENT_REPLICATION_VERDICT,
+                ),
+                gid => return Ok(gid),
+            }
+        }
     }
 
     /// Whether this member has been in the group since the changeset was sent.
@@ -51,6 +99,28 @@ impl Sent {
 pub fn send(
     flags: u16,
     ticket: u64,
+    add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
+) -> Result<Sent> {
+    send_claimed(flags, ticket, None, add)
+}
+
+/// Sends a changeset with a step for the pins, and these keys.
+pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
+    send_claimed(
+        FLAG_PINS,
+        with_ranges(Ranges::ticket),
+        claim,
+        |builder, _| {
+            keys.iter().try_for_each(|key| builder.key(*key))?;
+            builder.message(pins::PREFIX, &step.encoded())
+        },
+    )
+}
+
+fn send_claimed(
+    flags: u16,
+    ticket: u64,
+    claim: Option<Claim>,
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
     if state() != Some(GroupState::Online) || !channel::has_coordinator() {
@@ -67,7 +137,7 @@ pub fn send(
     if channel::request(ToCoordinator::Multicast {
         ticket,
         changeset,
-        claim: None,
+        claim,
     })
     .is_err()
     {

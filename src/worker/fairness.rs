@@ -5,16 +5,18 @@
 //! A group that locks across members has no reservations, because they would fail transactions that
 //! have their locks. There a session that keeps losing waits for its rows.
 
-use super::{consistency, fragments, locks};
+use super::{consistency, fragments, locks, retry};
 use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
-use crate::pg::{backend, transaction};
+use crate::pg::{backend, rebuild, relation, transaction};
 use crate::process::channel::{self, control};
 use crate::process::view;
+use crate::shmem::clock;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
+use std::ffi::CStr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,11 @@ const IN_STEP: Duration = Duration::from_millis(100);
 /// A member may never get in step. Its session gets through after it has waited so often for what
 /// was ordered.
 const CATCH_UP_ROUNDS: u32 = 5;
+
+/// A group is quiet if no other member has written for this long.
+const QUIET: Duration = Duration::from_secs(1);
+/// A schema change of a table with so many pages is about as quick as a round trip between regions.
+const SMALL_PAGES: u32 = 128;
 
 /// History of the session's transactions.
 #[derive(Clone, Copy, Default)]
@@ -99,6 +106,32 @@ pub fn expect(relations: &[u32]) {
     }
     record.losses = record.losses.max(LOSSES_BEFORE_RESERVATION);
     RECORD.set(record);
+}
+
+/// Whether a statement that changes these tables may try without a reservation, which saves a round
+/// trip. It may if they are small, and no other member has written for a while. If it loses all the
+/// same, it runs again with one. `text` is the client's query.
+pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
+    let quiet = clock::now_us().saturating_sub(control().applied_at.load(Ordering::Relaxed));
+    if relations.is_empty()
+        || locks::board().is_on()
+        || keeps_losing()
+        || Duration::from_micros(quiet) < QUIET
+    {
+        return Ok(false);
+    }
+    for oid in relations {
+        let Some(table) = relation::open_unlocked(*oid)? else {
+            continue;
+        };
+        let is_small =
+            relation::form(table).relkind as u8 == b'r' && rebuild::pages(table)? <= SMALL_PAGES;
+        relation::close(table, 0)?;
+        if !is_small {
+            return Ok(false);
+        }
+    }
+    Ok(retry::allow_once(text))
 }
 
 /// Whether the session has lost several times in a row.

@@ -60,7 +60,7 @@ fn with<T>(f: impl FnOnce(&mut Option<Ahead>) -> T) -> T {
 /// Whether there is a group that can take fragments. Before it is formed, changesets stay in
 /// memory.
 pub fn has_group() -> bool {
-    control().database.load(Ordering::SeqCst) == membership::database()
+    membership::is_member()
         && commit::state() == Some(GroupState::Online)
         && channel::has_coordinator()
 }
@@ -179,6 +179,9 @@ fn send_next() -> Result<()> {
         .and_then(|()| writer.append(&rest))
         .map_err(|_| crate::capture::transaction::no_memory(bytes))?;
     let fragment = pool.post(writer.finish());
+    channel::slot()
+        .database
+        .store(membership::number(), Ordering::Relaxed);
     if channel::request(ToCoordinator::Fragment { ticket, fragment }).is_err() {
         // The coordinator empties the queue before it sleeps.
         pool.free(fragment);

@@ -14,6 +14,8 @@ pub mod detached;
 #[cfg(feature = "server")]
 pub mod fairness;
 #[cfg(feature = "server")]
+pub mod foreign;
+#[cfg(feature = "server")]
 pub mod fragments;
 #[cfg(feature = "server")]
 pub mod fresh;
@@ -32,6 +34,8 @@ pub mod roles;
 #[cfg(feature = "server")]
 pub mod sequence;
 #[cfg(feature = "server")]
+pub mod two_phase;
+#[cfg(feature = "server")]
 pub mod unlogged;
 #[cfg(feature = "server")]
 pub mod victim;
@@ -40,6 +44,7 @@ pub mod victim;
 #[cfg(feature = "server")]
 pub fn ended() {
     victim::ended();
+    foreign::ended();
     locks::transaction_ended();
     sequence::transaction_ended();
     fairness::ended();

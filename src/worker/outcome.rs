@@ -5,12 +5,11 @@ use super::consistency;
 use crate::datadir::replayed;
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, shmem};
-use crate::process::channel::control;
+use crate::pg::shmem;
+use crate::process::membership;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::ffi::CStr;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 /// SQLSTATE if the result is unknown. Drivers and frameworks retry errors of the classes 08, 40,
 /// 53, 55, 57 and 58. Such a retry would be wrong, because the transaction may be committed. No
@@ -27,6 +26,18 @@ pub fn unknown(xid: u64) -> PgError {
     )
     .detail("It was sent to the replication group, and no answer can be waited for. It is either there on all members or on none.")
     .hint(format!("SELECT pg_xact_status('{xid}') on this server tells when the group is back. Don't run it again before."))
+}
+
+/// The same error for a statement that helpers carry out. `view` shows the result.
+pub fn unknown_statement(statement: &str, view: &str) -> PgError {
+    PgError::new(
+        UNKNOWN,
+        format!("it is not known whether {statement} has taken effect"),
+    )
+    .detail("It was sent to the replication group, and no answer can be waited for.")
+    .hint(format!(
+        "Look at {view} when the group is back; it is the same on all members."
+    ))
 }
 
 /// The same error for setval.
@@ -52,7 +63,7 @@ pub fn session_effects_lost() -> PgError {
 
 /// Result of `pg_xact_status` for a transaction that was rolled back on this server.
 pub fn of_aborted(xid: u64) -> Result<&'static CStr> {
-    let is_member = control().database.load(Ordering::SeqCst) == backend::database();
+    let is_member = membership::is_member();
     if is_committed(xid) {
         return Ok(c"committed");
     }

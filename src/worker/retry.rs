@@ -19,6 +19,7 @@ use crate::process::channel::control;
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
 use std::mem::ManuallyDrop;
 
 /// The cause of a loss.
@@ -45,6 +46,10 @@ thread_local! {
     };
     /// Relation in which the current transaction has lost, and the cause.
     static LOST: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
+    /// The transaction of [`allow_once`].
+    static ONCE: Cell<Option<u32>> = const { Cell::new(None) };
+    /// Whether its statement runs for the second time.
+    static IS_SECOND: Cell<bool> = const { Cell::new(false) };
     /// The same values for the transaction that is run again.
     static AWAITED: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
 }
@@ -81,6 +86,23 @@ pub fn begin(single: bool) {
     query::set_may_retry(single && with(|query| query.messages.is_kept()));
 }
 
+/// Lets the simple query `text`, which is one statement and the whole transaction, run once more if
+/// it loses. Returns false if this is that second run, or if there can be none.
+pub fn allow_once(text: &CStr) -> bool {
+    if IS_SECOND.take() || query::in_block() || backend::is_in_batch() || !backend::is_client() {
+        return false;
+    }
+    let is_kept = with(|query| {
+        query.messages.clear();
+        query.messages.keep(b'Q', text.to_bytes_with_nul());
+        query.messages.is_kept()
+    });
+    LOST.set(None);
+    ONCE.set(is_kept.then(transaction::local_id));
+    query::set_may_retry(is_kept);
+    is_kept
+}
+
 /// Records that the current transaction has lost against a GID in a relation. The error follows.
 pub fn lost(relation: u32, gid: Gid) {
     LOST.set(Some((relation, Winner::At(gid))));
@@ -98,11 +120,15 @@ pub fn begin_retry() -> bool {
         return false;
     };
     let again = with(|query| {
-        let again = query.tries < guc::retries()
-            && query::is_serialization_failure()
-            && transaction::is_read_committed()
+        // Before its commit, the statement of `allow_once` has sent nothing but notices.
+        let is_once = ONCE.take() == Some(transaction::local_id());
+        let again = query::is_serialization_failure()
             && !backend::is_interrupted()
-            && query::take_back(query.mark);
+            && (is_once
+                || query.tries < guc::retries()
+                    && transaction::is_read_committed()
+                    && query::take_back(query.mark));
+        IS_SECOND.set(again && is_once);
         if again {
             query.tries += 1;
             query.messages.rewind();

@@ -20,9 +20,11 @@ use crate::pg::{backend, extensions, guc, latch, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::left;
+use crate::process::membership;
 use crate::process::phase::Phase;
 use crate::sequence::{Rule, State, advance};
 use crate::shmem::clock::since_boot;
+use crate::shmem::ranges::name;
 use crate::shmem::ranges::{Answer as Granted, Ranges};
 use crate::worker::commit::{self, state};
 use crate::worker::consistency;
@@ -64,7 +66,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
         return Ok(value);
     }
     loop {
-        if let Some(value) = with_ranges(|ranges| ranges.next(oid)) {
+        if let Some(value) = with_ranges(|ranges| ranges.next(name(membership::number(), oid))) {
             taken(oid);
             return Ok(value);
         }
@@ -89,7 +91,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
 /// Gets the next value from the sequence's home, so that values rise over all members. `None` if
 /// this member takes ranges for itself.
 fn from_home(rel: Handle) -> Result<Option<i64>> {
-    if !locks::board().is_on() || guc::sequence_range().is_some() {
+    if !locks::board().is_on() || guc::sequence_range().is_some() || !membership::is_member() {
         return Ok(None);
     }
     let oid = relation::oid(rel);
@@ -98,7 +100,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
         return Ok(None);
     }
     channel::attach(false);
-    let (space, mut after, mut was_ended) = (Space(oid), Gid::ZERO, false);
+    let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
     while let Some(tenure) = locks::await_tenure()? {
         let is_confirmed = locks::board().is_confirmed(since_boot(), READ_LEASE);
         let (own, last_set) = with_table(|table| {
@@ -277,8 +279,13 @@ pub fn has_restarted() -> bool {
 pub fn certified(gid: Gid) {
     RESTARTED.with(|all| {
         for oid in &*all.borrow() {
-            with_ranges(|ranges| ranges.forget(*oid, gid));
-            with_table(|table| table.head.stocks.set(Space(*oid), gid));
+            with_ranges(|ranges| ranges.forget(name(membership::number(), *oid), gid));
+            with_table(|table| {
+                table
+                    .head
+                    .stocks
+                    .set(Space(*oid, membership::number()), gid)
+            });
         }
     });
 }
@@ -369,13 +376,19 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
     Ok(with_ranges(|ranges| match grant.end() {
         Some(Granted::Values(_, values)) if want == 1 => Taken::Value(values.first),
         Some(Granted::Values(gid, values)) => {
-            ranges.keep(oid, gid, values);
+            ranges.keep(name(membership::number(), oid), gid, values);
             // If the sequence was set meanwhile, the range is invalid, but its first value may
             // still be used.
-            Taken::Value(ranges.next(oid).unwrap_or(values.first))
+            Taken::Value(
+                ranges
+                    .next(name(membership::number(), oid))
+                    .unwrap_or(values.first),
+            )
         }
         // Another session of this member may have left some values.
-        Some(Granted::Ended) => ranges.next(oid).map_or(Taken::Ended, Taken::Value),
+        Some(Granted::Ended) => ranges
+            .next(name(membership::number(), oid))
+            .map_or(Taken::Ended, Taken::Value),
         None => Taken::Lost,
     }))
 }
@@ -396,7 +409,7 @@ impl Drop for Waiting {
             if let Some(Granted::Values(gid, values)) = slot().grant.end()
                 && !alone
             {
-                ranges.keep(oid, gid, values);
+                ranges.keep(name(membership::number(), oid), gid, values);
             }
         });
     }

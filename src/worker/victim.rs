@@ -5,7 +5,7 @@
 //! already multicast.
 
 use super::commit::serialization;
-use super::{fairness, preparing, retry};
+use super::{fairness, foreign, preparing, retry};
 use crate::capture::relation::described;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
@@ -60,7 +60,7 @@ pub fn serve() -> Result<()> {
     if id == 0 || !abort_requested() && DOOMED.get() != id {
         return Ok(());
     }
-    if channel::phase() != Phase::Open && !backend::is_helper() {
+    if (channel::phase() != Phase::Open || foreign::held().is_some()) && !backend::is_helper() {
         // The verdict or the commit turn will decide.
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Writesets: the certified keys of what a transaction wrote, locked and read.
 
+pub mod database;
 pub mod hash;
 pub mod key;
 pub mod range;

@@ -299,3 +299,32 @@ fn a_schema_change_that_writers_may_go_on_beside_reserves_nothing() {
     }
     group.assert_identical();
 }
+
+#[test]
+fn a_schema_change_on_a_quiet_group_tries_without_a_reservation_and_runs_again_if_it_loses() {
+    let init = "CREATE TABLE quiet (id int4 PRIMARY KEY); CREATE UNLOGGED SEQUENCE runs;
+        CREATE FUNCTION hold() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+            RAISE NOTICE 'runs'; IF nextval('runs') = 1 THEN PERFORM pg_advisory_xact_lock(1); END IF; END $$;
+        CREATE EVENT TRIGGER hold ON ddl_command_end EXECUTE FUNCTION hold()";
+    let group = crate::support::group("fairness-quiet", 3, init);
+    let first = group.member(1).expect("member");
+    let mut holder = group.client(1);
+    holder
+        .batch_execute("SELECT pg_advisory_lock(1)")
+        .expect("lock");
+    let mut client = group.client(1);
+    let alters =
+        std::thread::spawn(move || client.batch_execute("ALTER TABLE quiet ADD more int4"));
+    group.await_value(first, "SELECT count(*) FROM pg_locks WHERE NOT granted", 1);
+    // A reservation would make this fail.
+    group.execute(2, "INSERT INTO quiet VALUES (1)");
+    alters
+        .join()
+        .expect("its thread")
+        .expect("the client is told of no loss");
+    let runs: i64 = holder
+        .query_one("SELECT last_value FROM runs", &[])
+        .expect("runs")
+        .get(0);
+    assert_eq!((runs, group.assert_identical()), (2, 1));
+}

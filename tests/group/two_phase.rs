@@ -1,5 +1,5 @@
-//! PREPARE TRANSACTION: refused where it would keep anything that is replicated, as ever where it
-//! does not.
+//! PREPARE TRANSACTION with local locks, and beside what only one member has.
+//! `one_server/two_phase.rs` has the defaults.
 
 use crate::support::{PATIENCE, TestGroup, group_with, options};
 use postgres::Client;
@@ -41,13 +41,11 @@ fn run(client: &mut Client, sql: &str) {
 const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
 
 /// Each changes, or locks, something that is replicated.
-const REFUSED: &[&str] = &[
+const PREPARABLE: &[&str] = &[
     "INSERT INTO t VALUES (20, 0)",
     "UPDATE t SET v = 1 WHERE id = 1",
     "DELETE FROM t WHERE id = 1",
     "MERGE INTO t USING (VALUES (1)) AS s (id) ON t.id = s.id WHEN MATCHED THEN UPDATE SET v = 1",
-    "TRUNCATE t",
-    "TRUNCATE parts",
     "INSERT INTO u VALUES (20, 0); INSERT INTO parts VALUES (1)",
     "SAVEPOINT s; INSERT INTO t VALUES (20, 0); RELEASE s",
     "SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; UPDATE t SET v = 1 WHERE id = 1",
@@ -55,12 +53,9 @@ const REFUSED: &[&str] = &[
     "WITH gone AS (DELETE FROM t WHERE id = 1 RETURNING id) INSERT INTO u SELECT id FROM gone",
     "SELECT FROM t WHERE id = 1 FOR UPDATE",
     "SELECT FROM t WHERE id = 1 FOR KEY SHARE",
-    "SELECT FROM pg_largeobject WHERE loid = 4001 FOR UPDATE",
-    "SELECT FROM pg_class WHERE relname = 't' FOR UPDATE",
     "SELECT nextval('numbers')",
     "SAVEPOINT s; SELECT nextval('numbers'); ROLLBACK TO s",
     "SELECT setval('numbers', 10)",
-    "ALTER SEQUENCE numbers RESTART",
     "SELECT lo_create(0)",
     "SELECT lo_put(4001, 0, 'after')",
     "SELECT lo_unlink(4001)",
@@ -73,41 +68,78 @@ const REFUSED: &[&str] = &[
     "LOCK TABLE t IN ACCESS EXCLUSIVE MODE",
     "LOCK TABLE ONLY parts IN EXCLUSIVE MODE",
     "LOCK TABLE seen IN EXCLUSIVE MODE",
-    "LOCK TABLE pg_class IN SHARE MODE",
     "ANALYZE t",
 ];
 
 #[test]
-fn what_is_replicated_is_not_prepared() {
+fn what_one_member_prepares_the_other_can_finish() {
+    let group = group("prepare-all", 2, TABLES);
+    let (mut one, mut two) = (group.client(1), group.client(2));
+    let reset =
+        "TRUNCATE u, late, parts, t; INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;
+        SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(4001, 'before')";
+    let content = "SELECT hashtext(concat((SELECT array_agg(t ORDER BY id) FROM t), (SELECT count(*) FROM parts),
+        (SELECT array_agg(lo_get(oid) ORDER BY oid) FROM pg_largeobject_metadata)))::int8";
+    for sql in PREPARABLE {
+        run(&mut one, reset);
+        let before = value(&mut one, content);
+        for decision in ["ROLLBACK", "COMMIT"] {
+            run(&mut one, &format!("BEGIN; {sql}"));
+            let wanted = match decision {
+                "COMMIT" => {
+                    run(&mut one, "SET CONSTRAINTS ALL IMMEDIATE");
+                    value(&mut one, content)
+                }
+                _ => before,
+            };
+            run(&mut one, "PREPARE TRANSACTION 'x'");
+            assert_eq!(value(&mut one, content), before, "{sql}");
+            run(&mut two, &format!("{decision} PREPARED 'x'"));
+            assert_eq!(value(&mut two, content), wanted, "{sql}, {decision}");
+            group.wait_in_step(PATIENCE).expect("in step");
+            assert_eq!(value(&mut one, content), wanted, "{sql}, {decision}");
+        }
+    }
+    assert_eq!(
+        value(&mut one, "SELECT replays FROM pg_stat_replication_group"),
+        0
+    );
+    group.assert_identical();
+}
+
+const REFUSED: &[&str] = &[
+    "TRUNCATE t",
+    "TRUNCATE parts",
+    "SELECT FROM pg_largeobject WHERE loid = 4001 FOR UPDATE",
+    "SELECT FROM pg_class WHERE relname = 't' FOR UPDATE",
+    "ALTER SEQUENCE numbers RESTART",
+    "LOCK TABLE pg_class IN SHARE MODE",
+    "CREATE TABLE more (a int4)",
+    "REINDEX TABLE t",
+];
+
+#[test]
+fn schema_changes_are_not_prepared() {
     let group = group("prepare-refused", 2, TABLES);
     let mut client = group.client(1);
     let numbers = "SELECT last_value FROM numbers";
     for sql in REFUSED {
-        for level in ["READ COMMITTED", "SERIALIZABLE"] {
-            // Refused before there is anything to prepare.
-            if level == "SERIALIZABLE" && (sql.contains("INTO u") || sql.contains("INTO late")) {
-                continue;
-            }
-            run(
-                &mut client,
-                &format!("BEGIN ISOLATION LEVEL {level}; {sql}"),
-            );
-            let error = client
-                .batch_execute("PREPARE TRANSACTION 'x'")
-                .expect_err(sql);
-            let db = error.as_db_error().expect("an answer of the server");
-            assert_eq!(*db.code(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {db:?}");
-            assert!(
-                db.hint().is_some_and(|h| h.contains("Use COMMIT")),
-                "{sql}: {db:?}"
-            );
-            assert_eq!(value(&mut client, PREPARED), 0, "{sql}");
-            // The session goes on with nothing of it.
-            run(&mut client, "UPDATE t SET v = v + 1 WHERE id = 10");
-        }
+        run(&mut client, &format!("BEGIN; {sql}"));
+        let error = client
+            .batch_execute("PREPARE TRANSACTION 'x'")
+            .expect_err(sql);
+        let db = error.as_db_error().expect("an answer of the server");
+        assert_eq!(*db.code(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {db:?}");
+        assert!(
+            db.hint().is_some_and(|h| h.contains("Use COMMIT")),
+            "{sql}: {db:?}"
+        );
+        assert_eq!(value(&mut client, PREPARED), 0, "{sql}");
+        // The session goes on with nothing of it.
+        run(&mut client, "UPDATE t SET v = v + 1 WHERE id = 10");
     }
     let updates = value(&mut client, "SELECT v::int8 FROM t WHERE id = 10");
-    assert_eq!(updates as usize, REFUSED.len() * 2 - 3);
+    assert_eq!(updates as usize, REFUSED.len());
     // PostgreSQL itself does not prepare these.
     for sql in ["NOTIFY n", "LISTEN n", "CREATE TEMP TABLE mine (a int4)"] {
         run(&mut client, &format!("BEGIN; {sql}"));
@@ -356,38 +388,14 @@ fn a_trigger_does_not_wait_for_a_prepared_transaction() {
 }
 
 #[test]
-fn a_copy_has_no_prepared_transactions_of_its_provider() {
+fn a_copy_has_the_prepared_transactions_of_its_provider() {
     let mut group = group("prepare-copy", 1, TABLES);
     run(
         &mut group.client(1),
-        "BEGIN; INSERT INTO u VALUES (1, 0); SELECT count(*) FROM t; PREPARE TRANSACTION 'x'",
-    );
-    let mut other = group
-        .member(1)
-        .expect("member")
-        .connect("postgres")
-        .unwrap_or_else(|e| panic!("{e}"));
-    run(
-        &mut other,
-        "CREATE TABLE other (a int4); BEGIN; INSERT INTO other VALUES (1); PREPARE TRANSACTION 'other'",
+        "BEGIN; INSERT INTO t VALUES (20, 0); PREPARE TRANSACTION 'x'",
     );
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
-    let copy = group.member(2).expect("member");
-    // That of a database that is not replicated is its owner's.
-    group.await_value(copy, PREPARED, 1);
-    run(
-        &mut group.client(2),
-        "BEGIN; INSERT INTO u VALUES (2, 0); PREPARE TRANSACTION 'x'",
-    );
-    run(
-        &mut group.client(2),
-        "TRUNCATE t; INSERT INTO t VALUES (1, 0)",
-    );
-    assert_eq!(value(&mut group.client(1), PREPARED), 2);
-    for member in 1..=2 {
-        let mut client = group.client(member);
-        run(&mut client, "COMMIT PREPARED 'x'");
-        assert_eq!(value(&mut client, "SELECT count(*) FROM u"), 1);
-    }
-    assert_eq!(group.assert_identical(), 1 + LARGE_OBJECT_ROWS);
+    assert_eq!(value(&mut group.client(2), PREPARED), 1);
+    run(&mut group.client(2), "COMMIT PREPARED 'x'");
+    assert_eq!(group.assert_identical(), 11 + LARGE_OBJECT_ROWS);
 }

@@ -14,7 +14,7 @@ use postgres_r::locks::request::{Acquire, Answer, Locks, Patience, Question};
 use postgres_r::locks::table::Released;
 
 const DEADLOCK_TIMEOUT: u64 = 150_000;
-const SEQUENCE: Space = Space(30);
+const SEQUENCE: Space = Space(30, 7);
 
 /// What a session can reach in one step.
 pub struct Context<'a> {
@@ -218,11 +218,7 @@ impl Session {
         if lock.mode.is_weak() {
             let unannounced =
                 (c.scenario.plant == Some(Plant::NoAnnouncement)).then_some(Gid::ZERO);
-            match unannounced.or_else(|| {
-                c.machine
-                    .board
-                    .admit(&c.machine.seats[self.slot], lock.key.id, lock.mode)
-            }) {
+            match unannounced.or_else(|| c.machine.board.admit(&c.machine.seats[self.slot], lock)) {
                 Some(gid) => self.state = State::Granted(lock, gid),
                 None => self.ask_for(
                     c,
@@ -485,7 +481,7 @@ fn bar(lock: Lock) -> Lock {
 
 fn choose(rng: &mut Rng, is_bulk: bool) -> Lock {
     match rng.below(10) {
-        _ if is_bulk => Lock::new(Space(20), rng.between(1, 40), Mode::NoKeyWrite),
+        _ if is_bulk => Lock::new(Space(20, 0), rng.between(1, 40), Mode::NoKeyWrite),
         0 => Lock::new(
             Space::ADVISORY,
             rng.below(2),

@@ -82,6 +82,7 @@ impl MemoryGroup {
             fingerprint: "tests".into(),
             log_keep_bytes: 1 << 30,
             helpers: HELPERS,
+            pool: 1,
             backend: self.choice,
             capabilities: Capabilities {
                 features: feature::ALL,

@@ -286,6 +286,10 @@ impl Host for Shared {
             },
         );
     }
+    fn move_helper(&mut self, _helper: u32, _database: u32) {
+        unreachable!("there is one database");
+    }
+
     fn searched(&mut self, _relation: u32, _detail: Detail) {}
     fn state(&mut self, state: GroupState) {
         self.0.borrow_mut().state = state;

@@ -210,6 +210,7 @@ impl Server {
     ) {
         for fragment in fragments {
             let event = Event::Fragment {
+                database: 0,
                 worker,
                 ticket,
                 fragment: model::in_blocks(fragment),

@@ -141,6 +141,7 @@ impl Server {
                 );
             }
             Effect::ToHelper { helper, message } => self.deliver_to_helper(ctx, helper, &message),
+            Effect::MoveHelper { .. } => unreachable!("the simulation has one database"),
             Effect::Searched { detail, .. } => {
                 // Now and then it is forgotten.
                 self.db.search_hints = if ctx.rng.per_mille(50) {

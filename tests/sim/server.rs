@@ -143,6 +143,7 @@ impl Server {
             group: GROUP,
             recovered: self.db.committed,
             helpers: ctx.scenario.helpers,
+            pool: 1,
             joining: !self.joined,
             capabilities: Default::default(),
             features: if ctx.scenario.more_checkpoints >> self.site & 1 == 1 {

@@ -47,6 +47,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             options.group.clone_from(&db);
             options.database = db;
             options.init = init;
+            options.whole_server = true;
             options.pgbench_scale = pgbench_scale;
             options.configuration = config.join("\n");
             let group = LocalGroup::up(&dir.dir, &options, &mut progress())?;
@@ -100,7 +101,9 @@ pub fn run(command: Command) -> Result<ExitCode> {
         } => {
             let timeout = Duration::from_secs(timeout);
             let report = match connection {
-                Some(connection) => verify::compare_members(members::reach(&connection)?, timeout)?,
+                Some(connection) => {
+                    verify::compare_databases(|name| members::reach(&connection, name), timeout)?
+                }
                 None => verify::verify(&LocalGroup::open(&dir.unwrap_or_default())?, timeout)?,
             };
             return Ok(print_report(&report));

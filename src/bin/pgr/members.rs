@@ -7,9 +7,9 @@ use postgres_r::local_group::verify::Members;
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::collections::BTreeMap;
 
-/// Connects to the replicated database of every member that has data. Those that the string doesn't
-/// name are looked for on the hosts of their addresses, at the same port.
-pub fn reach(connection: &str) -> Result<Members> {
+/// Connects to a database, by default the group's first, on every member that has data. Those that
+/// the string doesn't name are looked for on the hosts of their addresses, at the same port.
+pub fn reach(connection: &str, database: Option<&str>) -> Result<Members> {
     let named = connect(connection)?.conninfo().servers();
     let (mut found, mut failures, mut group) = (BTreeMap::new(), Vec::new(), None);
     for server in &named {
@@ -27,7 +27,8 @@ pub fn reach(connection: &str) -> Result<Members> {
     for member in group.members.iter().filter(|m| m.role != "witness") {
         let server = (found.remove(&member.id)).map_or_else(|| look(&named[0], member), Ok);
         let client = server.and_then(|server| {
-            Connection::open(&server.with("dbname", &group.database)).map_err(|e| e.to_string())
+            Connection::open(&server.with("dbname", database.unwrap_or(&group.database)))
+                .map_err(|e| e.to_string())
         });
         members.add(member.id.into(), client);
     }

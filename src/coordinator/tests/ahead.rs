@@ -78,6 +78,7 @@ pub fn large(
 
 fn send(b: &mut Bench, fragment: Vec<u8>) {
     b.step(Event::Fragment {
+        database: 0,
         worker: OF.worker,
         ticket: OF.ticket,
         fragment: fragment.into(),

@@ -56,6 +56,7 @@ pub fn config(recovered: u64) -> Config {
         group: GROUP,
         recovered: Gid(recovered),
         helpers: 2,
+        pool: 2,
         joining: false,
         capabilities: Default::default(),
         features: 0,

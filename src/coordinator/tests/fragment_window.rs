@@ -19,6 +19,7 @@ fn applied(b: &mut Bench, number: u64, first: u64, fragments: u32) {
 
 fn send(b: &mut Bench, fragment: Vec<u8>) {
     b.step(Event::Fragment {
+        database: 0,
         worker: OF.worker,
         ticket: OF.ticket,
         fragment: fragment.into(),

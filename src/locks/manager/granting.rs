@@ -170,7 +170,7 @@ impl<S: Server> Manager<S> {
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
         self.bars.release(&self.server, owner, locks, gid);
         let is_here =
-            |l: &&Lock| l.key.space != Space::BARS && self.is_current(l.key.space, version);
+            |l: &&Lock| !l.key.space.is(Space::BARS) && self.is_current(l.key.space, version);
         let locks: Vec<Lock> = locks.iter().filter(is_here).copied().collect();
         self.server.with_table(|table| {
             self.home.withdraw(table, |waiter| waiter.owner == owner);

@@ -71,7 +71,7 @@ impl<S: Server> Manager<S> {
                 });
                 let rival = match question {
                     Question::Acquire { request, .. }
-                        if request.locks.space() == Space::OBJECTS
+                        if request.locks.space().is(Space::OBJECTS)
                             && request.patience == (Patience::Wait {}) =>
                     {
                         self.overtake(ticket.slot, request.locks[0])
@@ -113,7 +113,7 @@ impl<S: Server> Manager<S> {
 
     /// The members that must know of a lock.
     fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
-        if lock.key.space != Space::BARS {
+        if !lock.key.space.is(Space::BARS) {
             return [self.directory.home(lock.key.space).member]
                 .into_iter()
                 .collect();
@@ -254,7 +254,7 @@ impl<S: Server> Manager<S> {
         let pending = &self.pending[&slot];
         // A home records the locks of its own sessions as it grants them.
         let is_recorded = |lock: &Lock| {
-            lock.key.space != Space::BARS && self.directory.home(lock.key.space).member == self.me
+            !lock.key.space.is(Space::BARS) && self.directory.home(lock.key.space).member == self.me
         };
         let record = |table: &mut Table<'_>| {
             let is_asking = table.is_asking(slot, pending.number);
@@ -352,9 +352,7 @@ impl<S: Server> Manager<S> {
     /// The weak lock that a session has on the object of this lock. Without one, a mode of rows.
     pub(super) fn weak_mode(&self, slot: u32, Lock { key, .. }: Lock) -> Mode {
         let has = |(_, bar): &(Mode, Mode)| {
-            let holders = self
-                .server
-                .weak_holders(Lock::new(Space::BARS, key.id, *bar));
+            let holders = self.server.weak_holders(Lock { key, mode: *bar }.as_bar());
             holders.iter().any(|holder| holder.slot == slot)
         };
         let weakest_bars = [
@@ -362,7 +360,7 @@ impl<S: Server> Manager<S> {
             (Mode::RowShare, Mode::Exclusive),
             (Mode::AccessShare, Mode::AccessExclusive),
         ];
-        let is_object = matches!(key.space, Space::OBJECTS | Space::BARS);
+        let is_object = key.space.is(Space::OBJECTS) || key.space.is(Space::BARS);
         let found = weakest_bars.into_iter().filter(|_| is_object).find(has);
         found.map_or(Mode::KeyShare, |(weak, _)| weak)
     }

@@ -121,7 +121,9 @@ impl<S: Server> Manager<S> {
                 self.bars.edges(&self.server, &mut findings.edges);
             }
             Scope::Locks {} => self.server.with_table(|table| {
-                let held = table.all(false).filter(|(_, l)| l.key.space != Space::BARS);
+                let held = table
+                    .all(false)
+                    .filter(|(_, l)| !l.key.space.is(Space::BARS));
                 findings
                     .held
                     .extend(held.map(|(slot, lock)| (self.owner(slot), lock)));

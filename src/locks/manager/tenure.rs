@@ -153,7 +153,7 @@ impl<S: Server> Manager<S> {
             if tenure.since < since {
                 self.tenure.unreported.insert(member);
             } else {
-                let held = self.held(|space| space == Space::BARS, false);
+                let held = self.held(|space| space.is(Space::BARS), false);
                 self.report(member, Space::BARS, held, Vec::new());
                 self.ask_for_bars(member);
             }
@@ -190,7 +190,7 @@ impl<S: Server> Manager<S> {
 
     fn follow_homes(&mut self, old: &Directory) {
         let new = self.directory.clone();
-        let has_moved = |space: Space| space != Space::BARS && old.home(space) != new.home(space);
+        let has_moved = |space: Space| !space.is(Space::BARS) && old.home(space) != new.home(space);
         let moved: Vec<_> = new
             .realms()
             .filter(|(realm, _)| has_moved(*realm))

@@ -7,10 +7,12 @@
 use crate::capture::message;
 use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
+use crate::pg::databases::POSTGRES;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
+use crate::process::databases;
 use std::ffi::{CStr, CString, c_int};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -19,8 +21,6 @@ use std::sync::atomic::Ordering;
 pub const NUMBER: u32 = u32::MAX - 1;
 /// The same for the process of [`serve_postgres`].
 pub const FOR_POSTGRES: u32 = u32::MAX - 6;
-/// OID of database `postgres`, which initdb and pg_upgrade keep.
-const POSTGRES: u32 = 5;
 
 /// Ticks before the process is started again, because it may have failed. They double each time.
 const PAUSE_TICKS: u32 = 50;
@@ -38,7 +38,12 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 7] = [
+const VIEWS: [View; 8] = [
+    View {
+        name: c"pg_stat_replication_databases",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_databases AS SELECT d.oid AS datid, d.datname, d.datname = g.database AS is_first FROM pg_catalog.pg_database d, pg_catalog.pg_stat_get_replication_group() g WHERE d.datname = g.database OR g.database IS NOT NULL AND EXISTS (SELECT FROM pg_catalog.pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))",
+        feature: feature::WHOLE_SERVER,
+    },
     View {
         name: c"pg_stat_replication_lock_waits",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_lock_waits AS SELECT * FROM pg_catalog.pg_stat_get_replication_lock_waits()",
@@ -369,6 +374,9 @@ pub fn serve_postgres() -> Result<()> {
 pub fn main_for_postgres() -> Result<()> {
     guard::install_panic_hook();
     rebuild::connect(POSTGRES)?;
+    if databases::is_replicated(POSTGRES) {
+        return Ok(());
+    }
     transaction::begin()?;
     create_functions()?;
     transaction::commit()

@@ -479,7 +479,14 @@ extern int	pgr_shim_collation_version(char provider, const char *locale, const c
 extern XLogRecPtr pgr_shim_wal_flushed(void);
 extern bool pgr_shim_in_recovery(void);
 extern int	pgr_shim_register_coordinator(int restart_seconds, ErrorData **edata);
-extern int	pgr_shim_start_helper(uint32 number, bool *started, ErrorData **edata);
+
+/* Both settings at their maximum, and two helpers for the next GID. */
+#define PGR_HELPERS_MAX (64 + 256 + 2)
+
+extern int pgr_shim_visit(uint32 number, Oid database, bool *started, ErrorData **edata);
+extern Oid pgr_shim_worker_database(void);
+extern void pgr_shim_stop_helper(uint32 number);
+extern int	pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_view_maker(uint32 number, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_survey(uint32 number, bool *started, ErrorData **edata);
@@ -647,5 +654,52 @@ extern int	pgr_shim_add_lock(LockData *data, const LOCKTAG *tag, LOCKMODE mode, 
 							  int pid, ErrorData **edata);
 extern int	pgr_shim_add_pid(Datum **pids, int *n, int pid, ErrorData **edata);
 extern void pgr_shim_count_deadlock(void);
+
+/* shim_two_phase.c */
+typedef struct PgrPrepared
+{
+	TransactionId xid;
+	Oid			owner;
+	Oid			database;
+} PgrPrepared;
+
+extern PgrPrepared pgr_shim_find_prepared(const char *name);
+extern int pgr_shim_max_prepared(void);
+extern bool pgr_shim_has_prepared(void);
+extern int pgr_shim_check_prepare(ErrorData **edata);
+extern int pgr_shim_reserve_prepared(const char *name, int64 at, Oid owner, void **out, ErrorData **edata);
+extern int pgr_shim_prepare(const char *name, ErrorData **edata);
+extern int pgr_shim_finish_prepared(const char *name, bool commits, ErrorData **edata);
+extern int pgr_shim_release_object_locks(ErrorData **edata);
+extern int pgr_shim_take_lock(const LOCKTAG *tag, LOCKMODE mode, bool waits, bool *taken, ErrorData **edata);
+extern int pgr_shim_release_tag(const LOCKTAG *tag, LOCKMODE mode, ErrorData **edata);
+extern Oid pgr_shim_user(void);
+
+/* shim_databases.c */
+typedef struct PgrDatabasePlan
+{
+	Oid			database;
+	Oid			template_id;
+	Oid			owner;
+} PgrDatabasePlan;
+
+extern int pgr_shim_check_database_statement(const Node *statement, const char *text, PgrDatabasePlan *out,
+								  ErrorData **edata);
+extern int pgr_shim_force_database(Oid database, Oid user, ErrorData **edata);
+extern int pgr_shim_statement_text(const Node *statement, const char **out, ErrorData **edata);
+extern int pgr_shim_check_created_database(const char *text, PgrDatabasePlan plan, ErrorData **edata);
+extern int pgr_shim_create_database(const char *text, PgrDatabasePlan plan, ErrorData **edata);
+extern int pgr_shim_drop_database(Oid database, ErrorData **edata);
+extern int pgr_shim_rename_database(Oid database, const char *name, ErrorData **edata);
+extern int pgr_shim_with_template(const CreatedbStmt *statement, const char *name, Node **out, ErrorData **edata);
+extern int pgr_shim_count_subscriptions(Oid database, int *out, ErrorData **edata);
+extern int pgr_shim_database_processes(Oid database, int spared, bool terminates);
+extern int pgr_shim_mark_database(Oid database, Oid tag, char kind, ErrorData **edata);
+extern uint64 pgr_shim_system_identifier(void);
+extern int pgr_shim_is_monitor(bool *out, ErrorData **edata);
+extern int pgr_shim_is_local_database(const char *name, bool *out, ErrorData **edata);
+extern int pgr_shim_is_singleton(bool *out, ErrorData **edata);
+extern int pgr_shim_keep_singletons(int restart_seconds, ErrorData **edata);
+extern void pgr_shim_dies_on_sigterm(bool dies);
 
 #endif

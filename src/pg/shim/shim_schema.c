@@ -559,7 +559,7 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 	ItemPointerData tid;
 
 	if (RelationGetRelid(catalog) == DatabaseRelationId)
-		old = find_locked_oid(catalog, MyDatabaseId);
+		old = find_locked_oid(catalog, ((Form_pg_database) GETSTRUCT(identity))->oid);
 	else
 		old = find_locked(catalog, identity);
 	if (!HeapTupleIsValid(old))

@@ -138,10 +138,10 @@ pgr_shim_register_coordinator(int restart_seconds, ErrorData **edata)
  * Handles of the helpers that the coordinator has started, by number.  They
  * live in TopMemoryContext, as long as this process.
  */
-static BackgroundWorkerHandle *helper_handles[65];
+static BackgroundWorkerHandle *helper_handles[PGR_HELPERS_MAX];
 
 int
-pgr_shim_start_helper(uint32 number, bool *started, ErrorData **edata)
+pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **edata)
 {
 	BackgroundWorker worker;
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
@@ -152,6 +152,7 @@ pgr_shim_start_helper(uint32 number, bool *started, ErrorData **edata)
 	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
 	worker.bgw_main_arg = UInt32GetDatum(number);
 	worker.bgw_notify_pid = MyProcPid;
+	memcpy(worker.bgw_extra, &database, sizeof(Oid));
 	failed = start_worker(&worker, &helper_handles[number], started, edata);
 	MemoryContextSwitchTo(old);
 	return failed;
@@ -200,6 +201,55 @@ int
 pgr_shim_start_copier(uint32 number, bool *started, ErrorData **edata)
 {
 	return start_other("replication copy", number, started, edata);
+}
+
+static void
+end_visit(int code, Datum handle)
+{
+	TerminateBackgroundWorker((BackgroundWorkerHandle *) DatumGetPointer(handle));
+}
+
+static bool
+visit(uint32 number, Oid database)
+{
+	BackgroundWorker worker;
+	BackgroundWorkerHandle *handle;
+
+	init_worker(&worker, "replication start", "PgrHelperMain");
+	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
+	worker.bgw_main_arg = UInt32GetDatum(number);
+	worker.bgw_notify_pid = MyProcPid;
+	memcpy(worker.bgw_extra, &database, sizeof(Oid));
+	if (!RegisterDynamicBackgroundWorker(&worker, &handle))
+		return false;
+	PG_ENSURE_ERROR_CLEANUP(end_visit, PointerGetDatum(handle));
+	WaitForBackgroundWorkerShutdown(handle);
+	PG_END_ENSURE_ERROR_CLEANUP(end_visit, PointerGetDatum(handle));
+	return true;
+}
+
+/* Runs a process for a database to its end.  *started is false if no slot is free. */
+int
+pgr_shim_visit(uint32 number, Oid database, bool *started, ErrorData **edata)
+{
+	PGR_GUARD(edata, *started = visit(number, database));
+}
+
+/* The database for which this helper or visitor was started. */
+Oid
+pgr_shim_worker_database(void)
+{
+	Oid			database;
+
+	memcpy(&database, MyBgworkerEntry->bgw_extra, sizeof(Oid));
+	return database;
+}
+
+void
+pgr_shim_stop_helper(uint32 number)
+{
+	if (helper_handles[number] != NULL)
+		TerminateBackgroundWorker(helper_handles[number]);
 }
 
 static void

@@ -61,20 +61,24 @@ pgr_shim_proxy_record(uint32 slot, uint64 full_xid)
 	TimestampTz now = GetCurrentTimestamp();
 	RepOriginId own_origin = replorigin_session_origin;
 	bool		own_force = forceSyncCommit;
+	Oid			own_database = MyDatabaseId;
 	FullTransactionId own_xid;
 	XLogRecPtr	end;
 
 	START_CRIT_SECTION();
-	if (proc->xid != XidFromFullTransactionId(xid) || proc->databaseId != MyDatabaseId)
+	if (proc->xid != XidFromFullTransactionId(xid))
 		elog(PANIC, "process %d has offered a transaction that it does not run", proc->pid);
 	proc->delayChkptFlags |= DELAY_CHKPT_START;
 
 	replorigin_session_origin = InvalidRepOriginId;
 	forceSyncCommit = false;
+	/* Logical decoding goes by the database in the record */
+	MyDatabaseId = proc->databaseId;
 	own_xid = SwapCurrentFullTransactionId(xid);
 	end = XactLogCommitRecord(now, 0, NULL, 0, NULL, 0, NULL, 0, NULL, false, 0,
 							  InvalidTransactionId, NULL);
 	SwapCurrentFullTransactionId(own_xid);
+	MyDatabaseId = own_database;
 	forceSyncCommit = own_force;
 	replorigin_session_origin = own_origin;
 	XactLastRecEnd = InvalidXLogRecPtr;

@@ -227,6 +227,13 @@ pub enum ToWorker {
         /// `AwaitVisibleEverywhere`: all members show this GID.
         gid: Gid,
     },
+    /// The changeset does not agree with the prepared transactions.
+    Refused {
+        /// The transaction's ticket.
+        ticket: u64,
+        /// The bits of the certifier's `Refusal`.
+        reason: u64,
+    },
     /// The transaction failed because its member has lost its locks.
     Fenced {
         /// The transaction's ticket.
@@ -626,6 +633,7 @@ impl From<ToWorker> for Words {
             ToWorker::Fragment { ticket, kept } => words![10, ticket, kept.into()],
             ToWorker::FragmentsLost { ticket } => words![11, ticket],
             ToWorker::Fenced { ticket } => words![12, ticket],
+            ToWorker::Refused { ticket, reason } => words![15, ticket, reason],
             ToWorker::Locks { number, answer } => numbered(13, number, |body| answer.write(body)),
             ToWorker::Findings { number, findings } => {
                 let [a, b, c] = chain_words(findings);
@@ -670,6 +678,10 @@ impl TryFrom<Words> for ToWorker {
             },
             11 => Self::FragmentsLost { ticket },
             12 => Self::Fenced { ticket },
+            15 => Self::Refused {
+                ticket,
+                reason: w[2],
+            },
             first if first as u8 == 13 => Self::Locks {
                 number: first >> 8,
                 answer: Answer::read(&body_of(w)).ok_or(BadMessage)?,
@@ -816,7 +828,7 @@ mod tests {
             is_awaited: true,
         };
         let locks =
-            Locks::first_of(&[Lock::new(Space(u32::MAX), u64::MAX, Mode::Insert); KEYS_MAX]);
+            Locks::first_of(&[Lock::new(Space(u32::MAX, 0), u64::MAX, Mode::Insert); KEYS_MAX]);
         let request = Acquire {
             locks,
             patience: Patience::Claim {},
@@ -891,6 +903,10 @@ mod tests {
         survives(&[
             ToWorker::Pass { ticket, gid },
             ToWorker::Fenced { ticket },
+            ToWorker::Refused {
+                ticket,
+                reason: u64::MAX,
+            },
             ToWorker::Locks {
                 number,
                 answer: Answer::Value { value: -1 },

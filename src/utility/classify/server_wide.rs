@@ -10,8 +10,8 @@ use super::nodes::{node, nodes};
 use super::targets::names_other_database;
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, elog, query, roles, shmem, sys, transaction};
-use crate::process::{channel, membership};
+use crate::pg::{backend, elog, names, query, roles, shmem, sys, transaction};
+use crate::process::{channel, databases, membership};
 use crate::worker::commit;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -56,11 +56,11 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
             CHANGES_LOCAL_PROPERTY.set(transaction::local_id());
             return Ok(());
         }
-        Subject::Reassigned(roles) => return check_owned(roles, 'o', group),
-        Subject::Dropped(roles) => return check_owned(roles, 'a', group),
+        Subject::Reassigned(roles) => return check_owned(roles, 'o'),
+        Subject::Dropped(roles) => return check_owned(roles, 'a'),
     }
     membership::enter_group(group);
-    if names_other_database(statement)? || grants_on_others(statement, group)? {
+    if names_other_database(statement)? || grants_on_others(statement)? {
         membership::leave_group();
         return Ok(());
     }
@@ -106,14 +106,15 @@ fn refused() -> PgError {
 /// Refuses REASSIGN OWNED and DROP OWNED if they reach what all members have. They can't take part
 /// in the group, because they also change this database. `dependency` is the `deptype` of the
 /// shared objects that the statement changes.
-fn check_owned(specified: *mut sys::List, dependency: char, group: u32) -> Result<()> {
+fn check_owned(specified: *mut sys::List, dependency: char) -> Result<()> {
+    let replicated = Vec::from_iter(databases::all().iter().map(u32::to_string)).join(",");
     for role in nodes(specified) {
         // SAFETY: both statements have a list of RoleSpec.
         let role = roles::specified(unsafe { node(role) })?;
         let reached = query::first(&format!(
             "SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend
              WHERE refclassid = 'pg_authid'::regclass AND refobjid = {role} AND deptype = '{dependency}'
-               AND (classid = 'pg_database'::regclass AND objid = {group}
+               AND (classid = 'pg_database'::regclass AND objid = ANY ('{{{replicated}}}')
                     OR classid IN ('pg_parameter_acl'::regclass, 'pg_auth_members'::regclass))"
         ))?;
         if let Some(object) = reached {
@@ -126,18 +127,21 @@ fn check_owned(specified: *mut sys::List, dependency: char, group: u32) -> Resul
     Ok(())
 }
 
-/// Whether this is a GRANT or REVOKE on databases, and the replicated one is not among them.
-fn grants_on_others(statement: *mut sys::Node, group: u32) -> Result<bool> {
+/// Whether this is a GRANT or REVOKE on databases, and no replicated one is among them.
+fn grants_on_others(statement: *mut sys::Node) -> Result<bool> {
     // SAFETY: a node begins with its tag, which is looked at first. Databases are named by strings.
     unsafe {
         if (*statement).type_ != sys::T_GrantStmt {
             return Ok(false);
         }
         let grant = node::<sys::GrantStmt>(statement);
-        let own = backend::database_name(group)?.unwrap_or_default();
-        let is_other =
-            |name| CStr::from_ptr(node::<sys::String>(name).sval).to_string_lossy() != own;
-        Ok(grant.objtype == sys::OBJECT_DATABASE && nodes(grant.objects).all(is_other))
+        let mut are_others = grant.objtype == sys::OBJECT_DATABASE;
+        for name in nodes(grant.objects).filter(|_| grant.objtype == sys::OBJECT_DATABASE) {
+            let name = CStr::from_ptr(node::<sys::String>(name).sval);
+            are_others &=
+                !names::plain(sys::DatabaseRelationId, name)?.is_some_and(databases::is_replicated);
+        }
+        Ok(are_others)
     }
 }
 

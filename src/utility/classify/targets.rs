@@ -2,9 +2,9 @@
 //! session.
 
 use super::nodes::{node, nodes};
+use crate::capture::server_objects::is_shared;
 use crate::pg::guard::Result;
 use crate::pg::{local, names, relation, sys};
-use crate::process::membership;
 use std::ffi::CStr;
 
 /// How long an object lasts.
@@ -148,7 +148,8 @@ fn locked_relations(statement: *mut sys::Node) -> Result<Vec<Option<u32>>> {
     }
 }
 
-/// Whether the statement is about a database other than the replicated one, which can't be renamed.
+/// Whether the statement is about a database that is not replicated, or about what each server has
+/// for itself: the tablespace of a database, and the name of the group's first one.
 pub(super) fn names_other_database(statement: *mut sys::Node) -> Result<bool> {
     // SAFETY: each cast is to what the tag says. A string names a database.
     unsafe {
@@ -157,7 +158,15 @@ pub(super) fn names_other_database(statement: *mut sys::Node) -> Result<bool> {
             _ => std::ptr::null_mut(),
         };
         let name = match (*statement).type_ {
-            sys::T_AlterDatabaseStmt => node::<sys::AlterDatabaseStmt>(statement).dbname,
+            sys::T_AlterDatabaseStmt => {
+                let alter = node::<sys::AlterDatabaseStmt>(statement);
+                let moves =
+                    |option| CStr::from_ptr(node::<sys::DefElem>(option).defname) == c"tablespace";
+                if nodes(alter.options).any(moves) {
+                    return Ok(true);
+                }
+                alter.dbname
+            }
             sys::T_AlterDatabaseSetStmt => node::<sys::AlterDatabaseSetStmt>(statement).dbname,
             sys::T_AlterDatabaseRefreshCollStmt => {
                 node::<sys::AlterDatabaseRefreshCollStmt>(statement).dbname
@@ -181,7 +190,6 @@ pub(super) fn names_other_database(statement: *mut sys::Node) -> Result<bool> {
             _ => return Ok(false),
         };
         Ok(!name.is_null()
-            && names::plain(sys::DatabaseRelationId, CStr::from_ptr(name))?
-                != Some(membership::database()))
+            && !names::plain(sys::DatabaseRelationId, CStr::from_ptr(name))?.is_some_and(is_shared))
     }
 }

@@ -226,7 +226,7 @@ fn describe(key: Key) -> String {
 }
 
 /// Waits until this member shows the GID of a grant.
-pub(super) fn await_grant(gid: Gid) -> Result<()> {
+pub fn await_grant(gid: Gid) -> Result<()> {
     if visible() >= gid || consistency::await_visible_unless(gid, consistency::is_hopeless)? {
         Ok(())
     } else if consistency::defers_abort() {

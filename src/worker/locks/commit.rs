@@ -10,6 +10,7 @@ use crate::locks::request::Patience;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, latch, sys};
 use crate::process::channel::control;
+use crate::process::membership;
 use crate::shmem::conflicts::Kind;
 use crate::worker::commit::serialization;
 use crate::worker::{fairness, retry};
@@ -56,12 +57,20 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
         // Bars don't keep out each other.
         group_locks::lock_commits(0)?;
         objects::strong(
-            Lock::new(Space::OBJECTS, COMMIT_GATE, Mode::AccessExclusive),
+            Lock::new(
+                Space::OBJECTS.of(membership::number()),
+                COMMIT_GATE,
+                Mode::AccessExclusive,
+            ),
             Patience::Wait {},
         )?;
     } else {
         objects::weak(
-            Lock::new(Space::BARS, COMMIT_GATE, Mode::RowExclusive),
+            Lock::new(
+                Space::BARS.of(membership::number()),
+                COMMIT_GATE,
+                Mode::RowExclusive,
+            ),
             Patience::Wait {},
             || false,
         )?;

@@ -75,8 +75,8 @@ struct Transaction {
     exclusive: BTreeSet<u32>,
     /// Whether it has keys that equal rows share.
     has_twins: bool,
-    /// Whether it has taken an advisory lock that ends with it.
-    has_advisory: bool,
+    /// The advisory locks that it has asked for, and that end with it.
+    advisory: BTreeSet<Lock>,
 }
 
 impl Transaction {
@@ -91,7 +91,7 @@ impl Transaction {
             claims: Vec::new(),
             exclusive: BTreeSet::new(),
             has_twins: false,
-            has_advisory: false,
+            advisory: BTreeSet::new(),
         }
     }
 
@@ -289,12 +289,13 @@ pub fn subtransaction_aborted(ended: u32) {
     }
 }
 
-/// Fails unless the transaction may be prepared. Only sessions have locks of the group.
-pub fn check_prepare() -> Result<()> {
-    if with(|s| s.transaction.has_advisory) {
-        return Err(crate::process::refused::prepare("taken an advisory lock"));
-    }
-    Ok(())
+/// The advisory locks of the group that end with the transaction.
+pub fn advisory_of_transaction() -> Vec<Lock> {
+    let asked = with(|s| s.transaction.advisory.clone());
+    asked
+        .into_iter()
+        .filter(|lock| objects::is_in_lock_manager(*lock))
+        .collect()
 }
 
 /// Releases everything, because the process exits.

@@ -12,19 +12,16 @@ use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
 use crate::pg::{backend, relation, sys, transaction};
 use crate::process::channel::{self, slot};
+use crate::process::databases;
 use crate::process::phase::Phase;
 use std::ffi::c_int;
 
 fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     let is_ours = group_locks::has_key(tag, backend::database()) && takes_part();
     is_ours.then(|| Lock {
-        key: group_locks::key_of(tag),
+        key: group_locks::key_of(tag, databases::number(backend::database())),
         mode: Mode::of_lock(mode),
     })
-}
-
-fn bar(lock: Lock) -> Lock {
-    Lock::new(Space::BARS, lock.key.id, lock.mode)
 }
 
 /// Called before the lock manager takes a lock. Returns false if the session doesn't wait, and one
@@ -45,10 +42,12 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         }
         Ok(true)
     } else if is_advisory {
-        with(|s| s.transaction.has_advisory |= !is_session);
+        if !is_session {
+            with(|s| s.transaction.advisory.insert(lock));
+        }
         Ok(is_held(tag, mode) || advisory::acquire(lock, patience)?)
     } else if lock.mode.is_weak() {
-        weak(bar(lock), patience, || is_held(tag, mode))
+        weak(lock.as_bar(), patience, || is_held(tag, mode))
     } else if is_held(tag, mode) || !concerns_others(tag)? {
         Ok(true)
     } else if is_maintenance() {
@@ -102,7 +101,7 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
         if writes {
             with(|s| s.transaction.locks_in(tenure));
         }
-        let outcome = match board().admit(&slot().seat, lock.key.id, lock.mode) {
+        let outcome = match board().admit(&slot().seat, lock) {
             Some(gid) if gid <= visible() => return Ok(true),
             _ if tenure == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
@@ -161,7 +160,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
 }
 
 fn has_bars(lock: Lock) -> bool {
-    lock.key.space == Space::OBJECTS && lock.mode.bars()
+    lock.key.space.is(Space::OBJECTS) && lock.mode.bars()
 }
 
 fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {
@@ -184,7 +183,7 @@ fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Ou
 }
 
 fn ask_for_bars(lock: Lock, patience: Patience, tenure: u64) -> Result<Outcome> {
-    let lock = bar(lock);
+    let lock = lock.as_bar();
     let ask = |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
     ask::patiently(patience, ask)
 }
@@ -193,7 +192,7 @@ fn release(lock: Lock) {
     with(|s| {
         if s.objects.remove(&lock) {
             s.release(|table, me, gid| {
-                let bars = has_bars(lock).then(|| table.release(me, bar(lock), gid));
+                let bars = has_bars(lock).then(|| table.release(me, lock.as_bar(), gid));
                 table.release(me, lock, gid).max(bars.unwrap_or_default())
             });
         }
@@ -210,7 +209,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     let Some(lock) = lock_of(tag, mode) else {
         return;
     };
-    if slot().seat.announced() == Some(bar(lock)) {
+    if slot().seat.announced() == Some(lock.as_bar()) {
         slot().seat.withdraw();
     }
     if lock.key.space.is_advisory() || !lock.mode.is_weak() {
@@ -224,7 +223,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     }
 }
 
-fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
+pub(super) fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
     group_locks::tag_of(key, backend::database())
         .is_some_and(|tag| is_held(&tag, mode.lock_number()))
 }

@@ -2,10 +2,10 @@
 
 use super::ask::{self, Outcome};
 use super::{Cover, begin, board, lost, me, takes_part, unavailable, visible, with};
-use crate::capture::catalog_locks;
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::transaction as captured;
+use crate::capture::{catalog_locks, prepare};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
@@ -70,7 +70,9 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         Patience::Try {}
     };
     begin_try();
-    if acquire(&locks, patience, true)?.is_some() {
+    if acquire(&locks, patience, true)?.is_some()
+        && prepare::await_rows(&locks, policy == Policy::Wait)?
+    {
         return Ok(true);
     }
     done(false);

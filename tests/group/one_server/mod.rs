@@ -2,13 +2,17 @@
 
 mod advisory;
 mod catalogs;
+mod databases;
 mod faults;
+mod foreign;
 mod reads;
 mod rows;
 mod sequences;
 mod signals;
 mod switch;
 mod tables;
+mod two_phase;
+mod whole_server;
 
 use crate::support::{PATIENCE, TestGroup, group_with, locking};
 use postgres::{Client, Error};
@@ -20,6 +24,46 @@ const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int8 NOT NULL DEFAUL
 
 fn three(name: &str, init: &str) -> TestGroup {
     group_with(name, locking(3), init)
+}
+
+/// A group that replicates the whole server, with more lines for postgresql.conf.
+fn whole(name: &str, members: usize, configuration: &str, init: &str) -> TestGroup {
+    let mut options = locking(members);
+    options.whole_server = true;
+    options.configuration += configuration;
+    group_with(name, options, init)
+}
+
+/// A session of a member in some database.
+fn connect(group: &TestGroup, number: usize, database: &str) -> Client {
+    let server = group.member(number).expect("member");
+    server.connect(database).unwrap_or_else(|e| panic!("{e}"))
+}
+
+fn fails(client: &mut Client, sql: &str, wanted: &str) {
+    let outcome = client.batch_execute(sql);
+    assert_eq!(code(&outcome), wanted, "{sql}: {outcome:?}");
+}
+
+/// Stops the next process of a member that comes to a point, and returns when `cause` has made one.
+fn stop_at(group: &TestGroup, number: usize, point: &str, cause: impl FnOnce()) {
+    let mut client = session(
+        group,
+        number,
+        &format!("SELECT injection_points_attach('{point}', 'wait')"),
+    );
+    cause();
+    let waits =
+        format!("SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE wait_event = '{point}'");
+    run(&mut client, "SET replication_consistency = eventual");
+    wait_for(PATIENCE, || {
+        (self::number(&mut client, &waits) > 0).then_some(())
+    })
+    .expect("a process comes");
+}
+
+fn crash(group: &TestGroup, number: usize) {
+    group.member(number).expect("member").kill().expect("kill");
 }
 
 fn run(client: &mut Client, sql: &str) {

@@ -107,6 +107,11 @@ pgr_xid_assigned(void)
 #define PGR_COMPRESSION_OFF		0
 #define PGR_COMPRESSION_LZ4		1
 
+/* Values of replication_unlogged_tables. */
+#define PGR_UNLOGGED_AUTO	0
+#define PGR_UNLOGGED_SHARED	1
+#define PGR_UNLOGGED_LOCAL	2
+
 /* Values of replication_member_role. */
 #define PGR_ROLE_VOTER		0
 #define PGR_ROLE_NON_VOTER	1
@@ -117,6 +122,7 @@ extern void pgr_assign_gcs(const char *newval, void *extra);
 
 /* Was replication_gcs set when the server started? */
 extern PGDLLIMPORT bool pgr_takes_part;
+extern bool pgr_check_names(char **newval, void **extra, GucSource source);
 extern bool pgr_check_read_after(char **newval, void **extra, GucSource source);
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
@@ -141,13 +147,14 @@ extern Size pgr_shmem_size(void);
 extern void pgr_shmem_init(void);
 
 /*
- * Worker slots that are kept for helpers, one more than the setting, and for the
- * processes that rebuild indexes and compare rows.
+ * Worker slots that are kept for the helpers of the first database and for those
+ * of all others, each one more than their setting, and for the processes that
+ * rebuild indexes, compare rows and visit databases.
  */
 static inline int
 pgr_helper_slots(void)
 {
-	return pgr_takes_part ? replication_helpers + 3 : 0;
+	return pgr_takes_part ? replication_helpers + replication_max_helpers + 6 : 0;
 }
 
 /* Worker slots beside max_worker_processes: helpers and the coordinator. */
@@ -1018,12 +1025,11 @@ extern void pgr_accept_replication(const char *dbname, const char *group,
 /* ALTER DATABASE ... STOP REPLICATION */
 extern void pgr_stop_replication(const char *dbname, bool isTopLevel);
 
-/* DROP DATABASE: refused while the database is replicated. */
+/* DROP DATABASE: refused for the first database of a group. */
 extern void pgr_refuse_database(Oid dbid, const char *dbname);
 
 /* What cannot be replicated is refused before it changes anything. */
 extern void pgr_do_refuse_catalog(Relation rel);
-extern void pgr_do_refuse_foreign(Relation rel);
 
 /* A statement is about to modify rows of this relation: no catalog. */
 static inline void
@@ -1033,12 +1039,125 @@ pgr_refuse_catalog(Relation rel)
 		pgr_do_refuse_catalog(rel);
 }
 
-/* A foreign table is about to be modified. */
+/* ---------------- two-phase commit ---------------- */
+
+struct GlobalTransactionData;
+
+/*
+ * Like pgr_pre_commit(), for PREPARE TRANSACTION.  If the transaction has its
+ * place in the order of a group, *gxact is its entry, and pgr_prepared() must
+ * follow.  That raises nothing.
+ */
+extern bool pgr_do_pre_prepare(const char *gid, struct GlobalTransactionData **gxact);
+extern void pgr_do_prepared(void);
+
+/* Between these two calls. */
+extern PGDLLIMPORT bool pgr_prepares;
+
+static inline bool
+pgr_pre_prepare(const char *gid, struct GlobalTransactionData **gxact)
+{
+	if (unlikely(pgr_enabled || pgr_is_helper || pgr_reads))
+		return pgr_do_pre_prepare(gid, gxact);
+	return true;
+}
+
 static inline void
-pgr_refuse_foreign(Relation rel)
+pgr_prepared(void)
+{
+	if (unlikely(pgr_prepares))
+		pgr_do_prepared();
+}
+
+/* Do later transactions of a group wait for what this process does now? */
+static inline bool
+pgr_holds_order(void)
+{
+	return unlikely(pgr_prepares || pgr_is_helper);
+}
+
+/* twophase.c and lock.c */
+extern TransactionId TwoPhaseFindGid(const char *gid, Oid *owner, Oid *database);
+extern bool TwoPhaseHasPrepared(void);
+extern void CheckForSessionAndXactLocks(void);
+
+/* A foreign table is about to be modified. */
+extern void pgr_do_foreign_write(Relation rel);
+
+static inline void
+pgr_foreign_write(Relation rel)
 {
 	if (pgr_replicated())
-		pgr_do_refuse_foreign(rel);
+		pgr_do_foreign_write(rel);
+}
+
+/* The transaction has done so. */
+extern PGDLLIMPORT bool pgr_writes_foreign;
+
+/* Makes sure that the transaction won't lose against another one any more. */
+extern void pgr_do_before_foreign_commit(void);
+
+static inline void
+pgr_before_foreign_commit(void)
+{
+	if (unlikely(pgr_writes_foreign))
+		pgr_do_before_foreign_commit();
+}
+
+/* ---------------- all databases ---------------- */
+
+/* ALTER SYSTEM START REPLICATION: the group, and the value of USING or NULL. */
+extern void pgr_start_server_replication(List *args);
+
+/* A statement about a database is run only for its checks, and rolled back. */
+extern PGDLLIMPORT bool pgr_checks_database;
+extern void pgr_do_database_checked(Oid dbid, Oid template_id, Oid owner);
+
+/* Such a statement has passed them.  Returns true if it must return now. */
+static inline bool
+pgr_only_checks_database(Oid dbid, Oid template_id, Oid owner)
+{
+	if (unlikely(pgr_checks_database))
+		pgr_do_database_checked(dbid, template_id, owner);
+	return pgr_checks_database;
+}
+
+/*
+ * Is this process not in the way of such a statement, or not to be ended by
+ * it?  Raises nothing.
+ */
+extern bool pgr_do_overlooks_backend(const PGPROC *proc, bool terminates);
+
+static inline bool
+pgr_overlooks_backend(const PGPROC *proc, bool terminates)
+{
+	return unlikely(pgr_checks_database || pgr_is_helper) &&
+		pgr_do_overlooks_backend(proc, terminates);
+}
+
+/* dbcommands.c */
+extern void remove_dbtablespaces(Oid db_id);
+
+/* Is a relation logged after all, so that all members have its content? */
+extern bool pgr_do_shares_unlogged(void);
+
+static inline bool
+pgr_shares_unlogged(void)
+{
+	return pgr_replicated() && pgr_do_shares_unlogged();
+}
+
+/*
+ * A background worker has connected to its database.  If it is to run on one
+ * member only, waits until this is that member.
+ */
+extern void pgr_do_worker_connected(void);
+
+static inline void
+pgr_worker_connected(void)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_worker_connected();
 }
 
 /* ---------------- schema changes ---------------- */
@@ -1217,7 +1336,7 @@ extern void pgr_do_relcache_invalidated(Oid relid);
 static inline void
 pgr_relcache_invalidated(Oid relid)
 {
-	if (unlikely(pgr_captures_schema))
+	if (unlikely(pgr_enabled))
 		pgr_do_relcache_invalidated(relid);
 }
 

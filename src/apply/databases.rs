@@ -1,0 +1,233 @@
+//! Creates, drops and renames databases at their turn (`member/databases.rs`).
+//!
+//! The commit record follows the work on files. So after a crash a helper does it all again, and
+//! removes what the first attempt has left.
+
+use super::sequences::is_ours;
+use crate::changeset::header::Header;
+use crate::changeset::schema::SchemaStep;
+use crate::ids::Oid;
+use crate::locks::codec::Codec;
+use crate::member::databases::{Change, Message, lineage};
+use crate::member::index_builder;
+use crate::member::remote_catalogs::POWERLESS_ROLE;
+use crate::pg::databases::{self as pg, Plan};
+use crate::pg::group_locks::with_table;
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::heap::internal;
+use crate::pg::sequence::with_ranges;
+use crate::pg::{elog, latch, names, schema, sys};
+use crate::process::channel::control;
+use crate::process::{databases, view};
+use crate::worker::{commit, detached};
+use std::ffi::{CStr, CString};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often the helper looks whether the processes of a database have ended.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Handles a message in the changeset with this header.
+pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
+    let message = Message::decoded(content)
+        .ok_or_else(|| internal("a message about a database is damaged"))?;
+    if message.task == 0 {
+        return make(&message, header);
+    }
+    // A member that catches up can't send. The session does not wait for it.
+    if header.origin != view::me() && commit::is_open() {
+        let error = check(&message).err();
+        let text = error
+            .as_ref()
+            .map(|error| CString::new(error.message()).unwrap_or_default());
+        detached::answer(SchemaStep::Answer {
+            task: Oid(message.task),
+            member: view::me().0,
+            since: control().visible.passed(),
+            sqlstate: error.map_or(0, |error| guard::pack_sqlstate(&error.sqlstate())),
+            message: text.as_deref().unwrap_or_default(),
+        });
+    }
+    Ok(())
+}
+
+fn c_string(bytes: &[u8]) -> Result<CString> {
+    CString::new(bytes).map_err(|_| internal("a name in a message about a database is damaged"))
+}
+
+fn role(name: &[u8]) -> Result<u32> {
+    Ok(
+        match schema::server_object_oid(sys::AuthIdRelationId, &c_string(name)?)? {
+            0 => POWERLESS_ROLE,
+            oid => oid,
+        },
+    )
+}
+
+fn check_lineage(message: &Message) -> Result<()> {
+    if message.lineage != lineage() {
+        return Err(PgError::new(
+            "0A000",
+            "this member has joined by ACCEPT REPLICATION, or the other one has, so they can share only one database",
+        ));
+    }
+    Ok(())
+}
+
+fn check_oid(database: u32) -> Result<()> {
+    match pg::name(database)? {
+        Some(name) => Err(PgError::new(
+            "22023",
+            format!("database OID {database} is already in use by database {name:?}"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails if this member would not make the change without ending sessions or renaming a database.
+fn check(message: &Message) -> Result<()> {
+    check_lineage(message)?;
+    let (used, name) = match &message.change {
+        Change::Create {
+            database, template, ..
+        } => {
+            check_oid(*database)?;
+            (*template, None)
+        }
+        Change::Drop { database, .. } => (*database, None),
+        Change::Rename { database, name } => (*database, Some(c_string(name)?)),
+        Change::Add { .. } | Change::AddFuture {} => return Ok(()),
+    };
+    // If it is gone, the change fails certification.
+    let Some(used_name) = pg::name(used)? else {
+        return Ok(());
+    };
+    if let Some(name) = name
+        && names::plain(sys::DatabaseRelationId, &name)?.is_some()
+    {
+        return Err(PgError::new(
+            "42P04",
+            format!("database \"{}\" already exists", name.to_string_lossy()),
+        ));
+    }
+    let mut kind = "database";
+    match &message.change {
+        Change::Create {
+            owner, statement, ..
+        } => {
+            kind = "source database";
+            pg::check_create(
+                &c_string(statement)?,
+                Plan {
+                    database: 0,
+                    template_id: used,
+                    owner: role(owner)?,
+                },
+            )?;
+        }
+        Change::Drop { forced_by, .. } if !forced_by.is_empty() => {
+            return pg::force(used, role(forced_by)?);
+        }
+        _ => {}
+    }
+    if pg::sessions(used) > 0 {
+        let name = used_name.to_string_lossy();
+        return Err(PgError::new(
+            "55006",
+            format!("{kind} \"{name}\" is being accessed by other users"),
+        ));
+    }
+    Ok(())
+}
+
+fn make(message: &Message, header: &Header) -> Result<()> {
+    check_lineage(message)?;
+    let session = if is_ours(header) { message.pid } else { 0 };
+    match &message.change {
+        &Change::Create {
+            database,
+            ref name,
+            template,
+            ref owner,
+            ref statement,
+        } => {
+            check_oid(database)?;
+            make_room(&c_string(name)?)?;
+            close(template, session)?;
+            pg::create(
+                &c_string(statement)?,
+                Plan {
+                    database,
+                    template_id: template,
+                    owner: role(owner)?,
+                },
+            )?;
+            latch::stop_point(c"replication-database-files");
+            with_ranges(|ranges| ranges.forget_database(database));
+            with_table(|table| table.head.stocks.forget_database(database));
+            databases::add(database)?;
+            // The template may have had an index that this member has not built yet.
+            if control().rebuilding.load(Ordering::SeqCst) != 0 {
+                index_builder::begin(database)?;
+            }
+        }
+        // A subscription may have come since the checks. All members have it, and the session
+        // makes them again.
+        &Change::Drop { database, .. } if pg::has_subscriptions(database)? => {}
+        &Change::Drop { database, .. } => {
+            close(database, 0)?;
+            pg::remove(database)?;
+            latch::stop_point(c"replication-database-files");
+            databases::remove(database);
+        }
+        &Change::Rename { database, ref name } => {
+            let name = c_string(name)?;
+            make_room(&name)?;
+            pg::rename(database, &name)?;
+            databases::publish(database)?;
+        }
+        &Change::Add { .. } if header.origin != view::me() => {
+            return Err(PgError::new(
+                "XX001",
+                "this copy is older than a database that its group has added since",
+            ));
+        }
+        &Change::Add { database } => databases::add(database)?,
+        Change::AddFuture {} => {
+            databases::add_future()?;
+            databases::keep_first_name()?;
+        }
+    }
+    Ok(())
+}
+
+/// Renames a database of this server's own that has the name which a replicated one gets.
+fn make_room(name: &CStr) -> Result<()> {
+    let Some(own) = names::plain(sys::DatabaseRelationId, name)? else {
+        return Ok(());
+    };
+    let aside = format!("own_database_{own}");
+    let name = name.to_string_lossy();
+    elog::log(
+        sys::WARNING,
+        &format!(
+            "this server's own database \"{name}\" is renamed to \"{aside}\", because a replicated one gets its name"
+        ),
+    );
+    pg::rename(own, &c_string(aside.as_bytes())?)
+}
+
+/// Keeps new sessions out of a database until the commit, and ends all its processes but one. They
+/// have come since the members were asked, or belong to the library.
+fn close(database: u32, spared: i32) -> Result<()> {
+    schema::lock(pg::object(database), sys::ShareLock as i32)?;
+    let closing = &control().databases.closing;
+    closing.store(database, Ordering::SeqCst);
+    let mut waited = Ok(());
+    while waited.is_ok() && pg::end_processes(database, spared) {
+        waited =
+            latch::sleep_interruptible(Some(RECHECK_INTERVAL), sys::WAIT_EVENT_BACKEND_TERMINATION);
+    }
+    closing.store(0, Ordering::SeqCst);
+    waited
+}

@@ -1,0 +1,103 @@
+//! A helper's side of two-phase commit (`worker/two_phase.rs`).
+//!
+//! Only the record of COMMIT PREPARED carries its GID. After PREPARE and ROLLBACK PREPARED, an empty
+//! transaction passes the turn. A crash can come between the two, so both are skipped if they are
+//! done already. The key of the identifier makes sure that no other transaction has that one then.
+
+use super::mailbox::Request;
+use super::{current, visible};
+use crate::capture::{prepare, row_hashes};
+use crate::certifier::pins::Step;
+use crate::changeset::decode::Changeset;
+use crate::ids::Gid;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::heap::internal;
+use crate::pg::two_phase::{self, Reserved};
+use crate::pg::{backend, latch, schema, sys, transaction};
+use crate::process::commit_order;
+use std::cell::Cell;
+use std::ffi::{CStr, CString};
+
+/// The role that initdb makes. It stands in for an owner that this server lacks.
+const BOOTSTRAP_SUPERUSER: u32 = 10;
+
+thread_local! {
+    /// Time and owner of the transaction that is being prepared.
+    static PREPARING: Cell<(i64, u32)> = const { Cell::new((0, 0)) };
+}
+
+fn c_string(bytes: Vec<u8>) -> Result<CString> {
+    CString::new(bytes).map_err(|_| internal("a name of a prepared transaction is damaged"))
+}
+
+fn is_here(name: &CStr) -> bool {
+    two_phase::find(name).is_some_and(|found| found.database == backend::database())
+}
+
+/// Whether a changeset prepares a transaction that this server has prepared already.
+pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
+    matches!(Step::of(changeset), Some(Step::Prepare { name, .. }) if c_string(name.clone()).is_ok_and(|name| is_here(&name)))
+}
+
+/// Called by PREPARE TRANSACTION. If the identifier or the last entry is taken by a transaction of
+/// this server's own, the helper tries again until that has ended.
+pub fn reserve(name: &CStr) -> Result<Reserved> {
+    let (at, owner) = PREPARING.get();
+    two_phase::reserve(name, at, owner).map_err(|error| PgError::new("53000", error.message()))
+}
+
+fn await_turn(gid: Gid) -> Result<()> {
+    visible::wait_for(Gid(gid.0 - 1), || Ok(()))
+}
+
+/// Ends the transaction in which a changeset was applied. Returns whether that has passed its turn.
+pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<bool> {
+    match Step::of(changeset) {
+        Some(Step::Prepare {
+            name, owner, locks, ..
+        }) => {
+            await_turn(request.gid)?;
+            prepare::keep_only(&locks)?;
+            let owner = match schema::server_object_oid(sys::AuthIdRelationId, &c_string(owner)?)? {
+                0 => BOOTSTRAP_SUPERUSER,
+                oid => oid,
+            };
+            PREPARING.set((changeset.header().commit_ts, owner));
+            let sums = row_hashes::sums();
+            two_phase::prepare(&c_string(name)?)?;
+            crate::process::channel::control().row_hashes.add(&sums);
+            latch::stop_point(c"replication-prepared");
+            Ok(false)
+        }
+        Some(Step::Decide {
+            name,
+            commits: true,
+        }) => {
+            let name = c_string(name)?;
+            if !is_here(&name) {
+                return Err(PgError::new(
+                    "XX001",
+                    format!("transaction {name:?} is not prepared here"),
+                ));
+            }
+            await_turn(request.gid)?;
+            commit_order::enter(request.gid, request.gid);
+            two_phase::finish(&name, true).inspect_err(|_| commit_order::withdraw(request.gid))?;
+            current::set(None);
+            transaction::commit().map(|()| true)
+        }
+        Some(Step::Decide {
+            name,
+            commits: false,
+        }) => {
+            let name = c_string(name)?;
+            await_turn(request.gid)?;
+            if is_here(&name) {
+                two_phase::finish(&name, false)?;
+                latch::stop_point(c"replication-rolled-back");
+            }
+            transaction::commit().map(|()| true)
+        }
+        _ => transaction::commit().map(|()| true),
+    }
+}

@@ -1,0 +1,403 @@
+//! Keys that stay taken after their verdict, until a later changeset decides what becomes of them.
+//!
+//! A prepared transaction pins its keys until COMMIT PREPARED or ROLLBACK PREPARED. A transaction
+//! that has written to foreign tables pins them while it commits there. A changeset that conflicts
+//! with a pin fails, whatever its window. So the decision can always be carried out, and no helper
+//! ever needs a lock of a prepared transaction.
+
+use super::{Certifier, Verdict};
+use crate::changeset::decode::Changeset;
+use crate::changeset::entry::Entry;
+use crate::changeset::header::{FLAG_PINS, Header, ISOLATION_SERIALIZABLE};
+use crate::changeset::{Key, LockMode};
+use crate::ids::{Gid, Incarnation, MemberId};
+use crate::limits::FOREIGN_COMMIT_MICROS;
+use crate::locks::codec::{Codec, fields, variants};
+use crate::locks::key::Lock;
+use crate::writeset::database::existence;
+use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY, KEY_READ, KEY_WRITES_ONLY};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::CStr;
+
+/// Prefix of the message with a [`Step`]. No session can send one.
+pub const PREFIX: &CStr = c"postgres_r pins";
+
+/// What a changeset does to pins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// PREPARE TRANSACTION.
+    Prepare {
+        /// The identifier, which is unique in the group.
+        name: Vec<u8>,
+        /// The role that may finish the transaction.
+        owner: Vec<u8>,
+        /// The lowest `max_prepared_transactions` that the origin knows of.
+        limit: u32,
+        /// The locks that the transaction holds on every member, beside those of its new rows.
+        locks: Vec<Lock>,
+    },
+    /// COMMIT PREPARED or ROLLBACK PREPARED.
+    Decide {
+        /// The identifier.
+        name: Vec<u8>,
+        /// Whether the transaction commits.
+        commits: bool,
+    },
+    /// The keys of a transaction that is about to commit on foreign servers.
+    Hold {
+        /// Its id on its member.
+        xid: u64,
+    },
+    /// The changeset of that transaction.
+    Use {},
+    /// That transaction was rolled back.
+    Release {
+        /// Its id on its member.
+        xid: u64,
+    },
+}
+
+variants!(Step {
+    1 => Prepare { name, owner, limit, locks },
+    2 => Decide { name, commits },
+    3 => Hold { xid },
+    4 => Use {},
+    5 => Release { xid },
+});
+
+impl Step {
+    /// The step of a changeset, if it has one.
+    #[must_use]
+    pub fn of(changeset: &Changeset<'_>) -> Option<Step> {
+        if changeset.header().flags & FLAG_PINS == 0 {
+            return None;
+        }
+        let opened = changeset.open().ok()?;
+        opened.entries().find_map(|entry| match entry {
+            Ok(Entry::Message { prefix, content }) if prefix == PREFIX => Step::decoded(content),
+            _ => None,
+        })
+    }
+}
+
+/// Why a changeset fails because of pins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// A key of this relation is pinned.
+    Pinned(u32),
+    /// A prepared transaction has the name.
+    NameInUse,
+    /// As many transactions are prepared as the limit allows.
+    TooMany,
+    /// The pins would have more keys than the certifier keeps.
+    TooLarge,
+    /// No prepared transaction has the name.
+    NotPrepared,
+    /// The one with the name is newer than what the origin has seen.
+    Unseen,
+}
+
+impl Refusal {
+    /// The form for an imessage.
+    #[must_use]
+    pub fn to_bits(self) -> u64 {
+        match self {
+            Refusal::Pinned(relation) => u64::from(relation) << 8,
+            Refusal::NameInUse => 1,
+            Refusal::TooMany => 2,
+            Refusal::TooLarge => 3,
+            Refusal::NotPrepared => 4,
+            Refusal::Unseen => 5,
+        }
+    }
+
+    /// Reverses [`Refusal::to_bits`].
+    #[must_use]
+    pub fn from_bits(bits: u64) -> Refusal {
+        match bits {
+            1 => Refusal::NameInUse,
+            2 => Refusal::TooMany,
+            3 => Refusal::TooLarge,
+            4 => Refusal::NotPrepared,
+            5 => Refusal::Unseen,
+            _ => Refusal::Pinned((bits >> 8) as u32),
+        }
+    }
+}
+
+/// A key without its window. Its flags are [`KEY_READ`], [`KEY_LOCK_ONLY`] or none.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Pin {
+    hash: u64,
+    mode: LockMode,
+    flags: u8,
+}
+
+fields!(Pin { hash, mode, flags });
+
+impl Codec for LockMode {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        LockMode::ALL.get(usize::from(u8::get(bytes)?)).copied()
+    }
+}
+
+impl Pin {
+    fn of(key: &Key) -> Option<Pin> {
+        let flags = key.flags & (KEY_READ | KEY_LOCK_ONLY);
+        (key.flags & KEY_BLIND == 0).then_some(Pin {
+            hash: key.hash,
+            mode: key.mode,
+            flags,
+        })
+    }
+
+    /// Whether a key with this hash must fail.
+    ///
+    /// A pinned transaction has its place in the serial order at its decision. So what it has read
+    /// must stay as it is. Those who read what it has written come before it, unless they are
+    /// pinned, too.
+    fn refuses(self, key: &Key, is_serializable: bool, is_pinned: bool) -> bool {
+        let writes = |flags| flags & (KEY_READ | KEY_LOCK_ONLY) == 0;
+        let shares = KEY_WRITES_ONLY | KEY_LOCK_ONLY;
+        self.mode.conflicts(key.mode)
+            && match (self.flags & KEY_READ != 0, key.flags) {
+                (_, flags) if flags & KEY_BLIND != 0 => false,
+                (true, flags) => is_serializable && writes(flags),
+                (_, flags) if flags & KEY_READ != 0 => is_pinned && writes(self.flags),
+                (_, flags) => writes(self.flags) || flags & shares != shares,
+            }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Holder {
+    Prepared {
+        name: Vec<u8>,
+    },
+    /// `since` is the time in the header. The member may fail, and never send its changeset.
+    Committing {
+        member: MemberId,
+        incarnation: Incarnation,
+        xid: u64,
+        since: i64,
+    },
+}
+
+variants!(Holder {
+    1 => Prepared { name },
+    2 => Committing { member, incarnation, xid, since },
+});
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Pinned {
+    holder: Holder,
+    /// In ascending order.
+    pins: Vec<Pin>,
+}
+
+fields!(Pinned { holder, pins });
+
+/// All pins. Like the certifier, they depend on the total order alone.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Pins {
+    /// By the GID of the changeset that made them.
+    holders: BTreeMap<Gid, Pinned>,
+    index: BTreeSet<(Pin, Gid)>,
+}
+
+impl Pins {
+    /// Whether nothing is pinned.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Whether this changeset has pinned its keys before, so that they pass.
+    #[must_use]
+    pub fn is_held(&self, header: &Header, step: Option<&Step>) -> bool {
+        step == Some(&Step::Use {}) && self.committing(header, header.xid).is_some()
+    }
+
+    /// Certifies a changeset with these keys, and carries out its step if it passes.
+    pub fn certify(
+        &mut self,
+        certifier: &mut Certifier,
+        (header, step): (&Header, Option<&Step>),
+        keys: impl Iterator<Item = Key> + Clone,
+    ) -> Result<Verdict, Refusal> {
+        let (origin, snapshot) = (header.origin, header.snapshot_gid);
+        if self.is_empty() && step.is_none() {
+            return Ok(certifier.certify(origin, snapshot, keys));
+        }
+        let ended = match step {
+            Some(Step::Use {}) => self.committing(header, header.xid),
+            Some(Step::Release { xid }) => self.committing(header, *xid),
+            Some(Step::Decide { name, .. }) => {
+                let gid = self.prepared(name).ok_or(Refusal::NotPrepared)?;
+                Some((gid <= snapshot).then_some(gid).ok_or(Refusal::Unseen)?)
+            }
+            _ => None,
+        };
+        let own = ended.map_or_else(Vec::new, |gid| self.remove(gid));
+        self.expire(header);
+        let holder = self.admit(header, step)?;
+        // What was pinned has passed already. It only makes its entries.
+        let passed = |pin: Pin| Key {
+            hash: pin.hash,
+            lock_gid: snapshot,
+            relation: 0,
+            mode: pin.mode,
+            flags: pin.flags | KEY_BLIND,
+        };
+        let is_own = |pin: &Pin| own.binary_search(pin).is_ok();
+        let keys = keys.map(|key| Pin::of(&key).filter(is_own).map_or(key, passed));
+        self.check(keys.clone(), header, holder.is_some())?;
+        let mut pins = BTreeSet::new();
+        if holder.is_some() {
+            let exists = existence(
+                header.database_number(),
+                snapshot,
+                LockMode::KeyShare,
+                KEY_LOCK_ONLY,
+            );
+            pins.extend(keys.clone().chain([exists]).filter_map(|key| Pin::of(&key)));
+        }
+        if self.index.len() + pins.len() > certifier.config.keys_max {
+            return Err(Refusal::TooLarge);
+        }
+        let commits = matches!(step, Some(Step::Decide { commits: true, .. }));
+        let decided = own.iter().copied().filter(|_| commits).map(passed);
+        let verdict = certifier.certify(origin, snapshot, keys.chain(decided));
+        if let (Verdict::Pass { gid, .. }, Some(holder)) = (verdict, holder) {
+            self.insert(
+                gid,
+                Pinned {
+                    holder,
+                    pins: Vec::from_iter(pins),
+                },
+            );
+        }
+        Ok(verdict)
+    }
+
+    /// Who would hold the keys of a changeset that passes.
+    fn admit(&self, header: &Header, step: Option<&Step>) -> Result<Option<Holder>, Refusal> {
+        let is_prepared = |pinned: &&Pinned| matches!(pinned.holder, Holder::Prepared { .. });
+        match step {
+            Some(Step::Prepare { name, .. }) if self.prepared(name).is_some() => {
+                Err(Refusal::NameInUse)
+            }
+            Some(Step::Prepare { limit, .. })
+                if self.holders.values().filter(is_prepared).count() >= *limit as usize =>
+            {
+                Err(Refusal::TooMany)
+            }
+            Some(Step::Prepare { name, .. }) => Ok(Some(Holder::Prepared { name: name.clone() })),
+            Some(&Step::Hold { xid }) => Ok(Some(Holder::Committing {
+                member: header.origin,
+                incarnation: header.incarnation,
+                xid,
+                since: header.commit_ts,
+            })),
+            _ => Ok(None),
+        }
+    }
+
+    fn check(
+        &self,
+        mut keys: impl Iterator<Item = Key>,
+        header: &Header,
+        is_pinned: bool,
+    ) -> Result<(), Refusal> {
+        let is_serializable = header.isolation == ISOLATION_SERIALIZABLE;
+        let is_refused = |key: &Key| {
+            let lowest = Pin {
+                hash: key.hash,
+                mode: LockMode::KeyShare,
+                flags: 0,
+            };
+            let same = self
+                .index
+                .range((lowest, Gid::ZERO)..)
+                .take_while(|(pin, _)| pin.hash == key.hash);
+            same.into_iter()
+                .any(|(pin, _)| pin.refuses(key, is_serializable, is_pinned))
+        };
+        keys.find(is_refused)
+            .map_or(Ok(()), |key| Err(Refusal::Pinned(key.relation)))
+    }
+
+    fn find(&self, is_wanted: impl Fn(&Holder) -> bool) -> Option<Gid> {
+        let found = self
+            .holders
+            .iter()
+            .find(|(_, pinned)| is_wanted(&pinned.holder));
+        found.map(|(gid, _)| *gid)
+    }
+
+    fn prepared(&self, wanted: &[u8]) -> Option<Gid> {
+        self.find(|holder| matches!(holder, Holder::Prepared { name } if name == wanted))
+    }
+
+    fn committing(&self, header: &Header, wanted: u64) -> Option<Gid> {
+        self.find(|holder| {
+            matches!(holder, Holder::Committing { member, incarnation, xid, .. }
+                if (*member, *incarnation, *xid) == (header.origin, header.incarnation, wanted))
+        })
+    }
+
+    /// Ends the pins of commits whose members seem to have failed, as this header shows.
+    fn expire(&mut self, header: &Header) {
+        while let Some(gid) = self.find(|holder| {
+            matches!(holder, Holder::Committing { member, incarnation, since, .. }
+                if header.commit_ts.saturating_sub(*since) > FOREIGN_COMMIT_MICROS
+                    || *member == header.origin && *incarnation < header.incarnation)
+        }) {
+            self.remove(gid);
+        }
+    }
+
+    fn insert(&mut self, gid: Gid, pinned: Pinned) {
+        self.index.extend(pinned.pins.iter().map(|pin| (*pin, gid)));
+        self.holders.insert(gid, pinned);
+    }
+
+    fn remove(&mut self, gid: Gid) -> Vec<Pin> {
+        let pins = self
+            .holders
+            .remove(&gid)
+            .map_or_else(Vec::new, |pinned| pinned.pins);
+        for pin in &pins {
+            self.index.remove(&(*pin, gid));
+        }
+        pins
+    }
+}
+
+impl Codec for Pins {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.holders.len() as u32).put(out);
+        for (gid, pinned) in &self.holders {
+            gid.put(out);
+            pinned.put(out);
+        }
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Pins> {
+        let mut pins = Pins::default();
+        for (gid, pinned) in Vec::<(Gid, Pinned)>::get(bytes)? {
+            if pins.holders.contains_key(&gid) || !pinned.pins.is_sorted() {
+                return None;
+            }
+            pins.insert(gid, pinned);
+        }
+        Some(pins)
+    }
+}
+
+#[cfg(test)]
+mod tests;

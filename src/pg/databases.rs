@@ -1,0 +1,188 @@
+//! Statements about databases, and the processes in them.
+
+use super::guard::{self, Result};
+use super::schema::Object;
+use super::{catalog, sys};
+use std::ffi::{CStr, CString};
+use std::ptr;
+
+/// OID of database `postgres`, which initdb and pg_upgrade keep.
+pub const POSTGRES: u32 = 5;
+/// OID of database `template0`, likewise.
+pub const TEMPLATE0: u32 = 4;
+/// OID of database `template1`.
+pub const TEMPLATE1: u32 = 1;
+
+/// What the checks of a statement have resolved. There is no database if it has nothing to do.
+pub type Plan = sys::PgrDatabasePlan;
+
+/// A database as an object.
+#[must_use]
+pub const fn object(oid: u32) -> Object {
+    Object {
+        class: sys::DatabaseRelationId,
+        oid,
+    }
+}
+
+/// The name of a database, if it exists.
+pub fn name(oid: u32) -> Result<Option<CString>> {
+    Ok(catalog::row(object(oid))?.map(|row| row.raw_name().to_owned()))
+}
+
+/// Makes the checks of CREATE DATABASE, DROP DATABASE or its RENAME, and keeps no lock.
+pub fn check(statement: &sys::Node, text: &CStr) -> Result<Plan> {
+    // SAFETY: one of these statements, which is copied.
+    guard::call(Plan::default(), |out, e| unsafe {
+        sys::pgr_shim_check_database_statement(statement, text.as_ptr(), out, e)
+    })
+}
+
+/// Whether [`check`] is at work.
+#[must_use]
+pub fn is_checking() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_checks_database }
+}
+
+/// A statement in the form that [`check_create`] and [`create`] take.
+pub fn text(statement: &sys::Node) -> Result<Vec<u8>> {
+    // SAFETY: a node; the result is a C string in the current memory context.
+    unsafe {
+        let text = guard::call(ptr::null(), |out, e| {
+            sys::pgr_shim_statement_text(statement, out, e)
+        })?;
+        Ok(CStr::from_ptr(text).to_bytes().to_vec())
+    }
+}
+
+/// A copy of a CREATE DATABASE without a template, with this one.
+pub fn with_template<'a>(statement: &'a sys::CreatedbStmt, name: &CStr) -> Result<&'a sys::Node> {
+    // SAFETY: the copy lies in the memory of the statement.
+    unsafe {
+        let copy = guard::call(ptr::null_mut(), |out, e| {
+            sys::pgr_shim_with_template(statement, name.as_ptr(), out, e)
+        })?;
+        Ok(&*copy)
+    }
+}
+
+/// Makes the checks of another member's CREATE DATABASE. The transaction survives an error.
+pub fn check_create(text: &CStr, plan: Plan) -> Result<()> {
+    // SAFETY: a result of `text`; in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_check_created_database(text.as_ptr(), plan, e) })
+}
+
+/// Creates a database. None may have its OID.
+pub fn create(text: &CStr, plan: Plan) -> Result<()> {
+    // SAFETY: as above.
+    guard::call0(|e| unsafe { sys::pgr_shim_create_database(text.as_ptr(), plan, e) })
+}
+
+/// Drops a database that exists.
+pub fn remove(oid: u32) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_drop_database(oid, e) })
+}
+
+/// Renames a database that exists.
+pub fn rename(oid: u32, name: &CStr) -> Result<()> {
+    // SAFETY: a C string; in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_rename_database(oid, name.as_ptr(), e) })
+}
+
+/// Ends the sessions of a database that exists, if this user may. The transaction survives an
+/// error.
+pub fn force(oid: u32, user: u32) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_force_database(oid, user, e) })
+}
+
+/// Whether a database has subscriptions.
+pub fn has_subscriptions(oid: u32) -> Result<bool> {
+    // SAFETY: in a transaction.
+    Ok(guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_count_subscriptions(oid, out, e)
+    })? > 0)
+}
+
+/// Number of sessions in a database.
+#[must_use]
+pub fn sessions(oid: u32) -> i32 {
+    // SAFETY: reads shared memory.
+    unsafe { sys::pgr_shim_database_processes(oid, 0, false) }
+}
+
+/// Tells the other processes of a database to end, but for one PID. Returns whether there are any.
+#[must_use]
+pub fn end_processes(oid: u32, spared: i32) -> bool {
+    // SAFETY: sends a signal that these processes handle.
+    unsafe { sys::pgr_shim_database_processes(oid, spared, true) > 0 }
+}
+
+/// Gives a database a row in `pg_shdepend`.
+pub fn mark(oid: u32, tag: u32, kind: u8) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_mark_database(oid, tag, kind as _, e) })
+}
+
+/// What all base backups of one server have in common.
+#[must_use]
+pub fn system_identifier() -> u64 {
+    // SAFETY: reads the control file's copy.
+    unsafe { sys::pgr_shim_system_identifier() }
+}
+
+/// Whether the user is a superuser, or has the privileges of `pg_monitor`.
+pub fn is_monitor() -> Result<bool> {
+    // SAFETY: in a transaction.
+    guard::call(false, |out, e| unsafe { sys::pgr_shim_is_monitor(out, e) })
+}
+
+/// Whether `replication_local_databases` has this name.
+pub fn is_local(name: &CStr) -> Result<bool> {
+    // SAFETY: a C string.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_is_local_database(name.as_ptr(), out, e)
+    })
+}
+
+/// Whether `replication_singleton_workers` names this background worker.
+pub fn is_singleton() -> Result<bool> {
+    // SAFETY: in a background worker.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_is_singleton(out, e)
+    })
+}
+
+/// Has the postmaster start such workers again after a second, if their libraries have not asked
+/// for that. They end whenever their member loses the lead.
+pub fn keep_singletons() -> Result<()> {
+    // SAFETY: in the postmaster, after `shared_preload_libraries`.
+    guard::call0(|e| unsafe { sys::pgr_shim_keep_singletons(1, e) })
+}
+
+/// Runs `wait` so that SIGTERM ends the process, whatever handler it has.
+pub fn mortal<T>(wait: impl FnOnce() -> T) -> T {
+    // SAFETY: the second call restores what the first has changed.
+    unsafe { sys::pgr_shim_dies_on_sigterm(true) };
+    let result = wait();
+    // SAFETY: as above.
+    unsafe { sys::pgr_shim_dies_on_sigterm(false) };
+    result
+}
+
+/// Runs a process with the main function of a helper to its end. Returns false if no slot is free.
+pub fn visit(number: u32, database: u32) -> Result<bool> {
+    // SAFETY: a session may register workers.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_visit(number, database, out, e)
+    })
+}
+
+/// The database for which this helper or visitor was started.
+#[must_use]
+pub fn of_worker() -> u32 {
+    // SAFETY: in a background worker of the library.
+    unsafe { sys::pgr_shim_worker_database() }
+}

@@ -1,0 +1,380 @@
+/*
+ * Statements about databases, the marks of replicated ones, and the processes
+ * in them.
+ */
+#include "shim.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "catalog/indexing.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_shdepend.h"
+#include "catalog/pg_subscription.h"
+#include "commands/dbcommands.h"
+#include "commands/defrem.h"
+#include "commands/tablespace.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "postmaster/bgworker_internals.h"
+#include "replication/postgres_r.h"
+#include "storage/bufmgr.h"
+#include "storage/ipc.h"
+#include "storage/lmgr.h"
+#include "storage/md.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "tcop/tcopprot.h"
+#include "utils/acl.h"
+#include "utils/resowner.h"
+#include "utils/varlena.h"
+
+bool		pgr_checks_database = false;
+
+static PgrDatabasePlan checked;
+
+void
+pgr_do_database_checked(Oid dbid, Oid template_id, Oid owner)
+{
+	checked = (PgrDatabasePlan) {dbid, template_id, owner};
+}
+
+/* Is this a process of the library? */
+static bool
+is_internal(const PGPROC *proc)
+{
+	const char *type = proc->isRegularBackend ? NULL : GetBackgroundWorkerTypeByPid(proc->pid);
+
+	return type != NULL && strncmp(type, "replication ", strlen("replication ")) == 0;
+}
+
+/* A helper counts and ends the sessions of a database by itself. */
+bool
+pgr_do_overlooks_backend(const PGPROC *proc, bool terminates)
+{
+	return (pgr_is_helper && !terminates) || (proc->pid != 0 && is_internal(proc));
+}
+
+static void
+run(Node *statement, const char *text)
+{
+	ParseState *state = make_parsestate(NULL);
+
+	state->p_sourcetext = text;
+	if (IsA(statement, CreatedbStmt))
+		createdb(state, (CreatedbStmt *) statement);
+	else if (IsA(statement, DropdbStmt))
+		DropDatabase(state, (DropdbStmt *) statement);
+	else
+	{
+		RenameStmt *rename = castNode(RenameStmt, statement);
+
+		checked.database = RenameDatabase(rename->subname, rename->newname).objectId;
+	}
+}
+
+/* Runs a statement in a subtransaction, and rolls that back.  So no lock remains. */
+static void
+check(Node *statement, const char *text, Oid user)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *volatile error = NULL;
+
+	checked = (PgrDatabasePlan) {0};
+	BeginInternalSubTransaction(NULL);
+	pgr_checks_database = true;
+	PG_TRY();
+	{
+		if (OidIsValid(user))
+			SetUserIdAndSecContext(user, SECURITY_LOCAL_USERID_CHANGE);
+		if (statement != NULL)
+			run(statement, text);
+		else
+			TerminateOtherDBBackends(get_database_oid(text, false));
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	pgr_checks_database = false;
+	RollbackAndReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	if (error != NULL)
+		ReThrowError(error);
+}
+
+/*
+ * Makes the checks of CREATE DATABASE, DROP DATABASE or its RENAME.  The plan
+ * has no database if the statement has nothing to do.
+ */
+int
+pgr_shim_check_database_statement(const Node *statement, const char *text, PgrDatabasePlan *out,
+								  ErrorData **edata)
+{
+	PGR_GUARD(edata, check(copyObject(unconstify(Node *, statement)), text, InvalidOid); *out = checked);
+}
+
+/* Ends the sessions of a database, if this user may.  After an error the transaction may go on. */
+int
+pgr_shim_force_database(Oid database, Oid user, ErrorData **edata)
+{
+	PGR_GUARD(edata, check(NULL, get_database_name(database), user));
+}
+
+int
+pgr_shim_statement_text(const Node *statement, const char **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = nodeToString(statement));
+}
+
+static DefElem *
+option(char *name, char *value)
+{
+	return makeDefElem(name, (Node *) makeString(value), -1);
+}
+
+/*
+ * The CREATE DATABASE of another member, with what it has resolved.  FILE_COPY
+ * would wait for checkpoints.  Tablespaces belong to each server.
+ */
+static CreatedbStmt *
+resolved(const char *text, PgrDatabasePlan plan)
+{
+	CreatedbStmt *statement = castNode(CreatedbStmt, stringToNode(text));
+	const char *replaced[] = {"oid", "owner", "strategy", "template"};
+	List	   *options = list_make2(option("owner", GetUserNameFromId(plan.owner, false)),
+									 option("template", get_database_name(plan.template_id)));
+
+	if (OidIsValid(plan.database))
+		options = lappend(options,
+						  makeDefElem("oid", (Node *) makeFloat(psprintf("%u", plan.database)), -1));
+	foreach_node(DefElem, given, statement->options)
+	{
+		bool		stays = strcmp(given->defname, "tablespace") != 0 || given->arg == NULL ||
+			OidIsValid(get_tablespace_oid(defGetString(given), true));
+
+		for (int i = 0; i < lengthof(replaced); i++)
+			stays &= strcmp(given->defname, replaced[i]) != 0;
+		if (stays)
+			options = lappend(options, given);
+	}
+	statement->options = options;
+	return statement;
+}
+
+/* Makes its checks.  After an error the transaction may go on. */
+int
+pgr_shim_check_created_database(const char *text, PgrDatabasePlan plan, ErrorData **edata)
+{
+	plan.database = InvalidOid;
+	PGR_GUARD(edata, check((Node *) resolved(text, plan), NULL, InvalidOid));
+}
+
+static void
+create_database(const char *text, PgrDatabasePlan plan)
+{
+	/* A crash may have interrupted an earlier attempt. */
+	DropDatabaseBuffers(plan.database);
+	ForgetDatabaseSyncRequests(plan.database);
+	remove_dbtablespaces(plan.database);
+	run((Node *) resolved(text, plan), NULL);
+	CommandCounterIncrement();
+}
+
+/* Runs it.  No database may have its OID. */
+int
+pgr_shim_create_database(const char *text, PgrDatabasePlan plan, ErrorData **edata)
+{
+	PGR_GUARD(edata, create_database(text, plan));
+}
+
+int
+pgr_shim_drop_database(Oid database, ErrorData **edata)
+{
+	PGR_GUARD(edata, dropdb(get_database_name(database), false, false));
+}
+
+int
+pgr_shim_rename_database(Oid database, const char *name, ErrorData **edata)
+{
+	PGR_GUARD(edata, RenameDatabase(get_database_name(database), name); CommandCounterIncrement());
+}
+
+/* Lets a CREATE DATABASE that names no template use this one. */
+int
+pgr_shim_with_template(const CreatedbStmt *statement, const char *name, Node **out, ErrorData **edata)
+{
+	PGR_GUARD(edata,
+			  CreatedbStmt *copy = copyObject(unconstify(CreatedbStmt *, statement));
+			  copy->options = lappend(copy->options, option("template", pstrdup(name)));
+			  *out = (Node *) copy);
+}
+
+int
+pgr_shim_count_subscriptions(Oid database, int *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = CountDBSubscriptions(database));
+}
+
+/*
+ * Counts the other processes in a database, and ends them if asked to.
+ * Otherwise those of the library and of autovacuum don't count.
+ */
+int
+pgr_shim_database_processes(Oid database, int spared, bool terminates)
+{
+	int			count = 0;
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		PGPROC	   *proc = GetPGProcByNumber(i);
+		int			pid = proc->pid;
+
+		if (proc == MyProc || pid == 0 || pid == spared || proc->databaseId != database)
+			continue;
+		if (terminates)
+			(void) kill(pid, SIGTERM);
+		else if ((proc->statusFlags & PROC_IS_AUTOVACUUM) != 0 || is_internal(proc))
+			continue;
+		count++;
+	}
+	return count;
+}
+
+static void
+mark_database(Oid database, Oid tag, char kind)
+{
+	Relation	catalog = table_open(SharedDependRelationId, RowExclusiveLock);
+	Datum		values[Natts_pg_shdepend] = {0};
+	bool		nulls[Natts_pg_shdepend] = {0};
+
+	values[Anum_pg_shdepend_classid - 1] = ObjectIdGetDatum(DatabaseRelationId);
+	values[Anum_pg_shdepend_objid - 1] = ObjectIdGetDatum(database);
+	values[Anum_pg_shdepend_refclassid - 1] = ObjectIdGetDatum(DatabaseRelationId);
+	values[Anum_pg_shdepend_refobjid - 1] = ObjectIdGetDatum(tag);
+	values[Anum_pg_shdepend_deptype - 1] = CharGetDatum(kind);
+	CatalogTupleInsert(catalog, heap_form_tuple(RelationGetDescr(catalog), values, nulls));
+	table_close(catalog, RowExclusiveLock);
+}
+
+/* Adds a row to pg_shdepend.  It goes with the database, and is in no dump. */
+int
+pgr_shim_mark_database(Oid database, Oid tag, char kind, ErrorData **edata)
+{
+	PGR_GUARD(edata, mark_database(database, tag, kind));
+}
+
+uint64
+pgr_shim_system_identifier(void)
+{
+	return GetSystemIdentifier();
+}
+
+int
+pgr_shim_is_monitor(bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = has_privs_of_role(GetUserId(), ROLE_PG_MONITOR));
+}
+
+/* The items of a setting, or NIL.  Names keep their case, as in shared_preload_libraries. */
+static bool
+split(const char *setting, List **names)
+{
+	return SplitGUCList(pstrdup(setting), ',', names);
+}
+
+bool
+pgr_check_names(char **newval, void **extra, GucSource source)
+{
+	List	   *names;
+
+	if (split(*newval, &names))
+		return true;
+	GUC_check_errdetail("List syntax is invalid.");
+	return false;
+}
+
+static bool
+is_listed(const char *setting, const char *name)
+{
+	List	   *names = NIL;
+
+	split(setting, &names);
+	foreach_ptr(char, listed, names)
+		if (strcmp(listed, name) == 0)
+			return true;
+	return false;
+}
+
+int
+pgr_shim_is_local_database(const char *name, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = is_listed(replication_local_databases, name));
+}
+
+static bool
+is_singleton(const BackgroundWorker *worker, bool is_permanent)
+{
+	const char *folder = last_dir_separator(worker->bgw_library_name);
+	const char *library = folder ? folder + 1 : worker->bgw_library_name;
+
+	return !pgr_owns_worker(worker) &&
+		(is_listed(replication_singleton_workers, worker->bgw_type) ||
+		 (is_permanent && is_listed(replication_singleton_workers, library)));
+}
+
+/* Does replication_singleton_workers name this background worker? */
+int
+pgr_shim_is_singleton(bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = is_singleton(MyBgworkerEntry,
+										 MyBgworkerEntry->bgw_restart_time != BGW_NEVER_RESTART));
+}
+
+static void
+keep_singletons(int restart_seconds)
+{
+	dlist_iter	iter;
+
+	dlist_foreach(iter, &BackgroundWorkerList)
+	{
+		BackgroundWorker *worker = &dlist_container(RegisteredBgWorker, rw_lnode, iter.cur)->rw_worker;
+
+		if (worker->bgw_restart_time == BGW_NEVER_RESTART && is_singleton(worker, true))
+			worker->bgw_restart_time = restart_seconds;
+	}
+}
+
+/* In the postmaster: has the named workers that libraries have registered started again. */
+int
+pgr_shim_keep_singletons(int restart_seconds, ErrorData **edata)
+{
+	PGR_GUARD(edata, keep_singletons(restart_seconds));
+}
+
+/* Lets SIGTERM end the process, whatever its own handler does, or no longer. */
+void
+pgr_shim_dies_on_sigterm(bool dies)
+{
+	static struct sigaction own_action;
+	static sigset_t own_mask;
+
+	if (dies)
+	{
+		sigaction(SIGTERM, NULL, &own_action);
+		sigprocmask(SIG_SETMASK, NULL, &own_mask);
+		pqsignal(SIGTERM, die);
+		BackgroundWorkerUnblockSignals();
+	}
+	else
+	{
+		sigprocmask(SIG_SETMASK, &own_mask, NULL);
+		sigaction(SIGTERM, &own_action, NULL);
+	}
+}

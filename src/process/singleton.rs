@@ -1,0 +1,106 @@
+//! Background workers that run on one member at a time (`replication_singleton_workers`).
+//!
+//! Every member starts them. Once they have connected to a replicated database, they wait until
+//! their member leads. When it no longer does, they are told to end, and the postmaster starts them
+//! again. Until they have ended, they can't commit.
+
+use super::channel::{self, control, slot};
+use super::databases;
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::{self, backend, elog, group_locks, latch, shmem, sys, transaction};
+use std::cell::Cell;
+use std::ffi::c_int;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A worker that waits ends if there is no coordinator for so long. Its own handler may have taken
+/// the signal to shut down.
+const COORDINATOR_PATIENCE: Duration = Duration::from_secs(5);
+
+thread_local! {
+    static IS_ONE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the workers of a database may run on this member.
+#[must_use]
+pub fn may_run(database: u32) -> bool {
+    !databases::is_replicated(database) || control().runs_subscriptions.load(SeqCst) == 1
+}
+
+/// Called when a background worker has connected. Returns when it may run.
+pub fn enter() -> Result<()> {
+    if !pg::databases::is_singleton()? {
+        return Ok(());
+    }
+    let database = backend::database();
+    transaction::before_exit(on_exit)?;
+    if !may_run(database) {
+        elog::log(
+            sys::LOG,
+            "this background worker waits until its member leads the replication group",
+        );
+    }
+    let mark = u64::from(database) << 32 | u64::from(std::process::id());
+    let mut coordinated = Instant::now();
+    pg::databases::mortal(|| {
+        loop {
+            // Either the coordinator sees the mark, or this process sees that it has lost the lead.
+            if may_run(database) {
+                slot().singleton.store(mark, SeqCst);
+                IS_ONE.set(true);
+                if may_run(database) {
+                    return guard::check_interrupts();
+                }
+            }
+            if channel::has_coordinator() {
+                coordinated = Instant::now();
+            } else if coordinated.elapsed() > COORDINATOR_PATIENCE {
+                return Err(PgError::new(
+                    "57P03",
+                    "the replication group has no coordinator here",
+                ));
+            }
+            latch::sleep_interruptible(
+                Some(RECHECK_INTERVAL),
+                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+            )?;
+        }
+    })
+}
+
+extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
+    let was_dismissed = guard::boundary_nofail(|| slot().singleton.swap(0, SeqCst) == 0);
+    if was_dismissed && IS_ONE.get() && code == 0 {
+        // The postmaster does not start a worker again that ends with 0.
+        // SAFETY: nothing of Rust is alive here. The remaining callbacks run.
+        unsafe { sys::pgr_shim_exit(1) }
+    }
+}
+
+/// Fails in such a worker if another member may be running it.
+pub fn check() -> Result<()> {
+    if IS_ONE.get() && !may_run(backend::database()) {
+        return Err(PgError::new(
+            "25006",
+            "this background worker runs on another member now",
+        ));
+    }
+    Ok(())
+}
+
+/// Tells the workers to end, because this member no longer leads.
+pub fn dismiss_all() {
+    for slot in shmem::shared().slots() {
+        let mark = slot.singleton.load(SeqCst);
+        if mark != 0
+            && !may_run((mark >> 32) as u32)
+            && slot
+                .singleton
+                .compare_exchange(mark, 0, SeqCst, SeqCst)
+                .is_ok()
+        {
+            group_locks::signal((mark as u32).cast_signed(), true);
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! CREATE DATABASE, DROP DATABASE and ALTER DATABASE ... RENAME for all members.
+//!
+//! The session runs PostgreSQL's own checks, asks the other members for theirs, and sends the
+//! change (`member/databases.rs`). Its keys cover what the checks have relied on. If it loses, the
+//! session checks again, and so reports what one server would.
+
+use super::index_builds::others;
+use super::libraries;
+use crate::capture::schema::{named_key, object_key};
+use crate::capture::scope::{self, Scope};
+use crate::capture::transaction as captured;
+use crate::changeset::{Key, LockMode};
+use crate::commands::{add_database, start_stop};
+use crate::coordinator::message::feature;
+use crate::ids::Gid;
+use crate::member::databases::{self as messages, Change};
+use crate::pg::databases::{self as pg, TEMPLATE0, TEMPLATE1};
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::schema::{self, Object};
+use crate::pg::sequence::with_ranges;
+use crate::pg::{backend, elog, latch, names, sys, transaction, two_phase};
+use crate::process::channel::{self, control};
+use crate::process::databases;
+use crate::shmem::index_builds::BuildError;
+use crate::shmem::ranges::Ranges;
+use crate::worker::{consistency, outcome};
+use crate::writeset::database::existence;
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
+use std::ffi::{CStr, CString};
+use std::time::{Duration, Instant};
+
+const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Pause before the members are asked again, or the checks are made again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long sessions of other members may take to leave a database, as in `CountOtherDBBackends`.
+const SESSIONS_PATIENCE: Duration = Duration::from_secs(5);
+/// A member that says nothing for this long is not waited for, beside the time that the change has
+/// taken here.
+const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A statement about a database.
+#[derive(Clone, Copy)]
+pub enum Statement<'a> {
+    /// CREATE DATABASE, with its name, and whether it names a template.
+    Create(&'a sys::CreatedbStmt, &'a CStr, bool),
+    /// DROP DATABASE, with its name, and whether it has FORCE.
+    Drop(&'a CStr, bool),
+    /// RENAME, with the old name and the new one.
+    Rename(&'a CStr, &'a CStr),
+}
+
+impl Statement<'_> {
+    /// Whether all members are to run it.
+    fn is_replicated(self) -> Result<bool> {
+        match self {
+            Statement::Create(_, name, _) => {
+                Ok(databases::is_whole_server() && !pg::is_local(name)?)
+            }
+            Statement::Drop(name, _) | Statement::Rename(name, _) => {
+                Ok(names::plain(sys::DatabaseRelationId, name)?.is_some_and(databases::is_further))
+            }
+        }
+    }
+
+    const fn title(self) -> &'static CStr {
+        match self {
+            Statement::Create(..) => c"CREATE DATABASE",
+            Statement::Drop(..) => c"DROP DATABASE",
+            Statement::Rename(..) => c"ALTER DATABASE ... RENAME of a replicated database",
+        }
+    }
+}
+
+/// Runs a statement on all members. Returns false if it concerns only this server.
+pub fn run(
+    statement: Statement<'_>,
+    node: &sys::Node,
+    text: &CStr,
+    top_level: bool,
+) -> Result<bool> {
+    if databases::first() == 0 || backend::is_helper() {
+        return Ok(false);
+    }
+    // The marks may not be read yet. PostgreSQL refuses the statement in a read-only transaction.
+    databases::load_for_session()?;
+    if !databases::are_several() || transaction::is_read_only() {
+        return Ok(false);
+    }
+    channel::attach(false);
+    loop {
+        // Another member may just have created the database.
+        let caught_up = consistency::catch_up();
+        transaction::accept_invalidations()?;
+        if !statement.is_replicated()? {
+            return Ok(false);
+        }
+        start_stop::not_in_block(top_level, statement.title())?;
+        caught_up?;
+        captured::announce()?;
+        let since = captured::now();
+        let Some(change) = scope::within(Scope::Local, || plan(statement, node, text))? else {
+            return Ok(true);
+        };
+        match make(&change, since) {
+            Err(error) if error.sqlstate() != "40001" => return Err(error),
+            Ok(()) if !matches!(change, Change::Drop { database, .. } if databases::is_further(database)) =>
+            {
+                return Ok(true);
+            }
+            _ => pause(RETRY_INTERVAL)?,
+        }
+    }
+}
+
+/// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
+pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
+    add_database::add_all(group, gcs)?;
+    if !scope::all_have(feature::WHOLE_SERVER) {
+        return Err(PgError::new("0A000", "cannot replicate new databases yet")
+            .hint("Try again when all members run this release."));
+    }
+    if databases::is_whole_server() {
+        return Ok(());
+    }
+    make(&Change::AddFuture {}, captured::now())
+}
+
+fn role_name(oid: u32) -> Result<Vec<u8>> {
+    let name = schema::server_object_name(Object {
+        class: sys::AuthIdRelationId,
+        oid,
+    })?;
+    Ok(name.unwrap_or_default().into_bytes())
+}
+
+/// Makes the checks of this server. `None` if there is nothing to do.
+fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Option<Change>> {
+    let node = match statement {
+        Statement::Create(create, _, false) if !databases::is_replicated(TEMPLATE1) => {
+            elog::log(
+                sys::NOTICE,
+                "the template is \"template0\", because \"template1\" is not replicated",
+            );
+            pg::with_template(create, c"template0")?
+        }
+        _ => node,
+    };
+    let pg::Plan {
+        database,
+        template_id: template,
+        owner,
+    } = pg::check(node, text)?;
+    Ok(Some(match statement {
+        _ if database == 0 => return Ok(None),
+        Statement::Create(_, name, _) => {
+            databases::check_room()?;
+            if template != TEMPLATE0 && !databases::is_replicated(template) {
+                let name = backend::database_name(template)?.unwrap_or_default();
+                return Err(PgError::new("0A000", format!("cannot create a replicated database from \"{name}\", which is this server's own"))
+                    .hint("Use a replicated template, or name the new database in \"replication_local_databases\"."));
+            }
+            let (name, owner, statement) =
+                (name.to_bytes().to_vec(), role_name(owner)?, pg::text(node)?);
+            Change::Create {
+                database,
+                name,
+                template,
+                owner,
+                statement,
+            }
+        }
+        Statement::Drop(_, is_forced) => {
+            let forced_by = if is_forced {
+                role_name(two_phase::user())?
+            } else {
+                Vec::new()
+            };
+            Change::Drop {
+                database,
+                forced_by,
+            }
+        }
+        Statement::Rename(_, name) => Change::Rename {
+            database,
+            name: name.to_bytes().to_vec(),
+        },
+    }))
+}
+
+/// The keys of a change whose checks have seen everything up to `since`.
+fn keys(change: &Change, since: Gid) -> Vec<Key> {
+    let key = |relation, hash, mode, flags| Key {
+        hash,
+        lock_gid: since,
+        relation,
+        mode,
+        flags: flags | KEY_CHECK_FROM_LOCK,
+    };
+    let by_name = |class, name: &[u8]| named_key(class, [&*CString::new(name).unwrap_or_default()]);
+    let written = |hash| key(sys::DatabaseRelationId, hash, LockMode::Update, 0);
+    let row = |database| written(object_key(pg::object(database)));
+    let named = |name| written(by_name(sys::DatabaseRelationId, name));
+    let exists = |database, flags| {
+        existence(
+            databases::number(database),
+            since,
+            LockMode::Update,
+            flags | KEY_CHECK_FROM_LOCK,
+        )
+    };
+    match change {
+        Change::Create {
+            database,
+            name,
+            template,
+            owner,
+            ..
+        } => {
+            let roles = sys::AuthIdRelationId;
+            let owner = key(
+                roles,
+                by_name(roles, owner),
+                LockMode::KeyShare,
+                KEY_LOCK_ONLY,
+            );
+            vec![
+                row(*database),
+                named(name),
+                exists(*template, KEY_LOCK_ONLY),
+                owner,
+            ]
+        }
+        Change::Drop { database, .. } => vec![row(*database), exists(*database, 0)],
+        Change::Rename { database, name } => vec![row(*database), named(name)],
+        Change::Add { .. } | Change::AddFuture {} => Vec::new(),
+    }
+}
+
+fn pause(time: Duration) -> Result<()> {
+    latch::sleep_interruptible(Some(time), sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
+}
+
+/// Asks the other members, sends the change, and waits until those that are online show it.
+fn make(change: &Change, since: Gid) -> Result<()> {
+    let begun = Instant::now();
+    while let Some(error) = ask(change)? {
+        if guard::unpack_sqlstate(error.sqlstate) != "55006" || begun.elapsed() > SESSIONS_PATIENCE
+        {
+            return Err(refused(error));
+        }
+        pause(RETRY_INTERVAL)?;
+    }
+    let unknown = || outcome::unknown_statement("the statement", "pg_database");
+    let (begun, _held) = (Instant::now(), backend::HeldInterrupts::new());
+    let gid = messages::send(change, 0, &keys(change, since))?
+        .verdict()?
+        .ok_or_else(unknown)?;
+    if !consistency::await_visible_unless(gid, backend::is_terminated)? {
+        return Err(unknown());
+    }
+    // A new connection does not wait for fresh reads.
+    let deadline = Instant::now() + MEMBER_PATIENCE + begun.elapsed();
+    while others()
+        .iter()
+        .any(|member| member.answers() && member.last_committed < gid)
+    {
+        if Instant::now() > deadline || backend::is_interrupted() {
+            elog::log(
+                sys::WARNING,
+                "the change is made, but some members of the replication group may not show it yet",
+            );
+            break;
+        }
+        pause(RECHECK_INTERVAL)?;
+    }
+    backend::forget_cancel();
+    transaction::accept_invalidations()
+}
+
+/// Returns the objection of a member that is online, if one has any.
+fn ask(change: &Change) -> Result<Option<BuildError>> {
+    if others().is_empty() {
+        return Ok(None);
+    }
+    let (task, begun) = (libraries::task(with_ranges(Ranges::ticket)), Instant::now());
+    let gid = messages::send(change, task.0, &[])?.verdict()?;
+    let gid = gid.ok_or_else(|| crate::worker::commit::closed(crate::worker::commit::state()))?;
+    loop {
+        let answers = control().index_builds.answers(task, Gid(gid.0 - 1));
+        let is_awaited = others()
+            .iter()
+            .any(|member| member.answers() && !answers.built.contains(&member.id));
+        if answers.error.is_some() || !is_awaited || begun.elapsed() > MEMBER_PATIENCE {
+            return Ok(answers.error);
+        }
+        pause(RECHECK_INTERVAL)?;
+    }
+}
+
+fn refused(error: BuildError) -> PgError {
+    let said = guard::unpack_sqlstate(error.sqlstate);
+    let known = ["0A000", "22023", "42501", "42809", "42P04", "55006"]
+        .into_iter()
+        .find(|code| *code == said);
+    PgError::new(known.unwrap_or("55000"), error.message).detail(format!(
+        "Member {} of the replication group says so.",
+        error.member
+    ))
+}

@@ -1,0 +1,95 @@
+//! Transactions that write to foreign tables.
+//!
+//! A foreign data wrapper commits on its server just before the commit here, and nobody can take
+//! that back. So the group certifies the keys first, and pins them (`certifier/pins.rs`). If they
+//! lose, both sides roll back. If the foreign server fails, both do, too. Otherwise the changeset
+//! follows, and can't lose any more.
+
+use super::locks::{self, ask};
+use super::{commit, detached, fragments, fresh};
+use crate::capture::transaction::{self as captured, Extent};
+use crate::capture::{prepare, scope, serializable, trigger};
+use crate::certifier::pins::Step;
+use crate::coordinator::message::feature;
+use crate::locks::directory::Claim;
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::{backend, query, transaction, two_phase};
+use crate::process::channel::{self, set_phase, slot};
+use crate::process::left;
+use crate::process::phase::Phase;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+
+thread_local! {
+    /// Id of the transaction whose keys the group may have pinned.
+    static SENT: Cell<Option<u64>> = const { Cell::new(None) };
+    /// Once they are pinned, what the changeset is to say about its locks.
+    static HELD: Cell<Option<Option<Claim>>> = const { Cell::new(None) };
+}
+
+/// Called before a foreign table is changed.
+pub fn before_write(name: &str) -> Result<()> {
+    if backend::is_helper() {
+        return Err(trigger::refused(&format!(
+            "change foreign table \"{name}\""
+        )));
+    }
+    left::check_writes()?;
+    if !scope::all_have(feature::WHOLE_SERVER) {
+        let message =
+            format!("cannot change foreign table \"{name}\" from a replicated database now");
+        return Err(
+            PgError::new("0A000", message).hint("Try again when all members run this release.")
+        );
+    }
+    // Some wrappers can't roll back.
+    query::set_may_retry(false);
+    two_phase::set_writes_foreign(true);
+    Ok(())
+}
+
+/// Called before the foreign servers commit. Afterwards the transaction loses against no other.
+pub fn hold() -> Result<()> {
+    if captured::extent() != Extent::Changes {
+        return locks::check().and_then(|()| serializable::check_uncaptured());
+    }
+    if !commit::has_group()? {
+        set_phase(Phase::Open);
+        return serializable::check_alone();
+    }
+    serializable::check_grouped()?;
+    fragments::settle()?;
+    let (keys, is_coarse) = captured::keys();
+    let claim = locks::commit::before_multicast(is_coarse, fresh::is_awaited())?;
+    // Helpers may need the locks that have no keys.
+    prepare::give_back(&captured::relations())?;
+    let xid = transaction::xid()?;
+    SENT.set(Some(xid));
+    let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
+    ask::await_grant(gid.ok_or_else(|| commit::closed(commit::state()))?)?;
+    guard::check_interrupts()?;
+    slot()
+        .stays_ticket
+        .store(channel::ticket(), Ordering::Relaxed);
+    HELD.set(Some(claim));
+    Ok(())
+}
+
+/// The claim of a transaction whose keys are pinned.
+pub fn held() -> Option<Option<Claim>> {
+    HELD.get()
+}
+
+/// Records that its changeset has passed, which ends the pins.
+pub fn used() {
+    SENT.set(None);
+}
+
+/// Called at the end of a transaction. Pins that this can't release end after a while.
+pub fn ended() {
+    two_phase::set_writes_foreign(false);
+    HELD.set(None);
+    if let Some(xid) = SENT.take() {
+        let _ = detached::send_step(&Step::Release { xid }, &[], None);
+    }
+}

@@ -1,0 +1,240 @@
+//! A session's side of two-phase commit.
+//!
+//! PREPARE TRANSACTION is certified like a commit, and pins its keys (`certifier/pins.rs`). At its
+//! turn every member prepares the transaction, and a helper then passes the turn. COMMIT PREPARED
+//! and ROLLBACK PREPARED are detached changesets, so any member can send them.
+
+use super::{commit, consistency, detached, fresh, locks, outcome};
+use crate::capture::transaction as captured;
+use crate::capture::{prepare, row_hashes};
+use crate::certifier::pins::Step;
+use crate::changeset::{Key, LockMode};
+use crate::coordinator::message::feature;
+use crate::ids::Gid;
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::schema::{self, Object};
+use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
+use crate::pg::{backend, elog, latch, replorigin, sys};
+use crate::process::channel::{self, control};
+use crate::process::{disks, membership, refused};
+use crate::writeset::hash::{Digest, KeyHash, What};
+use crate::writeset::key::KEY_BLIND;
+use std::cell::Cell;
+use std::ffi::CStr;
+use std::sync::atomic::Ordering;
+
+thread_local! {
+    /// GID of the transaction that this session is preparing at its turn.
+    static PREPARING: Cell<Option<Gid>> = const { Cell::new(None) };
+}
+
+/// How PREPARE TRANSACTION goes on.
+#[derive(Clone, Copy)]
+pub enum Turn {
+    /// As on one server.
+    Alone,
+    /// With this entry, because its turn has come.
+    Now(Reserved),
+    /// It is rolled back here, and a helper prepares it.
+    Replaced,
+}
+
+/// Whether the group prepares the transactions of this session.
+fn is_ordered() -> bool {
+    membership::is_member()
+        && control().features.load(Ordering::Relaxed) >= feature::WHOLE_SERVER.into()
+}
+
+/// The key by which members apply the changesets about one identifier in their order.
+fn key(name: &CStr) -> Key {
+    let name = Digest::new().bytes(name.to_bytes()).finish();
+    Key {
+        hash: KeyHash::new(0, What::Object).add(name).finish(),
+        lock_gid: captured::now(),
+        relation: 0,
+        mode: LockMode::Update,
+        flags: KEY_BLIND,
+    }
+}
+
+/// The last step of PREPARE TRANSACTION that may fail.
+pub fn pre_prepare(name: &CStr) -> Result<Turn> {
+    // PostgreSQL raises these errors next.
+    if name.count_bytes() > NAME_BYTES_MAX || two_phase::limit() == 0 {
+        return Ok(Turn::Alone);
+    }
+    guard::check_interrupts()?;
+    let advisory = locks::advisory_of_transaction();
+    if !commit::has_group()? || !is_ordered() || replorigin::current()?.is_some() {
+        if !advisory.is_empty() {
+            return Err(refused::prepare_alone("taken an advisory lock"));
+        }
+        return prepare::check_alone().map(|()| Turn::Alone);
+    }
+    two_phase::check()?;
+    let in_use = || {
+        PgError::new(
+            "42710",
+            format!(
+                "transaction identifier \"{}\" is already in use",
+                name.to_string_lossy()
+            ),
+        )
+    };
+    // The group doesn't know the transactions of this server's own databases.
+    if two_phase::find(name).is_some_and(|found| found.database != backend::database()) {
+        return Err(in_use());
+    }
+    let (user, listed) = (
+        two_phase::user(),
+        [prepare::list_locks()?, advisory].concat(),
+    );
+    let owner = schema::server_object_name(Object {
+        class: sys::AuthIdRelationId,
+        oid: user,
+    })?;
+    let others = control()
+        .others_max_prepared
+        .load(Ordering::Relaxed)
+        .checked_sub(1);
+    let step = Step::Prepare {
+        name: name.to_bytes().to_vec(),
+        owner: owner.unwrap_or_default().into_bytes(),
+        limit: two_phase::limit().min(others.unwrap_or(u32::MAX)),
+        locks: listed.clone(),
+    };
+    captured::add_key(key(name))?;
+    captured::add_step(&step)?;
+    let pending = captured::take().expect("the step is an entry");
+    let certified = commit::certify(pending, true, None);
+    let mut certified = certified.map_err(|error| {
+        if error.sqlstate() == "42710" {
+            in_use()
+        } else {
+            error
+        }
+    })?;
+    if !certified.wait_turn(true) {
+        return Ok(Turn::Replaced);
+    }
+    match prepare::keep_only(&listed)
+        .and_then(|()| two_phase::reserve(name, certified.sent.at, user))
+    {
+        Ok(entry) => {
+            row_hashes::publish();
+            PREPARING.set(Some(certified.gid));
+            two_phase::set_prepares(true);
+            Ok(Turn::Now(entry))
+        }
+        Err(error) => {
+            elog::log(
+                sys::LOG_SERVER_ONLY,
+                &format!("a helper prepares this transaction: {error}"),
+            );
+            certified.give_up();
+            Ok(Turn::Replaced)
+        }
+    }
+}
+
+/// Lets a helper pass the turn of the transaction, or prepare it if this session has failed to.
+/// Returns its GID.
+pub fn hand_over() -> Option<Gid> {
+    two_phase::set_prepares(false);
+    PREPARING.take().inspect(|_| channel::abandon())
+}
+
+/// Called when the transaction is prepared here.
+pub fn prepared() {
+    let Some(gid) = hand_over() else { return };
+    // Sessions of other members meet the locks of their own member from this GID on.
+    locks::objects::unlocked_all();
+    control().counters.commits.fetch_add(1, Ordering::Relaxed);
+    await_shown(gid);
+    backend::forget_cancel();
+}
+
+/// Waits until this member shows a GID, and serves no interrupts. Returns false if it gives up.
+fn await_shown(gid: Gid) -> bool {
+    let (readers, wants) = (&control().readers, &channel::slot().wants_gid);
+    let gives_up = || backend::is_interrupted() || commit::has_left_group() || disks::is_stalled();
+    readers.wait(wants, gid, &control().visible);
+    while control().visible.passed() < gid && !gives_up() {
+        latch::sleep(
+            Some(crate::process::commit_order::GROUP_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
+        );
+    }
+    consistency::leave();
+    control().visible.passed() >= gid
+}
+
+/// COMMIT PREPARED or ROLLBACK PREPARED. Returns false if the transaction is this server's alone,
+/// and is left to PostgreSQL.
+pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
+    if !is_ordered() {
+        return Ok(false);
+    }
+    channel::attach(false);
+    let step = Step::Decide {
+        name: name.to_bytes().to_vec(),
+        commits,
+    };
+    let mut unknown_to_group = None;
+    loop {
+        consistency::catch_up()?;
+        let found = check_decision(name, is_superuser)?;
+        if unknown_to_group == Some(found) {
+            return Ok(false);
+        }
+        let _held = backend::HeldInterrupts::new();
+        match detached::send_step(&step, &[key(name)], None)?.verdict() {
+            Ok(Some(gid)) => {
+                commit::passed(gid);
+                if !await_shown(gid) {
+                    elog::log(
+                        sys::WARNING,
+                        "the prepared transaction is finished, but this server may not show that yet",
+                    );
+                }
+                fresh::spread(gid);
+                backend::forget_cancel();
+                return Ok(true);
+            }
+            Ok(None) => {
+                return Err(outcome::unknown_statement(
+                    "the decision",
+                    "pg_prepared_xacts",
+                ));
+            }
+            // Another session has decided, or an earlier release has prepared it.
+            Err(error) if error.sqlstate() == "42704" => unknown_to_group = Some(found),
+            Err(error) if error.sqlstate() == "40001" => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The checks and errors of `LockGXact`.
+fn check_decision(name: &CStr, is_superuser: bool) -> Result<Prepared> {
+    let Some(found) = two_phase::find(name) else {
+        let name = name.to_string_lossy();
+        return Err(PgError::new(
+            "42704",
+            format!("prepared transaction with identifier \"{name}\" does not exist"),
+        ));
+    };
+    if found.owner != two_phase::user() && !is_superuser {
+        return Err(
+            PgError::new("42501", "permission denied to finish prepared transaction")
+                .hint("Must be superuser or the user that prepared the transaction."),
+        );
+    }
+    if found.database != backend::database() {
+        return Err(
+            PgError::new("0A000", "prepared transaction belongs to another database")
+                .hint("Connect to the database where the transaction was prepared to finish it."),
+        );
+    }
+    Ok(found)
+}

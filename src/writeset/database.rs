@@ -1,0 +1,70 @@
+//! Keys in a group with several databases.
+//!
+//! Copies of a template have the same OIDs, and so the same keys. Certification tells them apart by
+//! the number of the database. That of the group's first database is 0, which changes no key.
+
+use super::hash::{Digest, KeyHash, What};
+use super::key::{Key, LockMode};
+use crate::ids::Gid;
+
+/// OID of `pg_database`.
+const DATABASES: u32 = 1262;
+/// The catalogs whose rows any database can change: `pg_tablespace`, `pg_authid`,
+/// `pg_auth_members`, `pg_database`, `pg_shdescription`, `pg_db_role_setting`, `pg_shseclabel`,
+/// `pg_replication_origin` and `pg_parameter_acl`.
+const SERVER_CATALOGS: [u32; 9] = [1213, 1260, 1261, DATABASES, 2396, 2964, 3592, 6000, 6243];
+
+/// Whether the keys of this relation are the same in all databases.
+#[must_use]
+pub fn is_of_server(relation: u32) -> bool {
+    relation <= SERVER_CATALOGS[8] && SERVER_CATALOGS.contains(&relation)
+}
+
+/// Returns what certification makes of the keys of this database.
+pub fn scoped(database: u32) -> impl Fn(Key) -> Key + Clone {
+    let salt = match database {
+        0 => 0,
+        number => Digest::new().number(number.into()).finish(),
+    };
+    move |key| match salt != 0 && !is_of_server(key.relation) {
+        true => Key {
+            hash: key.hash ^ salt,
+            ..key
+        },
+        false => key,
+    }
+}
+
+/// The key by which the end of a database conflicts with the transactions in it.
+#[must_use]
+pub const fn existence(database: u32, lock_gid: Gid, mode: LockMode, flags: u8) -> Key {
+    Key {
+        hash: KeyHash::new(DATABASES, What::Locks)
+            .add(database as u64)
+            .finish(),
+        lock_gid,
+        relation: DATABASES,
+        mode,
+        flags,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_of_the_whole_server_meet_between_databases() {
+        let hash = |database, relation| {
+            let key = Key {
+                relation,
+                ..existence(1, Gid(1), LockMode::Update, 0)
+            };
+            scoped(database)(key).hash ^ key.hash
+        };
+        assert_eq!(hash(0, 16384), 0, "keys of earlier releases stay");
+        assert_ne!(hash(5, 16384), 0);
+        assert_ne!(hash(5, 16384), hash(6, 16384));
+        assert_eq!((hash(5, 1260), hash(6, 1260)), (0, 0));
+    }
+}

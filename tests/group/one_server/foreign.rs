@@ -1,0 +1,107 @@
+//! Writes to foreign tables.
+
+use super::{code, fails, number, run, session};
+use crate::support::{PATIENCE, TestGroup, group_with, locking, options};
+use postgres::Client;
+use postgres_r::local_group::UpOptions;
+use postgres_r::local_group::server::{Server, StopMode};
+
+/// A server outside of the group, in the group's folder.
+pub(super) struct Stock(Server);
+
+impl Stock {
+    pub(super) fn connect(&self) -> Client {
+        self.0.connect("postgres").unwrap_or_else(|e| panic!("{e}"))
+    }
+}
+
+impl Drop for Stock {
+    fn drop(&mut self) {
+        let _ = self.0.stop(StopMode::Immediate);
+    }
+}
+
+pub(super) fn stock(group: &TestGroup, configuration: &str, init: &str) -> Stock {
+    let server = group.server(9);
+    server.initdb_once(group.initdb_template()).expect("initdb");
+    let place = format!(
+        "port = {}\nunix_socket_directories = ''\n{configuration}",
+        server.port
+    );
+    server.configure(&place).expect("configure");
+    server.start(PATIENCE).expect("start");
+    let stock = Stock(server);
+    run(&mut stock.connect(), init);
+    stock
+}
+
+fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
+    let group = group_with(
+        name,
+        options,
+        "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0)",
+    );
+    let stock = stock(
+        &group,
+        "",
+        "CREATE TABLE remote (id int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)",
+    );
+    let port = stock.0.port;
+    group.execute(1, &format!("CREATE EXTENSION postgres_fdw;
+        CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'postgres');
+        CREATE USER MAPPING FOR postgres SERVER s; CREATE FOREIGN TABLE remote (id int4) SERVER s"));
+    group.wait_in_step(PATIENCE).expect("in step");
+    (group, stock)
+}
+
+#[test]
+fn both_sides_commit_or_neither() {
+    let (group, stock) = with_remote("foreign-both", locking(3));
+    let both = |id| format!("INSERT INTO remote VALUES ({id}); UPDATE t SET v = v + 1");
+    let mut client = session(&group, 1, &both(1));
+    // The foreign server fails only at its commit.
+    fails(&mut client, &both(1), "23505");
+    run(&mut client, &format!("BEGIN; {}; ROLLBACK", both(2)));
+    run(&mut group.client(2), &both(2));
+    run(
+        &mut client,
+        "INSERT INTO remote VALUES (3); UPDATE remote SET id = id + 10; DELETE FROM remote WHERE id = 13",
+    );
+    assert_eq!(
+        number(&mut stock.connect(), "SELECT sum(id) FROM remote"),
+        23
+    );
+    assert_eq!(number(&mut group.client(3), "SELECT v FROM t"), 2);
+    run(&mut client, "TRUNCATE remote, t");
+    assert_eq!(
+        number(&mut stock.connect(), "SELECT count(*) FROM remote"),
+        0
+    );
+    assert_eq!(group.assert_identical(), 0);
+}
+
+#[test]
+fn a_lost_conflict_leaves_nothing_on_the_foreign_server() {
+    let (group, stock) = with_remote("foreign-conflicts", options(3));
+    let outcomes = super::everywhere(&group, 2, |nth, client| {
+        let commit = |_| match code(
+            &client.batch_execute("INSERT INTO remote VALUES (NULL); UPDATE t SET v = v + 1"),
+        ) {
+            "00000" => 1,
+            "40001" => 0,
+            other => panic!("session {nth}: {other}"),
+        };
+        (0..100).map(commit).sum::<i64>()
+    });
+    let committed: i64 = outcomes.into_iter().sum();
+    assert!(
+        (1..600).contains(&committed),
+        "{committed} of 600: some must lose, and some win"
+    );
+    group.assert_identical();
+    assert_eq!(number(&mut group.client(1), "SELECT v FROM t"), committed);
+    assert_eq!(
+        number(&mut stock.connect(), "SELECT count(*) FROM remote"),
+        committed
+    );
+}
