@@ -48,10 +48,13 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             }
             continue;
         }
-        if lock.modes().any(|mode| mode > ROW_EXCLUSIVE) && has_new_storage(oid)? {
+        let (persistence, kind) = relation::persistence_and_kind(oid)?;
+        if persistence == b'p'
+            && lock.modes().any(|mode| mode > ROW_EXCLUSIVE)
+            && has_new_storage(oid)?
+        {
             return Err(unsupported());
         }
-        let (persistence, kind) = relation::persistence_and_kind(oid)?;
         for mode in lock
             .modes()
             .filter(|mode| *mode > ACCESS_SHARE && b"rpvmf".contains(&kind))

@@ -109,7 +109,7 @@ pub fn check_alone() -> Result<()> {
 /// Called at COMMIT if there is a group.
 pub fn check_grouped() -> Result<()> {
     let known = matches!(SNAPSHOT.get(), Snapshot::Tracked | Snapshot::ReadOnly);
-    if transaction::is_serializable() && !known {
+    if transaction::is_serializable() && !known && transaction::has_snapshot() {
         return Err(moved());
     }
     Ok(())

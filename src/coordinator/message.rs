@@ -602,10 +602,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 11;
+        bytes[0] = 12;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(11))
+            Err(MessageError::Kind(12))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

@@ -205,6 +205,8 @@ impl Helpers {
 
     /// Records that a helper has ended. Returns true if it was ready.
     pub fn gone(&mut self, number: u32) -> bool {
+        // The helper and the postmaster both tell of its end. The next one may start at once.
+        self.ended.retain(|ended| *ended != number);
         let helper = &mut self.helpers[number as usize];
         let was_ready = match helper.life {
             Life::Due(_) | Life::Vacant => return false,

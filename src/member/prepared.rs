@@ -1,11 +1,10 @@
 //! Prepared transactions in the copy of a new member.
 //!
-//! The copy contains the prepared transactions of the server that it came from. If the group
-//! prepares them on all members, this one needs them, too. Before that, they have changed only
-//! unlogged tables, whose rows are not copied. Their owners end them on the original server, and no
-//! one would do so here. So they are rolled back.
+//! The copy contains the prepared transactions of the server that it came from. It keeps those that
+//! all members have prepared. The others are from before the group could do that, and have changed
+//! only unlogged tables, whose rows are not copied. Their owners end them on the original server,
+//! and no one would do so here. So they are rolled back.
 
-use crate::coordinator::message::feature;
 use crate::pg::guard::{self, Result};
 use crate::pg::{shmem, sys, transaction};
 use std::sync::atomic::Ordering;
@@ -25,9 +24,6 @@ pub fn roll_back_copied() -> Result<bool> {
     let before = pending.swap(0, Ordering::SeqCst);
     if before == 0 {
         return Ok(false);
-    }
-    if shmem::shared().control().features.load(Ordering::Relaxed) >= feature::WHOLE_SERVER.into() {
-        return Ok(true);
     }
     let done = roll_back(before);
     if done.is_err() {

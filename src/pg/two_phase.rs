@@ -21,6 +21,14 @@ pub fn find(name: &CStr) -> Option<Prepared> {
     Some(unsafe { sys::pgr_shim_find_prepared(name.as_ptr()) }).filter(|found| found.xid != 0)
 }
 
+/// Whether all members have prepared this transaction.
+pub fn is_of_group(prepared: Prepared) -> Result<bool> {
+    // SAFETY: in a transaction.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_is_prepared_by_group(prepared.xid, out, e)
+    })
+}
+
 /// `max_prepared_transactions`.
 #[must_use]
 pub fn limit() -> u32 {

@@ -6,7 +6,7 @@
 
 use super::{commit, consistency, detached, fresh, locks, outcome};
 use crate::capture::transaction as captured;
-use crate::capture::{prepare, row_hashes};
+use crate::capture::{prepare, row_hashes, serializable};
 use crate::certifier::pins::Step;
 use crate::changeset::{Key, LockMode};
 use crate::coordinator::message::feature;
@@ -65,7 +65,11 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
     guard::check_interrupts()?;
     let advisory = locks::advisory_of_transaction();
-    if !commit::has_group()? || !is_ordered() || replorigin::current()?.is_some() {
+    if !commit::has_group()?
+        || !is_ordered()
+        || replorigin::current()?.is_some()
+        || serializable::check_snapshot().is_err()
+    {
         if !advisory.is_empty() {
             return Err(refused::prepare_alone("taken an advisory lock"));
         }
@@ -180,11 +184,11 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
         name: name.to_bytes().to_vec(),
         commits,
     };
-    let mut unknown_to_group = None;
     loop {
         consistency::catch_up()?;
         let found = check_decision(name, is_superuser)?;
-        if unknown_to_group == Some(found) {
+        // If it has just been finished, it no longer looks like one of the group.
+        if !two_phase::is_of_group(found)? && two_phase::find(name) == Some(found) {
             return Ok(false);
         }
         let _held = backend::HeldInterrupts::new();
@@ -207,9 +211,8 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
                     "pg_prepared_xacts",
                 ));
             }
-            // Another session has decided, or an earlier release has prepared it.
-            Err(error) if error.sqlstate() == "42704" => unknown_to_group = Some(found),
-            Err(error) if error.sqlstate() == "40001" => {}
+            // Another session has decided first.
+            Err(error) if ["42704", "40001"].contains(&&*error.sqlstate()) => {}
             Err(error) => return Err(error),
         }
     }

@@ -33,7 +33,9 @@ impl Deployment {
             eprintln!("skipped: {package} or HAProxy is not installed");
             return None;
         }
-        let group = group_with(package, locking(3), MARKS);
+        let mut options = locking(3);
+        options.whole_server = true;
+        let group = group_with(package, options, MARKS);
         let balancer = HaProxy::before(&group);
         Some(Deployment {
             package,
@@ -148,5 +150,18 @@ fn three_processes_of_node_pg_migrate_apply_each_migration_once() {
         assert_eq!(applied, ["0", "0", "2"]);
         assert_eq!(tool.number("SELECT count(*) FROM pgmigrations"), 2);
         tool.end();
+    }
+}
+
+#[test]
+fn django_runs_its_tests_in_parallel_in_copies_of_a_new_database() {
+    if let Some(site) = Deployment::of("django", "django_tests.py") {
+        let printed = site.run("test", 1);
+        assert!(printed.contains("Found 3 test(s)"), "{printed}");
+        assert_eq!(
+            site.number("SELECT count(*) FROM pg_database WHERE datname LIKE 'test%'"),
+            0
+        );
+        site.group.assert_identical();
     }
 }

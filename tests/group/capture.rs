@@ -81,7 +81,7 @@ fn a_primary_key_names_rows_whatever_the_replica_identity_says() {
 }
 
 #[test]
-fn foreign_tables_are_not_changed_from_a_replicated_database() {
+fn foreign_tables_and_partitions_change_beside_replicated_ones() {
     let options = crate::support::options(1);
     let port = options.port;
     let group = crate::support::group_with(
@@ -111,40 +111,20 @@ fn foreign_tables_are_not_changed_from_a_replicated_database() {
         .expect("a near row");
     for sql in [
         "INSERT INTO f VALUES (2, 2)",
-        "UPDATE f SET v = 2",
-        "UPDATE f SET v = random()",
-        "DELETE FROM f",
-        "WITH w AS (DELETE FROM f RETURNING v) INSERT INTO t SELECT 5, v FROM w",
+        "WITH w AS (DELETE FROM f WHERE id = 1 RETURNING v) INSERT INTO t SELECT 5, v FROM w",
         "INSERT INTO parts VALUES (2, 1), (101, 1)",
-        "UPDATE parts SET v = 2",
-        "UPDATE parts SET id = 101 WHERE id = 1",
+        "UPDATE parts SET id = 102 WHERE id = 1",
         "BEGIN; UPDATE t SET v = 1; INSERT INTO f VALUES (3, 3); COMMIT",
-        "PREPARE p AS DELETE FROM f; EXECUTE p",
+        "COPY parts FROM PROGRAM 'echo 103,1' (FORMAT csv)",
     ] {
-        let hint = refused(&mut client, sql);
-        assert!(hint.contains("not replicated"), "{sql}: {hint}");
-        let _ = client.batch_execute("ROLLBACK; DEALLOCATE ALL");
+        client.batch_execute(sql).expect(sql);
     }
-    for table in ["f", "parts"] {
-        let sql = format!("COPY {table} FROM PROGRAM 'echo 102,1' (FORMAT csv)");
-        refused(&mut client, &sql);
-    }
-    let sum =
-        |client: &mut Client, sql: &str| client.query_one(sql, &[]).expect(sql).get::<_, i64>(0);
+    let ids = far.query_one("SELECT array_agg(id ORDER BY id) FROM far", &[]);
     assert_eq!(
-        sum(&mut far, "SELECT sum(v) * 10 + count(*) FROM far"),
-        22,
-        "nothing reached the other server"
+        ids.expect("far").get::<_, Vec<i32>>(0),
+        [2, 3, 101, 102, 103, 150]
     );
-    assert_eq!(
-        sum(&mut client, "SELECT sum(v) FROM f"),
-        2,
-        "it can be read"
-    );
-    assert_eq!(sum(&mut client, "SELECT sum(v) FROM t"), 0);
-    client
-        .batch_execute("BEGIN; SELECT * FROM f FOR UPDATE; UPDATE t SET v = 1; COMMIT")
-        .expect("reading with a change here");
+    assert_eq!(group.assert_identical(), 3);
 }
 
 #[test]

@@ -304,10 +304,13 @@ fn a_schema_change_that_writers_may_go_on_beside_reserves_nothing() {
 fn a_schema_change_on_a_quiet_group_tries_without_a_reservation_and_runs_again_if_it_loses() {
     let init = "CREATE TABLE quiet (id int4 PRIMARY KEY); CREATE UNLOGGED SEQUENCE runs;
         CREATE FUNCTION hold() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
-            RAISE NOTICE 'runs'; IF nextval('runs') = 1 THEN PERFORM pg_advisory_xact_lock(1); END IF; END $$;
-        CREATE EVENT TRIGGER hold ON ddl_command_end EXECUTE FUNCTION hold()";
+            RAISE NOTICE 'runs'; IF nextval('runs') = 1 THEN PERFORM pg_advisory_xact_lock(1); END IF; END $$";
     let group = crate::support::group("fairness-quiet", 3, init);
     let first = group.member(1).expect("member");
+    group.execute(
+        1,
+        "CREATE EVENT TRIGGER hold ON ddl_command_end EXECUTE FUNCTION hold()",
+    );
     let mut holder = group.client(1);
     holder
         .batch_execute("SELECT pg_advisory_lock(1)")

@@ -10,7 +10,6 @@ const REFUSED: &[&str] = &[
     "UPDATE pg_class SET relfilenode = 1 WHERE relname = 't'",
     "COPY pg_description FROM PROGRAM 'true'",
     "UPDATE information_schema.sql_features SET comments = 'x'",
-    "BEGIN; INSERT INTO t VALUES (50, 1); PREPARE TRANSACTION 'x'",
     "BEGIN; CREATE TABLE x (a int); PREPARE TRANSACTION 'x'",
     "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO unlogged VALUES (51); COMMIT",
     "BEGIN ISOLATION LEVEL SERIALIZABLE; TRUNCATE unlogged; COMMIT",

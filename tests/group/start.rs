@@ -328,6 +328,12 @@ fn start_waits_for_prepared_transactions_or_names_them() {
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     // 1, 10 and 12.
     assert_eq!(group.assert_identical(), 3);
+    // Only member 1 has prepared that one, so the copy has rolled it back.
+    group.await_value(
+        group.member(2).expect("member"),
+        "SELECT count(*) FROM pg_prepared_xacts",
+        0,
+    );
     group.execute(1, "COMMIT PREPARED 'captured'");
     group.execute(2, "TRUNCATE t");
     assert_eq!(group.assert_identical(), 0);

@@ -1,7 +1,6 @@
 //! TRUNCATE on one member empties the table on all.
 
 use crate::support::{PATIENCE, TestGroup, group, group_with, options};
-use postgres::error::SqlState;
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE INDEX t_lower ON t (lower(v)); CREATE INDEX ON t USING hash (v);
@@ -188,21 +187,6 @@ fn rows_that_are_copied_in_frozen_arrive(group: &TestGroup) {
     group.wait_in_step(PATIENCE).expect("in step");
     group.execute(1, "DELETE FROM keyless WHERE v = 3");
     assert_eq!(rows(group, "log"), 105 + 900);
-}
-
-#[test]
-fn a_foreign_table_is_not_truncated() {
-    let group = group(
-        "truncate-foreign",
-        1,
-        "CREATE EXTENSION postgres_fdw; CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw; CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t VALUES (1);
-         CREATE FOREIGN TABLE f (id int4) SERVER other;",
-    );
-    let error = group.client(1).batch_execute("TRUNCATE t, f");
-    let error = error.expect_err("a foreign table");
-    let code = error.code();
-    assert_eq!(code, Some(&SqlState::FEATURE_NOT_SUPPORTED), "{error:?}");
-    assert_eq!(group.assert_identical(), 1);
 }
 
 /// What was applied is decoded as what ran here.

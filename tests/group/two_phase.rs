@@ -240,11 +240,12 @@ fn what_is_not_replicated_is_prepared_as_ever() {
                     &mut other,
                     "TRUNCATE parts, t; INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; SELECT lo_put(4001, 0, 'behind')",
                 );
-                gids += 2;
+                gids += 3;
                 group.wait_in_step(PATIENCE).expect(sql);
                 assert_eq!(group.state(1).last_committed_gid, gids, "{sql}");
                 assert_eq!(value(&mut client, PREPARED), 1, "{sql}");
                 run(&mut group.client(1), &format!("{end} PREPARED 'x'"));
+                gids += 1;
                 assert_eq!(value(&mut client, PREPARED), 0, "{sql}");
                 let added = if end == "COMMIT" { *adds } else { 0 };
                 let wanted = if *sql == "TRUNCATE u" && end == "COMMIT" {

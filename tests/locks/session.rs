@@ -498,7 +498,7 @@ fn choose(rng: &mut Rng, is_bulk: bool) -> Lock {
             rng.pick(&Mode::ALL[8..11]),
         ),
         _ => Lock::new(
-            Space(rng.between(20, 21) as u32),
+            Space(20, rng.between(0, 1) as u32),
             rng.between(1, 4),
             rng.pick(&Mode::ALL[..7]),
         ),

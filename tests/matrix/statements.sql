@@ -261,6 +261,13 @@ INSERT INTO {t} (id, a, b) VALUES ({6}, 1, 'prepared');
 PREPARE TRANSACTION '{s}';
 COMMIT PREPARED '{s}';
 
+-- statement: two-phase commit of a schema change
+-- only: plain
+BEGIN;
+CREATE VIEW {s}.prepared AS SELECT 1;
+PREPARE TRANSACTION '{s}';
+ROLLBACK PREPARED '{s}';
+
 -- statement: two-phase commit of reads
 BEGIN;
 SELECT count(*) FROM (SELECT FROM {t} WHERE id = {1}) x;

@@ -664,6 +664,7 @@ typedef struct PgrPrepared
 } PgrPrepared;
 
 extern PgrPrepared pgr_shim_find_prepared(const char *name);
+extern int pgr_shim_is_prepared_by_group(TransactionId xid, bool *out, ErrorData **edata);
 extern int pgr_shim_max_prepared(void);
 extern bool pgr_shim_has_prepared(void);
 extern int pgr_shim_check_prepare(ErrorData **edata);

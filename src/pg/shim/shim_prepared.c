@@ -2,6 +2,7 @@
  * Prepared transactions that came with a copy of another server.
  */
 #include "shim.h"
+#include "shim_two_phase.h"
 
 #include "access/transam.h"
 #include "access/twophase.h"
@@ -16,7 +17,8 @@ pgr_shim_next_xid(void)
 }
 
 /*
- * Identifiers of this database's prepared transactions with XIDs before "end".
+ * Identifiers of this database's prepared transactions with XIDs before "end"
+ * that only one member has prepared.
  */
 static List *
 prepared_before(TransactionId end)
@@ -35,7 +37,8 @@ prepared_before(TransactionId end)
 		bool		is_null;
 		Datum		xid = SPI_getbinval(row, SPI_tuptable->tupdesc, 1, &is_null);
 
-		if (TransactionIdPrecedes(DatumGetTransactionId(xid), end))
+		if (TransactionIdPrecedes(DatumGetTransactionId(xid), end) &&
+			!pgr_is_prepared_by_group(DatumGetTransactionId(xid)))
 		{
 			MemoryContext spi = MemoryContextSwitchTo(caller);
 

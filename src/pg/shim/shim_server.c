@@ -153,6 +153,9 @@ pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **ed
 	worker.bgw_main_arg = UInt32GetDatum(number);
 	worker.bgw_notify_pid = MyProcPid;
 	memcpy(worker.bgw_extra, &database, sizeof(Oid));
+	if (helper_handles[number] != NULL)
+		pfree(helper_handles[number]);
+	helper_handles[number] = NULL;
 	failed = start_worker(&worker, &helper_handles[number], started, edata);
 	MemoryContextSwitchTo(old);
 	return failed;

@@ -2,6 +2,7 @@
  * Transactions that all members prepare, and their locks.
  */
 #include "shim.h"
+#include "shim_two_phase.h"
 
 #include "access/twophase.h"
 #include "access/xact.h"
@@ -44,10 +45,46 @@ pgr_shim_check_prepare(ErrorData **edata)
 			  AtPrepare_RelationMap());
 }
 
+/*
+ * A transaction that all members prepare holds an advisory lock of its own kind
+ * on its XID.  That survives a crash and a base backup.
+ */
+static LOCKTAG
+mark_of(TransactionId xid)
+{
+	LOCKTAG		tag;
+
+	SET_LOCKTAG_ADVISORY(tag, InvalidOid, 0, xid, 9801);
+	return tag;
+}
+
+/* Has this prepared transaction that lock?  Must be called in a transaction. */
+bool
+pgr_is_prepared_by_group(TransactionId xid)
+{
+	LOCKTAG		tag = mark_of(xid);
+
+	if (LockAcquire(&tag, ShareLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
+		return true;
+	LockRelease(&tag, ShareLock, false);
+	return false;
+}
+
+int
+pgr_shim_is_prepared_by_group(TransactionId xid, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = pgr_is_prepared_by_group(xid));
+}
+
 static int
 reserve(const char *name, TimestampTz at, Oid owner, void **out, ErrorData **edata)
 {
-	PGR_GUARD(edata, *out = MarkAsPreparing(GetTopTransactionId(), name, at, owner, MyDatabaseId));
+	TransactionId xid = GetTopTransactionId();
+	LOCKTAG		mark = mark_of(xid);
+
+	PGR_GUARD(edata,
+			  LockAcquire(&mark, ExclusiveLock, false, false);
+			  *out = MarkAsPreparing(xid, name, at, owner, MyDatabaseId));
 }
 
 /* Reserves the name for the current transaction.  After an error it may go on. */

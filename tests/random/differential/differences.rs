@@ -7,7 +7,6 @@ use crate::members::session::{Outcome, SqlError};
 const REFUSALS: &[(&str, &str)] = &[
     // docs/refused.md
     ("0A000", "cannot PREPARE a transaction that has"),
-    ("0A000", "cannot change foreign table"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
     ("0A000", "unlogged"),
     // Member 3 has another OID for this role, so no row may hold it (docs/sql.md).

@@ -15,8 +15,10 @@ use std::path::Path;
 /// Settings that say what one member is to its group, with their defaults.
 const OWN_SETTINGS: &str = "SELECT name, boot_val FROM pg_settings WHERE name IN ('replication_member_role', 'replication_leader_priority')";
 
+/// The source may be of a release without `pg_stat_replication_databases`.
 const OTHER_DATABASES: &str = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database, pg_stat_get_replication_group()
-    WHERE NOT datistemplate AND datname NOT IN ('postgres', database)";
+    WHERE NOT datistemplate AND datname NOT IN ('postgres', database)
+    AND NOT EXISTS (SELECT FROM pg_shdepend WHERE (classid, objid, deptype) = (pg_database.tableoid, pg_database.oid, 'g'))";
 
 /// Copies a member, configures and starts the copy, and waits until it is in step.
 pub fn join(request: &Request, votes: bool) -> Result<()> {

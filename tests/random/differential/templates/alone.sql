@@ -21,6 +21,7 @@ BEGIN ;; TRUNCATE {table} CASCADE ;; COPY {table} (id) FROM PROGRAM 'seq 1 19' (
 CREATE TABLE {+t} (id int PRIMARY KEY, {+c} bytea) ;; BEGIN ;; INSERT INTO {+t} VALUES (1, harness.wide(4)), (2, '')
     ;; ALTER TABLE {+t} SET TABLESPACE {tablespace} ;; INSERT INTO {+t} VALUES (3, harness.wide(8)) ;; UPDATE {+t} SET id = 4 WHERE id = 1 ;; COMMIT
 BEGIN ;; SELECT count(*) FROM {table} ;; PREPARE TRANSACTION '{+x}' ;; COMMIT PREPARED '{+x}'
+BEGIN ;; {DELETE FROM {table} WHERE id % 7 = 0|SELECT count(*) FROM (SELECT FROM {table} FOR UPDATE) s|LOCK {table}} ;; PREPARE TRANSACTION '{+x}' ;; COMMIT PREPARED '{+x}'
 BEGIN ;; {DELETE FROM {table}|ALTER TABLE {table} ADD {+c} int} ;; PREPARE TRANSACTION '{+x}' ;; ROLLBACK PREPARED '{+x}'
 
 -- A function in C that writes to a catalog
