@@ -85,6 +85,8 @@ impl Helper {
         visible::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
         let mut shown = visible::shown();
+        // Reading ahead takes locks, and only a cause makes their holders give way.
+        current::set(Some(cause(first)));
         let mut applier = self.begin(first)?;
         applier.read_ahead_for(run.iter().map(|(request, _)| *request))?;
         transaction::xid()?;
