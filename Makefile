@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -24,7 +24,7 @@ test-quick: pg-check ## unit tests, and a choice of those with real groups
 test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
 	scripts/test --long
 
-fuzz: setup ## the decoders of changesets, frames and log segments, each for FUZZ_SECONDS (600)
+fuzz: setup ## the decoders of changesets, frames, pins and log segments, each for FUZZ_SECONDS (600)
 	scripts/fuzz
 
 history: pg-check pg-stock ## transactions on all members under faults, judged for isolation anomalies
@@ -41,6 +41,9 @@ bench-galera: pg ## writes on all members against a MariaDB Galera cluster, with
 
 bench-apply: pg pg-stock ## what applying costs, beside logical replication and physical replay
 	scripts/bench apply
+
+bench-databases: pg ## the same load in one database and over ten, and beside idle ones
+	scripts/bench databases
 
 bench-switches: pg ## what the B-tree paths and commit by proxy gain
 	scripts/bench switches

@@ -25,7 +25,13 @@ fn restart_with_newer_libraries(group: &TestGroup, number: usize) {
     let mut start = server.program("pg_ctl");
     start
         .env("LD_PRELOAD", library)
-        .args(["start", "-s", "-D"])
+        .args([
+            "start",
+            "-s",
+            "-o",
+            "-c replication_leader_priority=1",
+            "-D",
+        ])
         .arg(&server.data)
         .arg("-l")
         .arg(&server.log);
@@ -55,8 +61,9 @@ fn only_a_library_in_use_must_have_the_same_version() {
     restart_with_newer_libraries(&group, 3);
     group.await_online(3);
     group.execute(3, "INSERT INTO t VALUES (1, 'a')");
-    let heard = "SELECT count(*) FROM pg_stat_replication_health WHERE state = 'online'";
-    group.await_value(&group.servers[0], heard, 3);
+    // The priority tells this from what member 3 has said before its restart.
+    let heard = "SELECT count(*) FROM pg_stat_replication_health WHERE leader_priority = 1";
+    group.await_value(&group.servers[0], heard, 1);
     for sql in [
         r#"CREATE INDEX ON t (v COLLATE "en-x-icu")"#,
         "ALTER TABLE t ADD w text COLLATE unicode",

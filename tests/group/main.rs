@@ -74,6 +74,7 @@ mod sequences;
 mod serializable;
 mod sessions;
 mod start;
+mod stock;
 #[path = "../storms/mod.rs"]
 #[allow(dead_code, unused_imports)]
 mod storms;

@@ -1,11 +1,14 @@
 //! Seeded random statements on a group. Speaks TAP. See `README.md`.
 
 mod concurrent;
+mod databases;
 mod differential;
 mod members;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code)]
 mod rng;
+#[path = "../group/stock.rs"]
+mod stock;
 #[path = "../group/support.rs"]
 #[allow(dead_code)]
 mod support;
@@ -25,6 +28,9 @@ fn main() {
     }
     if is_wanted("coverage") {
         differential::coverage::test(&mut tap);
+    }
+    if is_wanted("databases") {
+        databases::test(&mut tap);
     }
     if is_wanted("differential") {
         differential::test(&mut tap);

@@ -6,6 +6,7 @@
 mod allocation;
 pub mod changeset;
 pub mod frame;
+pub mod pins;
 pub mod segment;
 
 /// Splits an input into parts, each of which follows its length in two bytes. The last may be

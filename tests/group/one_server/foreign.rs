@@ -1,39 +1,10 @@
 //! Writes to foreign tables.
 
 use super::{code, fails, number, run, session};
+use crate::stock::{Stock, stock};
 use crate::support::{PATIENCE, TestGroup, group_with, locking, options};
 use postgres::Client;
 use postgres_r::local_group::UpOptions;
-use postgres_r::local_group::server::{Server, StopMode};
-
-/// A server outside of the group, in the group's folder.
-pub(super) struct Stock(Server);
-
-impl Stock {
-    pub(super) fn connect(&self) -> Client {
-        self.0.connect("postgres").unwrap_or_else(|e| panic!("{e}"))
-    }
-}
-
-impl Drop for Stock {
-    fn drop(&mut self) {
-        let _ = self.0.stop(StopMode::Immediate);
-    }
-}
-
-pub(super) fn stock(group: &TestGroup, configuration: &str, init: &str) -> Stock {
-    let server = group.server(9);
-    server.initdb_once(group.initdb_template()).expect("initdb");
-    let place = format!(
-        "port = {}\nunix_socket_directories = ''\n{configuration}",
-        server.port
-    );
-    server.configure(&place).expect("configure");
-    server.start(PATIENCE).expect("start");
-    let stock = Stock(server);
-    run(&mut stock.connect(), init);
-    stock
-}
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
     let group = group_with(

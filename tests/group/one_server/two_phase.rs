@@ -201,7 +201,7 @@ fn transfer(member: &mut Client, stock: &mut Client, name: &str, account: u32) -
 #[test]
 fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
     let group = whole("2pc-transfers", 3, ROOM, INIT);
-    let bank = super::foreign::stock(
+    let bank = crate::stock::stock(
         &group,
         ROOM,
         "CREATE TABLE t AS SELECT id, 0 v FROM generate_series(1, 10) id",

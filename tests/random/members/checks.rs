@@ -84,7 +84,8 @@ fn amcheck(group: &LocalGroup) -> Checked {
     on_each(group, &format!("{HEAPS}; {INDEXES}"))
 }
 
-fn identical(group: &LocalGroup) -> Checked {
+/// `pgr verify` finds no difference.
+pub fn identical(group: &LocalGroup) -> Checked {
     let report = verify::verify(group, PATIENCE).map_err(|e| e.to_string())?;
     let complaints = [report.unreached, report.differences].concat();
     if complaints.is_empty() {
@@ -101,7 +102,8 @@ fn same_dumps(group: &LocalGroup) -> Checked {
     })
 }
 
-fn healthy(group: &LocalGroup) -> Checked {
+/// No log has an alarm, and all members are online.
+pub fn healthy(group: &LocalGroup) -> Checked {
     for server in &group.servers {
         let log = std::fs::read(&server.log).expect("the log of a member");
         if let Some(line) = alarm(&String::from_utf8_lossy(&log)) {

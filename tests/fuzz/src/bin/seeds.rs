@@ -1,6 +1,6 @@
 //! Writes the first inputs of each target to `FOLDER/TARGET`.
 
-use postgres_r_fuzz::{changeset, frame, segment};
+use postgres_r_fuzz::{changeset, frame, pins, segment};
 use std::path::PathBuf;
 use std::{env, fs, io};
 
@@ -12,6 +12,7 @@ fn main() -> io::Result<()> {
         changeset::check,
     )?;
     write(corpus.join("frame"), frame::seeds(), frame::check)?;
+    write(corpus.join("pins"), pins::seeds(), pins::check)?;
     write(corpus.join("segment"), segment::seeds(), segment::check)
 }
 
