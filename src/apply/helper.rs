@@ -124,7 +124,7 @@ fn is_closing(database: u32) -> bool {
     control().databases.closing.load(Ordering::SeqCst) == database
 }
 
-/// Waits until helper 0 has read which databases are replicated. Returns false if there is no group.
+/// Waits until helper 0 has read which databases are replicated. Returns false without a group.
 fn await_marks() -> Result<bool> {
     while databases::first() != 0 && control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
         latch::sleep_interruptible(
@@ -268,19 +268,15 @@ impl Helper {
         &mut self,
         requests: impl Iterator<Item = &'r Request>,
     ) -> Result<()> {
-        let (control, mut last, mut is_remote) = (control(), Gid::ZERO, false);
+        let (control, mut last) = (control(), Gid::ZERO);
         for request in requests {
             if u32::from(request.origin.0) != control.member.load(Ordering::Relaxed) {
                 control.counters.applied.fetch_add(1, Ordering::Relaxed);
-                is_remote = true;
             }
             last = request.gid;
         }
         let _ =
             (control.invalidating).compare_exchange(last.0, 0, Ordering::SeqCst, Ordering::SeqCst);
-        if is_remote {
-            control.applied_at.store(clock::now_us(), Ordering::Relaxed);
-        }
         index_oids::committed();
         read_ahead::committed();
         applied(last)?;
@@ -289,6 +285,11 @@ impl Helper {
 
     /// Begins a transaction that has the GID of this job.
     pub(super) fn begin(&mut self, request: &Request) -> Result<Applier<'_>> {
+        if u32::from(request.origin.0) != control().member.load(Ordering::Relaxed) {
+            control()
+                .applied_at
+                .store(clock::now_us(), Ordering::Relaxed);
+        }
         let snapshot = transaction::begin()?;
         let slot = slot();
         slot.ticket

@@ -1,8 +1,8 @@
 //! A helper's side of two-phase commit (`worker/two_phase.rs`).
 //!
-//! Only the record of COMMIT PREPARED carries its GID. After PREPARE and ROLLBACK PREPARED, an empty
-//! transaction passes the turn. A crash can come between the two, so both are skipped if they are
-//! done already. The key of the identifier makes sure that no other transaction has that one then.
+//! Only the record of COMMIT PREPARED carries its GID. After PREPARE and ROLLBACK PREPARED, an
+//! empty transaction passes the turn. A crash can come between the two, so both are skipped if they
+//! are done already. The key of the identifier makes sure that no other transaction has it then.
 
 use super::mailbox::Request;
 use super::{current, visible};

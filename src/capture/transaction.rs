@@ -314,7 +314,7 @@ pub fn entries(
     })
 }
 
-/// Appends what the changeset does to pins. It must be the last entry, so that it is in no fragment.
+/// Appends what the changeset does to pins. It must come last, so that it is in no fragment.
 pub fn add_step(step: &Step) -> Result<()> {
     append(|builder| builder.message(pins::PREFIX, &step.encoded()))
 }

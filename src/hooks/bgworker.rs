@@ -9,6 +9,7 @@ use crate::pg::{backend, elog, guc, shmem, sys};
 use crate::process::{databases, disks};
 use crate::shmem::{Control, Shared};
 use crate::utility::classify;
+use crate::worker::fresh;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
 use std::path::Path;
@@ -94,6 +95,7 @@ pub fn gate() -> Result<()> {
         }
         let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
         elog::log(sys::NOTICE, notice);
+        fresh::begin_repairs();
     }
     if let Some(why) = obstacle_to_writes() {
         backend::set_default_read_only(true)?;

@@ -3,8 +3,9 @@
 use super::bgworker;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::pg::{guc, shmem, sys};
+use crate::pg::{group_locks, guc, shmem, sys};
 use crate::process::{databases, membership};
+use crate::worker::locks;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_void};
 
@@ -68,7 +69,12 @@ extern "C" fn pgr_backend_gate() {
             databases::load_own()?;
         }
         membership::refresh();
-        bgworker::gate()
+        bgworker::gate()?;
+        // A pool may end a connection that it has never used.
+        if membership::is_member() && group_locks::is_session() {
+            locks::introduce();
+        }
+        Ok(())
     });
 }
 

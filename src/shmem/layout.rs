@@ -153,7 +153,7 @@ pub struct Control {
     pub others_max_prepared: AtomicU32,
     /// Number of the database in which indexes were built last.
     pub rebuilt_database: AtomicU32,
-    /// When a helper last committed a transaction of another member, in µs.
+    /// When a helper last began a transaction of another member, in µs.
     pub applied_at: AtomicU64,
     /// Hashes of changed rows, which members compare too.
     pub row_hashes: RowHashes,

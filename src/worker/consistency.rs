@@ -73,7 +73,6 @@ pub fn before_snapshot() -> Result<()> {
         query::set_waited(true);
         return Ok(());
     }
-    // Views and signals of other members know a session from here on.
     locks::takes_part();
     channel::attach(false);
     if let Some(gid) = retry::winner()? {

@@ -117,6 +117,7 @@ pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
         || locks::board().is_on()
         || keeps_losing()
         || Duration::from_micros(quiet) < QUIET
+        || control().apply_queue.load(Ordering::Relaxed) > 0
     {
         return Ok(false);
     }

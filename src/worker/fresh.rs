@@ -2,6 +2,7 @@
 //! waits for the members that have one (`src/locks/manager/promises.rs`).
 
 use super::locks::{ask, board, is_closed};
+use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::request::Question;
 use crate::pg::guard::Result;
@@ -18,12 +19,26 @@ const INVALIDATION_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 thread_local! {
     /// Whether the session was told that it may read old data, and has read nothing fresh since.
     static IS_WARNED: Cell<bool> = const { Cell::new(false) };
+    /// Whether an administrator has begun this session while the member was closed.
+    static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lets this session read what its member has, until that is online.
+pub fn begin_repairs() {
+    IS_FOR_REPAIRS.set(true);
+}
+
+fn is_repairing() -> bool {
+    let is_closed = || control().state.load(Ordering::SeqCst) != GroupState::Online as u32;
+    IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
+    IS_FOR_REPAIRS.get()
 }
 
 /// What statements of this session wait for now.
 #[must_use]
 pub fn reads() -> Reads {
     match (guc::reads(), board().is_on()) {
+        (Reads::Auto, _) if is_repairing() => Reads::Eventual,
         (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
         (Reads::Auto, false) => Reads::Eventual,
         // Without leases, only a barrier tells what was acknowledged.

@@ -2,8 +2,6 @@
 
 use crate::support::{PATIENCE, TestGroup, changesets, group};
 use bytes::Bytes;
-use postgres::Client;
-use postgres::error::SqlState;
 use postgres_r::changeset::decode::Changeset;
 use postgres_r::changeset::header::FLAG_LOCAL_EFFECTS;
 
@@ -31,19 +29,6 @@ fn a_local_effect_marks_its_own_transaction_only() {
     run("BEGIN; INSERT INTO u VALUES (3); ROLLBACK");
     run("INSERT INTO t VALUES (3)");
     assert_eq!(local_effects(&group, 1), (1, 3));
-}
-
-/// The statement is refused, with a hint; returns that.
-fn refused(client: &mut Client, sql: &str) -> String {
-    let error = client.batch_execute(sql).expect_err(sql);
-    let db = error
-        .as_db_error()
-        .unwrap_or_else(|| panic!("{sql}: {error:?}"));
-    assert_eq!(*db.code(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {db:?}");
-    let hint = db
-        .hint()
-        .unwrap_or_else(|| panic!("{sql} has no HINT: {db:?}"));
-    hint.to_owned()
 }
 
 #[test]

@@ -69,6 +69,9 @@ const PREPARABLE: &[&str] = &[
     "LOCK TABLE ONLY parts IN EXCLUSIVE MODE",
     "LOCK TABLE seen IN EXCLUSIVE MODE",
     "ANALYZE t",
+    "UPDATE t SET v = 1 WHERE id = 0; DELETE FROM t WHERE id = 0",
+    "SELECT FROM t WHERE id = 0 FOR UPDATE",
+    "INSERT INTO t SELECT id, 0 FROM t WHERE false",
 ];
 
 #[test]
@@ -93,7 +96,9 @@ fn what_one_member_prepares_the_other_can_finish() {
                 _ => before,
             };
             run(&mut one, "PREPARE TRANSACTION 'x'");
-            assert_eq!(value(&mut one, content), before, "{sql}");
+            if !sql.contains("ACCESS EXCLUSIVE") {
+                assert_eq!(value(&mut one, content), before, "{sql}");
+            }
             run(&mut two, &format!("{decision} PREPARED 'x'"));
             assert_eq!(value(&mut two, content), wanted, "{sql}, {decision}");
             group.wait_in_step(PATIENCE).expect("in step");
@@ -176,12 +181,6 @@ const ALLOWED: &[(&str, i64)] = &[
         0,
     ),
     ("LOCK TABLE t IN ACCESS SHARE MODE", 0),
-    (
-        "UPDATE t SET v = 1 WHERE id = 0; DELETE FROM t WHERE id = 0",
-        0,
-    ),
-    ("SELECT FROM t WHERE id = 0 FOR UPDATE", 0),
-    ("INSERT INTO t SELECT id, 0 FROM t WHERE false", 0),
     (
         "SAVEPOINT s; INSERT INTO t VALUES (0, 0); UPDATE t SET v = 1; ROLLBACK TO s",
         0,

@@ -152,16 +152,21 @@ fn me() -> u32 {
     shmem::my_slot().0
 }
 
+/// Makes this session known to the views and signals of other members.
+pub fn introduce() {
+    channel::attach(false);
+    let (pid, user) = group_locks::identity();
+    slot().user.set(&user);
+    slot().pid.store(pid.cast_unsigned(), Ordering::SeqCst);
+}
+
 /// Whether this process takes the group's locks. Helpers and parallel workers don't, because they
 /// work for a session that has them.
 pub fn takes_part() -> bool {
     TAKES_PART.get().unwrap_or_else(|| {
         let takes_part = group_locks::is_session();
         if takes_part {
-            channel::attach(false);
-            let (pid, user) = group_locks::identity();
-            slot().user.set(&user);
-            slot().pid.store(pid.cast_unsigned(), Ordering::SeqCst);
+            introduce();
             group_locks::set_takes_locks();
         }
         TAKES_PART.set(Some(takes_part));
@@ -301,6 +306,7 @@ pub fn advisory_of_transaction() -> Vec<Lock> {
 /// Releases everything, because the process exits.
 pub fn leave() {
     if TAKES_PART.replace(Some(false)) != Some(true) {
+        slot().pid.store(0, Ordering::SeqCst);
         return;
     }
     with_table(|table| table.set_asking(me(), 0));

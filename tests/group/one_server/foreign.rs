@@ -3,7 +3,6 @@
 use super::{code, fails, number, run, session};
 use crate::stock::{Stock, stock};
 use crate::support::{PATIENCE, TestGroup, group_with, locking, options};
-use postgres::Client;
 use postgres_r::local_group::UpOptions;
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {

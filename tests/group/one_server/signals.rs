@@ -45,6 +45,18 @@ fn a_third_member_shows_a_wait_and_ends_either_side() {
 }
 
 #[test]
+fn a_session_that_has_run_nothing_is_ended_by_its_pid_from_another_member() {
+    let group = three("signals-unused", "");
+    let url = group.servers[0].url(&group.database) + " application_name=unused";
+    let mut unused = postgres::Client::connect(&url, NoTls).expect("a session");
+    let sql = "SELECT pid FROM pg_stat_activity WHERE application_name = 'unused'";
+    let pid = number(&mut group.client(1), sql);
+    let end = format!("SELECT pg_terminate_backend({pid})::int4");
+    assert_eq!(number(&mut group.client(2), &end), 1);
+    assert!(["57P01", "lost"].contains(&code(&unused.batch_execute("SELECT"))));
+}
+
+#[test]
 fn a_cancel_request_reaches_its_query_through_any_member() {
     let group = three("cancel", TABLE);
     let _holder = session(&group, 1, &format!("BEGIN; {UPDATE}"));
