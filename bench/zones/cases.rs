@@ -111,6 +111,7 @@ pub fn all() -> Vec<Case> {
         case("regions", 20, Load::Simple, 48, many()),
         case("regions", 20, Load::Tpcb, 12, many()),
         case("regions", 20, Load::Schema, 1, lone()),
+        case("regions", 20, Load::Migration, 1, lone()),
         case("sessions", 0, Load::Simple, 48, default()),
         case("sessions", 0, Load::Simple, 1000, default()),
         case("cold", 2, Load::Simple, 24, default()),

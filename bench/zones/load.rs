@@ -29,6 +29,8 @@ pub enum Load {
     Tpcc,
     /// Four statements, each with its own commit.
     Schema,
+    /// The same as simple queries, as psql sends them.
+    Migration,
 }
 
 impl Load {
@@ -40,6 +42,7 @@ impl Load {
             Load::Tpcb => "TPC-B-like",
             Load::Tpcc => "TPC-C-like",
             Load::Schema => "four schema changes",
+            Load::Migration => "four simple schema changes",
         }
     }
 
@@ -51,7 +54,7 @@ impl Load {
         };
         match self {
             Load::Tpcb => {}
-            Load::Schema => script("schema.sql", SCHEMA_CHANGES, 1),
+            Load::Schema | Load::Migration => script("schema.sql", SCHEMA_CHANGES, 1),
             Load::Tpcc => {
                 let choose = "\\set w random(1, 10)\n\\set d random(1, 10)\n\\set c random(1, 300)";
                 for (n, (call, weight)) in ORDERS.into_iter().enumerate() {
@@ -93,7 +96,12 @@ pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
                        count,
                    }: &Clients<'_>| {
         let mut pgbench = server.program("pgbench");
-        pgbench.args(["-n", "-M", "prepared", "--max-tries=0", "--log"]);
+        let protocol = if *load == Load::Migration {
+            "simple"
+        } else {
+            "prepared"
+        };
+        pgbench.args(["-n", "-M", protocol, "--max-tries=0", "--log"]);
         pgbench.arg(format!("--log-prefix={}/log", dir.display()));
         pgbench.args([format!("--time={seconds}"), format!("--client={count}")]);
         load.add_to(&mut pgbench, dir);

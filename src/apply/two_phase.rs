@@ -17,9 +17,14 @@ use crate::pg::{backend, latch, schema, sys, transaction};
 use crate::process::commit_order;
 use std::cell::Cell;
 use std::ffi::{CStr, CString};
+use std::time::{Duration, Instant};
 
 /// The role that initdb makes. It stands in for an owner that this server lacks.
 const BOOTSTRAP_SUPERUSER: u32 = 10;
+
+/// COMMIT PREPARED passes its turn a moment before it frees its entry.
+const ENTRY_PATIENCE: Duration = Duration::from_secs(2);
+const ENTRY_RECHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 thread_local! {
     /// Time and owner of the transaction that is being prepared.
@@ -43,7 +48,16 @@ pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
 /// this server's own, the helper tries again until that has ended.
 pub fn reserve(name: &CStr) -> Result<Reserved> {
     let (at, owner) = PREPARING.get();
-    two_phase::reserve(name, at, owner).map_err(|error| PgError::new("53000", error.message()))
+    let begun = Instant::now();
+    loop {
+        match two_phase::reserve(name, at, owner) {
+            Err(_) if begun.elapsed() < ENTRY_PATIENCE => latch::sleep(
+                Some(ENTRY_RECHECK_INTERVAL),
+                sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
+            ),
+            done => return done.map_err(|error| PgError::new("53000", error.message())),
+        }
+    }
 }
 
 fn await_turn(gid: Gid) -> Result<()> {

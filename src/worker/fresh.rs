@@ -38,7 +38,7 @@ fn is_repairing() -> bool {
 #[must_use]
 pub fn reads() -> Reads {
     match (guc::reads(), board().is_on()) {
-        (Reads::Auto, _) if is_repairing() => Reads::Eventual,
+        _ if is_repairing() => Reads::Eventual,
         (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
         (Reads::Auto, false) => Reads::Eventual,
         // Without leases, only a barrier tells what was acknowledged.

@@ -11,7 +11,7 @@ install_barman() {
 		"$barman/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$top/tests/build/lib/barman.txt"
 }
 
-timeline() { run "psql -p $1 -d postgres -Atc 'SELECT timeline_id FROM pg_control_checkpoint()'" && cat "$work/log"; }
+timeline() { run "psql -p $1 -d postgres -Atc 'SELECT timeline_id FROM pg_control_checkpoint()'" && tail -n 1 "$work/log"; }
 timelines_differ() { [ "$(for port in "$@"; do timeline "$port"; done | sort -u | wc -l)" -eq $# ]; }
 # Member 3 has this row at the time in the file, and loses it afterwards.
 accident() { # row, file

@@ -106,6 +106,7 @@ fn administrators_enter_a_closed_member_and_one_that_has_left_takes_no_writes() 
     );
     assert_eq!(super::code(&plain), "57P03");
     let mut admin = connect(&group, 1, "postgres");
+    run(&mut admin, "SET replication_consistency = before");
     assert_eq!(
         number(
             &mut admin,
