@@ -67,12 +67,19 @@ pub fn subtransaction_aborted() {
     backend::set_unread(0);
 }
 
-/// The keys of everything that was read.
+/// Returns [`keys`], and forgets them.
 pub fn take() -> Vec<Key> {
+    let keys = keys();
+    READS.with(|reads| reads.take());
+    keys
+}
+
+/// The keys of everything that was read.
+pub fn keys() -> Vec<Key> {
     READS.with(|reads| {
         reads
-            .borrow_mut()
-            .take()
+            .borrow()
+            .as_ref()
             .map_or_else(Vec::new, |r| r.keys().collect())
     })
 }
@@ -122,14 +129,4 @@ fn moved() -> PgError {
         "could not serialize access because replication of the database began or ended",
     )
     .hint("The transaction might succeed if retried.")
-}
-
-/// The keys that [`take`] would return.
-pub fn keys() -> Vec<Key> {
-    READS.with(|reads| {
-        reads
-            .borrow()
-            .as_ref()
-            .map_or_else(Vec::new, |r| r.keys().collect())
-    })
 }

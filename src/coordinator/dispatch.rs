@@ -215,7 +215,7 @@ impl Dispatch {
         if let Payload::Memory(bytes) = &work.payload {
             self.bytes += bytes.len();
         }
-        debug_assert!(
+        assert!(
             self.helpers.iter().all(|h| h.work(gid).is_none()),
             "GID {gid} dispatched twice"
         );
