@@ -215,6 +215,7 @@ pub fn compare_databases(
                 .chain(report.unreached.iter().filter(is_new))
                 .map(named),
         );
+        all.unchecked.extend(report.unchecked.iter().map(named));
         all.tables += report.tables;
         all.rows += report.rows;
         all.sequences += report.sequences;

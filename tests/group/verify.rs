@@ -88,3 +88,21 @@ fn damage_behind_equal_rows_is_found() {
         0,
     );
 }
+
+#[test]
+fn what_is_left_out_in_a_further_database_is_named() {
+    let mut options = options(2);
+    options.whole_server = true;
+    let group = group_with("verify-further", options, "");
+    group.execute(1, "CREATE DATABASE shop");
+    let rename = "ALTER LANGUAGE c RENAME TO other";
+    (group.servers[0].execute("shop", "renaming", rename)).expect(rename);
+    let report = verify(&group, PATIENCE).expect("verify");
+    assert_eq!(report.unchecked.len(), 2, "{:?}", report.unchecked);
+    let is_named = |line: &String| line.starts_with("database \"shop\": indexes");
+    assert!(
+        report.unchecked.iter().all(is_named),
+        "{:?}",
+        report.unchecked
+    );
+}
