@@ -399,3 +399,23 @@ fn a_copy_has_the_prepared_transactions_of_its_provider() {
     run(&mut group.client(2), "COMMIT PREPARED 'x'");
     assert_eq!(group.assert_identical(), 11 + LARGE_OBJECT_ROWS);
 }
+
+#[test]
+fn a_copy_rolls_back_what_only_its_provider_has_prepared() {
+    let mut group = group("prepare-copy-own", 1, TABLES);
+    let mut client = group.client(1);
+    run(&mut client, "SELECT pg_replication_origin_create('o')");
+    run(
+        &mut client,
+        "SELECT pg_replication_origin_session_setup('o')",
+    );
+    run(
+        &mut client,
+        "BEGIN; INSERT INTO u VALUES (1, 0); PREPARE TRANSACTION 'x'",
+    );
+    group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
+    group.await_value(group.member(2).expect("member"), PREPARED, 0);
+    run(&mut client, "COMMIT PREPARED 'x'");
+    assert_eq!(value(&mut client, "SELECT count(*) FROM u"), 1);
+    group.assert_identical();
+}
