@@ -24,7 +24,7 @@ test-quick: pg-check ## unit tests, and a choice of those with real groups
 test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
 	scripts/test --long
 
-fuzz: setup ## the decoders of changesets, frames, pins and log segments, each for FUZZ_SECONDS (600)
+fuzz: setup ## the decoders of changesets, frames, pins, log segments and failover slots, each for FUZZ_SECONDS (600)
 	scripts/fuzz
 
 history: pg-check pg-stock ## transactions on all members under faults, judged for isolation anomalies

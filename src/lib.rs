@@ -12,6 +12,7 @@ pub mod certifier;
 pub mod changeset;
 pub mod coordinator;
 pub mod datadir;
+pub mod failover;
 pub mod gcs;
 pub mod group_state;
 pub mod ids;

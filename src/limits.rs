@@ -250,3 +250,6 @@ const _: () = assert!(CHANGESET_KEYS_MAX < CERTIFIER_KEYS_MAX);
 const _: () = assert!(KEYS_EXACT_MAX + READ_KEYS_MAX < CHANGESET_KEYS_MAX);
 const _: () = assert!(FRAGMENT_PART_BYTES < FRAGMENT_BYTES && FRAGMENT_BYTES < CHANGESET_BYTES_MAX);
 const _: () = assert!(OPEN_SILENT_BYTES < OPEN_ADMIT_BYTES && OPEN_ADMIT_BYTES < OPEN_BYTES_MAX);
+
+/// Logical slots that all members have.
+pub const FAILOVER_SLOTS_MAX: usize = 512;

@@ -4,7 +4,8 @@
 //! The commit record carries the last GID, and all changesets become visible together. So every
 //! snapshot is still a prefix of the order. This is done only if one transaction has the same
 //! effect as several: for changes of rows, in tables without triggers that fire, and with at most
-//! one replication origin. If anything goes wrong, each changeset is applied by itself.
+//! one replication origin. If anything goes wrong, each changeset is applied by itself. So it is while
+//! the group has failover slots, whose consumers may go on after any GID on any member.
 
 use super::changeset::{self, EntryApplier};
 use super::helper::{Helper, cause};
@@ -14,9 +15,10 @@ use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
 use crate::changeset::error::DecodeError;
 use crate::ids::Gid;
-use crate::pg::guard::Result;
+use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{crash_mark, elog, sys, transaction};
+use crate::process::failover;
 use std::ffi::CStr;
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all
@@ -30,7 +32,7 @@ impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
     pub(super) fn apply_next(&mut self, first: Request) -> Result<()> {
         let gid = first.gid;
-        if gid <= self.alone_until || !first.outline.has_only_rows() {
+        if gid <= self.alone_until || !first.outline.has_only_rows() || has_failover_slots() {
             return self.apply(first);
         }
         let Ok(name) = replorigin_name(&first) else {
@@ -83,6 +85,10 @@ impl Helper {
         let opened: Vec<Opened> = opened.collect::<Result<_>>()?;
         // A snapshot that is held during this wait would keep those before from pruning.
         visible::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
+        // All transactions after the announcement of a slot depend on it.
+        if has_failover_slots() {
+            return Err(PgError::new("55000", "the group has a failover slot"));
+        }
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
         let mut shown = visible::shown();
         // Reading ahead takes locks, and only a cause makes their holders give way.
@@ -116,6 +122,10 @@ impl Helper {
         applier.finish()?;
         transaction::commit()
     }
+}
+
+fn has_failover_slots() -> bool {
+    !failover::shared().is_empty()
 }
 
 fn replorigin_name(request: &Request) -> std::result::Result<Option<&CStr>, DecodeError> {

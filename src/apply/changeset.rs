@@ -5,6 +5,7 @@ pub(super) mod index_oids;
 use super::applier::Applier;
 use super::current::set_relation;
 use super::databases;
+use super::failover;
 use super::mailbox::Request;
 use super::new_version::Update;
 use super::read_ahead::Window;
@@ -13,7 +14,7 @@ use super::row_check;
 use super::rows::NewRow;
 use super::sequences;
 use super::tables::BATCH_ROWS;
-use crate::capture::message::{CHECKS, DATABASES, INDEX_OIDS, ROLES};
+use crate::capture::message::{CHECKS, DATABASES, FAILOVER_SLOTS, INDEX_OIDS, ROLES};
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
@@ -221,6 +222,10 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == DATABASES => {
                 let (header, _) = position.ok_or_else(|| internal("a message has no GID"))?;
                 beside_rows(memory, relation, || databases::handle(content, header))
+            }
+            Entry::Message { prefix, content } if prefix == FAILOVER_SLOTS => {
+                let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
+                beside_rows(memory, relation, || failover::handle(content, header, gid))
             }
             Entry::Message { prefix, .. } if prefix == pins::PREFIX => Ok(()),
             Entry::Message { prefix, content } if prefix == ROLES => {

@@ -3,6 +3,7 @@
 //! The commit record follows the work on files. So after a crash a helper does it all again, and
 //! removes what the first attempt has left.
 
+use super::failover;
 use super::sequences::is_ours;
 use crate::changeset::header::Header;
 use crate::changeset::schema::SchemaStep;
@@ -14,7 +15,7 @@ use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::pg::databases::{self as pg, Plan};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::heap::internal;
+use crate::pg::heap::{c_string, internal};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, latch, names, schema, sys};
 use crate::process::channel::control;
@@ -49,10 +50,6 @@ pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
         });
     }
     Ok(())
-}
-
-fn c_string(bytes: &[u8]) -> Result<CString> {
-    CString::new(bytes).map_err(|_| internal("a name in a message about a database is damaged"))
 }
 
 fn role(name: &[u8]) -> Result<u32> {
@@ -178,6 +175,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             close(database, 0)?;
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
+            failover::forget_database(database)?;
             databases::remove(database);
         }
         &Change::Rename { database, ref name } => {

@@ -8,7 +8,7 @@ use super::set_aside::Failed;
 use super::tables::Tables;
 use super::two_phase;
 use super::visible::{self, is_committed, shown, wait_for};
-use super::{changeset, current, read_ahead, rebuild, set_aside};
+use super::{changeset, current, failover, read_ahead, rebuild, set_aside};
 use crate::changeset::decode::Changeset;
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
 use crate::ids::Gid;
@@ -54,6 +54,7 @@ pub fn main(number: u32) -> Result<()> {
         // Other helpers wait for this, so that none drops a database meanwhile.
         if control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
             databases::load_all()?;
+            failover::load()?;
             control().databases.is_loaded.store(1, Ordering::SeqCst);
         }
         databases::keep_first_name()?;

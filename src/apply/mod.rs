@@ -6,6 +6,7 @@ pub mod blocked;
 pub mod changeset;
 mod current;
 mod databases;
+mod failover;
 pub mod helper;
 mod index_entries;
 pub mod keyless;

@@ -11,12 +11,12 @@ use crate::certifier::pins::Step;
 use crate::changeset::decode::Changeset;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::internal;
-use crate::pg::two_phase::{self, Reserved};
+use crate::pg::heap::c_string;
+use crate::pg::two_phase::{self, Prepared, Reserved};
 use crate::pg::{backend, latch, schema, sys, transaction};
-use crate::process::commit_order;
+use crate::process::{commit_order, failover};
 use std::cell::Cell;
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
 /// The role that initdb makes. It stands in for an owner that this server lacks.
@@ -31,17 +31,13 @@ thread_local! {
     static PREPARING: Cell<(i64, u32)> = const { Cell::new((0, 0)) };
 }
 
-fn c_string(bytes: Vec<u8>) -> Result<CString> {
-    CString::new(bytes).map_err(|_| internal("a name of a prepared transaction is damaged"))
-}
-
-fn is_here(name: &CStr) -> bool {
-    two_phase::find(name).is_some_and(|found| found.database == backend::database())
+fn find(name: &CStr) -> Option<Prepared> {
+    two_phase::find(name).filter(|found| found.database == backend::database())
 }
 
 /// Whether a changeset prepares a transaction that this server has prepared already.
 pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
-    matches!(Step::of(changeset), Some(Step::Prepare { name, .. }) if c_string(name.clone()).is_ok_and(|name| is_here(&name)))
+    matches!(Step::of(changeset), Some(Step::Prepare { name, .. }) if c_string(&name).is_ok_and(|name| find(&name).is_some()))
 }
 
 /// Called by PREPARE TRANSACTION. If the identifier or the last entry is taken by a transaction of
@@ -72,13 +68,15 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
         }) => {
             await_turn(request.gid)?;
             prepare::keep_only(&locks)?;
-            let owner = match schema::server_object_oid(sys::AuthIdRelationId, &c_string(owner)?)? {
+            let owner = match schema::server_object_oid(sys::AuthIdRelationId, &c_string(&owner)?)?
+            {
                 0 => BOOTSTRAP_SUPERUSER,
                 oid => oid,
             };
             PREPARING.set((changeset.header().commit_ts, owner));
             let sums = row_hashes::sums();
-            two_phase::prepare(&c_string(name)?)?;
+            failover::label(transaction::xid()? as u32, request.gid)?;
+            two_phase::prepare(&c_string(&name)?)?;
             crate::process::channel::control().row_hashes.add(&sums);
             latch::stop_point(c"replication-prepared");
             Ok(false)
@@ -87,8 +85,8 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             name,
             commits: true,
         }) => {
-            let name = c_string(name)?;
-            if !is_here(&name) {
+            let name = c_string(&name)?;
+            if find(&name).is_none() {
                 return Err(PgError::new(
                     "XX001",
                     format!("transaction {name:?} is not prepared here"),
@@ -104,9 +102,10 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             name,
             commits: false,
         }) => {
-            let name = c_string(name)?;
+            let name = c_string(&name)?;
             await_turn(request.gid)?;
-            if is_here(&name) {
+            if let Some(found) = find(&name) {
+                failover::label(found.xid, request.gid)?;
                 two_phase::finish(&name, false)?;
                 latch::stop_point(c"replication-rolled-back");
             }

@@ -20,11 +20,21 @@ pub const ROLES: &CStr = c"postgres_r roles";
 
 /// Prefix of messages about databases (`member/databases.rs`). No session can send one.
 pub const DATABASES: &CStr = c"postgres_r databases";
+/// Prefix of requests about failover slots (`member/failover.rs`). No session can send one.
+pub const FAILOVER_SLOTS: &CStr = c"postgres_r failover slots";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
 pub fn is_reserved(prefix: &CStr) -> bool {
-    [INDEX_OIDS, CHECKS, ROLES, DATABASES, pins::PREFIX].contains(&prefix)
+    [
+        INDEX_OIDS,
+        CHECKS,
+        ROLES,
+        DATABASES,
+        FAILOVER_SLOTS,
+        pins::PREFIX,
+    ]
+    .contains(&prefix)
 }
 
 /// Sends the OIDs of indexes to the other members, at the commit of the current transaction.

@@ -2,6 +2,7 @@
 
 pub mod accepting;
 pub mod add_database;
+pub mod failover_slots;
 pub mod lock_waits;
 pub mod provider;
 pub mod remove_member;

@@ -117,8 +117,10 @@ pub mod feature {
     pub const LOCKS: u8 = 13;
     /// Further databases, and keys that stay pinned for a prepared transaction.
     pub const WHOLE_SERVER: u8 = 14;
+    /// Logical slots that all members have.
+    pub const FAILOVER_SLOTS: u8 = 15;
     /// Newest feature of this release.
-    pub const ALL: u8 = WHOLE_SERVER;
+    pub const ALL: u8 = FAILOVER_SLOTS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

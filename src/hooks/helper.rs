@@ -6,7 +6,7 @@ use crate::member;
 use crate::member::helpers::system_views;
 use crate::pg::guard::boundary;
 use crate::pg::rebuild::NUMBER;
-use crate::pg::{copy, healing, row_check, sys};
+use crate::pg::{copy, healing, row_check, slots, sys};
 
 /// This process applies changes of other members.
 #[unsafe(no_mangle)]
@@ -24,6 +24,8 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         copy::NUMBER => accepting::copier(),
         healing::SENDER => member::healing::processes::sender(),
         healing::RECEIVER => member::healing::processes::receiver(),
+        slots::KEEPER => member::failover::keeper::main(),
+        slots::COPIER => member::failover::copier::main(),
         number => helper::main(number),
     });
 }

@@ -9,6 +9,7 @@ mod commit;
 mod consistency;
 mod ddl;
 mod errors;
+mod failover;
 mod helper;
 mod locks;
 mod notify;

@@ -799,7 +799,10 @@ impl Host for PgHost {
         self.surveys.tick(stats);
         match &mut self.healer {
             None if !self.has_data => {}
-            None => index_builder::start_if_due(),
+            None => {
+                index_builder::start_if_due();
+                super::failover::keeper::start_if_due();
+            }
             // The member is leaving, and its data stays as it is.
             Some(_) if self.command.is_some() => {}
             Some(healer) => {

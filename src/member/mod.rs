@@ -5,6 +5,7 @@ pub mod cancels;
 pub mod collations;
 pub mod coordinator;
 pub mod databases;
+pub mod failover;
 pub mod healing;
 mod health;
 pub mod helpers;

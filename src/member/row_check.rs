@@ -155,7 +155,7 @@ pub fn main() -> Result<()> {
     }
     rebuild::connect(databases::oid(checks.database.load(Ordering::SeqCst)))?;
     for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
-        row_check::fix_setting(name, value)?;
+        crate::pg::backend::fix_setting(name, value)?;
     }
     channel::attach(false);
     transaction::before_exit(ended)?;

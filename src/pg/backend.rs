@@ -1,7 +1,7 @@
 //! State and flags of this process and its session.
 
 use super::guard::{self, Result};
-use super::sys;
+use super::{query, sys};
 use std::ffi::CStr;
 
 /// Makes PostgreSQL serve interrupts soon, including `worker::victim::serve`. May be called in a
@@ -350,4 +350,11 @@ impl Drop for HeldInterrupts {
         // SAFETY: as `RESUME_INTERRUPTS`. An error in between may have set the counter to 0.
         unsafe { sys::InterruptHoldoffCount = self.0 };
     }
+}
+
+/// Overrides a setting for the rest of this process.
+pub fn fix_setting(name: &str, value: &str) -> Result<()> {
+    let (name, value) = (query::c_string(name)?, query::c_string(value)?);
+    // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
+    guard::call0(|e| unsafe { sys::pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }

@@ -1,7 +1,6 @@
 //! The process that reads all rows of a table, to compare them with those of other members.
 
 use super::guard::{self, Result};
-use super::query::c_string;
 use super::sys;
 
 /// Argument of a helper's main function that starts this process instead.
@@ -13,11 +12,4 @@ pub fn start_process() -> Result<bool> {
     guard::call(false, |out, e| unsafe {
         sys::pgr_shim_start_checker(NUMBER, out, e)
     })
-}
-
-/// Overrides a setting for the rest of this process.
-pub fn fix_setting(name: &str, value: &str) -> Result<()> {
-    let (name, value) = (c_string(name)?, c_string(value)?);
-    // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
-    guard::call0(|e| unsafe { sys::pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }

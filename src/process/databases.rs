@@ -190,13 +190,14 @@ pub fn add_future() -> Result<()> {
     Ok(())
 }
 
-/// Removes the marks of earlier groups, in the current transaction. A server calls this before it
+/// Removes the marks and failover slots of earlier groups, in the current transaction. A server calls this before it
 /// enters another one.
 pub fn unmark_all() -> Result<()> {
     if control().left.load(SeqCst) != 0 {
         // Its databases take no writes as long as they have their marks.
         return Ok(());
     }
+    query::system(c"DELETE FROM pg_catalog.pg_shseclabel WHERE classoid = tableoid")?;
     query::system(c"DELETE FROM pg_catalog.pg_shdepend WHERE deptype IN ('g', 'w')")
 }
 

@@ -16,6 +16,8 @@ pub mod commit_order;
 #[cfg(feature = "server")]
 pub mod disks;
 #[cfg(feature = "server")]
+pub mod failover;
+#[cfg(feature = "server")]
 pub mod lag_bound;
 #[cfg(feature = "server")]
 pub mod left;

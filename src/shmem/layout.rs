@@ -4,6 +4,7 @@ use super::cancels::Cancels;
 use super::conflicts::Conflicts;
 use super::databases::Databases;
 use super::dependents::Dependents;
+use super::failover::FailoverSlots;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
 use super::horizon;
@@ -148,6 +149,8 @@ pub struct Control {
     pub role_oids: RoleOids,
     /// The replicated databases beside `database`.
     pub databases: Databases,
+    /// The logical slots that all members have.
+    pub failover: FailoverSlots,
     /// The lowest `max_prepared_transactions` of the other members, plus 1; 0 if none is known.
     /// Written by the coordinator.
     pub others_max_prepared: AtomicU32,
@@ -383,6 +386,7 @@ impl Control {
             checks: Checks::new(),
             role_oids: RoleOids::new(),
             databases: Databases::new(),
+            failover: FailoverSlots::new(),
             others_max_prepared: AtomicU32::new(0),
             rebuilt_database: AtomicU32::new(0),
             applied_at: AtomicU64::new(0),

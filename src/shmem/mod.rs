@@ -5,6 +5,7 @@ pub mod clock;
 pub mod conflicts;
 pub mod databases;
 pub mod dependents;
+pub mod failover;
 pub mod firing;
 pub mod health;
 pub mod horizon;

@@ -259,7 +259,14 @@ fn make(change: &Change, since: Gid) -> Result<()> {
         return Err(unknown());
     }
     // A new connection does not wait for fresh reads.
-    let deadline = Instant::now() + MEMBER_PATIENCE + begun.elapsed();
+    await_others(gid, begun.elapsed())?;
+    backend::forget_cancel();
+    transaction::accept_invalidations()
+}
+
+/// Waits until the other members that are online show a change, which has `taken` so long here.
+pub(super) fn await_others(gid: Gid, taken: Duration) -> Result<()> {
+    let deadline = Instant::now() + MEMBER_PATIENCE + taken;
     while others()
         .iter()
         .any(|member| member.answers() && member.last_committed < gid)
@@ -273,8 +280,7 @@ fn make(change: &Change, since: Gid) -> Result<()> {
         }
         pause(RECHECK_INTERVAL)?;
     }
-    backend::forget_cancel();
-    transaction::accept_invalidations()
+    Ok(())
 }
 
 /// Returns the objection of a member that is online, if one has any.

@@ -10,7 +10,7 @@ use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_SCHEMA, Header};
 use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::group_state::GroupState;
-use crate::ids::Gid;
+use crate::ids::{Gid, Oid};
 use crate::locks::codec::Codec;
 use crate::locks::directory::Claim;
 use crate::pg::guard::Result;
@@ -18,10 +18,11 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, latch, shmem, sys};
 use crate::process::channel;
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
-use crate::process::disks;
+use crate::process::{databases, disks};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::ranges::Ranges;
 use crate::shmem::{ChainWriter, Class};
+use std::ffi::CStr;
 use std::time::Instant;
 
 /// A changeset that was sent.
@@ -101,13 +102,25 @@ pub fn send(
     ticket: u64,
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
-    send_claimed(flags, ticket, None, add)
+    send_claimed(commit::header(flags, 0), ticket, None, add)
+}
+
+/// Sends a message that a helper of the first database handles, whichever this process has.
+pub fn send_to_first(flags: u16, prefix: &CStr, content: &[u8]) -> Result<Sent> {
+    let header = Header {
+        flags,
+        database: Oid(databases::first()),
+        ..commit::header(0, 0)
+    };
+    send_claimed(header, with_ranges(Ranges::ticket), None, |builder, _| {
+        builder.message(prefix, content)
+    })
 }
 
 /// Sends a changeset with a step for the pins, and these keys.
 pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
     send_claimed(
-        FLAG_PINS,
+        commit::header(FLAG_PINS, 0),
         with_ranges(Ranges::ticket),
         claim,
         |builder, _| {
@@ -118,7 +131,7 @@ pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent
 }
 
 fn send_claimed(
-    flags: u16,
+    mut header: Header,
     ticket: u64,
     claim: Option<Claim>,
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
@@ -126,7 +139,7 @@ fn send_claimed(
     if state() != Some(GroupState::Online) || !channel::has_coordinator() {
         return Err(commit::closed(state()));
     }
-    let header = commit::header(flags | FLAG_DETACHED, 0);
+    header.flags |= FLAG_DETACHED;
     let sink = || ChainWriter::new(shmem::shared().pool(), Class::Local, shmem::my_slot());
     let mut builder = ChainBuilder::new(sink(), sink());
     add(&mut builder, &header).map_err(|Full| captured::no_memory(builder.total_bytes()))?;

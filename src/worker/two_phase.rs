@@ -14,9 +14,9 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{self, Object};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
-use crate::pg::{backend, elog, latch, replorigin, sys};
+use crate::pg::{backend, elog, latch, replorigin, sys, transaction};
 use crate::process::channel::{self, control};
-use crate::process::{disks, membership, refused};
+use crate::process::{disks, failover, membership, refused};
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::Cell;
@@ -122,6 +122,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
         return Ok(Turn::Replaced);
     }
     match prepare::keep_only(&listed)
+        .and_then(|()| failover::label(transaction::xid()? as u32, certified.gid))
         .and_then(|()| two_phase::reserve(name, certified.sent.at, user))
     {
         Ok(entry) => {

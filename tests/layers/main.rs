@@ -18,6 +18,7 @@ const LAYERS: &[&str] = &[
     "datadir",
     "transport",
     "locks",
+    "failover",
     "shmem",
     "certifier",
     "coordinator",

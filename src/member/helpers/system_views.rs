@@ -38,7 +38,12 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 8] = [
+const VIEWS: [View; 9] = [
+    View {
+        name: c"pg_stat_replication_failover_slots",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_failover_slots AS SELECT * FROM pg_catalog.pg_stat_get_replication_failover_slots()",
+        feature: feature::FAILOVER_SLOTS,
+    },
     View {
         name: c"pg_stat_replication_databases",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_databases AS SELECT d.oid AS datid, d.datname, d.datname = g.database AS is_first FROM pg_catalog.pg_database d, pg_catalog.pg_stat_get_replication_group() g WHERE d.datname = g.database OR g.database IS NOT NULL AND EXISTS (SELECT FROM pg_catalog.pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))",
@@ -91,7 +96,13 @@ struct Function {
     feature: u8,
 }
 
-const FUNCTIONS: [Function; 8] = [
+const FUNCTIONS: [Function; 9] = [
+    Function {
+        name: "pg_stat_get_replication_failover_slots",
+        arguments: "",
+        rest: "RETURNS TABLE (slot_name name, database name, plugin name, state text, active_member_id int4, confirmed_position pg_lsn, current_position pg_lsn, lag_transactions int8) VOLATILE PARALLEL RESTRICTED ROWS 10",
+        feature: feature::FAILOVER_SLOTS,
+    },
     Function {
         name: "pg_stat_get_replication_lock_waits",
         arguments: "",

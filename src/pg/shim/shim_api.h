@@ -12,6 +12,7 @@
 #include "access/itup.h"
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "access/xlogreader.h"
 #include "commands/trigger.h"
 #include "executor/execdesc.h"
 #include "fmgr.h"
@@ -488,6 +489,12 @@ extern Oid pgr_shim_worker_database(void);
 extern void pgr_shim_stop_helper(uint32 number);
 extern int	pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_slot_keeper(uint32 number, bool *started, ErrorData **edata);
+extern int	pgr_shim_start_slot_copier(uint32 number, Oid database, uint64 slot, bool *started,
+									   ErrorData **edata);
+extern bool pgr_shim_slot_copier_runs(void);
+extern void pgr_shim_stop_slot_copier(void);
+extern uint64 pgr_shim_copied_slot(void);
 extern int	pgr_shim_start_view_maker(uint32 number, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_survey(uint32 number, bool *started, ErrorData **edata);
 extern int	pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata);
@@ -702,5 +709,78 @@ extern int pgr_shim_is_local_database(const char *name, bool *out, ErrorData **e
 extern int pgr_shim_is_singleton(bool *out, ErrorData **edata);
 extern int pgr_shim_keep_singletons(int restart_seconds, ErrorData **edata);
 extern void pgr_shim_dies_on_sigterm(bool dies);
+
+/* shim_slots.c */
+typedef struct PgrSlot
+{
+	char		name[NAMEDATALEN];
+	char		plugin[NAMEDATALEN];
+	Oid			database;
+	int			active_pid;
+	bool		is_ephemeral;
+	bool		is_invalid;
+	bool		failover;
+	bool		two_phase;
+	XLogRecPtr	restart_lsn;
+	XLogRecPtr	confirmed_lsn;
+} PgrSlot;
+
+extern int	pgr_shim_slots_max(void);
+extern bool pgr_shim_slot(int index, PgrSlot *out);
+extern bool pgr_shim_acquired_slot(PgrSlot *out);
+extern int	pgr_shim_create_slot(const char *name, const char *plugin, ErrorData **edata);
+extern int	pgr_shim_persist_slot(ErrorData **edata);
+extern int	pgr_shim_acquire_slot(const char *name, ErrorData **edata);
+extern int	pgr_shim_release_slot(ErrorData **edata);
+extern int	pgr_shim_drop_acquired_slot(ErrorData **edata);
+extern int	pgr_shim_advance_slot(XLogRecPtr lsn, ErrorData **edata);
+extern int	pgr_shim_set_slot_two_phase(XLogRecPtr from, ErrorData **edata);
+extern int	pgr_shim_stored_slots(Oid tag, List **out, ErrorData **edata);
+extern int	pgr_shim_insert_stored_slot(Oid tag, const char *name, const char *value, ErrorData **edata);
+extern int	pgr_shim_update_stored_slot(Oid tag, const char *name, const char *value, ErrorData **edata);
+extern int	pgr_shim_delete_stored_slot(Oid tag, const char *name, ErrorData **edata);
+
+/* shim_slot_wal.c */
+typedef enum PgrRecordKind
+{
+	RECORD_OTHER,
+	RECORD_COMMIT,
+	RECORD_LABEL,
+	RECORD_PREPARE,
+	RECORD_ROLLBACK,
+	RECORD_MESSAGE,
+} PgrRecordKind;
+
+typedef struct PgrRecord
+{
+	PgrRecordKind kind;
+	TransactionId xid;
+	Oid			database;
+	uint64		group;
+	uint64		gid;
+	XLogRecPtr	end;
+} PgrRecord;
+
+extern PgrRecord pgr_shim_wal_record(XLogReaderState *reader);
+extern int	pgr_shim_label_wal(TransactionId xid, uint64 group, uint64 gid, ErrorData **edata);
+extern int	pgr_shim_open_wal(XLogReaderState **out, ErrorData **edata);
+extern int	pgr_shim_seek_wal(XLogReaderState *reader, XLogRecPtr lsn, bool *out, ErrorData **edata);
+extern int	pgr_shim_read_wal(XLogReaderState *reader, bool *out, ErrorData **edata);
+extern void pgr_shim_close_wal(XLogReaderState *reader);
+
+/* shim_slot_output.c */
+typedef struct PgrOutput
+{
+	XLogRecPtr	begin;
+	XLogRecPtr	last_change;
+	XLogRecPtr	prepared;
+	XLogRecPtr	commit;
+	XLogRecPtr	end;
+	TransactionId xid;
+} PgrOutput;
+
+struct LogicalDecodingContext;
+extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
+extern void pgr_shim_set_output(PgrOutput positions);
 
 #endif

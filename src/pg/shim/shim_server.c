@@ -206,6 +206,59 @@ pgr_shim_start_copier(uint32 number, bool *started, ErrorData **edata)
 	return start_other("replication copy", number, started, edata);
 }
 
+int
+pgr_shim_start_slot_keeper(uint32 number, bool *started, ErrorData **edata)
+{
+	return start_other("replication slot keeper", number, started, edata);
+}
+
+/* The last process that the keeper has started to copy a slot. */
+static BackgroundWorkerHandle *slot_copier;
+
+/* Must be called outside of transactions. */
+int
+pgr_shim_start_slot_copier(uint32 number, Oid database, uint64 slot, bool *started,
+						   ErrorData **edata)
+{
+	BackgroundWorker worker;
+
+	init_worker(&worker, "replication slot copy", "PgrHelperMain");
+	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
+	worker.bgw_main_arg = UInt32GetDatum(number);
+	worker.bgw_notify_pid = MyProcPid;
+	memcpy(worker.bgw_extra, &database, sizeof(Oid));
+	memcpy(worker.bgw_extra + sizeof(Oid), &slot, sizeof(slot));
+	if (slot_copier != NULL)
+		pfree(slot_copier);
+	slot_copier = NULL;
+	return start_worker(&worker, &slot_copier, started, edata);
+}
+
+bool
+pgr_shim_slot_copier_runs(void)
+{
+	pid_t		pid;
+
+	return slot_copier != NULL && GetBackgroundWorkerPid(slot_copier, &pid) != BGWH_STOPPED;
+}
+
+void
+pgr_shim_stop_slot_copier(void)
+{
+	if (slot_copier != NULL)
+		TerminateBackgroundWorker(slot_copier);
+}
+
+/* The slot for which this process was started. */
+uint64
+pgr_shim_copied_slot(void)
+{
+	uint64		slot;
+
+	memcpy(&slot, MyBgworkerEntry->bgw_extra + sizeof(Oid), sizeof(slot));
+	return slot;
+}
+
 static void
 end_visit(int code, Datum handle)
 {

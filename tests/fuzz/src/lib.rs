@@ -8,6 +8,7 @@ pub mod changeset;
 pub mod frame;
 pub mod pins;
 pub mod segment;
+pub mod slots;
 
 /// Splits an input into parts, each of which follows its length in two bytes. The last may be
 /// shorter.

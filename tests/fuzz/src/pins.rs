@@ -21,7 +21,7 @@ pub fn check(input: &[u8]) -> bool {
     }
 }
 
-fn decoded<T: Codec + PartialEq + Debug>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn decoded<T: Codec + PartialEq + Debug>(bytes: &[u8]) -> Option<T> {
     let value = at_most(BYTES_PER_BYTE_MAX * bytes.len(), || T::decoded(bytes))?;
     assert_eq!(T::decoded(&value.encoded()).as_ref(), Some(&value));
     Some(value)

@@ -3,6 +3,8 @@
 mod advisory;
 mod catalogs;
 mod databases;
+mod failover_consumers;
+mod failover_slots;
 mod faults;
 mod foreign;
 mod reads;

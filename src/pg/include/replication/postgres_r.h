@@ -149,12 +149,12 @@ extern void pgr_shmem_init(void);
 /*
  * Worker slots that are kept for the helpers of the first database and for those
  * of all others, each one more than their setting, and for the processes that
- * rebuild indexes, compare rows and visit databases.
+ * rebuild indexes, compare rows, visit databases, and keep and copy slots.
  */
 static inline int
 pgr_helper_slots(void)
 {
-	return pgr_takes_part ? replication_helpers + replication_max_helpers + 6 : 0;
+	return pgr_takes_part ? replication_helpers + replication_max_helpers + 8 : 0;
 }
 
 /* Worker slots beside max_worker_processes: helpers and the coordinator. */

@@ -1,6 +1,6 @@
 //! Writes the first inputs of each target to `FOLDER/TARGET`.
 
-use postgres_r_fuzz::{changeset, frame, pins, segment};
+use postgres_r_fuzz::{changeset, frame, pins, segment, slots};
 use std::path::PathBuf;
 use std::{env, fs, io};
 
@@ -13,6 +13,7 @@ fn main() -> io::Result<()> {
     )?;
     write(corpus.join("frame"), frame::seeds(), frame::check)?;
     write(corpus.join("pins"), pins::seeds(), pins::check)?;
+    write(corpus.join("slots"), slots::seeds(), slots::check)?;
     write(corpus.join("segment"), segment::seeds(), segment::check)
 }
 

@@ -1,0 +1,59 @@
+//! The mark that makes one of PostgreSQL's slots this member's copy of a failover slot. It is a
+//! file in the slot's folder, so it comes and goes with the slot, and base backups leave it out.
+
+use crate::datadir::group_file;
+use crate::ids::{Gid, GroupId};
+use crate::locks::codec::{Codec, fields};
+use std::io;
+use std::path::Path;
+
+const NAME: &str = "group";
+const VERSION: u8 = 1;
+
+/// What a member knows of its copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Mark {
+    /// The group that has the slot.
+    pub group: GroupId,
+    /// See [`Slot::id`](super::registry::Slot::id).
+    pub id: Gid,
+    /// The copy can decode the transactions after this GID.
+    pub since: Gid,
+    /// The [`Slot::two_phase`](super::registry::Slot::two_phase) that the copy follows.
+    pub two_phase: Gid,
+    /// Whether the slot was created on this member.
+    pub is_original: bool,
+}
+
+fields!(GroupId { 0 });
+fields!(Mark {
+    group,
+    id,
+    since,
+    two_phase,
+    is_original
+});
+
+impl Mark {
+    /// Reads the mark in a slot's folder, if there is one.
+    pub fn read(folder: &Path) -> io::Result<Option<Mark>> {
+        let bytes = match std::fs::read(folder.join(NAME)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        let mark = <(Vec<u8>, u32)>::decoded(&bytes)
+            .filter(|(content, sum)| crc32fast::hash(content) == *sum)
+            .and_then(|(content, _)| Codec::decoded(&content));
+        match mark {
+            Some((VERSION, mark)) => Ok(Some(mark)),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
+        }
+    }
+
+    /// Replaces it durably.
+    pub fn write(self, folder: &Path) -> io::Result<()> {
+        let content = (VERSION, self).encoded();
+        let sum = crc32fast::hash(&content);
+        group_file::replace(folder, NAME, &(content, sum).encoded())
+    }
+}

@@ -1,0 +1,98 @@
+//! The positions that consumers of failover slots get in place of LSNs.
+//!
+//! A position has the type of an LSN, and means the same on every member: bit 62 is set, the next
+//! bits hold a GID, and the lowest 16 count the changes of the transaction after that GID. No WAL
+//! reaches that far, so a position is never mistaken for an LSN.
+
+use crate::ids::Gid;
+
+/// A place in this server's WAL.
+pub type Lsn = u64;
+
+const BASE: u64 = 1 << 62;
+const CHANGE_BITS: u32 = 16;
+
+/// The position after the transaction with this GID. A consumer that confirms it has all
+/// transactions up to that one.
+#[must_use]
+pub const fn after(gid: Gid) -> u64 {
+    BASE + (gid.0 << CHANGE_BITS)
+}
+
+/// The last GID that lies wholly before a position. `None` if the value is no position.
+#[must_use]
+pub const fn gid(value: u64) -> Option<Gid> {
+    match value / BASE {
+        1 => Some(Gid((value - BASE) >> CHANGE_BITS)),
+        _ => None,
+    }
+}
+
+/// Whether a value lies beyond all positions, as `FFFFFFFF/FFFFFFFF` does.
+#[must_use]
+pub const fn is_beyond_all(value: u64) -> bool {
+    value / BASE > 1
+}
+
+/// A position or an LSN, as PostgreSQL writes it.
+#[must_use]
+pub fn text(value: u64) -> String {
+    format!("{:X}/{:X}", value >> 32, value as u32)
+}
+
+/// What an output plugin is shown while one record of WAL is decoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Output {
+    /// Of the transaction's beginning. Its changes count on from here.
+    pub begin: u64,
+    /// Where that count stops.
+    pub last_change: u64,
+    /// After the transaction's PREPARE.
+    pub prepared: u64,
+    /// Of its commit.
+    pub commit: u64,
+    /// After its commit.
+    pub end: u64,
+    /// If the group has prepared it, what stands for its XID; otherwise 0.
+    pub xid: u32,
+}
+
+impl Output {
+    /// For a record that has no GID, and comes after `passed`. Confirming it confirms nothing new.
+    #[must_use]
+    pub const fn between(passed: Gid) -> Output {
+        let at = after(passed);
+        Output {
+            begin: at,
+            last_change: at,
+            prepared: at,
+            commit: at,
+            end: at,
+            xid: 0,
+        }
+    }
+
+    /// For the record that has this GID. If it is COMMIT PREPARED, the plugin may get the PREPARE
+    /// only now. That lies before the commit, so that a consumer can't confirm both by the first.
+    #[must_use]
+    pub const fn of(gid: Gid) -> Output {
+        let end = after(gid);
+        Output {
+            begin: end - (1 << CHANGE_BITS) + 1,
+            last_change: end - 4,
+            prepared: end - 2,
+            commit: end - 1,
+            end,
+            xid: 0,
+        }
+    }
+
+    /// The same for a transaction that was prepared at this GID. A subscriber names it by its XID,
+    /// and may get its end from another member. So that XID is made of the GID, too.
+    #[must_use]
+    pub const fn prepared_at(self, gid: Gid) -> Output {
+        const FIRST_NORMAL: u64 = 3;
+        let xid = (gid.0 % ((1 << 32) - FIRST_NORMAL) + FIRST_NORMAL) as u32;
+        Output { xid, ..self }
+    }
+}

@@ -1,0 +1,120 @@
+//! What a process has decoded and its consumer has not confirmed: it translates between the
+//! consumer's positions and this member's LSNs.
+
+use super::position::{self, Lsn, Output};
+use super::wal::{Event, Labels, Place, Record};
+use crate::ids::Gid;
+use std::collections::VecDeque;
+
+/// A trail with so many steps forgets every other one. That only makes confirmations count for
+/// less.
+pub(super) const STEPS_MAX: usize = if cfg!(test) { 16 } else { 1 << 20 };
+
+/// The part of WAL in which a GID is the last one.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    gid: Gid,
+    /// The end of its record.
+    from: Lsn,
+    /// The end of what follows and has no output, once more has come.
+    until: Option<Lsn>,
+}
+
+/// The steps from the last confirmed one on.
+#[derive(Debug)]
+pub struct Trail {
+    labels: Labels,
+    /// In the order of WAL; never empty.
+    steps: VecDeque<Step>,
+    /// The end of the last record, or where output starts.
+    read: Lsn,
+}
+
+impl Trail {
+    /// For a consumer whose output starts at this place.
+    #[must_use]
+    pub fn new(start: Place) -> Trail {
+        Trail {
+            labels: Labels::default(),
+            steps: VecDeque::from([Step {
+                gid: start.gid,
+                from: start.lsn,
+                until: None,
+            }]),
+            read: start.lsn,
+        }
+    }
+
+    /// Takes the record that is decoded next, which ends at `end`.
+    pub fn read(&mut self, record: Record, end: Lsn) -> Output {
+        let event = self.labels.read(record);
+        let last = self.steps.back_mut().expect("a trail has a step");
+        let passed = last.gid;
+        // Decoding begins earlier than its output.
+        if end > self.read {
+            match event.gid() {
+                Some(gid) if gid <= passed => last.until = None,
+                Some(gid) => {
+                    last.until.get_or_insert(self.read);
+                    self.push(gid, end);
+                }
+                None if event == Event::Local => _ = last.until.get_or_insert(self.read),
+                None => {}
+            }
+            self.read = end;
+        }
+        let prepared = |output: Output, gid| Output {
+            prepared: position::after(gid),
+            ..output.prepared_at(gid)
+        };
+        match event {
+            Event::Commit(gid, None) | Event::Rollback(gid, None) => Output::of(gid),
+            Event::Commit(gid, Some(first)) => Output::of(gid).prepared_at(first),
+            Event::Prepare(gid) => prepared(Output::of(gid), gid),
+            Event::Rollback(gid, Some(first)) => prepared(Output::of(gid), first),
+            Event::Local | Event::Silent => Output::between(passed),
+        }
+    }
+
+    fn push(&mut self, gid: Gid, from: Lsn) {
+        if self.steps.len() >= STEPS_MAX {
+            let (last, mut numbers) = (self.steps.len() - 1, 0..);
+            (self.steps).retain(|_| numbers.next().is_some_and(|n| n % 2 == 0 || n == last));
+        }
+        let until = None;
+        self.steps.push_back(Step { gid, from, until });
+    }
+
+    /// The last GID whose output is complete when everything before `sent` is decoded.
+    #[must_use]
+    pub fn passed(&self, sent: Lsn) -> Gid {
+        let after = self.steps.partition_point(|step| step.from <= sent);
+        self.steps[after.saturating_sub(1)].gid
+    }
+
+    fn index(&self, gid: Gid) -> Option<usize> {
+        (self.steps.partition_point(|step| step.gid <= gid)).checked_sub(1)
+    }
+
+    /// How far a consumer has come that reports a GID, for statistics and for a shutdown. That is
+    /// `sent` if it has all GIDs before. `None` if it is behind what it has confirmed.
+    #[must_use]
+    pub fn reached(&self, gid: Gid, sent: Lsn) -> Option<Lsn> {
+        let step = self.steps[self.index(gid)?];
+        Some(match step.until {
+            Some(until) if step.gid < self.passed(sent) => until,
+            _ => sent,
+        })
+    }
+
+    /// Notes that the consumer has stored everything up to a GID. Returns how far the slot may
+    /// move. It never passes what was decoded, whatever the consumer says.
+    pub fn confirm(&mut self, gid: Gid, sent: Lsn) -> Option<Place> {
+        self.steps.drain(..self.index(gid)?);
+        let step = self.steps[0];
+        Some(Place {
+            lsn: step.until.unwrap_or(sent.max(step.from)),
+            gid: step.gid,
+        })
+    }
+}

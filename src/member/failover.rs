@@ -1,0 +1,59 @@
+//! Requests about failover slots (`failover/README.md`).
+
+pub mod copier;
+pub mod keeper;
+
+use crate::capture::message::FAILOVER_SLOTS;
+use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use crate::failover::registry::Request;
+use crate::ids::{Gid, MemberId};
+use crate::locks::codec::Codec;
+use crate::pg::guard::Result;
+use crate::pg::{backend, rebuild};
+use crate::process::{channel, view};
+use crate::worker::detached::{self, Sent};
+use crate::worker::{commit, consistency, outcome};
+
+fn post(requests: Vec<Request>) -> Result<Sent> {
+    let flags = requests.iter().fold(0, |flags, request| match request {
+        // Later transactions wait for it, so that helpers commit none of them together.
+        Request::Announce { .. } => flags | FLAG_SCHEMA,
+        Request::Create { .. } | Request::Drop { .. } => flags | FLAG_AWAITED,
+        _ => flags,
+    });
+    channel::attach(false);
+    detached::send_to_first(flags, FAILOVER_SLOTS, &requests.encoded())
+}
+
+/// Returns the GID of these requests once they are ordered.
+pub fn send(requests: Vec<Request>) -> Result<Gid> {
+    let sent = post(requests)?;
+    let unknown = || outcome::unknown_statement("the request", "pg_replication_slots");
+    let _held = backend::HeldInterrupts::new();
+    sent.verdict()?.ok_or_else(unknown)
+}
+
+/// The same once this member has applied them.
+pub fn make(requests: Vec<Request>) -> Result<Gid> {
+    let gid = send(requests)?;
+    if !consistency::await_visible(gid)? {
+        return Err(commit::closed(commit::state()));
+    }
+    Ok(gid)
+}
+
+/// Whether another member is there to use a hold, or to end it.
+#[must_use]
+pub fn is_present(member: MemberId) -> bool {
+    member != view::me() && (view::members().iter()).any(|m| m.id == member && m.answers())
+}
+
+/// Connects the keeper or the copier.
+fn connect(database: u32) -> Result<()> {
+    rebuild::connect(database)?;
+    for timeout in ["lock_timeout", "transaction_timeout"] {
+        backend::fix_setting(timeout, "0")?;
+    }
+    channel::attach(false);
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! The process that makes this member's copy of a failover slot. It waits for open transactions,
+//! as the creation of any logical slot does, so the keeper can't do that itself.
+
+use crate::changeset::schema::SchemaStep;
+use crate::failover::mark::Mark;
+use crate::failover::registry::{NO_TWO_PHASE, Slot};
+use crate::ids::Oid;
+use crate::pg::guard::{self, Result};
+use crate::pg::heap::c_string;
+use crate::pg::{self, elog, latch, slots, sys, transaction};
+use crate::process::{failover, view};
+use crate::worker::detached;
+use std::ffi::{CString, c_int};
+use std::sync::atomic::Ordering::SeqCst;
+
+/// Main function of the process.
+pub fn main() -> Result<()> {
+    guard::install_panic_hook();
+    super::connect(pg::databases::of_worker())?;
+    transaction::before_exit(on_exit)?;
+    failover::shared().copier.store(std::process::id(), SeqCst);
+    let Some(slot) = failover::by_id(slots::copied_slot()) else {
+        return Ok(());
+    };
+    transaction::begin()?;
+    let failure = copy(&slot).err();
+    let failure = failure.map(|error| (guard::pack_sqlstate(&error.sqlstate()), error.message()));
+    transaction::abort()?;
+    slots::release()?;
+    if let Some((_, why)) = &failure {
+        let title = slot.title();
+        let news = format!("this member has no copy of failover slot \"{title}\": {why}");
+        elog::log(sys::WARNING, &news);
+    }
+    if slot.is_announced() {
+        let (sqlstate, why) = failure.unwrap_or_default();
+        detached::answer(SchemaStep::Answer {
+            task: Oid(slot.task),
+            member: view::me().0,
+            since: slot.id,
+            sqlstate,
+            message: &CString::new(why).unwrap_or_default(),
+        });
+    }
+    Ok(())
+}
+
+extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
+    let copier = &failover::shared().copier;
+    let _ = copier.compare_exchange(std::process::id(), 0, SeqCst, SeqCst);
+}
+
+fn copy(slot: &Slot) -> Result<()> {
+    slots::create(&c_string(&slot.name)?, &c_string(&slot.plugin)?)?;
+    let local = slots::acquired();
+    let mark = Mark {
+        group: failover::group(),
+        id: slot.id,
+        since: failover::first_gid(&local)?,
+        two_phase: NO_TWO_PHASE,
+        is_original: false,
+    };
+    failover::set_mark(&local, mark)?;
+    latch::stop_point(c"replication-slot-copied");
+    slots::persist()
+}

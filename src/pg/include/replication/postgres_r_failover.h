@@ -1,0 +1,173 @@
+/*-------------------------------------------------------------------------
+ *
+ * postgres_r_failover.h
+ *	  What replication slots and logical decoding call in the Postgres-R
+ *	  library.  See postgres_r.h.
+ *
+ * All members of a group have its failover slots.  Their consumers get
+ * positions in place of LSNs, which mean the same on every member.  For any
+ * other slot these calls return the LSN that they are given.
+ *
+ * src/include/replication/postgres_r_failover.h
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef POSTGRES_R_FAILOVER_H
+#define POSTGRES_R_FAILOVER_H
+
+#include "access/xlogreader.h"
+#include "replication/postgres_r.h"
+
+struct LogicalDecodingContext;
+
+/* This process uses a failover slot for a consumer. */
+extern PGDLLIMPORT bool pgr_translates;
+
+extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
+extern void pgr_do_slot_announce(void);
+extern XLogRecPtr pgr_do_slot_created(XLogRecPtr lsn);
+extern void pgr_do_slot_alters(const bool *failover, const bool *two_phase);
+extern bool pgr_do_slot_drops(const char *name, bool nowait);
+extern void pgr_do_slot_wanted(const char *name);
+extern bool pgr_do_slot_awaits(int pid);
+extern void pgr_do_slot_released(void);
+extern void pgr_do_slot_decodes(struct LogicalDecodingContext *ctx);
+extern void pgr_do_slot_record(XLogReaderState *record);
+extern XLogRecPtr pgr_do_slot_position(XLogRecPtr lsn);
+extern void pgr_do_slot_replied(XLogRecPtr *write, XLogRecPtr *flush, XLogRecPtr *apply,
+								XLogRecPtr sent);
+extern XLogRecPtr pgr_do_slot_confirms(void);
+extern void pgr_do_slot_consumed(XLogRecPtr lsn);
+
+/* ---------------- the life of a slot ---------------- */
+
+/*
+ * Before a slot is created; "is_lasting" if it is logical and not temporary.
+ * Returns whether it fails over.
+ */
+static inline bool
+pgr_slot_creates(const char *name, bool is_lasting, bool failover)
+{
+	return pgr_helper_slots() != 0 ? pgr_do_slot_creates(name, is_lasting, failover) : failover;
+}
+
+/* Before a new logical slot reserves WAL: lets the other members make their copies. */
+static inline void
+pgr_slot_announce(void)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_slot_announce();
+}
+
+/* The new logical slot begins at this LSN.  Returns what its creator is told. */
+static inline XLogRecPtr
+pgr_slot_created(XLogRecPtr lsn)
+{
+	return pgr_helper_slots() != 0 ? pgr_do_slot_created(lsn) : lsn;
+}
+
+/* Before the acquired slot is altered.  NULL stands for no change. */
+static inline void
+pgr_slot_alters(const bool *failover, const bool *two_phase)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_slot_alters(failover, two_phase);
+}
+
+/* Drops a failover slot on all members.  Returns false for any other name. */
+static inline bool
+pgr_slot_drops(const char *name, bool nowait)
+{
+	return pgr_helper_slots() != 0 && pgr_do_slot_drops(name, nowait);
+}
+
+/*
+ * Before a slot is acquired for a consumer: waits until this member knows what
+ * the group knows of it, and has flushed what the group has committed.
+ */
+static inline void
+pgr_slot_wanted(const char *name)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_slot_wanted(name);
+}
+
+/* If this process has the slot only to keep it up to date, sleeps and returns true. */
+static inline bool
+pgr_slot_awaits(int pid)
+{
+	return pgr_helper_slots() != 0 && pgr_do_slot_awaits(pid);
+}
+
+/* Raises nothing. */
+static inline void
+pgr_slot_released(void)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_slot_released();
+}
+
+/* ---------------- consumers ---------------- */
+
+/*
+ * The next three follow the acquisition of a slot, and take a consumer's value.
+ * Every server calls them, because one that has left its group must refuse a
+ * position, too.
+ */
+
+/* START_REPLICATION.  Returns the LSN at which the output starts. */
+extern XLogRecPtr pgr_slot_streams(XLogRecPtr start);
+
+/* The same for the SQL functions; turns "upto" into an LSN. */
+extern XLogRecPtr pgr_slot_reads(XLogRecPtr *upto);
+
+/* pg_replication_slot_advance(), which has made "lsn" of "wanted".  Returns the LSN. */
+extern XLogRecPtr pgr_slot_advances(XLogRecPtr wanted, XLogRecPtr lsn);
+
+/* Lets the output plugin see positions. */
+static inline void
+pgr_slot_decodes(struct LogicalDecodingContext *ctx)
+{
+	if (unlikely(pgr_translates))
+		pgr_do_slot_decodes(ctx);
+}
+
+/* Before a record is decoded. */
+static inline void
+pgr_slot_record(XLogReaderState *record)
+{
+	if (unlikely(pgr_translates))
+		pgr_do_slot_record(record);
+}
+
+/* What the consumer is told when everything before this LSN is decoded. */
+static inline XLogRecPtr
+pgr_slot_position(XLogRecPtr lsn)
+{
+	return unlikely(pgr_translates) ? pgr_do_slot_position(lsn) : lsn;
+}
+
+/* Turns the values of a consumer's reply into LSNs, or makes them invalid. */
+static inline void
+pgr_slot_replied(XLogRecPtr *write, XLogRecPtr *flush, XLogRecPtr *apply, XLogRecPtr sent)
+{
+	if (unlikely(pgr_translates))
+		pgr_do_slot_replied(write, flush, apply, sent);
+}
+
+/* How far the slot moves for that reply, if its "flush" is valid. */
+static inline XLogRecPtr
+pgr_slot_confirms(XLogRecPtr flush)
+{
+	return unlikely(pgr_translates) ? pgr_do_slot_confirms() : flush;
+}
+
+/* An SQL function has consumed everything before this LSN. */
+static inline void
+pgr_slot_consumed(XLogRecPtr lsn)
+{
+	if (unlikely(pgr_translates))
+		pgr_do_slot_consumed(lsn);
+}
+
+#endif							/* POSTGRES_R_FAILOVER_H */

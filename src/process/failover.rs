@@ -1,0 +1,182 @@
+//! The group's failover slots, and this member's copies of them.
+
+use super::channel::control;
+use super::databases;
+use crate::failover::mark::Mark;
+use crate::failover::position::Lsn;
+use crate::failover::registry::{NO_TWO_PHASE, Slot};
+use crate::failover::wal::{Place, Search};
+use crate::ids::{Gid, GroupId};
+use crate::pg::decoding::{self, Reader};
+use crate::pg::guard::{PgError, Result};
+use crate::pg::slots::{self, LocalSlot};
+use crate::pg::{latch, shmem};
+use crate::shmem::SlotNo;
+use crate::shmem::failover::FailoverSlots;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+
+/// The slots in shared memory.
+#[must_use]
+pub fn shared() -> &'static FailoverSlots {
+    &control().failover
+}
+
+/// The group of this server.
+#[must_use]
+pub fn group() -> GroupId {
+    GroupId(control().group_id.load(Relaxed))
+}
+
+/// Whether this server is in a group. A standby of a member is not.
+#[must_use]
+pub fn is_member() -> bool {
+    databases::first() != 0 && !decoding::is_in_recovery()
+}
+
+/// The slots of the group.
+#[must_use]
+pub fn all() -> Vec<Slot> {
+    if !is_member() || shared().is_empty() {
+        return Vec::new();
+    }
+    shmem::with_state_lock(|| shared().get())
+}
+
+/// The slot with this id, unless it is dropped.
+#[must_use]
+pub fn by_id(id: Gid) -> Option<Slot> {
+    all().into_iter().find(|slot| slot.id == id)
+}
+
+/// The slot with this name.
+#[must_use]
+pub fn by_name(name: &[u8]) -> Option<Slot> {
+    all().into_iter().find(|slot| slot.name == name)
+}
+
+/// Tells all processes of a new list.
+pub fn publish(slots: &Vec<Slot>) {
+    shmem::with_state_lock(|| shared().set(slots));
+    wake_keeper();
+}
+
+/// Notes what the consumer of a slot has confirmed here.
+pub fn confirm(id: Gid, gid: Gid) {
+    shmem::with_state_lock(|| shared().confirm(id, gid));
+}
+
+/// The last GID that the consumer of a slot has confirmed, as far as this member knows.
+#[must_use]
+pub fn consumed(slot: &Slot) -> Gid {
+    shmem::with_state_lock(|| shared().confirmed(slot.id)).max(slot.consumed)
+}
+
+/// Lets the keeper of the copies look at them.
+pub fn wake_keeper() {
+    if let keeper @ 1.. = shared().keeper.load(SeqCst) {
+        latch::wake(SlotNo(keeper as u32));
+    }
+}
+
+/// Whether a process only keeps or makes copies, and so is no consumer.
+#[must_use]
+pub fn is_internal(pid: i32) -> bool {
+    let keeper = (shared().keeper.load(SeqCst) >> 32) as u32;
+    [keeper, shared().copier.load(SeqCst)].contains(&pid.cast_unsigned())
+}
+
+/// Whether a consumer has acquired a slot, or a session creates it.
+#[must_use]
+pub fn is_used(local: &LocalSlot) -> bool {
+    local.active_pid != 0 && !is_internal(local.active_pid)
+}
+
+/// The mark of a slot, if it is a copy of one of this server's group.
+pub fn mark(local: &LocalSlot) -> Result<Option<Mark>> {
+    if !local.failover || !is_member() {
+        return Ok(None);
+    }
+    let mark = Mark::read(&local.folder()).map_err(|e| {
+        let message = format!(
+            "could not read the mark of replication slot \"{}\": {e}",
+            local.title()
+        );
+        PgError::new("58030", message)
+            .hint("Drop the slot on this member. It then gets a new copy from its group.")
+    })?;
+    Ok(mark.filter(|mark| mark.group == group()))
+}
+
+/// Marks the acquired slot.
+pub fn set_mark(local: &LocalSlot, mark: Mark) -> Result<()> {
+    mark.write(&local.folder()).map_err(|e| {
+        let message = format!("could not mark replication slot \"{}\": {e}", local.title());
+        PgError::new("58030", message)
+    })
+}
+
+/// Flushes the commit records of all GIDs up to the one that is returned. The commits of a group
+/// don't wait for WAL, and decoding reads only what is flushed.
+pub fn flush() -> Result<Gid> {
+    let logged = control().logged.passed();
+    decoding::flush(shmem::server().logged_lsn.load(Relaxed))?;
+    Ok(logged)
+}
+
+/// Tells readers of WAL the GID of the PREPARE or ROLLBACK PREPARED that follows. Called at its
+/// turn.
+pub fn label(xid: u32, gid: Gid) -> Result<()> {
+    decoding::label(xid, group(), gid)
+}
+
+fn search(local: &LocalSlot, from: Lsn, mut search: Search) -> Result<Place> {
+    let logged = flush()?;
+    let (group, flushed) = (group(), decoding::flushed());
+    if from < flushed {
+        let mut reader = Reader::open(from)?;
+        while let Some(record) = reader.read()? {
+            let (record, end) = record.seen_by(group, local.database);
+            if let Some(place) = search.read(record, end) {
+                return Ok(place);
+            }
+            if end >= flushed {
+                break;
+            }
+        }
+    }
+    Ok(search.at_end(logged))
+}
+
+/// The last GID before the output of the acquired slot.
+pub fn first_gid(local: &LocalSlot) -> Result<Gid> {
+    // A commit record may lie before that output, and not have passed its turn yet.
+    let before = Search::new(Gid::ZERO, Gid::ZERO, local.confirmed_lsn);
+    Ok(search(local, local.restart_lsn, before)?.gid)
+}
+
+/// Where the output of the acquired slot starts; see [`Search::new`]. That is never before its own.
+pub fn locate(local: &LocalSlot, consumed: Gid, confirmed: Gid, not_before: Lsn) -> Result<Place> {
+    let from = not_before.max(local.confirmed_lsn);
+    search(local, from, Search::new(consumed, confirmed, from))
+}
+
+/// Whether a copy differs from its slot in what it decodes at PREPARE.
+#[must_use]
+pub fn lags_in_two_phase(local: &LocalSlot, mark: Mark, slot: &Slot) -> bool {
+    mark.two_phase != slot.two_phase || local.two_phase != (slot.two_phase != NO_TWO_PHASE)
+}
+
+/// Lets the acquired copy decode at PREPARE what its slot does. It must do that before it moves.
+pub fn follow_two_phase(local: &LocalSlot, mark: Mark, slot: &Slot) -> Result<()> {
+    if !lags_in_two_phase(local, mark, slot) {
+        return Ok(());
+    }
+    let two_phase = slot.two_phase;
+    slots::set_two_phase(match two_phase {
+        NO_TWO_PHASE => None,
+        // The copy has waited for all transactions that began before it.
+        from if from < mark.since => Some(local.restart_lsn),
+        from => Some(locate(local, from, from, 0)?.lsn),
+    })?;
+    set_mark(local, Mark { two_phase, ..mark })
+}

@@ -1,0 +1,409 @@
+//! Creates, alters and drops failover slots for all members (`failover/README.md`).
+
+pub mod consumer;
+
+use super::index_builds::others;
+use super::{databases as statements, libraries};
+use crate::capture::scope;
+use crate::coordinator::message::feature;
+use crate::failover::mark::Mark;
+use crate::failover::position::{self, Lsn};
+use crate::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
+use crate::failover::table_sync::{self, Presence};
+use crate::group_state::GroupState;
+use crate::ids::{Gid, MemberId, Oid};
+use crate::limits::FAILOVER_SLOTS_MAX;
+use crate::member::failover::{is_present, make};
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::sequence::with_ranges;
+use crate::pg::slots::{self, LocalSlot};
+use crate::pg::{backend, decoding, elog, latch, query, sys};
+use crate::process::channel::{self, control};
+use crate::process::{databases, failover};
+use crate::shmem::index_builds::BuildError;
+use crate::shmem::ranges::Ranges;
+use crate::worker::{commit, consistency};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a session waits for the keeper of a member to do what is due: to make or drop a copy,
+/// or to end the hold of a consumer that has gone.
+const KEEPER_PATIENCE: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// The id of the slot that this session has announced.
+    static ANNOUNCED: Cell<Option<Gid>> = const { Cell::new(None) };
+}
+
+fn pause() -> Result<()> {
+    let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
+    latch::sleep_interruptible(Some(RECHECK_INTERVAL), event)
+}
+
+/// Returns whether a condition has come true within [`KEEPER_PATIENCE`].
+fn await_keeper(mut is_done: impl FnMut() -> Result<bool>) -> Result<bool> {
+    let begun = Instant::now();
+    while !is_done()? {
+        if begun.elapsed() > KEEPER_PATIENCE {
+            return Ok(false);
+        }
+        pause()?;
+    }
+    Ok(true)
+}
+
+fn catch_up() -> Result<()> {
+    channel::attach(false);
+    consistency::catch_up().map_err(|error| match &*error.sqlstate() {
+        "25006" => commit::refused_now("cannot use a failover slot now", commit::state()),
+        _ => error,
+    })
+}
+
+/// Whether the group has failover slots, or may get some.
+fn has_slots() -> bool {
+    failover::is_member()
+        && databases::is_whole_server()
+        && scope::all_have(feature::FAILOVER_SLOTS)
+}
+
+/// Whether the failover slots of a database belong to the group.
+fn is_shared(database: u32) -> bool {
+    has_slots() && databases::is_replicated(database)
+}
+
+fn is_copier() -> bool {
+    failover::is_internal(std::process::id().cast_signed())
+}
+
+/// The id of the slot whose copy has this name here, if one has.
+fn copy_id(name: &[u8]) -> Option<Gid> {
+    let mark = failover::mark(&slots::find(name)?);
+    mark.ok().flatten().map(|mark| mark.id)
+}
+
+/// Whether this member still has the copy of a dropped slot with this name.
+fn has_stale_copy(name: &[u8]) -> bool {
+    copy_id(name).is_some_and(|id| failover::by_id(id).is_none())
+}
+
+fn title(name: &[u8]) -> String {
+    format!("replication slot \"{}\"", String::from_utf8_lossy(name))
+}
+
+fn exists(name: &[u8]) -> PgError {
+    PgError::new("42710", format!("{} already exists", title(name)))
+}
+
+fn does_not_exist(name: &[u8]) -> PgError {
+    PgError::new("42704", format!("{} does not exist", title(name)))
+}
+
+fn is_active(slot: &Slot) -> PgError {
+    let (title, member) = (title(&slot.name), slot.hold.member);
+    let message = format!("{title} is active on member {member} of the replication group");
+    PgError::new("55006", message)
+}
+
+/// Returns a slot once no other member that is there holds it.
+fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
+    let find = || failover::by_id(id).ok_or_else(|| does_not_exist(name));
+    await_keeper(|| Ok(!is_present(find()?.hold.member)))?;
+    let slot = find()?;
+    if is_present(slot.hold.member) {
+        return Err(is_active(&slot));
+    }
+    Ok(slot)
+}
+
+/// Called before a slot is created. Returns whether it fails over.
+pub fn creates(name: &[u8], is_lasting: bool, asked: bool) -> Result<bool> {
+    if !has_slots() || is_copier() {
+        return Ok(asked);
+    }
+    let is_shared = is_lasting && is_shared(backend::database());
+    let is_for_tables = is_shared && table_sync::is_name(name);
+    if is_shared && (asked || is_for_tables) || failover::by_name(name).is_some() {
+        catch_up()?;
+    }
+    // The last slot of this name may just have been dropped, or its creation may have failed.
+    let is_announced = || failover::by_name(name).is_some_and(|slot| slot.is_announced());
+    await_keeper(|| Ok(!is_announced() && !has_stale_copy(name)))?;
+    if failover::by_name(name).is_some() {
+        return Err(exists(name));
+    }
+    if is_for_tables {
+        follows_main_slot(asked)
+    } else {
+        Ok(asked)
+    }
+}
+
+/// Whether a slot with which a subscriber copies a table fails over (`failover/table_sync.rs`).
+fn follows_main_slot(asked: bool) -> Result<bool> {
+    let is_main = |name: &[u8], plugin: &[u8]| plugin == b"pgoutput" && !table_sync::is_name(name);
+    let presence = |is_active| [Presence::Idle, Presence::Active][usize::from(is_active)];
+    let (mut shared, mut own) = (Presence::None, Presence::None);
+    let database = backend::database();
+    for slot in failover::all() {
+        if databases::oid(slot.database) == database && is_main(&slot.name, &slot.plugin) {
+            shared = shared.max(presence(slot.hold != Hold::NONE));
+        }
+    }
+    for local in slots::all() {
+        if local.database == database
+            && is_main(local.name.as_bytes(), local.plugin.as_bytes())
+            && failover::mark(&local)?.is_none()
+        {
+            own = own.max(presence(local.active_pid != 0));
+        }
+    }
+    let (wanted, other) = if asked { (shared, own) } else { (own, shared) };
+    let gets = table_sync::gets_asked_kind(wanted, other).ok_or_else(|| {
+        let message = "cannot tell whether the slot of this subscription is a failover slot";
+        PgError::new("55000", message)
+            .detail("A table must be copied with a slot of the same kind, and no slot of the kind that the subscription names is in use.")
+            .hint("Give the subscription's option \"failover\" the value that its slot has.")
+    })?;
+    Ok(gets == asked)
+}
+
+/// Called before the acquired slot, which is new, reserves WAL.
+pub fn announce() -> Result<()> {
+    let local = slots::acquired();
+    if local.failover && is_shared(local.database) && !is_copier() {
+        announce_for(&local, 0)?;
+    }
+    Ok(())
+}
+
+/// Lets the other members make their copies. If the session fails from here on, the keeper takes
+/// the announcement back.
+fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
+    let (name, task) = (
+        local.name.as_bytes(),
+        libraries::task(with_ranges(Ranges::ticket)),
+    );
+    query::set_may_retry(false);
+    ANNOUNCED.set(Some(Gid::ZERO));
+    let id = make(vec![Request::Announce {
+        name: name.to_vec(),
+        database: databases::number(local.database),
+        plugin: local.plugin.as_bytes().to_vec(),
+        former_lsn,
+        task: task.0,
+    }])?;
+    ANNOUNCED.set(Some(id));
+    match failover::by_name(name) {
+        Some(slot) if slot.id == id => match await_copies(&slot, task)? {
+            None => Ok(()),
+            Some(error) => {
+                make(vec![Request::Release {
+                    id,
+                    hold: slot.hold,
+                }])?;
+                Err(refused(&slot, &error))
+            }
+        },
+        None if failover::all().len() >= FAILOVER_SLOTS_MAX => {
+            let message =
+                format!("a replication group can have at most {FAILOVER_SLOTS_MAX} failover slots");
+            Err(PgError::new("53400", message).hint("Drop one first."))
+        }
+        _ => Err(exists(name)),
+    }
+}
+
+/// Waits for all members that are online. Each waits for its open transactions, as one server does
+/// for all of them. Returns the error of one that can't make a copy.
+fn await_copies(slot: &Slot, task: Oid) -> Result<Option<BuildError>> {
+    let begun = Instant::now();
+    // A member may just have opened, and not have told the others yet.
+    let is_online = |id: MemberId| {
+        control().health.of(id).state == Some(GroupState::Online)
+            || begun.elapsed() < KEEPER_PATIENCE
+    };
+    let mut have = BTreeSet::new();
+    loop {
+        // Answers to later tasks may take the place of these.
+        let answers = control().index_builds.answers(task, slot.id);
+        have.extend(answers.built);
+        if answers.error.is_some() {
+            return Ok(answers.error);
+        }
+        let mut lack: Vec<MemberId> = others().iter().map(|member| member.id).collect();
+        lack.retain(|id| !have.contains(id));
+        if !commit::is_open() || failover::by_id(slot.id).is_none() {
+            return Err(given_up(&slot.name));
+        }
+        if !lack.iter().any(|id| is_present(*id) && is_online(*id)) {
+            for member in lack {
+                let warning = format!(
+                    "member {member} of the replication group is away, and can serve {} only after its consumer has passed the member's return",
+                    title(&slot.name)
+                );
+                elog::log(sys::WARNING, &warning);
+            }
+            return Ok(None);
+        }
+        pause()?;
+    }
+}
+
+fn refused(slot: &Slot, error: &BuildError) -> PgError {
+    let said = guard::unpack_sqlstate(error.sqlstate);
+    let known = ["42501", "42710", "53400", "58P01"]
+        .into_iter()
+        .find(|code| *code == said);
+    let (title, member) = (title(&slot.name), error.member);
+    let message = format!("member {member} of the replication group can't have a copy of {title}");
+    PgError::new(known.unwrap_or("55000"), message)
+        .detail(format!("It says: {}.", error.message))
+        .hint("Give all members the same settings for logical decoding and the same output plugins, or create the slot without failover.")
+}
+
+fn given_up(name: &[u8]) -> PgError {
+    PgError::new("55000", format!("could not create {}", title(name)))
+        .detail("This member has lost its replication group meanwhile.")
+        .hint("Try again.")
+}
+
+/// Called when the acquired slot, which is new, begins at `lsn`. Returns what its creator is told.
+pub fn created(lsn: Lsn) -> Result<u64> {
+    match ANNOUNCED.get() {
+        Some(id) => Ok(position::after(finish(&slots::acquired(), id)?.since)),
+        None => Ok(lsn),
+    }
+}
+
+/// Gives an announced slot the position of the acquired one.
+fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
+    let since = failover::first_gid(local)?;
+    let two_phase = if local.two_phase { since } else { NO_TWO_PHASE };
+    let mark = Mark {
+        group: failover::group(),
+        id,
+        since,
+        two_phase,
+        is_original: true,
+    };
+    latch::stop_point(c"replication-slot-announced");
+    // The keeper drops a marked slot that the group lacks. A slot that was there before must
+    // outlast a failure, and a new one must not last without its mark.
+    if local.is_ephemeral {
+        failover::set_mark(local, mark)?;
+    }
+    let held = backend::HeldInterrupts::new();
+    let gid = make(vec![Request::Create {
+        id,
+        confirmed: since,
+        two_phase,
+    }])?;
+    if failover::by_id(id).is_none() {
+        return Err(given_up(local.name.as_bytes()));
+    }
+    if !local.is_ephemeral {
+        failover::set_mark(local, mark)?;
+    }
+    ANNOUNCED.set(None);
+    statements::await_others(gid, Duration::ZERO)?;
+    drop(held);
+    Ok(mark)
+}
+
+/// Makes the acquired slot, which only this member has, one of the group.
+fn share(local: &LocalSlot) -> Result<Mark> {
+    if local.two_phase {
+        let message = format!("cannot let {} fail over", title(local.name.as_bytes()));
+        return Err(PgError::new("0A000", message)
+            .detail("It decodes transactions at PREPARE, and other members can't know which ones it has sent.")
+            .hint("Turn its option \"two_phase\" off first, and on again afterwards."));
+    }
+    announce_for(local, decoding::flushed())?;
+    finish(local, ANNOUNCED.get().expect("it is announced"))
+}
+
+/// Called before the acquired slot is altered.
+pub fn alters(failover: Option<bool>, two_phase: Option<bool>) -> Result<()> {
+    let local = slots::acquired();
+    let name = local.name.as_bytes();
+    let Some(mark) = failover::mark(&local)? else {
+        if failover == Some(true) && is_shared(local.database) {
+            let two_phase = two_phase.unwrap_or(local.two_phase);
+            share(&LocalSlot { two_phase, ..local })?;
+        }
+        return Ok(());
+    };
+    if failover == Some(false) {
+        let message = format!("cannot turn failover off for {}", title(name));
+        return Err(PgError::new("0A000", message)
+            .detail("Its consumer has positions of the replication group, and can't go back to LSNs of one member.")
+            .hint("Drop the slot and create a new one."));
+    }
+    let (id, slot) = (mark.id, await_free(mark.id, name)?);
+    if let Some(is_on) = two_phase.filter(|is_on| *is_on != (slot.two_phase != NO_TWO_PHASE)) {
+        let confirmed = failover::consumed(&slot).max(slot.confirmed);
+        let from = if is_on { confirmed } else { NO_TWO_PHASE };
+        make(vec![Request::TwoPhase { id, from }])?;
+        let two_phase = from;
+        failover::follow_two_phase(&local, mark, &Slot { two_phase, ..slot })?;
+    }
+    Ok(())
+}
+
+/// Drops the group's slot with this name. Returns false if it has none, or if this server has one
+/// of its own with that name.
+pub fn drops(name: &[u8], waits: bool) -> Result<bool> {
+    let is_own =
+        || slots::find(name).is_some_and(|local| !local.is_ephemeral) && copy_id(name).is_none();
+    if is_own() || !has_slots() && copy_id(name).is_none() {
+        return Ok(false);
+    }
+    catch_up()?;
+    let Some(id) = failover::by_name(name).map(|slot| slot.id) else {
+        await_keeper(|| Ok(!has_stale_copy(name)))?;
+        return Ok(false);
+    };
+    query::set_may_retry(false);
+    let gid = loop {
+        let slot = match await_free(id, name) {
+            Err(error) if waits && error.sqlstate() == "55006" => continue,
+            slot => slot?,
+        };
+        if let Some(local) = slots::find(name).filter(failover::is_used) {
+            if !waits {
+                let message = format!("{} is active for PID {}", title(name), local.active_pid);
+                return Err(PgError::new("55006", message));
+            }
+            pause()?;
+            continue;
+        }
+        let stale = slot.hold;
+        let gid = make(vec![Request::Drop { id, stale }])?;
+        if failover::by_id(id).is_none() {
+            break gid;
+        }
+    };
+    let _held = backend::HeldInterrupts::new();
+    await_keeper(|| Ok(!has_stale_copy(name)))?;
+    statements::await_others(gid, Duration::ZERO)?;
+    Ok(true)
+}
+
+/// Called if a slot is wanted that the process with this PID has. Returns true after a while if
+/// that is about to release it.
+pub fn awaits(pid: i32) -> Result<bool> {
+    if !failover::is_member() || !failover::is_internal(pid) {
+        return Ok(false);
+    }
+    pause().map(|()| true)
+}
+
+/// Called when this process has released its slot.
+pub fn released() {
+    if ANNOUNCED.take().is_some() | consumer::close() {
+        failover::wake_keeper();
+    }
+}

@@ -1,0 +1,334 @@
+//! A consumer's use of a failover slot: it starts where the group says, and gets and confirms
+//! positions in place of LSNs.
+
+use super::{
+    await_free, await_keeper, catch_up, copy_id, does_not_exist, has_slots, has_stale_copy,
+    is_shared, share, title,
+};
+use crate::failover::mark::Mark;
+use crate::failover::position::{self, Lsn};
+use crate::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
+use crate::failover::table_sync;
+use crate::failover::trail::Trail;
+use crate::failover::wal::Place;
+use crate::ids::{Gid, GroupId};
+use crate::member::failover::{make, send};
+use crate::pg::decoding::{self, RawRecord};
+use crate::pg::guard::{PgError, Result};
+use crate::pg::slots::{self, LocalSlot};
+use crate::pg::{elog, query, sys};
+use crate::process::channel::control;
+use crate::process::{failover, view};
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+
+/// The failover slot that this process has acquired for a consumer.
+struct Open {
+    /// As it was when the output started.
+    slot: Slot,
+    group: GroupId,
+    database: u32,
+    start: Place,
+    trail: Trail,
+    /// The last confirmation.
+    confirmed: Place,
+    /// If it streams, the version of the group's list in which it last had its hold.
+    checked: Option<u64>,
+}
+
+thread_local! {
+    static OPEN: ManuallyDrop<RefCell<Option<Open>>> = const { ManuallyDrop::new(RefCell::new(None)) };
+}
+
+/// `work` must call nothing that may end the process, which closes the slot.
+fn with<T>(work: impl FnOnce(&mut Open) -> T) -> T {
+    OPEN.with(|open| work(open.borrow_mut().as_mut().expect("a slot is open")))
+}
+
+/// Returns whether a slot was open.
+pub(super) fn close() -> bool {
+    decoding::set_translates(false);
+    OPEN.with(|open| open.take().is_some())
+}
+
+/// Called before a slot is acquired for a consumer.
+pub fn wanted(name: &[u8]) -> Result<()> {
+    if !failover::is_member() {
+        return Ok(());
+    }
+    // What the statement takes from the slot would be gone at its second run.
+    query::set_may_retry(false);
+    let is_own = slots::find(name).is_some_and(|local| !local.failover);
+    if copy_id(name).is_some() || !is_own && has_slots() {
+        catch_up()?;
+        let has_copy = |slot: &Slot| {
+            let is_made = slots::find(name).is_some_and(|local| !local.is_ephemeral);
+            !slot.is_announced() && is_made && copy_id(name) == Some(slot.id)
+        };
+        let lacks_copy = || failover::by_name(name).is_some_and(|slot| !has_copy(&slot));
+        if !await_keeper(|| Ok(!lacks_copy() && !has_stale_copy(name)))? && lacks_copy() {
+            // The error of a mark that can't be read says more.
+            slots::find(name).as_ref().map(failover::mark).transpose()?;
+            return Err(not_ready(name).detail(
+                "This member has no copy of it yet. If it can't make one, its log says why.",
+            ));
+        }
+    }
+    failover::flush().map(drop)
+}
+
+fn not_ready(name: &[u8]) -> PgError {
+    let message = format!("{} can't be used on this member yet", title(name));
+    PgError::new("55000", message).hint(
+        "Use a member on which pg_stat_replication_failover_slots shows the slot as \"ready\".",
+    )
+}
+
+fn no_position(slot: &Slot, value: u64) -> PgError {
+    let (value, title) = (position::text(value), title(&slot.name));
+    PgError::new("22023", format!("{value} is no position of {title}"))
+        .detail("Members write different WAL, so a failover slot has positions of the replication group in place of LSNs.")
+        .hint("Use a position that the slot has sent, or one of pg_stat_replication_failover_slots.")
+}
+
+/// A slot of the group, and this member's copy, which is acquired.
+struct Acquired {
+    local: LocalSlot,
+    mark: Mark,
+    slot: Slot,
+}
+
+/// `None` if the acquired slot is this server's own. `value` is what the consumer has given.
+fn acquired(value: u64) -> Result<Option<Acquired>> {
+    let local = slots::acquired();
+    let name = local.name.as_bytes();
+    let mark = match failover::mark(&local)? {
+        Some(mark) => mark,
+        None if position::gid(value).is_some() => {
+            let (value, title) = (position::text(value), title(name));
+            return Err(PgError::new("22023", format!("{value} is no LSN of this server"))
+                .detail(format!("It is a position of a replication group, and {title} is no failover slot of one."))
+                .hint("Let the consumer start anew."));
+        }
+        None if is_due_to_be_shared(&local) => match share(&local) {
+            Err(PgError::Raised(refusal)) => {
+                let (title, why) = (title(name), refusal.message);
+                elog::log(
+                    sys::WARNING,
+                    &format!("{title} stays on this member only: {why}"),
+                );
+                return Ok(None);
+            }
+            mark => mark?,
+        },
+        None => return Ok(None),
+    };
+    let slot = await_free(mark.id, name)?;
+    Ok(Some(Acquired { local, mark, slot }))
+}
+
+/// Whether a slot has had `failover` since before the group had such slots. It stays as it is while
+/// a subscriber copies tables with LSNs (`failover/table_sync.rs`).
+fn is_due_to_be_shared(local: &LocalSlot) -> bool {
+    let copies_tables = |other: &LocalSlot| {
+        let name = other.name.as_bytes();
+        other.database == local.database && table_sync::is_name(name) && copy_id(name).is_none()
+    };
+    local.failover
+        && !local.two_phase
+        && is_shared(local.database)
+        && !slots::all().iter().any(copies_tables)
+}
+
+impl Acquired {
+    /// The GID up to which a consumer wants to go.
+    fn bound(&self, value: u64) -> Result<Gid> {
+        let shown = control().visible.passed();
+        match position::gid(value) {
+            Some(gid) => Ok(gid.min(shown)),
+            None if position::is_beyond_all(value) => Ok(shown),
+            None => Err(no_position(&self.slot, value)),
+        }
+    }
+
+    /// Fails if the copy lacks a transaction that a consumer needs who has all up to `known`.
+    fn check_ready(&self, known: Gid) -> Result<()> {
+        let needed = (failover::consumed(&self.slot).max(self.slot.confirmed)).max(known);
+        if self.mark.since <= needed {
+            return Ok(());
+        }
+        let [since, needed] = [self.mark.since, needed].map(|g| position::text(position::after(g)));
+        let detail = format!("Its copy here begins at {since}, and the consumer is at {needed}.");
+        Err(not_ready(&self.slot.name).detail(detail))
+    }
+
+    /// Starts the output after `known`, `not_before`, and all that is confirmed.
+    fn open(self, known: Gid, not_before: Lsn, checked: Option<u64>) -> Result<Lsn> {
+        let Acquired { local, mark, slot } = self;
+        failover::follow_two_phase(&local, mark, &slot)?;
+        let consumed = failover::consumed(&slot).max(known);
+        let start = failover::locate(&local, consumed, slot.confirmed, not_before)?;
+        let open = Open {
+            slot,
+            group: mark.group,
+            database: local.database,
+            start,
+            trail: Trail::new(start),
+            confirmed: Place {
+                lsn: local.confirmed_lsn,
+                gid: Gid::ZERO,
+            },
+            checked,
+        };
+        OPEN.with(|place| place.replace(Some(open)));
+        decoding::set_translates(true);
+        Ok(start.lsn)
+    }
+}
+
+/// START_REPLICATION with the acquired slot. Returns the LSN at which the output starts.
+pub fn streams(start: u64) -> Result<Lsn> {
+    let Some(mut acquired) = acquired(start)? else {
+        return Ok(start);
+    };
+    let (known, not_before) = match position::gid(start) {
+        Some(gid) if gid > control().visible.passed() => {
+            let detail = "The replication group has not come that far.";
+            return Err(no_position(&acquired.slot, start).detail(detail));
+        }
+        Some(gid) => (gid, 0),
+        None if acquired.mark.is_original && start <= acquired.slot.former_lsn => {
+            (Gid::ZERO, start)
+        }
+        // The slot is past these, whichever member they are from: it has passed the time at which
+        // it became one of the group, or they would change nothing here.
+        None if start <= acquired.slot.former_lsn.max(acquired.local.confirmed_lsn) => {
+            (Gid::ZERO, 0)
+        }
+        None => return Err(no_position(&acquired.slot, start)),
+    };
+    acquired.check_ready(known)?;
+    let (id, name) = (acquired.slot.id, acquired.slot.name.clone());
+    loop {
+        let stale = acquired.slot.hold;
+        let since = make(vec![Request::Take { id, stale }])?;
+        let (version, member) = (failover::shared().version(), view::me());
+        acquired.slot = await_free(id, &name)?;
+        if acquired.slot.hold == (Hold { member, since }) {
+            return acquired.open(known, not_before, Some(version));
+        }
+    }
+}
+
+/// The same for the SQL functions, which stop at `upto` unless it is 0. Turns that into an LSN.
+pub fn reads(upto: &mut u64) -> Result<Lsn> {
+    let Some(acquired) = acquired(*upto)? else {
+        return Ok(0);
+    };
+    acquired.check_ready(Gid::ZERO)?;
+    if *upto != 0 {
+        let gid = acquired.bound(*upto)?;
+        *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn;
+    }
+    acquired.open(Gid::ZERO, 0, None)
+}
+
+/// `pg_replication_slot_advance`, for which PostgreSQL has made `lsn` of `wanted`. Returns the LSN.
+pub fn advances(wanted: u64, lsn: Lsn) -> Result<Lsn> {
+    let Some(acquired) = acquired(wanted)? else {
+        return Ok(lsn);
+    };
+    let (id, gid) = (acquired.slot.id, acquired.bound(wanted)?);
+    let consumed = failover::consumed(&acquired.slot);
+    if gid < consumed {
+        let [wanted, least] = [wanted, position::after(consumed)].map(position::text);
+        let message = format!("cannot advance replication slot to {wanted}, minimum is {least}");
+        return Err(PgError::new("55000", message));
+    }
+    acquired.check_ready(gid)?;
+    if gid > acquired.slot.confirmed {
+        send(vec![Request::Confirm { id, gid }])?;
+    }
+    acquired.open(gid, 0, None)
+}
+
+/// Called when decoding is set up. The consumer may have asked for transactions at PREPARE, which
+/// holds for the slot from now on.
+pub fn decodes() -> Result<()> {
+    let local = slots::acquired();
+    let (id, was, from) = with(|open| (open.slot.id, open.slot.two_phase, open.start.gid));
+    if !local.two_phase || was != NO_TWO_PHASE {
+        return Ok(());
+    }
+    make(vec![Request::TwoPhase { id, from }])?;
+    let mark = failover::mark(&local)?.ok_or_else(|| does_not_exist(local.name.as_bytes()))?;
+    let two_phase = from;
+    failover::set_mark(&local, Mark { two_phase, ..mark })
+}
+
+/// Called before a record is decoded.
+pub fn record(record: RawRecord) -> Result<()> {
+    let version = failover::shared().version();
+    let is_changed = with(|open| {
+        let (record, end) = record.seen_by(open.group, open.database);
+        decoding::set_output(open.trail.read(record, end));
+        let checked = open.checked.as_mut();
+        checked.is_some_and(|checked| std::mem::replace(checked, version) != version)
+            || open.group != failover::group()
+    });
+    if is_changed { check_hold() } else { Ok(()) }
+}
+
+/// Fails if another member has found this one absent, and has taken or dropped the slot.
+fn check_hold() -> Result<()> {
+    let own = with(|open| open.slot.clone());
+    match failover::by_id(own.id) {
+        Some(slot) if slot.hold == own.hold => Ok(()),
+        Some(slot) => Err(super::is_active(&slot)),
+        None => Err(does_not_exist(&own.name)),
+    }
+}
+
+/// What the consumer is told when everything before this LSN is decoded.
+#[must_use]
+pub fn position(lsn: Lsn) -> u64 {
+    with(|open| position::after(open.trail.passed(lsn)))
+}
+
+/// Turns the values of a reply into LSNs, or into 0 if they tell nothing. Everything before `sent`
+/// is decoded.
+pub fn replied([write, flush, apply]: [&mut u64; 3], sent: Lsn) {
+    let news = with(|open| {
+        let confirmed = position::gid(*flush).and_then(|gid| open.trail.confirm(gid, sent));
+        for value in [write, flush, apply] {
+            let reached = position::gid(*value).and_then(|gid| open.trail.reached(gid, sent));
+            *value = reached.unwrap_or(0);
+        }
+        let before = std::mem::replace(&mut open.confirmed, confirmed?);
+        (open.confirmed.gid > before.gid).then_some((open.slot.id, open.confirmed.gid))
+    });
+    if let Some((id, gid)) = news {
+        failover::confirm(id, gid);
+    }
+}
+
+/// How far the slot moves for the last reply.
+#[must_use]
+pub fn confirms() -> Lsn {
+    with(|open| open.confirmed.lsn)
+}
+
+/// Called when an SQL function has taken everything before this LSN from the slot. An error would
+/// lose its result, so without the group it only warns.
+pub fn consumed(lsn: Lsn) {
+    let (slot, gid) = with(|open| (open.slot.clone(), open.trail.passed(lsn)));
+    if gid <= slot.confirmed {
+        return;
+    }
+    failover::confirm(slot.id, gid);
+    if let Err(error) = send(vec![Request::Confirm { id: slot.id, gid }]) {
+        let (title, why) = (title(&slot.name), error.message());
+        let warning = format!("other members may return these changes of {title} again: {why}");
+        elog::log(sys::WARNING, &warning);
+    }
+}
