@@ -55,7 +55,7 @@ fn change(change: impl FnOnce(&mut Vec<Slot>)) -> Result<()> {
     let before = stored()?;
     let mut after = before.clone();
     change(&mut after);
-    if after.is_empty() && before.is_empty() {
+    if after.is_empty() && before.is_empty() && failover::shared().is_empty() {
         return Ok(());
     }
     let mut gone: HashMap<Gid, &Slot> = before.iter().map(|slot| (slot.id, slot)).collect();

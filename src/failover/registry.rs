@@ -72,6 +72,9 @@ fields!(Slot {
     two_phase
 });
 
+/// Higher numbers are those of other tasks (`utility/libraries.rs`).
+const TASK_MAX: u32 = 255;
+
 /// See [`Slot::two_phase`].
 pub const NO_TWO_PHASE: Gid = Gid::UNPLACED;
 
@@ -99,7 +102,6 @@ pub enum Request {
         database: u32,
         plugin: Vec<u8>,
         former_lsn: Lsn,
-        task: u32,
     },
     /// The announced slot gets its position.
     Create {
@@ -120,7 +122,7 @@ pub enum Request {
 }
 
 variants!(Request {
-    1 => Announce { name, database, plugin, former_lsn, task },
+    1 => Announce { name, database, plugin, former_lsn },
     2 => Create { id, confirmed, two_phase },
     3 => Take { id, stale },
     4 => Confirm { id, gid },
@@ -154,9 +156,10 @@ fn apply_one(slots: &mut Vec<Slot>, request: &Request, sender: Hold) {
             database,
             ref plugin,
             former_lsn,
-            task,
         } => {
             if slots.len() < FAILOVER_SLOTS_MAX && slots.iter().all(|slot| slot.name != *name) {
+                let is_free = |task: &u32| slots.iter().all(|slot| slot.task != *task);
+                let task = (1..TASK_MAX).find(is_free).unwrap_or(TASK_MAX);
                 slots.push(Slot {
                     id: sender.since,
                     name: name.clone(),

@@ -168,7 +168,6 @@ fn announce(name: &str) -> Request {
         database: 0,
         plugin: "pgoutput".into(),
         former_lsn: 0,
-        task: 1,
     }
 }
 

@@ -54,6 +54,8 @@ fn connect(database: u32) -> Result<()> {
     for timeout in ["lock_timeout", "transaction_timeout"] {
         backend::fix_setting(timeout, "0")?;
     }
+    // A transaction that waited for fresh reads would take the answers to the keeper's requests.
+    backend::fix_setting("replication_consistency", "eventual")?;
     channel::attach(false);
     Ok(())
 }

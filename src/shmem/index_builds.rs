@@ -8,6 +8,9 @@ use crate::limits::{INDEX_BUILDS_MAX, MEMBERS_MAX};
 /// Added to the number of a member that could not build the index.
 const FAILED: u64 = 1 << 32;
 
+/// Lower numbers stand for other tasks that members answer, because no user's object has them.
+const FIRST_INDEX: u32 = 16384;
+
 /// An index, with the last answer of each member.
 #[repr(C)]
 #[derive(Debug)]
@@ -43,9 +46,10 @@ impl Build {
 #[repr(C)]
 #[derive(Debug)]
 pub struct IndexBuilds {
-    /// Number of builds so far.
-    begun: AtomicU32,
-    builds: [Build; INDEX_BUILDS_MAX],
+    /// Number of builds so far, and of other tasks.
+    begun: [AtomicU32; 2],
+    /// Those are short and can be many, so they have places of their own.
+    builds: [Build; 2 * INDEX_BUILDS_MAX],
 }
 
 /// Why a member could not build an index.
@@ -73,7 +77,7 @@ pub struct Answers {
 impl IndexBuilds {
     pub(super) fn new() -> Self {
         Self {
-            begun: AtomicU32::new(0),
+            begun: std::array::from_fn(|_| AtomicU32::new(0)),
             builds: std::array::from_fn(|_| Build {
                 index: AtomicU32::new(0),
                 answers: std::array::from_fn(|_| Words::new()),
@@ -90,10 +94,11 @@ impl IndexBuilds {
         (self.builds.iter()).find(|b| b.index.load(Ordering::Acquire) == index.0)
     }
 
-    /// Takes the place of the oldest build.
+    /// Takes the place of the oldest one of its kind.
     fn add(&self, index: Oid) -> &Build {
-        let nth = self.begun.fetch_add(1, Ordering::Relaxed) as usize;
-        let build = &self.builds[nth % INDEX_BUILDS_MAX];
+        let kind = usize::from(index.0 < FIRST_INDEX);
+        let nth = self.begun[kind].fetch_add(1, Ordering::Relaxed) as usize;
+        let build = &self.builds[kind * INDEX_BUILDS_MAX + nth % INDEX_BUILDS_MAX];
         build.index.store(0, Ordering::Release);
         for answer in &build.answers {
             answer.store(&[]);
@@ -231,6 +236,18 @@ mod tests {
         assert_eq!(builds.asked(INDEX), Some(Gid(10)));
         builds.told(INDEX, Gid(10));
         assert_eq!(builds.asked(INDEX), None);
+    }
+
+    #[test]
+    fn other_tasks_make_no_build_be_forgotten() {
+        let builds = IndexBuilds::new();
+        builds.built(INDEX, MemberId(2), Gid(1));
+        (1..1000).for_each(|task| builds.built(Oid(task), MemberId(1), Gid(2)));
+        assert_eq!(builds.answers(INDEX, Gid::ZERO), answers(&[2], &[], None));
+        assert_eq!(
+            builds.answers(Oid(999), Gid::ZERO),
+            answers(&[1], &[], None)
+        );
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 pub mod consumer;
 
+use super::databases::await_others;
 use super::index_builds::others;
-use super::{databases as statements, libraries};
 use crate::capture::scope;
 use crate::coordinator::message::feature;
 use crate::failover::mark::Mark;
@@ -15,13 +15,11 @@ use crate::ids::{Gid, MemberId, Oid};
 use crate::limits::FAILOVER_SLOTS_MAX;
 use crate::member::failover::{is_present, make};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::sequence::with_ranges;
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, decoding, elog, latch, query, sys};
 use crate::process::channel::{self, control};
 use crate::process::{databases, failover};
 use crate::shmem::index_builds::BuildError;
-use crate::shmem::ranges::Ranges;
 use crate::worker::{commit, consistency};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -182,10 +180,7 @@ pub fn announce() -> Result<()> {
 /// Lets the other members make their copies. If the session fails from here on, the keeper takes
 /// the announcement back.
 fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
-    let (name, task) = (
-        local.name.as_bytes(),
-        libraries::task(with_ranges(Ranges::ticket)),
-    );
+    let name = local.name.as_bytes();
     query::set_may_retry(false);
     ANNOUNCED.set(Some(Gid::ZERO));
     let id = make(vec![Request::Announce {
@@ -193,11 +188,10 @@ fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
         database: databases::number(local.database),
         plugin: local.plugin.as_bytes().to_vec(),
         former_lsn,
-        task: task.0,
     }])?;
     ANNOUNCED.set(Some(id));
     match failover::by_name(name) {
-        Some(slot) if slot.id == id => match await_copies(&slot, task)? {
+        Some(slot) if slot.id == id => match await_copies(&slot)? {
             None => Ok(()),
             Some(error) => {
                 make(vec![Request::Release {
@@ -218,7 +212,7 @@ fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
 
 /// Waits for all members that are online. Each waits for its open transactions, as one server does
 /// for all of them. Returns the error of one that can't make a copy.
-fn await_copies(slot: &Slot, task: Oid) -> Result<Option<BuildError>> {
+fn await_copies(slot: &Slot) -> Result<Option<BuildError>> {
     let begun = Instant::now();
     // A member may just have opened, and not have told the others yet.
     let is_online = |id: MemberId| {
@@ -228,7 +222,7 @@ fn await_copies(slot: &Slot, task: Oid) -> Result<Option<BuildError>> {
     let mut have = BTreeSet::new();
     loop {
         // Answers to later tasks may take the place of these.
-        let answers = control().index_builds.answers(task, slot.id);
+        let answers = control().index_builds.answers(Oid(slot.task), slot.id);
         have.extend(answers.built);
         if answers.error.is_some() {
             return Ok(answers.error);
@@ -308,7 +302,7 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
         failover::set_mark(local, mark)?;
     }
     ANNOUNCED.set(None);
-    statements::await_others(gid, Duration::ZERO)?;
+    await_others(gid, Duration::ZERO)?;
     drop(held);
     Ok(mark)
 }
@@ -388,7 +382,7 @@ pub fn drops(name: &[u8], waits: bool) -> Result<bool> {
     };
     let _held = backend::HeldInterrupts::new();
     await_keeper(|| Ok(!has_stale_copy(name)))?;
-    statements::await_others(gid, Duration::ZERO)?;
+    await_others(gid, Duration::ZERO)?;
     Ok(true)
 }
 

@@ -25,7 +25,10 @@ pub fn main() -> Result<()> {
     transaction::begin()?;
     let failure = copy(&slot).err();
     let failure = failure.map(|error| (guard::pack_sqlstate(&error.sqlstate()), error.message()));
-    transaction::abort()?;
+    match failure {
+        None => transaction::commit()?,
+        Some(_) => transaction::abort()?,
+    }
     slots::release()?;
     if let Some((_, why)) = &failure {
         let title = slot.title();

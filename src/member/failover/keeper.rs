@@ -75,25 +75,25 @@ pub fn main() -> Result<()> {
     }
     super::connect(database)?;
     transaction::before_exit(on_exit)?;
-    if (shared
-        .keeper
-        .compare_exchange(0, identity(), SeqCst, SeqCst))
-    .is_err()
-    {
+    let claim = (shared.keeper).compare_exchange(0, identity(), SeqCst, SeqCst);
+    if claim.is_err() {
         return Ok(());
     }
     let (group, mut keeper) = (failover::group(), Keeper::default());
     while failover::is_member() && failover::group() == group {
         guc::reload_if_asked()?;
         keeper.follow_requests();
-        let (version, slots, copies) = (shared.version(), failover::all(), copies());
+        let (version, slots) = (shared.version(), failover::all());
+        // A copier that begins later finds no slot that this list lacks.
+        let is_idle = slots.is_empty() && shared.copier.load(SeqCst) == 0;
+        let copies = copies();
         // A slot is acquired before it is held, and announced before it is marked. So either list
         // may lack what the other has, unless the group's stood still.
         if shared.version() != version {
             continue;
         }
         match disks::shown_state() {
-            GroupState::Online if slots.is_empty() && copies.iter().all(Local::is_own) => {
+            GroupState::Online if is_idle && copies.iter().all(Marked::is_own) => {
                 shared.settled.store(version, SeqCst);
                 break;
             }
@@ -111,27 +111,27 @@ pub fn main() -> Result<()> {
 }
 
 /// A slot of this server, and its mark if it is a copy.
-struct Local {
+struct Marked {
     local: LocalSlot,
     mark: Option<Mark>,
 }
 
-impl Local {
+impl Marked {
     fn is_own(&self) -> bool {
         self.mark.is_none()
     }
 }
 
 /// Whoever wants to use a slot is told if its mark can't be read.
-fn copies() -> Vec<Local> {
-    let marked = |local| Local {
+fn copies() -> Vec<Marked> {
+    let marked = |local| Marked {
         mark: failover::mark(&local).ok().flatten(),
         local,
     };
     slots::all().into_iter().map(marked).collect()
 }
 
-fn named<'a>(copies: &'a [Local], slot: &Slot) -> Option<&'a Local> {
+fn named<'a>(copies: &'a [Marked], slot: &Slot) -> Option<&'a Marked> {
     (copies.iter()).find(|copy| copy.local.name.as_bytes() == slot.name)
 }
 
@@ -141,9 +141,9 @@ fn is_changing(local: &LocalSlot, slot: &Slot) -> bool {
 }
 
 /// Ends the streams of a member that gets no commits, so that their consumers go to another one.
-fn dismiss_consumers(slots: &[Slot], copies: &[Local]) {
+fn dismiss_consumers(slots: &[Slot], copies: &[Marked]) {
     let held = slots.iter().filter(|slot| slot.hold.member == view::me());
-    for Local { local, mark } in held.filter_map(|slot| named(copies, slot)) {
+    for Marked { local, mark } in held.filter_map(|slot| named(copies, slot)) {
         if mark.is_some() && failover::is_used(local) {
             group_locks::signal(local.active_pid, true);
         }
@@ -195,7 +195,7 @@ impl Keeper {
         });
     }
 
-    fn work(&mut self, slots: &[Slot], copies: &[Local]) -> Result<()> {
+    fn work(&mut self, slots: &[Slot], copies: &[Marked]) -> Result<()> {
         let by_id: HashMap<Gid, &Slot> = slots.iter().map(|slot| (slot.id, slot)).collect();
         self.notes.retain(|id, _| by_id.contains_key(id));
         if !by_id.contains_key(&self.copied) {
@@ -205,7 +205,7 @@ impl Keeper {
         if self.pending.is_none() {
             self.tell(slots, copies);
         }
-        for Local { local, mark } in copies.iter().filter(|copy| copy.local.active_pid == 0) {
+        for Marked { local, mark } in copies.iter().filter(|copy| copy.local.active_pid == 0) {
             let Some(mark) = *mark else { continue };
             match by_id.get(&mark.id) {
                 None => with_acquired(local, mark.id, |_, _| slots::drop_acquired())?,
@@ -217,7 +217,7 @@ impl Keeper {
     }
 
     /// Starts the copier for a slot that this member lacks. A session waits for an announced one.
-    fn have_copied(&mut self, slots: &[Slot], copies: &[Local]) -> Result<()> {
+    fn have_copied(&mut self, slots: &[Slot], copies: &[Marked]) -> Result<()> {
         if slots::copier_runs() {
             return Ok(());
         }
@@ -241,7 +241,7 @@ impl Keeper {
     }
 
     /// Sends what was confirmed here, and the holds that have ended.
-    fn tell(&mut self, slots: &[Slot], copies: &[Local]) {
+    fn tell(&mut self, slots: &[Slot], copies: &[Marked]) {
         let (mut requests, mut is_due) = (Vec::new(), false);
         for slot in slots {
             let (id, hold, gid) = (slot.id, slot.hold, failover::consumed(slot));
@@ -329,19 +329,17 @@ fn with_acquired(
             _ => Ok(()),
         }
     };
-    let failure = attempt().err();
-    let failure =
-        failure.filter(|error| !["40001", "42704", "55006"].contains(&&*error.sqlstate()));
-    let failure = failure.map(|error| error.to_string());
-    // Until the slot is released, this keeps the lock.
-    if failure.is_none() {
+    let Err(error) = attempt() else {
         slots::release()?;
+        return transaction::commit();
+    };
+    if ["40001", "42704", "55006"].contains(&&*error.sqlstate()) {
+        // These leave no lightweight lock held. The database's must last as long as the slot does.
+        slots::release()?;
+        return transaction::abort();
     }
+    let message = format!("could not keep failover slot \"{}\": {error}", seen.title());
     transaction::abort()?;
-    slots::release()?;
-    if let Some(why) = failure {
-        let message = format!("could not keep failover slot \"{}\": {why}", seen.title());
-        elog::log(sys::WARNING, &message);
-    }
-    Ok(())
+    elog::log(sys::WARNING, &message);
+    slots::release()
 }

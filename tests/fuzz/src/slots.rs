@@ -33,7 +33,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
             database: 0,
             plugin: b"pgoutput".to_vec(),
             former_lsn: 0,
-            task: 256,
         },
         Request::Create {
             id,

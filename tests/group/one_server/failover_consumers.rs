@@ -4,6 +4,7 @@ use super::failover_slots::{CREATE, LOGICAL, await_shown, shown, text};
 use super::{crash, fails, number, run, session, whole};
 use crate::stock::{Stock, stock};
 use crate::support::{PATIENCE, Stop, TestGroup};
+use nix::sys::signal::Signal;
 use postgres::Client;
 use postgres_r::local_group::server::{Server, StopMode, wait_for};
 use std::process::{Child, Stdio};
@@ -31,7 +32,7 @@ fn publisher(name: &str, members: usize, configuration: &str) -> TestGroup {
     group
 }
 
-/// A connection string with all members, as the manual has it.
+/// A connection string that tries all members in their order.
 fn all_members(group: &TestGroup) -> String {
     let ports: Vec<String> = group.servers.iter().map(|s| s.port.to_string()).collect();
     let hosts = vec!["127.0.0.1"; ports.len()].join(",");
@@ -415,4 +416,40 @@ fn pg_recvlogical_has_a_slot_for_itself_and_misses_nothing_while_its_members_fai
         .query("SELECT id FROM later ORDER BY id", &[])
         .expect("rows");
     assert_eq!(ids, rows.iter().map(|row| row.get(0)).collect::<Vec<i64>>());
+}
+
+#[test]
+fn a_member_that_stood_still_gives_its_stream_up() {
+    let group = publisher("cdc-paused", 3, "");
+    group.execute(1, CREATE);
+    let stream = |member: usize| {
+        let server = &group.servers[member - 1];
+        let mut command = server.program("pg_recvlogical");
+        command.args([
+            "-d",
+            &server.url("app"),
+            "-S",
+            "s",
+            "--start",
+            "-f",
+            "/dev/null",
+        ]);
+        Receiver(command.stderr(Stdio::null()).spawn().expect("a program"))
+    };
+    let _first = stream(3);
+    await_shown(&group, 2, "active_member_id = 3");
+    let paused = &group.servers[2];
+    paused.signal_all(Signal::SIGSTOP).expect("pause");
+    await_shown(&group, 2, "active_member_id IS NULL");
+    let _second = stream(2);
+    await_shown(&group, 2, "active_member_id = 2");
+    paused.signal_all(Signal::SIGCONT).expect("continue");
+    let is_told = || {
+        paused
+            .log_tail(200)
+            .contains("is active on member 2")
+            .then_some(())
+    };
+    wait_for(PATIENCE, is_told).expect("its stream ends");
+    await_shown(&group, 3, "active_member_id = 2");
 }
