@@ -311,11 +311,9 @@ pub fn leave() {
     }
     with_table(|table| table.set_asking(me(), 0));
     transaction_ended();
-    with(|s| {
-        for lock in std::mem::take(&mut s.objects) {
-            s.release(|table, me, gid| table.release(me, lock, gid));
-        }
-    });
+    with(|s| s.objects.clone())
+        .into_iter()
+        .for_each(objects::release);
     advisory::forget();
     slot().seat.withdraw();
     slot().pid.store(0, Ordering::SeqCst);

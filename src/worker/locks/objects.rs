@@ -188,7 +188,8 @@ fn ask_for_bars(lock: Lock, patience: Patience, tenure: u64) -> Result<Outcome> 
     ask::patiently(patience, ask)
 }
 
-fn release(lock: Lock) {
+/// Releases a lock, with its bars.
+pub(super) fn release(lock: Lock) {
     with(|s| {
         if s.objects.remove(&lock) {
             s.release(|table, me, gid| {

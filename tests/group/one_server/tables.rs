@@ -75,3 +75,39 @@ fn writers_do_not_fail_beside_migrations() {
     assert_eq!(rows, 20000 + counts.iter().sum::<i64>());
     group.assert_identical();
 }
+
+#[test]
+fn a_session_that_ends_in_its_transaction_leaves_no_lock_behind() {
+    let group = three("tables-gone", TABLE);
+    let uses = "SET lock_timeout = '60s'; UPDATE t SET v = v + 1; SELECT pg_advisory_xact_lock(1);
+        ALTER TABLE t SET (fillfactor = 90)";
+    let end = |member, pid| group.execute(member, &format!("SELECT pg_terminate_backend({pid})"));
+    for takes in [
+        "LOCK t",
+        "LOCK t IN SHARE MODE",
+        "ALTER TABLE t ADD COLUMN w int4",
+        "SAVEPOINT s; TRUNCATE t",
+        "SELECT FROM t FOR UPDATE",
+        "SELECT pg_advisory_lock(1)",
+    ] {
+        for (member, is_ended) in [(1, false), (2, true)] {
+            let mut holder = session(&group, member, &format!("BEGIN; {takes}"));
+            if is_ended {
+                end(member, number(&mut holder, "SELECT pg_backend_pid()"));
+            }
+            drop(holder);
+            (1..=3).for_each(|member| group.execute(member, uses));
+        }
+    }
+
+    // It has raised its bar on one member, and waits on another.
+    let mut reader = session(&group, 1, "BEGIN; SELECT FROM t");
+    let mut locker = group.client(2);
+    let pid = number(&mut locker, "SELECT pg_backend_pid()");
+    let waiting = Waiting::begin(&group, locker, "BEGIN; LOCK t");
+    end(2, pid);
+    assert_ne!(waiting.end().1, "00000");
+    run(&mut reader, "COMMIT");
+    (1..=3).for_each(|member| group.execute(member, uses));
+    group.assert_identical();
+}
