@@ -253,3 +253,6 @@ const _: () = assert!(OPEN_SILENT_BYTES < OPEN_ADMIT_BYTES && OPEN_ADMIT_BYTES <
 
 /// Logical slots that all members have.
 pub const FAILOVER_SLOTS_MAX: usize = 512;
+
+/// A text in the row of `pg_stat_activity` that other members get, such as the query.
+pub const ACTIVITY_TEXT_BYTES_MAX: usize = 4096;

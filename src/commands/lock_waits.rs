@@ -1,18 +1,22 @@
-//! Shows the locks and waits of all members, and signals their sessions.
+//! Shows the sessions of all members with their locks and waits, and signals them.
 //!
 //! Two members can have the same PID. So a session also has a *group PID*, which has its member's
 //! number above the 22 bits of a PID on Linux.
 
 use super::stat::{Rows, null, some};
+use crate::capture::scope;
+use crate::coordinator::message::feature;
 use crate::ids::MemberId;
+use crate::locks::codec::Codec;
 use crate::locks::key::{Lock, Owner};
 use crate::locks::request::Question;
-use crate::locks::survey::{Findings, Scope};
+use crate::locks::survey::{Activity, Findings, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::heap::c_string;
+use crate::pg::{activity, guc, latch, schema, shmem, sys};
 use crate::process::channel::control;
-use crate::process::view;
+use crate::process::{databases, membership, view};
 use crate::shmem::SlotNo;
 use crate::worker::locks::{ask, board};
 use std::collections::BTreeSet;
@@ -168,11 +172,37 @@ pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_i
     blockers.into_iter().try_for_each(add)
 }
 
+/// Adds the sessions of other members to `pg_stat_activity`: all, or the one with this group PID.
+///
+/// # Safety
+/// `call` must be the call data of `pg_stat_get_activity`, which has begun its result.
+pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> Result<()> {
+    let is_shown = membership::is_member()
+        && guc::shows_group_activity().unwrap_or_else(databases::is_whole_server)
+        && scope::all_have(feature::ACTIVITY);
+    if !is_shown || wanted.is_some_and(|pid| pid >> PID_BITS <= 0) {
+        return Ok(());
+    }
+    let findings = survey(Scope::Activity {})?.unwrap_or_default();
+    let details = findings.details.iter();
+    for (owner, detail) in details.filter(|(owner, _)| owner.member != view::me()) {
+        let pid = shown_pid(&findings, *owner).filter(|pid| wanted.is_none_or(|one| one == *pid));
+        let (Some(pid), Some(session)) = (pid, Activity::decoded(detail)) else {
+            continue;
+        };
+        let role = schema::server_object_oid(sys::AuthIdRelationId, &c_string(&session.role)?)?;
+        let database = databases::oid(session.database);
+        // SAFETY: by the caller.
+        unsafe { activity::add(call, &session.columns, database, pid, role) }?;
+    }
+    Ok(())
+}
+
 /// The member of the session with a group PID, and its role. A plain PID names a session if no
 /// other one in the group has it.
 fn find(wanted: i32) -> Result<Option<(MemberId, Vec<u8>)>> {
     let pid = wanted & ((1 << PID_BITS) - 1);
-    let mut roles = survey(Scope::Session { pid })?.unwrap_or_default().roles;
+    let mut roles = survey(Scope::Session { pid })?.unwrap_or_default().details;
     roles.retain(|(owner, _)| wanted == pid || group_pid(owner.member, pid) == wanted);
     let only = roles.pop().filter(|_| roles.is_empty());
     Ok(only.map(|(owner, role)| (owner.member, role)))

@@ -119,6 +119,8 @@ pub mod feature {
     pub const WHOLE_SERVER: u8 = 14;
     /// Logical slots that all members have.
     pub const FAILOVER_SLOTS: u8 = 15;
+    /// Members that tell each other what their sessions do.
+    pub const ACTIVITY: u8 = FAILOVER_SLOTS;
     /// Newest feature of this release.
     pub const ALL: u8 = FAILOVER_SLOTS;
 }

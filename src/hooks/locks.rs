@@ -121,6 +121,12 @@ extern "C" fn pgr_do_row_done(is_locked: bool) {
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_add_activity(call: sys::FunctionCallInfo, pid: i32) {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { lock_waits::add_activity(call, Some(pid).filter(|pid| *pid != -1)) });
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_add_locks(data: *mut sys::LockData) {
     // SAFETY: PostgreSQL passes the locks that it has collected.
     boundary(|| unsafe { lock_waits::add_locks(data) });

@@ -16,7 +16,7 @@ use super::home::{Answers, Home};
 use super::key::{Lock, Owner};
 use super::link::Link;
 use super::request::Answer;
-use super::survey::Findings;
+use super::survey::{Activity, Findings};
 use super::table::Table;
 use crate::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -60,6 +60,8 @@ pub trait Server {
     fn processes(&self) -> Vec<(u32, i32)>;
     /// Name of the role of a session.
     fn role(&self, slot: u32) -> Vec<u8>;
+    /// The slots that have a client's session in a replicated database, and what that does.
+    fn activity(&self) -> Vec<(u32, Activity)>;
 }
 
 /// What the manager is told at each tick.

@@ -16,9 +16,28 @@ pub enum Scope {
         /// Its process.
         pid: i32,
     },
+    /// What all sessions do.
+    Activity {},
 }
 
-variants!(Scope { 0 => Waits {}, 1 => Locks {}, 2 => Session { pid } });
+variants!(Scope { 0 => Waits {}, 1 => Locks {}, 2 => Session { pid }, 3 => Activity {} });
+
+/// A session as `pg_stat_activity` shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Activity {
+    /// Number of its database.
+    pub database: u32,
+    /// Name of its role.
+    pub role: Vec<u8>,
+    /// The other columns that are not null, as their numbers and texts.
+    pub columns: Vec<(u8, Vec<u8>)>,
+}
+
+fields!(Activity {
+    database,
+    role,
+    columns
+});
 
 /// One session waits for another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -64,8 +83,8 @@ pub struct Findings {
     pub held: Vec<(Owner, Lock)>,
     /// The processes of sessions.
     pub pids: Vec<(Owner, i32)>,
-    /// The names of their roles.
-    pub roles: Vec<(Owner, Vec<u8>)>,
+    /// What was asked about them: the name of a role, or an encoded [`Activity`].
+    pub details: Vec<(Owner, Vec<u8>)>,
 }
 
 fields!(Edge {
@@ -88,7 +107,7 @@ fields!(Findings {
     waits,
     held,
     pids,
-    roles
+    details
 });
 
 impl Findings {
@@ -143,7 +162,7 @@ impl Findings {
         self.waits.append(&mut other.waits);
         self.held.append(&mut other.held);
         self.pids.append(&mut other.pids);
-        self.roles.append(&mut other.roles);
+        self.details.append(&mut other.details);
     }
 
     /// Sorts the answers, and drops the edges of questions that were withdrawn meanwhile.

@@ -10,11 +10,12 @@ use crate::locks::frame::Ticket;
 use crate::locks::key::Lock;
 use crate::locks::manager::{Manager, Output, Server, Transaction};
 use crate::locks::request::Answer;
-use crate::locks::survey::Findings;
+use crate::locks::survey::{Activity, Findings};
 use crate::locks::table::Table;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
-use crate::pg::{elog, group_locks, latch, shmem, sys, victim};
+use crate::pg::{activity, elog, group_locks, latch, shmem, sys, victim};
+use crate::process::databases;
 use crate::shmem::imsg::message::ToWorker;
 use crate::shmem::{Chain, ChainWriter, Class, ProcSlot, Shared, SlotNo, clock};
 use bytes::Bytes;
@@ -46,7 +47,7 @@ fn or_nothing<T>(found: Result<Vec<T>>) -> Vec<T> {
     found.unwrap_or_else(|error| {
         elog::log(
             sys::WARNING,
-            &format!("could not look at the locks of sessions: {error}"),
+            &format!("could not look at sessions and their locks: {error}"),
         );
         Vec::new()
     })
@@ -127,6 +128,32 @@ impl Server for Postgres {
 
     fn role(&self, slot: u32) -> Vec<u8> {
         self.slot(slot).user.get().into_bytes()
+    }
+
+    fn activity(&self) -> Vec<(u32, Activity)> {
+        let describe = |(slot, _)| {
+            let (database, columns) = match activity::of(slot) {
+                Ok(found) => found.filter(|(database, _)| databases::is_replicated(*database))?,
+                Err(error) => return Some(Err(error)),
+            };
+            let (database, role) = (databases::number(database), self.role(slot));
+            Some(Ok((
+                slot,
+                Activity {
+                    database,
+                    role,
+                    columns,
+                },
+            )))
+        };
+        let all = Context::scratch(c"pgr activity").map(|memory| {
+            // An error lies in this memory.
+            or_nothing(
+                memory.within(|| self.processes().into_iter().filter_map(describe).collect()),
+            )
+        });
+        activity::forget();
+        or_nothing(all)
     }
 }
 

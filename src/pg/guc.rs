@@ -430,3 +430,11 @@ pub fn shares_unlogged() -> Option<bool> {
     let value = unsafe { sys::replication_unlogged_tables }.cast_unsigned();
     (value != sys::PGR_UNLOGGED_AUTO).then_some(value == sys::PGR_UNLOGGED_SHARED)
 }
+
+/// Whether `replication_activity` is `group`; `None` for `auto`.
+#[must_use]
+pub fn shows_group_activity() -> Option<bool> {
+    // SAFETY: a setting, which only this process's main thread writes.
+    let value = unsafe { sys::replication_activity }.cast_unsigned();
+    (value != sys::PGR_ACTIVITY_AUTO).then_some(value == sys::PGR_ACTIVITY_GROUP)
+}

@@ -1,5 +1,6 @@
 //! Safe bindings to PostgreSQL. See `README.md` in this folder.
 
+pub mod activity;
 pub mod backend;
 pub mod catalog;
 pub mod catalog_values;

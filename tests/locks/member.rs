@@ -140,6 +140,10 @@ impl Server for Machine {
     fn role(&self, _slot: u32) -> Vec<u8> {
         Vec::new()
     }
+
+    fn activity(&self) -> Vec<(u32, postgres_r::locks::survey::Activity)> {
+        Vec::new()
+    }
 }
 
 /// One incarnation of a member.

@@ -5,11 +5,12 @@
 use super::{Manager, Output, Server};
 use crate::ids::MemberId;
 use crate::limits::SURVEY_TICKS;
+use crate::locks::codec::Codec;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::Answer;
-use crate::locks::survey::{Edge, Findings, Scope, Wait};
+use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a cycle is surveyed again while some member lags.
@@ -102,7 +103,7 @@ impl<S: Server> Manager<S> {
                 .collect(),
             ..Findings::default()
         };
-        if !matches!(scope, Scope::Session { .. }) {
+        if matches!(scope, Scope::Waits {} | Scope::Locks {}) {
             let local = self.server.local_waits().into_iter();
             findings
                 .edges
@@ -130,9 +131,15 @@ impl<S: Server> Manager<S> {
             }),
             Scope::Session { pid } => {
                 let owners = findings.pids.iter().filter(|(_, of)| *of == pid);
-                findings.roles = owners
+                findings.details = owners
                     .map(|(o, _)| (*o, self.server.role(o.slot)))
                     .collect();
+            }
+            Scope::Activity {} => {
+                let sessions = self.server.activity().into_iter();
+                let detail =
+                    |(slot, activity): (u32, Activity)| (self.owner(slot), activity.encoded());
+                findings.details = sessions.map(detail).collect();
             }
         }
         findings

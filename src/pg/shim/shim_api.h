@@ -710,6 +710,14 @@ extern int pgr_shim_is_singleton(bool *out, ErrorData **edata);
 extern int pgr_shim_keep_singletons(int restart_seconds, ErrorData **edata);
 extern void pgr_shim_dies_on_sigterm(bool dies);
 
+/* shim_activity.c */
+#define PGR_ACTIVITY_COLUMNS 31
+
+extern int	pgr_shim_activity(uint32 slot, const char **columns, Oid *out, ErrorData **edata);
+extern void pgr_shim_forget_activity(void);
+extern int	pgr_shim_add_activity(FunctionCallInfo fcinfo, const char **columns, Oid database, int pid,
+								  Oid role, ErrorData **edata);
+
 /* shim_slots.c */
 typedef struct PgrSlot
 {

@@ -1,5 +1,6 @@
 //! With the defaults of a new group, sessions of different members behave as those of one server.
 
+mod activity;
 mod advisory;
 mod catalogs;
 mod databases;
@@ -57,7 +58,10 @@ fn stop_at(group: &TestGroup, number: usize, point: &str, cause: impl FnOnce()) 
     cause();
     let waits =
         format!("SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE wait_event = '{point}'");
-    run(&mut client, "SET replication_consistency = eventual");
+    run(
+        &mut client,
+        "SET replication_consistency = eventual; SET replication_activity = member",
+    );
     wait_for(PATIENCE, || {
         (self::number(&mut client, &waits) > 0).then_some(())
     })

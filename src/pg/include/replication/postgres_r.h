@@ -32,6 +32,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_database_d.h"
 #include "executor/tuptable.h"
+#include "fmgr.h"
 #include "lib/stringinfo.h"
 #include "libpq/protocol.h"
 #include "nodes/lockoptions.h"
@@ -111,6 +112,11 @@ pgr_xid_assigned(void)
 #define PGR_UNLOGGED_AUTO	0
 #define PGR_UNLOGGED_SHARED	1
 #define PGR_UNLOGGED_LOCAL	2
+
+/* Values of replication_activity. */
+#define PGR_ACTIVITY_AUTO	0
+#define PGR_ACTIVITY_GROUP	1
+#define PGR_ACTIVITY_MEMBER	2
 
 /* Values of replication_member_role. */
 #define PGR_ROLE_VOTER		0
@@ -820,6 +826,7 @@ extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid,
 extern void pgr_do_row_done(bool is_locked);
 extern void pgr_do_add_locks(LockData *data);
 extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
+extern void pgr_do_add_activity(FunctionCallInfo fcinfo, int pid);
 extern bool pgr_do_signal_member(int pid, bool terminates);
 extern bool pgr_do_forward_cancel(int pid, const uint8 *key, int length);
 
@@ -964,6 +971,14 @@ pgr_add_blockers(int pid, Datum **pids, int *count)
 {
 	if (pgr_helper_slots() != 0)
 		pgr_do_add_blockers(pid, pids, count);
+}
+
+/* Likewise for pg_stat_get_activity(), whose result is begun; -1 stands for all PIDs. */
+static inline void
+pgr_add_activity(FunctionCallInfo fcinfo, int pid)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_add_activity(fcinfo, pid);
 }
 
 /* Signals a session of any member by its group PID.  Returns false if there is none. */
