@@ -4,8 +4,8 @@
 //! The commit record carries the last GID, and all changesets become visible together. So every
 //! snapshot is still a prefix of the order. This is done only if one transaction has the same
 //! effect as several: for changes of rows, in tables without triggers that fire, and with at most
-//! one replication origin. If anything goes wrong, each changeset is applied by itself. So it is while
-//! the group has failover slots, whose consumers may go on after any GID on any member.
+//! one replication origin. If anything goes wrong, each changeset is applied by itself. So it is
+//! while the group has failover slots, whose consumers may go on after any GID on any member.
 
 use super::changeset::{self, EntryApplier};
 use super::helper::{Helper, cause};

@@ -190,8 +190,8 @@ pub fn add_future() -> Result<()> {
     Ok(())
 }
 
-/// Removes the marks and failover slots of earlier groups, in the current transaction. A server calls this before it
-/// enters another one.
+/// Removes the marks and failover slots of earlier groups, in the current transaction. A server
+/// calls this before it enters another one.
 pub fn unmark_all() -> Result<()> {
     if control().left.load(SeqCst) != 0 {
         // Its databases take no writes as long as they have their marks.

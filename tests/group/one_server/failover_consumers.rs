@@ -324,8 +324,8 @@ fn pg_recvlogical_goes_on_at_any_member_and_lsns_are_refused() {
         ))
     };
     let ends: Vec<String> = (0..8).map(&mut insert).collect();
-    for id in 0..5 {
-        assert_eq!(receive(&group, id % 3 + 1, &["-E", &ends[id]]), wanted(id));
+    for (id, end) in ends[..5].iter().enumerate() {
+        assert_eq!(receive(&group, id % 3 + 1, &["-E", end]), wanted(id));
     }
     assert_eq!(
         receive(&group, 3, &["-I", &ends[5], "-E", &ends[6]]),
