@@ -4,7 +4,7 @@ use super::stat::{Rows, null, some};
 use crate::failover::position;
 use crate::failover::registry::Slot;
 use crate::ids::Gid;
-use crate::member::failover::is_present;
+use crate::member::failover::can_hold;
 use crate::pg::guard::Result;
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, sys};
@@ -39,7 +39,7 @@ pub unsafe fn rows(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     for slot in failover::all() {
         let confirmed = failover::consumed(&slot).max(slot.confirmed);
         let current = control().visible.passed().max(confirmed);
-        let holder = Some(slot.hold.member).filter(|m| *m == view::me() || is_present(*m));
+        let holder = Some(slot.hold.member).filter(|m| *m == view::me() || can_hold(*m));
         let placed = Some(confirmed).filter(|_| !slot.is_announced());
         rows.add(&[
             some(slot.title()),

@@ -6,6 +6,7 @@ pub mod keeper;
 use crate::capture::message::FAILOVER_SLOTS;
 use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
 use crate::failover::registry::Request;
+use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
 use crate::locks::codec::Codec;
 use crate::pg::guard::Result;
@@ -42,10 +43,13 @@ pub fn make(requests: Vec<Request>) -> Result<Gid> {
     Ok(gid)
 }
 
-/// Whether another member is there to use a hold, or to end it.
+/// Whether another member can use a hold, or end it. One that catches up or is stalled can't.
 #[must_use]
-pub fn is_present(member: MemberId) -> bool {
-    member != view::me() && (view::members().iter()).any(|m| m.id == member && m.answers())
+pub fn can_hold(member: MemberId) -> bool {
+    let state = channel::control().health.of(member).state;
+    member != view::me()
+        && (view::members().iter()).any(|m| m.id == member && m.answers())
+        && state.is_none_or(|state| state == GroupState::Online)
 }
 
 /// Connects the keeper or the copier.

@@ -13,7 +13,7 @@ use crate::failover::table_sync::{self, Presence};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::limits::FAILOVER_SLOTS_MAX;
-use crate::member::failover::{is_present, make};
+use crate::member::failover::{can_hold, make};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, decoding, elog, latch, query, sys};
@@ -105,12 +105,12 @@ fn is_active(slot: &Slot) -> PgError {
     PgError::new("55006", message)
 }
 
-/// Returns a slot once no other member that is there holds it.
+/// Returns a slot once no other member holds it that can.
 fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
     let find = || failover::by_id(id).ok_or_else(|| does_not_exist(name));
-    await_keeper(|| Ok(!is_present(find()?.hold.member)))?;
+    await_keeper(|| Ok(!can_hold(find()?.hold.member)))?;
     let slot = find()?;
-    if is_present(slot.hold.member) {
+    if can_hold(slot.hold.member) {
         return Err(is_active(&slot));
     }
     Ok(slot)
@@ -227,13 +227,16 @@ fn await_copies(slot: &Slot) -> Result<Option<BuildError>> {
         if answers.error.is_some() {
             return Ok(answers.error);
         }
-        let mut lack: Vec<MemberId> = others().iter().map(|member| member.id).collect();
-        lack.retain(|id| !have.contains(id));
+        let mut lack = others();
+        lack.retain(|member| !have.contains(&member.id));
         if !commit::is_open() || failover::by_id(slot.id).is_none() {
             return Err(given_up(&slot.name));
         }
-        if !lack.iter().any(|id| is_present(*id) && is_online(*id)) {
-            for member in lack {
+        if !lack
+            .iter()
+            .any(|member| member.answers() && is_online(member.id))
+        {
+            for member in lack.iter().map(|member| member.id) {
                 let warning = format!(
                     "member {member} of the replication group is away, and can serve {} only after its consumer has passed the member's return",
                     title(&slot.name)

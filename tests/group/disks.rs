@@ -111,3 +111,44 @@ fn fresh_statements_do_not_wait_for_a_disk_that_stands_still() {
     let group = group_with("frozen-disk-locks", locking(3), TABLES);
     assert_is_survived(&group, "fsfreeze -f disk", "fsfreeze -u disk");
 }
+
+#[test]
+fn the_consumer_of_a_failover_slot_leaves_a_member_whose_disk_stands_still() {
+    let mut options = locking(3);
+    options.whole_server = true;
+    options.configuration += "wal_level = logical\n";
+    let group = group_with("disk-slot", options, TABLES);
+    let Some(disk) = Disk::mount(&group) else {
+        return;
+    };
+    let online = "SELECT count(*) FROM pg_stat_replication_health WHERE state = 'online'";
+    group.await_value(&group.servers[1], online, 3);
+    group.execute(
+        2,
+        "SELECT pg_create_logical_replication_slot('s', 'test_decoding', failover => true)",
+    );
+    let mut command = group.servers[0].program("pg_recvlogical");
+    command.args([
+        "-d",
+        &group.servers[0].url("app"),
+        "-S",
+        "s",
+        "--start",
+        "-n",
+        "-f",
+        "/dev/null",
+    ]);
+    let mut consumer = command.spawn().expect("a program");
+    let held = "SELECT count(active_member_id) FROM pg_stat_replication_failover_slots";
+    group.await_value(&group.servers[1], held, 1);
+    assert!(disk.run("fsfreeze -f disk"));
+    group.await_value(&group.servers[1], held, 0);
+    let consumes =
+        "SELECT (count(*) >= 0)::int4::int8 FROM pg_logical_slot_get_changes('s', NULL, NULL)";
+    group.await_value(&group.servers[1], consumes, 1);
+    assert!(disk.run("fsfreeze -u disk"));
+    consumer
+        .kill()
+        .and_then(|()| consumer.wait())
+        .expect("it ends");
+}

@@ -4,7 +4,7 @@
 //! It runs while the group has such slots. All it does follows from the group's list and from this
 //! server's slots, so it can end at any time.
 
-use super::{is_present, post};
+use super::{can_hold, post};
 use crate::failover::mark::Mark;
 use crate::failover::position::Lsn;
 use crate::failover::registry::{Hold, Request, Slot};
@@ -251,7 +251,7 @@ impl Keeper {
             let abandoned = &mut self.notes.entry(id).or_default().abandoned;
             let has_ended = if hold.member == view::me() {
                 !named(copies, slot).is_some_and(|copy| failover::is_used(&copy.local))
-            } else if slot.is_announced() && !is_present(hold.member) {
+            } else if slot.is_announced() && !can_hold(hold.member) {
                 abandoned.get_or_insert_with(Instant::now).elapsed() > CREATOR_PATIENCE
             } else {
                 *abandoned = None;
