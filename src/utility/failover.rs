@@ -13,14 +13,14 @@ use crate::failover::table_sync::{self, Presence};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::limits::FAILOVER_SLOTS_MAX;
-use crate::member::failover::{can_hold, make};
+use crate::member::failover::{can_hold, make, send};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, decoding, elog, latch, query, sys};
 use crate::process::channel::{self, control};
 use crate::process::{databases, failover};
 use crate::shmem::index_builds::BuildError;
-use crate::worker::{commit, consistency};
+use crate::worker::{commit, consistency, victim};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -105,7 +105,7 @@ fn is_active(slot: &Slot) -> PgError {
     PgError::new("55006", message)
 }
 
-/// Returns a slot once no other member holds it that can.
+/// Returns a slot once no other member uses it.
 fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
     let find = || failover::by_id(id).ok_or_else(|| does_not_exist(name));
     await_keeper(|| Ok(!can_hold(find()?.hold.member)))?;
@@ -293,11 +293,14 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
         failover::set_mark(local, mark)?;
     }
     let held = backend::HeldInterrupts::new();
-    let gid = make(vec![Request::Create {
+    let gid = send(vec![Request::Create {
         id,
         confirmed: since,
         two_phase,
     }])?;
+    // A helper may need a lock of this transaction before it comes to that GID.
+    let gives_up = || victim::abort_requested() || backend::is_terminated();
+    consistency::await_visible_unless(gid, gives_up)?;
     if failover::by_id(id).is_none() {
         return Err(given_up(local.name.as_bytes()));
     }
