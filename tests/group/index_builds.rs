@@ -336,7 +336,8 @@ fn an_index_may_come_while_the_builder_of_another_ends() {
     let mut client = group.client(1);
     let sql = "CREATE INDEX CONCURRENTLY t_both ON t (v, id)";
     let creates = std::thread::spawn(move || client.batch_execute(sql));
-    let known = "SELECT count(*) FROM pg_stat_replication_indexes_aside";
+    // With a slot that the pool of helpers leaves free, the index is set aside only for a moment.
+    let known = "SELECT count(*) FROM pg_class WHERE relname = 't_both'";
     group.await_value(second, known, 1);
     let wake = format!(
         "SELECT injection_points_detach('{point}'); SELECT injection_points_wakeup('{point}')"
