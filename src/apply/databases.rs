@@ -99,7 +99,8 @@ fn check(message: &Message) -> Result<()> {
     let Some(used_name) = pg::name(used)? else {
         return Ok(());
     };
-    if let Some(name) = name
+    // So it does if another session has just given it that name.
+    if let Some(name) = name.filter(|name| *name != used_name)
         && names::plain(sys::DatabaseRelationId, &name)?.is_some()
     {
         return Err(PgError::new(
