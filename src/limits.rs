@@ -137,7 +137,9 @@ pub const DATABASES_MAX: usize = 10_000;
 /// entry of PostgreSQL's lock table, which has 64 for a transaction by default.
 pub const PREPARED_ROW_LOCKS_MAX: usize = 48;
 
-/// How long the keys of a transaction stay pinned while it commits on foreign servers, in µs.
+/// How long the keys of a transaction stay pinned while it commits on foreign servers.
+pub const FOREIGN_COMMIT_TICKS: u32 = 300;
+/// The same in µs of the time of day, for the changesets of release 0.3.0.
 pub const FOREIGN_COMMIT_MICROS: i64 = 30_000_000;
 /// Size of the key in the file of the group secret.
 pub const SECRET_BYTES: usize = 32;

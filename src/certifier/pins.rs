@@ -8,19 +8,22 @@
 use super::{Certifier, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::entry::Entry;
-use crate::changeset::header::{FLAG_PINS, Header, ISOLATION_SERIALIZABLE};
+use crate::changeset::header::{FLAG_PINS, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE};
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::FOREIGN_COMMIT_MICROS;
 use crate::locks::codec::{Codec, fields, variants};
 use crate::locks::key::Lock;
 use crate::writeset::database::existence;
-use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY, KEY_READ, KEY_WRITES_ONLY};
+use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 
 /// Prefix of the message with a [`Step`]. No session can send one.
 pub const PREFIX: &CStr = c"postgres_r pins";
+
+/// No time of day ends such pins. Members count ticks, and send a message.
+const NO_TIME: i64 = i64::MAX;
 
 /// What a changeset does to pins.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -160,9 +163,16 @@ impl Pin {
     /// A pinned transaction has its place in the serial order at its decision. So what it has read
     /// must stay as it is. Those who read what it has written come before it, unless they are
     /// pinned, too.
-    fn refuses(self, key: &Key, is_serializable: bool, is_pinned: bool) -> bool {
+    fn refuses(self, key: &Key, header: &Header, is_pinned: bool) -> bool {
+        let is_serializable = header.isolation == ISOLATION_SERIALIZABLE;
         let writes = |flags| flags & (KEY_READ | KEY_LOCK_ONLY) == 0;
-        let shares = KEY_WRITES_ONLY | KEY_LOCK_ONLY;
+        // On a row, these flags rely on the group's lock, which a pinned transaction may lack.
+        let of_table = if header.flags & FLAG_STRICT == 0 {
+            0
+        } else {
+            KEY_RELATION
+        };
+        let shares = KEY_WRITES_ONLY | KEY_LOCK_ONLY | of_table;
         self.mode.conflicts(key.mode)
             && match (self.flags & KEY_READ != 0, key.flags) {
                 (_, flags) if flags & KEY_BLIND != 0 => false,
@@ -178,7 +188,8 @@ enum Holder {
     Prepared {
         name: Vec<u8>,
     },
-    /// `since` is the time in the header. The member may fail, and never send its changeset.
+    /// The member may fail, and never send its changeset. `since` is [`NO_TIME`], or the time in a
+    /// header of release 0.3.0.
     Committing {
         member: MemberId,
         incarnation: Incarnation,
@@ -201,6 +212,12 @@ struct Pinned {
 
 fields!(Pinned { holder, pins });
 
+impl Pinned {
+    fn is_untimed(&self) -> bool {
+        matches!(self.holder, Holder::Committing { since: NO_TIME, .. })
+    }
+}
+
 /// All pins. Like the certifier, they depend on the total order alone.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Pins {
@@ -220,6 +237,22 @@ impl Pins {
     #[must_use]
     pub fn is_held(&self, header: &Header, step: Option<&Step>) -> bool {
         step == Some(&Step::Use {}) && self.committing(header, header.xid).is_some()
+    }
+
+    /// GIDs of the commits on foreign servers that [`Pins::unpin`] can end, in ascending order.
+    pub fn foreign_commits(&self) -> impl Iterator<Item = Gid> {
+        let untimed = self
+            .holders
+            .iter()
+            .filter(|(_, pinned)| pinned.is_untimed());
+        untimed.map(|(gid, _)| *gid)
+    }
+
+    /// Ends the pins of one of them.
+    pub fn unpin(&mut self, gid: Gid) {
+        if self.holders.get(&gid).is_some_and(Pinned::is_untimed) {
+            self.remove(gid);
+        }
     }
 
     /// Certifies a changeset with these keys, and carries out its step if it passes.
@@ -301,7 +334,11 @@ impl Pins {
                 member: header.origin,
                 incarnation: header.incarnation,
                 xid,
-                since: header.commit_ts,
+                since: if header.flags & FLAG_STRICT == 0 {
+                    header.commit_ts
+                } else {
+                    NO_TIME
+                },
             })),
             _ => Ok(None),
         }
@@ -313,7 +350,6 @@ impl Pins {
         header: &Header,
         is_pinned: bool,
     ) -> Result<(), Refusal> {
-        let is_serializable = header.isolation == ISOLATION_SERIALIZABLE;
         let is_refused = |key: &Key| {
             let lowest = Pin {
                 hash: key.hash,
@@ -325,7 +361,7 @@ impl Pins {
                 .range((lowest, Gid::ZERO)..)
                 .take_while(|(pin, _)| pin.hash == key.hash);
             same.into_iter()
-                .any(|(pin, _)| pin.refuses(key, is_serializable, is_pinned))
+                .any(|(pin, _)| pin.refuses(key, header, is_pinned))
         };
         keys.find(is_refused)
             .map_or(Ok(()), |key| Err(Refusal::Pinned(key.relation)))

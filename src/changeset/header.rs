@@ -25,6 +25,9 @@ pub const FLAG_SCHEMA: u16 = 32;
 pub const FLAG_FURTHER: u16 = 64;
 /// A message among the entries pins the keys, or ends their pins (`certifier/pins.rs`).
 pub const FLAG_PINS: u16 = 128;
+/// All members know the rules that `coordinator/claims.rs` and `certifier/pins.rs` tie to this
+/// flag. A changeset without it must get the verdict that release 0.3.0 has given it.
+pub const FLAG_STRICT: u16 = 256;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -32,7 +35,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_DETACHED
     | FLAG_SCHEMA
     | FLAG_FURTHER
-    | FLAG_PINS;
+    | FLAG_PINS
+    | FLAG_STRICT;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

@@ -1,17 +1,20 @@
 //! Certification in a group that locks across members.
 //!
-//! The verdicts stay those of the certifier, so lost locks cost an error and never a wrong commit.
-//! But a key of a whole relation meets every transaction that has used the relation since it was
-//! locked. If all of these had the group's locks, none of them is a real conflict.
+//! Some keys stand for more than a transaction has used: for a whole relation, or for all equal
+//! rows. They meet transactions with which there is no real conflict. Certification overlooks
+//! these only if *all* transactions in the key's window had the group's locks up to their GIDs. The
+//! total order tells that, in [`Directory::uncovered`]. `certifier/README.md` lists the cases.
 
 use super::event::{Effect, GroupParameters};
 use super::replicated::Replicated;
 use super::step::Coordinator;
+use crate::certifier::Verdict;
+use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::Key;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
-use crate::ids::{Gid, MemberId};
+use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, Header};
+use crate::ids::Gid;
 use crate::locks::directory::{Claim, Directory};
-use crate::writeset::key::{KEY_READ, KEY_RELATION};
+use crate::writeset::key::{KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
 /// The first checkpoint of a group that locks across members from its beginning.
 #[must_use]
@@ -26,16 +29,58 @@ fn is_covered(header: &Header, claim: Option<Claim>) -> bool {
     header.flags & FLAG_SCHEMA == 0 && claim.is_some_and(|c| c.is_covered && c.tenure != 0)
 }
 
-impl Coordinator {
+impl Replicated {
+    /// Whether a changeset fails, because it has lost its locks and no pins stand for them.
+    #[must_use]
+    pub fn fences(&self, (header, step): (&Header, Option<&Step>), claim: Option<Claim>) -> bool {
+        self.has_lost_locks(header, claim) && !self.pins.is_held(header, step)
+    }
+
+    fn has_lost_locks(&self, header: &Header, claim: Option<Claim>) -> bool {
+        claim.is_some_and(|claim| self.directory.fences(header.origin, claim))
+    }
+
+    /// Certifies a delivered changeset that is not fenced.
+    pub fn judge(
+        &mut self,
+        changeset: (&Header, Option<&Step>),
+        claim: Option<Claim>,
+        keys: impl Iterator<Item = Key> + Clone,
+        digest_gids: u64,
+    ) -> Result<Verdict, Refusal> {
+        let keys = keys.map(self.narrowing(changeset.0, claim));
+        let verdict = self.certify(changeset, keys, digest_gids)?;
+        if let Verdict::Pass { gid, .. } = verdict
+            && self.directory.is_on
+            && self.commits_without_locks(changeset, claim)
+        {
+            self.directory.uncovered = gid;
+        }
+        Ok(verdict)
+    }
+
+    /// Whether others may have got locks on the rows that a changeset commits.
+    fn commits_without_locks(
+        &self,
+        (header, step): (&Header, Option<&Step>),
+        claim: Option<Claim>,
+    ) -> bool {
+        // Pins outlast locks: those that PREPARE gives up, and those of a tenure that ends.
+        let had_only_pins = matches!(step, Some(Step::Decide { commits: true, .. }))
+            || self.has_lost_locks(header, claim);
+        header.flags & FLAG_STRICT != 0 && had_only_pins
+            || header.flags & FLAG_DETACHED == 0 && !is_covered(header, claim)
+    }
+
     /// Returns how the keys of a changeset are certified. If locks have kept all others away from a
     /// key, its window may begin at the snapshot GID. That is done only where the longer window
     /// would fail without a conflict. Two writes are compared in any case.
-    pub(super) fn narrowing(
+    fn narrowing(
         &self,
         header: &Header,
         claim: Option<Claim>,
     ) -> impl Fn(Key) -> Key + Clone + use<> {
-        let directory = &self.replicated.directory;
+        let directory = &self.directory;
         let has_waited =
             directory.is_on && is_covered(header, claim) && claim.is_some_and(|c| c.has_waited);
         let from = if has_waited {
@@ -43,33 +88,23 @@ impl Coordinator {
         } else {
             Gid::UNPLACED
         };
-        let (floor, snapshot) = (self.replicated.floor(), header.snapshot_gid);
-        move |key| {
-            let is_narrowed = key.lock_gid >= from
-                && key.flags & KEY_READ == 0
-                && (key.flags & KEY_RELATION != 0 || key.lock_gid < floor);
-            let lock_gid = if is_narrowed { snapshot } else { key.lock_gid };
-            Key { lock_gid, ..key }
-        }
-    }
-
-    /// Tells the lock manager of a changeset that has passed.
-    pub(super) fn passed(
-        &mut self,
-        (gid, origin): (Gid, MemberId),
-        header: &Header,
-        claim: Option<Claim>,
-        out: &mut Vec<Effect>,
-    ) {
-        let directory = &mut self.replicated.directory;
-        if directory.is_on {
-            if header.flags & FLAG_DETACHED == 0 && !is_covered(header, claim) {
-                directory.uncovered = gid;
+        let (floor, snapshot) = (self.floor(), header.snapshot_gid);
+        let is_strict = header.flags & FLAG_STRICT != 0;
+        move |mut key| {
+            let (is_guarded, is_of_row) = (key.lock_gid >= from, key.flags & KEY_RELATION == 0);
+            if is_guarded && key.flags & KEY_READ == 0 && (!is_of_row || key.lock_gid < floor) {
+                key.lock_gid = snapshot;
             }
-            out.push(Effect::Passed { gid, origin, claim });
+            // By this flag the origin says that any other lock of the key was on an equal row.
+            if !is_guarded && is_of_row && is_strict {
+                key.flags &= !KEY_WRITES_ONLY;
+            }
+            key
         }
     }
+}
 
+impl Coordinator {
     /// Tells the lock manager of the directory, if that has another version than `before`.
     pub(super) fn show_directory(&self, before: u64, out: &mut Vec<Effect>) {
         let directory = &self.replicated.directory;

@@ -179,6 +179,10 @@ impl Coordinator {
                 self.replicated.report(id.member, report);
                 self.replicated.release(member, position);
             }
+            Ok(Message::Unpin(report, gid)) => {
+                self.replicated.report(id.member, report);
+                self.replicated.pins.unpin(gid);
+            }
             Err(error @ MessageError::Version(_)) => {
                 let reason =
                     format!("the group log has a {error}: it was written by another build");
@@ -229,9 +233,7 @@ impl Coordinator {
         let claim = message::claim(&delivery.payload);
         let (header, outline) = (changeset.header(), changeset.outline());
         let step = Step::of(&changeset);
-        if claim.is_some_and(|claim| self.replicated.directory.fences(origin, claim))
-            && !self.replicated.pins.is_held(header, step.as_ref())
-        {
+        if self.replicated.fences((header, step.as_ref()), claim) {
             return self.verdict(ticket, Outcome::Fenced, out);
         }
         if header.isolation == ISOLATION_SERIALIZABLE {
@@ -249,8 +251,7 @@ impl Coordinator {
         let exists = (database != 0 && !detached)
             .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
-        let keys = keys.map(self.narrowing(header, claim));
-        let verdict = (self.replicated).certify((header, step.as_ref()), keys, digest_gids);
+        let verdict = (self.replicated).judge((header, step.as_ref()), claim, keys, digest_gids);
         self.counts.contention.certified += 1;
         let is_contended = verdict.map_or(true, |verdict| is_contended(&changeset, verdict));
         self.counts.contention.contended += u64::from(is_contended);
@@ -281,9 +282,11 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
-        // The transaction of a hold goes on, and keeps its locks.
-        let ends = claim.filter(|_| !matches!(step, Some(Step::Hold { .. })));
-        self.passed((gid, origin), header, ends, out);
+        if self.replicated.directory.is_on {
+            // The transaction of a hold goes on, and keeps its locks.
+            let claim = claim.filter(|_| !matches!(step, Some(Step::Hold { .. })));
+            out.push(Effect::Passed { gid, origin, claim });
+        }
         if origin == self.config.me {
             self.witnessing.last_own = gid;
         }

@@ -17,6 +17,7 @@
 //! | status | GID of the digest u64, digest u64 |
 //! | reservation | OIDs of the relations, u32 each, filled up with 0 to the maximum number |
 //! | release | member u64, position of its reservation in the order u64 |
+//! | unpin | GID of the changeset that has pinned its keys u64 |
 //! | fragment | the fragment, as in [`crate::changeset::fragment`] |
 //! | drop | worker u32, ticket u64 of the fragments that are not needed |
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
@@ -52,9 +53,11 @@ const KIND_SWAP: u8 = 8;
 const KIND_CLAIMED: u8 = 9;
 const KIND_LOCKS: u8 = 10;
 const KIND_FRAGMENT_IN: u8 = 11;
+const KIND_UNPIN: u8 = 12;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
+const UNPIN_BYTES: usize = ENVELOPE_BYTES + 8;
 const APPLIED_BYTES: usize = ENVELOPE_BYTES + 16;
 const CLAIMED_BYTES: usize = ENVELOPE_BYTES + Claim::BYTES;
 const FRAGMENT_IN_BYTES: usize = ENVELOPE_BYTES + 4;
@@ -121,8 +124,14 @@ pub mod feature {
     pub const FAILOVER_SLOTS: u8 = 15;
     /// Members that tell each other what their sessions do.
     pub const ACTIVITY: u8 = FAILOVER_SLOTS;
+    /// Verdicts that rely neither on locks that pins have replaced, nor on a time of day.
+    pub const STRICT_PINS: u8 = 16;
+    /// Invalidations of catalog caches and of logical decoding.
+    pub const INVALIDATIONS: u8 = STRICT_PINS;
+    /// Sessions whose roles other members know by their OIDs.
+    pub const SESSION_ROLES: u8 = STRICT_PINS;
     /// Newest feature of this release.
-    pub const ALL: u8 = FAILOVER_SLOTS;
+    pub const ALL: u8 = STRICT_PINS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.
@@ -187,6 +196,8 @@ pub enum Message {
     Reserve(Report, Relations),
     /// Ends the reservation of this member that was made at this position.
     Release(Report, MemberId, u64),
+    /// Ends the pins that a commit on foreign servers has had for too long, since this GID.
+    Unpin(Report, Gid),
     /// A fragment of a transaction whose changeset follows later: its header, and the whole
     /// fragment.
     Fragment(Report, FragmentHead, Bytes),
@@ -331,6 +342,15 @@ pub fn reserve(sender: impl Into<Sender>, relations: Relations) -> Bytes {
     Bytes::from(out)
 }
 
+/// Encodes [`Message::Unpin`].
+#[must_use]
+pub fn unpin(sender: impl Into<Sender>, gid: Gid) -> Bytes {
+    let mut out = vec![0; UNPIN_BYTES];
+    envelope(&mut out[..ENVELOPE_BYTES], KIND_UNPIN, sender);
+    put(&mut out, ENVELOPE_BYTES, gid.0);
+    Bytes::from(out)
+}
+
 /// Encodes [`Message::Release`].
 #[must_use]
 pub fn release(sender: impl Into<Sender>, member: MemberId, position: u64) -> Bytes {
@@ -386,6 +406,9 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
             let position = get(payload, ENVELOPE_BYTES + 8);
             Ok(Message::Release(report, MemberId(member), position))
         }
+        KIND_UNPIN if payload.len() == UNPIN_BYTES => {
+            Ok(Message::Unpin(report, Gid(get(payload, ENVELOPE_BYTES))))
+        }
         kind @ (KIND_FRAGMENT | KIND_FRAGMENT_IN) => {
             let at = if kind == KIND_FRAGMENT {
                 ENVELOPE_BYTES
@@ -410,9 +433,8 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
                 fragments,
             ))
         }
-        KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED => {
-            Err(MessageError::Length(payload.len()))
-        }
+        KIND_STATUS | KIND_RESERVE | KIND_RELEASE | KIND_DROP | KIND_APPLIED | KIND_CLAIMED
+        | KIND_UNPIN => Err(MessageError::Length(payload.len())),
         kind => Err(MessageError::Kind(kind)),
     }
 }
@@ -606,10 +628,10 @@ mod tests {
             parse(&Bytes::from(bytes.clone())),
             Err(MessageError::Length(STATUS_BYTES + 1))
         );
-        bytes[0] = 12;
+        bytes[0] = 13;
         assert_eq!(
             parse(&Bytes::from(bytes.clone())),
-            Err(MessageError::Kind(12))
+            Err(MessageError::Kind(13))
         );
         bytes[1] = 2;
         assert_eq!(parse(&Bytes::from(bytes)), Err(MessageError::Version(2)));

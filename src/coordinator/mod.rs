@@ -37,6 +37,7 @@ pub use event::{
 };
 pub use in_flight::Ticket;
 pub use open_transactions::Bounds;
+pub use replicated::Replicated;
 pub use step::Coordinator;
 
 #[cfg(test)]

@@ -248,7 +248,7 @@ impl Replicated {
     }
 
     /// Certifies a delivered changeset.
-    pub fn certify(
+    pub(super) fn certify(
         &mut self,
         changeset: (&Header, Option<&Step>),
         keys: impl Iterator<Item = Key> + Clone,

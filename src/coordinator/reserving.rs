@@ -3,7 +3,7 @@
 //! The effect of a reservation depends on the total order alone (`certifier/reservation.rs`). This
 //! module sends the messages that begin and end reservations. A session requests a reservation. It
 //! ends with the session's changeset, or by a message if there is none. A reservation that lasts
-//! too long is ended too, because its member may be gone.
+//! too long is ended too, because its member may be gone. So are the pins of a foreign commit.
 //!
 //! After a reservation, a member must leave the others as many transactions as they could not make.
 //! A session that asks meanwhile, and holds nothing yet, waits for that.
@@ -13,8 +13,8 @@ use super::in_flight::Ticket;
 use super::message::{self, Relations};
 use super::step::Coordinator;
 use crate::group_state::GroupState;
-use crate::ids::MemberId;
-use crate::limits::{RESERVATION_TICKS, REST_IDLE_TICKS, REST_TICKS_MAX};
+use crate::ids::{Gid, MemberId};
+use crate::limits::{FOREIGN_COMMIT_TICKS, RESERVATION_TICKS, REST_IDLE_TICKS, REST_TICKS_MAX};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A message that must be sent.
@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 enum ReservationMessage {
     Reserve(Ticket, Relations),
     Release(MemberId, u64),
+    Unpin(Gid),
 }
 
 /// A request that waits until this member may reserve relations again.
@@ -53,6 +54,8 @@ pub struct Reserving {
     kept_out: Vec<(u32, Ticket)>,
     /// Age of each reservation in ticks, since this member first saw it.
     ages: BTreeMap<(MemberId, u64), u32>,
+    /// Likewise for the pins of each foreign commit.
+    pin_ages: BTreeMap<Gid, u32>,
 }
 
 impl Reserving {
@@ -74,7 +77,7 @@ impl Reserving {
     pub fn sent(&mut self, token: u64) -> Option<Ticket> {
         match self.take(token)? {
             ReservationMessage::Reserve(who, _) => Some(who),
-            ReservationMessage::Release(..) => None,
+            ReservationMessage::Release(..) | ReservationMessage::Unpin(_) => None,
         }
     }
 
@@ -238,6 +241,21 @@ impl Coordinator {
         self.release_own();
     }
 
+    /// Counts a tick for the pins of foreign commits, and asks for the end of old ones.
+    pub(super) fn end_old_pins(&mut self) {
+        let ages = std::mem::take(&mut self.reserving.pin_ages);
+        if self.state != GroupState::Online {
+            return;
+        }
+        for gid in self.replicated.pins.foreign_commits() {
+            let age = ages.get(&gid).map_or(1, |age| age + 1);
+            self.reserving.pin_ages.insert(gid, age);
+            if age.is_multiple_of(FOREIGN_COMMIT_TICKS) {
+                self.reserving.wish(ReservationMessage::Unpin(gid));
+            }
+        }
+    }
+
     /// Offers the next message to the engine.
     pub(super) fn serve_reserving(&mut self, out: &mut Vec<Effect>) {
         self.begin_after_rest();
@@ -252,6 +270,7 @@ impl Coordinator {
         self.quiet_ticks = 0;
         let payload = match wish {
             ReservationMessage::Reserve(_, relations) => message::reserve(self.sender(), relations),
+            ReservationMessage::Unpin(gid) => message::unpin(self.sender(), gid),
             ReservationMessage::Release(member, position) => {
                 message::release(self.sender(), member, position)
             }
@@ -270,7 +289,7 @@ impl Coordinator {
         self.reserving.undelivered = false;
         let refused = wishes.into_iter().filter_map(|wish| match wish {
             ReservationMessage::Reserve(who, _) => Some(who),
-            ReservationMessage::Release(..) => None,
+            ReservationMessage::Release(..) | ReservationMessage::Unpin(_) => None,
         });
         let kept_out = std::mem::take(&mut self.reserving.kept_out);
         for who in refused

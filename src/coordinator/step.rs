@@ -433,6 +433,7 @@ impl Coordinator {
         }
         self.witness_tick(out);
         self.end_old_reservations();
+        self.end_old_pins();
         self.report_when_quiet(out);
         let stable = (self.restart_gid(), self.replicated.flushed_by_all());
         if stable != self.stable {

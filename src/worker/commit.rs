@@ -7,14 +7,16 @@ use super::{
 };
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
-use crate::capture::{prepare, row_hashes, serializable};
+use crate::capture::{prepare, row_hashes, scope, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_FURTHER, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA, Header,
+    FLAG_AWAITED, FLAG_FURTHER, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA,
+    FLAG_STRICT, Header,
 };
 use crate::changeset::sink::Sink;
+use crate::coordinator::message::feature;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
 use crate::limits::COMPRESSED_FROM_BYTES;
@@ -361,15 +363,16 @@ pub fn count_sent(bytes: u32) {
 }
 
 /// Creates the header of a changeset that is multicast now. `xid` is the id of its transaction.
-pub fn header(flags: u16, xid: u64) -> Header {
+pub fn header(mut flags: u16, xid: u64) -> Header {
     let control = control();
+    if membership::number() != 0 {
+        flags |= FLAG_FURTHER;
+    }
+    if scope::all_have(feature::STRICT_PINS) {
+        flags |= FLAG_STRICT;
+    }
     Header {
-        flags: flags
-            | if membership::number() == 0 {
-                0
-            } else {
-                FLAG_FURTHER
-            },
+        flags,
         group: GroupId(control.group_id.load(Ordering::Relaxed)),
         origin: MemberId(control.member.load(Ordering::Relaxed) as u16),
         incarnation: Incarnation(control.incarnation.load(Ordering::SeqCst)),

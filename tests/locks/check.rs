@@ -1,5 +1,7 @@
 //! What must hold. The checker sees what sessions hold and are told, and nothing of the managers.
 
+use crate::changeset::Changeset;
+use crate::reference::Reference;
 use postgres_r::ids::Gid;
 use postgres_r::locks::key::{Lock, Space};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,7 @@ pub type Counts = BTreeMap<&'static str, u64>;
 pub struct Check {
     pub counts: Counts,
     pub failure: Option<String>,
+    pub reference: Reference,
     /// Last GID that was committed under each lock.
     committed: BTreeMap<Lock, Gid>,
     /// Highest GID whose client was told of its commit.
@@ -41,17 +44,24 @@ impl Check {
             .unwrap_or_default()
     }
 
-    /// A transaction passes. It has taken each lock when its member showed that GID.
-    pub fn passed(&mut self, gid: Gid, locks: &[(Lock, Gid)]) {
+    /// A transaction is about to be certified. It has taken each lock when its member showed that
+    /// GID.
+    pub fn ordered(&mut self, locks: &[(Lock, Gid)]) {
         for (lock, seen) in locks
             .iter()
             .filter(|(lock, _)| lock.key.space.is_relation())
         {
             let last = self.last_rival(*lock);
             self.require(last <= *seen, || {
-                format!("lost update: {gid} has {lock:?} since {seen}, after {last}")
+                format!("lost update: {lock:?} is held since {seen}, before {last}")
             });
         }
+    }
+
+    /// A changeset passes, and these locks end with it.
+    pub fn passed(&mut self, gid: Gid, changeset: &Changeset, locks: &[(Lock, Gid)]) {
+        let wrong = self.reference.passed(gid, changeset);
+        self.failure = self.failure.take().or(wrong);
         self.committed
             .extend(locks.iter().map(|(lock, _)| (*lock, gid)));
         self.count("commit");

@@ -1,11 +1,14 @@
-//! Locks, homes, sequences and read leases of a whole group, from one seed. See `README.md`.
+//! Locks, verdicts, sequences and read leases of a whole group, from one seed. See `README.md`.
 
+mod changeset;
 mod check;
 mod member;
+mod reference;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code, reason = "shared with the simulation of the order")]
 mod rng;
 mod session;
+mod verdicts;
 mod world;
 
 use check::Counts;
@@ -48,6 +51,10 @@ fn seeds() {
         "value",
         "leased read",
         "relayed",
+        "conflict",
+        "pinned",
+        "decision",
+        "pins without locks",
     ];
     for what in wanted.into_iter().filter(|_| count >= 100) {
         assert!(all.contains_key(what), "no seed has \"{what}\"");
@@ -66,6 +73,9 @@ fn plants_are_caught() {
         (Plant::EarlyAcknowledgement, "stale read"),
         (Plant::SlowClock, "stale read"),
         (Plant::ValuesWithoutLease, "goes back"),
+        (Plant::TrustsPrepared, "wrong verdict"),
+        (Plant::TrustsExpelled, "wrong verdict"),
+        (Plant::TrustsTwins, "wrong verdict"),
     ] {
         let shows = |seed| World::run(seed, Some(plant)).is_err_and(|why| why.contains(symptom));
         assert!((0..600).any(shows), "{plant:?} is not caught");

@@ -1,9 +1,11 @@
 //! A client's session. It uses the table, the board and the manager as `src/worker/locks` does.
 
+use crate::changeset::{Changeset, Grain, RowUse};
 use crate::check::Check;
 use crate::member::{Local, Machine};
 use crate::rng::Rng;
 use crate::world::{Payload, Plant, Scenario};
+use postgres_r::certifier::pins::Step;
 use postgres_r::ids::Gid;
 use postgres_r::limits::READ_LEASE;
 use postgres_r::locks::directory::Claim;
@@ -40,6 +42,8 @@ enum State {
     Restocking(i64),
     Flushing,
     Multicast,
+    /// Its keys are pinned from this GID on, and foreign servers commit.
+    Held(Gid),
     Committing(Gid),
     Acknowledging(Gid),
 }
@@ -54,6 +58,10 @@ pub struct Session {
     round: u32,
     /// Strong and advisory locks that it has asked for.
     objects: Vec<Lock>,
+    /// A row that it uses without the group's lock.
+    trespassed: Option<RowUse>,
+    /// The changeset that follows when its keys are pinned.
+    held: Option<Changeset>,
     number: u64,
     asked_at: u64,
     pub answer: Option<(u64, Answer)>,
@@ -70,6 +78,8 @@ impl Session {
             tenure: 0,
             round: 0,
             objects: Vec::new(),
+            trespassed: None,
+            held: None,
             number: 0,
             asked_at: 0,
             answer: None,
@@ -151,10 +161,20 @@ impl Session {
                 self.state = State::Ready
             }
             State::Multicast => match self.verdict.take() {
+                Some(Some(gid)) if self.held.is_some() => self.state = State::Held(gid),
                 Some(Some(gid)) => self.state = State::Committing(gid),
                 Some(None) => self.end(c, Gid::ZERO),
                 None => {}
             },
+            State::Held(_)
+                if c.scenario.has_faults && may_begin && c.rng.per_mille(c.scenario.resigning) =>
+            {
+                board.resign(self.tenure)
+            }
+            State::Held(gid) if c.machine.visible() >= gid && c.rng.per_mille(25) => {
+                let changeset = self.held.take().expect("its keys are pinned");
+                self.send(c, changeset);
+            }
             State::Committing(gid) if c.machine.visible() >= gid => {
                 self.end(c, gid);
                 self.state = State::Acknowledging(gid);
@@ -167,7 +187,7 @@ impl Session {
                 self.state = State::Flushing;
                 self.ask(c, Question::Flush {});
             }
-            State::Flushing | State::Committing(_) | State::Acknowledging(_) => {}
+            State::Flushing | State::Held(_) | State::Committing(_) | State::Acknowledging(_) => {}
         }
     }
 
@@ -195,6 +215,8 @@ impl Session {
             .machine
             .with_table(|table| table.next_round(self.slot as u32));
         self.local(c, |local| local.transaction += 1);
+        self.trespassed = RowUse::of((choose(c.rng, false), c.machine.visible()))
+            .filter(|_| c.rng.per_mille(c.scenario.trespassing));
         let is_bulk = c.rng.per_mille(30);
         let count = if is_bulk { 16 } else { c.rng.between(1, 4) };
         self.plan = (0..count).map(|_| choose(c.rng, is_bulk)).collect();
@@ -374,16 +396,52 @@ impl Session {
             tenure: self.tenure,
             slot: self.slot as u32,
             round: self.round,
-            is_covered: true,
+            is_covered: self.trespassed.is_none(),
             has_waited: true,
             is_awaited: true,
         };
+        let (locks, xid) = (self.local(c, |local| local.held.clone()), c.rng.next());
+        let rows = locks.iter().copied().filter_map(RowUse::of);
+        let mut changeset = Changeset {
+            session: None,
+            xid,
+            claim: Some(claim),
+            step: None,
+            snapshot: Gid::ZERO,
+            rows: rows.chain(self.trespassed).collect(),
+            locks,
+            grain: match c.rng.per_mille(c.scenario.blurring) {
+                true => c.rng.pick(&[Grain::Coarse, Grain::Twins]),
+                false => Grain::Exact,
+            },
+        };
+        if c.rng.per_mille(c.scenario.preparing) {
+            changeset.step = Some(Step::Prepare {
+                name: xid.to_le_bytes().to_vec(),
+                owner: Vec::new(),
+                limit: 3,
+                locks: Vec::new(),
+            });
+        } else if c.rng.per_mille(c.scenario.holding) {
+            changeset.step = Some(Step::Use {});
+            self.held = Some(changeset.clone());
+            changeset.step = Some(Step::Hold { xid });
+        }
+        self.send(c, changeset);
+    }
+
+    fn send(&mut self, c: &mut Context<'_>, changeset: Changeset) {
+        let snapshot = c.machine.visible();
+        if c.check.reference.is_overwritten(&changeset.rows, snapshot) {
+            return self.end(c, Gid::ZERO);
+        }
         self.number += 1;
-        c.multicasts.push(Payload::Changeset(
-            claim,
-            self.number,
-            self.local(c, |local| local.held.clone()),
-        ));
+        let session = Some((self.slot as u32, self.number));
+        c.multicasts.push(Payload::Changeset(Changeset {
+            session,
+            snapshot,
+            ..changeset
+        }));
         (self.state, self.verdict) = (State::Multicast, None);
     }
 
@@ -418,7 +476,7 @@ impl Session {
         });
         seat.withdraw();
         let was_asking = matches!(self.state, State::Asked(..));
-        (self.tenure, self.state) = (0, State::Ready);
+        (self.tenure, self.state, self.held) = (0, State::Ready, None);
         self.number += 1;
         if released == Released::Elsewhere || was_asking {
             self.ask(c, Question::Flush {});

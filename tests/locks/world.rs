@@ -1,11 +1,13 @@
 //! Time, the total order, connections and faults.
 
+use crate::changeset::Changeset;
 use crate::check::{Check, Counts};
 use crate::member::{Member, SLOTS};
 use crate::rng::Rng;
 use crate::session::Context;
+use crate::verdicts::Verdicts;
 use postgres_r::ids::{Gid, Incarnation, MemberId};
-use postgres_r::locks::directory::{Claim, Directory, Order};
+use postgres_r::locks::directory::{Directory, Order};
 use postgres_r::locks::frame::Frame;
 use postgres_r::locks::key::{Lock, Space};
 use postgres_r::locks::manager::{Output, Server, Surroundings};
@@ -35,6 +37,12 @@ pub enum Plant {
     /// A clock is far slower than leases allow for.
     SlowClock,
     ValuesWithoutLease,
+    /// Verdicts rely on the locks that PREPARE has given up.
+    TrustsPrepared,
+    /// They rely on the locks of a foreign commit whose member was expelled.
+    TrustsExpelled,
+    /// They take a lock of the same key for one of an equal row.
+    TrustsTwins,
 }
 
 /// What a seed has chosen. Rates are per thousand steps.
@@ -46,6 +54,14 @@ pub struct Scenario {
     pub dawdling: u64,
     pub cancelling: u64,
     pub fetching: u64,
+    /// Of a thousand transactions, so many are prepared, commit on foreign servers, have inexact
+    /// keys, and use a row without the group's lock.
+    pub preparing: u64,
+    pub holding: u64,
+    pub blurring: u64,
+    pub trespassing: u64,
+    /// Steps of a foreign commit in which its member gives up all locks.
+    pub resigning: u64,
     /// Longest delay of a frame, in steps.
     delay: u64,
     applying: u64,
@@ -55,8 +71,7 @@ pub struct Scenario {
 #[derive(Clone, Debug)]
 pub enum Payload {
     Order(Order),
-    /// With the number by which its session knows it, and its locks.
-    Changeset(Claim, u64, Vec<(Lock, Gid)>),
+    Changeset(Changeset),
     /// A request for values, with the slot and number of its session.
     Values(Space, u32, u64),
 }
@@ -93,8 +108,7 @@ pub struct World {
     broken: BTreeMap<(usize, usize), u64>,
     frames: BTreeMap<(usize, usize), Connection>,
     order: Vec<Entry>,
-    directory: Directory,
-    last_gid: Gid,
+    verdicts: Verdicts,
     last_value: i64,
     check: Check,
 }
@@ -122,7 +136,7 @@ impl World {
                 format!("member {}: {busy:?}\n", m.id)
             };
             let members: String = world.members.iter().map(of).collect();
-            format!("no rest\n{members}{:?}", world.directory)
+            format!("no rest\n{members}{:?}", world.directory())
         };
         let failure = world.check.failure.clone().unwrap_or_else(hangs);
         Err(format!("at {} ms: {failure}", world.now() / 1000))
@@ -137,6 +151,11 @@ impl World {
             dawdling: rng.pick(&[0, 500, 900, 995]),
             cancelling: rng.pick(&[0, 0, 20]),
             fetching: rng.pick(&[0, 100]),
+            preparing: rng.pick(&[0, 0, 200]),
+            holding: rng.pick(&[0, 500]),
+            blurring: rng.pick(&[0, 300, 900]),
+            trespassing: rng.pick(&[0, 0, 0, 100]),
+            resigning: rng.pick(&[0, 30]),
             delay: rng.pick(&[1, 2, 8]),
             applying: rng.pick(&[100, 500, 1000]),
         };
@@ -148,6 +167,8 @@ impl World {
             values: None,
             directory: Some((Directory::switched_on(), Gid::ZERO)),
         };
+        // With few keys, windows begin below the floor.
+        let verdicts = Verdicts::new(rng.pick(&[60, 1 << 20]), plant);
         let mut world = World {
             rng,
             scenario,
@@ -157,8 +178,7 @@ impl World {
             broken: BTreeMap::new(),
             frames: BTreeMap::new(),
             order: vec![first],
-            directory: Directory::switched_on(),
-            last_gid: Gid::ZERO,
+            verdicts,
             last_value: 0,
             check: Check::default(),
         };
@@ -186,6 +206,10 @@ impl World {
 
     fn now(&self) -> u64 {
         self.time.get()
+    }
+
+    fn directory(&self) -> &Directory {
+        &self.verdicts.state.directory
     }
 
     fn rests(&self) -> bool {
@@ -263,9 +287,28 @@ impl World {
                 self.serve(at, slot, false);
             }
         }
+        self.end_pins(at);
         self.drain(at);
         if self.members[at].is_stopping && self.members[at].manager.leave() {
             self.crash(at, self.now() + SECOND);
+        }
+    }
+
+    /// Now and then decides on a prepared transaction, or gives up on a foreign commit.
+    fn end_pins(&mut self, at: usize) {
+        if !self.verdicts.prepared.is_empty() && self.rng.per_mille(20) {
+            let (xid, commits) = (
+                self.rng.pick(&self.verdicts.prepared),
+                self.rng.per_mille(800),
+            );
+            let decision = Changeset::decision(xid, commits, self.members[at].machine.visible());
+            self.sites[at]
+                .unordered
+                .push_back(Payload::Changeset(decision));
+        }
+        let oldest = self.verdicts.state.pins.foreign_commits().next();
+        if let Some(gid) = oldest.filter(|_| self.rng.below(5000) == 0) {
+            self.verdicts.state.pins.unpin(gid);
         }
     }
 
@@ -310,14 +353,15 @@ impl World {
             if let Some((directory, gid)) = &entry.directory {
                 member.manager.follow(directory.clone(), *gid);
             }
-            let (claim, session) = match entry.payload {
+            let (claim, session) = match &entry.payload {
                 Payload::Order(_) => continue,
-                Payload::Changeset(claim, number, _) => (Some(claim), (claim.slot, number)),
-                Payload::Values(_, slot, number) => (None, (slot, number)),
+                Payload::Changeset(sent) => (sent.claim.filter(|_| !sent.is_hold()), sent.session),
+                Payload::Values(_, slot, number) => (None, Some((*slot, *number))),
             };
             if let Some(gid) = entry.gid {
                 member.manager.committed(gid, entry.sender.0, claim);
             }
+            let Some(session) = session else { continue };
             let own = &mut member.sessions[session.0 as usize];
             if entry.sender == (member.id, member.incarnation) && own.awaits(session.1) {
                 own.verdict = Some(entry.gid);
@@ -335,10 +379,13 @@ impl World {
 
     fn append(&mut self, at: usize, payload: Payload) {
         let sender = (self.members[at].id, self.members[at].incarnation);
-        let (version, next) = (self.directory.version, self.last_gid.next());
+        let (version, last_gid) = (self.directory().version, self.verdicts.state.last_gid());
         let (gid, values) = match &payload {
             Payload::Order(order) => {
-                self.directory.apply(sender, *order, self.last_gid);
+                self.verdicts
+                    .state
+                    .directory
+                    .apply(sender, *order, last_gid);
                 let what = match order {
                     Order::Expel { .. } => "expel",
                     Order::Revoke { .. } => "revoke",
@@ -349,29 +396,26 @@ impl World {
                 self.check.count(what);
                 (None, None)
             }
-            Payload::Changeset(claim, ..)
-                if self.directory.fences(sender.0, *claim)
-                    && self.scenario.plant != Some(Plant::NoFence) =>
-            {
-                self.check.count("fenced");
-                (None, None)
-            }
-            Payload::Changeset(_, _, locks) => {
-                self.check.passed(next, locks);
-                let mut locals = self.members[at].machine.locals.borrow_mut();
+            Payload::Changeset(changeset) => {
+                let gid = self.verdicts.judge(sender, changeset, &mut self.check);
+                let member = &self.members[at];
                 // For other members, its rows are free from here on.
-                if let Payload::Changeset(claim, ..) = payload {
-                    let held = &mut locals[claim.slot as usize].held;
+                if let Some((slot, number)) = changeset.session
+                    && gid.is_some()
+                    && !changeset.is_hold()
+                    && member.sessions[slot as usize].awaits(number)
+                {
+                    let held = &mut member.machine.locals.borrow_mut()[slot as usize].held;
                     held.iter_mut()
                         .for_each(|(_, since)| *since = Gid::UNPLACED);
                 }
-                (Some(next), None)
+                (gid, None)
             }
             Payload::Values(..) => {
                 let first = self.last_value + 1;
                 self.last_value += RANGE as i64;
                 (
-                    Some(next),
+                    Some(self.verdicts.values(sender)),
                     Some(Range {
                         first,
                         step: 1,
@@ -381,8 +425,7 @@ impl World {
             }
         };
         let directory =
-            (self.directory.version != version).then(|| (self.directory.clone(), self.last_gid));
-        self.last_gid = gid.unwrap_or(self.last_gid);
+            (self.directory().version != version).then(|| (self.directory().clone(), last_gid));
         self.order.push(Entry {
             sender,
             payload,
@@ -460,7 +503,7 @@ impl World {
 
     /// Whether a session could still commit under its locks.
     fn has_tenure(&self, at: usize, slot: usize) -> bool {
-        self.directory.tenure(self.members[at].id) == self.members[at].sessions[slot].tenure
+        self.directory().tenure(self.members[at].id) == self.members[at].sessions[slot].tenure
     }
 
     fn check_holder(&mut self, at: usize, slot: usize, lock: Lock) {

@@ -216,3 +216,20 @@ fn refusals_survive_an_imessage() {
         assert_eq!(Refusal::from_bits(refusal.to_bits()), refusal);
     }
 }
+
+#[test]
+fn no_time_of_day_ends_the_pins_of_a_foreign_commit() {
+    let mut order = Order::new();
+    order.header.flags |= FLAG_STRICT;
+    assert_eq!(
+        order.send(Some(Step::Hold { xid: 7 }), &[write(1)]),
+        Ok(true)
+    );
+    for time in [i64::MIN, FOREIGN_COMMIT_MICROS + 1, i64::MAX] {
+        order.header.commit_ts = time;
+        assert_eq!(order.send(None, &[write(1)]), PINNED);
+    }
+    assert_eq!(Vec::from_iter(order.pins.foreign_commits()), [Gid(1)]);
+    order.pins.unpin(Gid(1));
+    assert_eq!(order.send(None, &[write(1)]), Ok(true));
+}

@@ -2,13 +2,20 @@
 //! longer.
 
 use super::bench::*;
+use crate::certifier::pins::{self, Step};
+use crate::changeset::decode::Changeset;
+use crate::changeset::encode::Builder;
 use crate::changeset::header::FLAG_RESERVED;
+use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_STRICT};
 use crate::coordinator::message::{self, Message, Relations, Report};
+use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::gcs::{self, Refused};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MemberId, MessageId};
+use crate::limits::FOREIGN_COMMIT_TICKS;
 use crate::limits::{RESERVATION_TICKS, REST_IDLE_TICKS};
+use crate::locks::codec::Codec;
 use crate::writeset::key::{KEY_RELATION, Key, LockMode};
 
 const TABLE: u32 = 16384;
@@ -275,4 +282,38 @@ fn who_was_refused_is_told_when_there_is_no_order_any_more() {
         b.verdicts(),
         [(7, 1, Outcome::NotPrimary), (8, 1, Outcome::NotPrimary)]
     );
+}
+
+#[test]
+fn pins_of_a_foreign_commit_are_ended_by_another_member_in_a_while() {
+    let mut b = Bench::online();
+    let mut builder = Builder::new(Vec::new(), Vec::new());
+    let hold = Step::Hold { xid: 7 }.encoded();
+    builder.message(pins::PREFIX, &hold).expect("room");
+    let flags = FLAG_PINS | FLAG_STRICT | FLAG_DETACHED;
+    let plain = changeset(
+        config(0).group,
+        OTHER,
+        Incarnation(1),
+        Gid::ZERO,
+        flags,
+        &[],
+    );
+    let (header, keys, entries) =
+        builder.finish(*Changeset::parse(&plain).expect("valid").header());
+    b.deliver_changeset(
+        OTHER,
+        Incarnation(1),
+        [&header[..], &keys, &entries].concat(),
+    );
+    let ends = |m: &Message| matches!(m, Message::Unpin(_, Gid(1)));
+    for ticks in [FOREIGN_COMMIT_TICKS - 1, 1, FOREIGN_COMMIT_TICKS] {
+        b.ticks(ticks);
+        let mut is_ended = false;
+        while !b.on_their_way().is_empty() {
+            is_ended |= b.on_their_way().iter().any(ends);
+            b.deliver_own();
+        }
+        assert_eq!(is_ended, ticks == 1);
+    }
 }
