@@ -209,6 +209,8 @@ pub const HEARTBEAT_TICKS: usize = 2;
 pub const IN_STEP_ENTRIES_MAX: u64 = 64;
 /// Maximum number of relations whose locks have a home of their own.
 pub const LOCK_HOMES_MAX: usize = 1024;
+/// The lock manager takes or frees so many locks of one member in a turn of the coordinator.
+pub const LOCKS_IN_SLICE: usize = 4096;
 /// Number of sequences whose unused values a member keeps for their home.
 pub const SEQUENCE_STOCKS_MAX: usize = 4096;
 /// A member relies on its read lease, and hands out values of sequences, for so long after it has

@@ -6,18 +6,17 @@
 
 use super::frame::Ticket;
 use super::home::Answers;
-use super::key::{Lock, Mode, Owner};
+use super::key::{Key, Lock, Mode, Owner};
 use super::manager::{Server, Transaction};
 use super::request::{Answer, Patience};
 use super::survey::{Edge, Wait};
 use crate::ids::{Gid, MemberId};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 enum State {
     /// A strong lock waits for weak ones.
     Raised,
-    /// A strong lock is held.
-    Held,
     /// A session waits for these transactions, and keeps nobody out.
     Draining(Vec<Transaction>),
     /// A weak lock of this member waits for strong ones.
@@ -30,17 +29,36 @@ struct Entry {
     state: State,
 }
 
+/// The raised bars before some place in the queue, each with the slots that it waits for.
+type Ahead = BTreeMap<Key, Vec<(Wait, BTreeSet<u32>)>>;
+
 impl Entry {
+    fn line_up(&self, server: &impl Server, ahead: &mut Ahead) {
+        if self.is_bar() {
+            let slots = server
+                .weak_holders(self.wait.lock)
+                .into_iter()
+                .map(|t| t.slot);
+            ahead
+                .entry(self.wait.lock.key)
+                .or_default()
+                .push((self.wait, slots.collect()));
+        }
+    }
+
     fn is_bar(&self) -> bool {
-        matches!(self.state, State::Raised | State::Held)
+        matches!(self.state, State::Raised)
     }
 }
 
-/// Bars, and the sessions that they keep out, in the order of arrival.
+/// Bars, and the sessions that they keep out.
 #[derive(Debug)]
 pub(super) struct Bars {
     me: MemberId,
+    /// The open questions, at most one of each session, in the order of arrival.
     entries: Vec<Entry>,
+    /// The strong locks that are held. A session may have one for each table.
+    held: BTreeMap<Key, Vec<(Owner, Mode)>>,
     is_due: bool,
 }
 
@@ -49,6 +67,7 @@ impl Bars {
         Bars {
             me,
             entries: Vec::new(),
+            held: BTreeMap::new(),
             is_due: false,
         }
     }
@@ -106,14 +125,10 @@ impl Bars {
     /// Notes a strong lock that its owner got before this member had its tenure.
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
         server.board().raise_bar(lock.key.id);
-        let (number, weak, state) = (0, Mode::KeyShare, State::Held);
-        let wait = Wait {
-            owner,
-            number,
-            lock,
-            weak,
-        };
-        self.entries.push(Entry { wait, state });
+        self.held
+            .entry(lock.key)
+            .or_default()
+            .push((owner, lock.mode));
     }
 
     /// Handles a session of this member that wants a weak lock.
@@ -124,49 +139,43 @@ impl Bars {
         patience: Patience,
         out: &mut Answers,
     ) {
-        let state = State::Kept;
-        self.entries.push(Entry { wait, state });
-        self.is_due = true;
-        if patience == (Patience::Try {})
-            && !self.bars_of(server, self.entries.len() - 1).is_empty()
-        {
-            out.extend(
-                self.entries
-                    .pop()
-                    .map(|entry| answer(&entry, Answer::Busy {})),
-            );
-        }
-    }
-
-    /// The bars that keep out the weak lock at this place. As in `JoinWaitQueue`, a session goes
-    /// before a bar that waits for it anyway.
-    fn bars_of(&self, server: &impl Server, place: usize) -> Vec<&Entry> {
-        let Wait { owner, lock, .. } = self.entries[place].wait;
-        let keeps_out = |(at, bar): &(usize, &Entry)| {
-            let waits_for_it = || {
-                server
-                    .weak_holders(bar.wait.lock)
-                    .iter()
-                    .any(|t| t.slot == owner.slot)
-            };
-            bar.is_bar()
-                && bar.wait.owner != owner
-                && bar.wait.lock.key == lock.key
-                && bar.wait.lock.mode.conflicts(lock.mode)
-                && (matches!(bar.state, State::Held) || *at < place && !waits_for_it())
+        let entry = Entry {
+            wait,
+            state: State::Kept,
         };
-        (self.entries.iter().enumerate())
-            .filter(keeps_out)
-            .map(|(_, bar)| bar)
-            .collect()
+        if patience == (Patience::Try {}) {
+            let same = self
+                .entries
+                .iter()
+                .filter(|e| e.wait.lock.key == wait.lock.key);
+            let mut ahead = Ahead::new();
+            same.for_each(|other| other.line_up(server, &mut ahead));
+            if self.bars_of(wait, &ahead).next().is_some() {
+                return out.push(answer(&entry, Answer::Busy {}));
+            }
+        }
+        self.entries.push(entry);
+        self.is_due = true;
     }
 
-    /// The transactions that the strong lock at this place waits for.
-    fn awaited(&self, server: &impl Server, place: usize) -> Vec<Transaction> {
-        let entry = &self.entries[place];
+    /// The bars that keep out a weak lock. As in `JoinWaitQueue`, a session goes before a bar that
+    /// waits for it anyway.
+    fn bars_of(&self, wait: Wait, ahead: &Ahead) -> impl Iterator<Item = (Owner, Lock)> {
+        let Wait { owner, lock, .. } = wait;
+        let held = self.held.get(&lock.key).into_iter().flatten().copied();
+        let raised = (ahead.get(&lock.key).into_iter().flatten())
+            .filter(move |(_, awaited)| !awaited.contains(&owner.slot))
+            .map(|(bar, _)| (bar.owner, bar.lock.mode));
+        (held.chain(raised))
+            .filter(move |(other, mode)| *other != owner && mode.conflicts(lock.mode))
+            .map(move |(other, mode)| (other, Lock { mode, ..lock }))
+    }
+
+    /// The transactions that a strong lock waits for.
+    fn awaited(&self, server: &impl Server, entry: &Entry) -> Vec<Transaction> {
         let mut holders = self.weak_holders(server, entry.wait.owner, entry.wait.lock);
         if let State::Draining(first) = &entry.state {
-            holders.retain(|holder| first.contains(holder));
+            holders.retain(|holder| first.binary_search(holder).is_ok());
         }
         holders
     }
@@ -175,7 +184,7 @@ impl Bars {
     pub fn raised_against(&self, wanted: Lock) -> Vec<Wait> {
         let is_rival = |e: &&Entry| {
             matches!(e.state, State::Raised)
-                && e.wait.lock.key.id == wanted.key.id
+                && e.wait.lock.key == wanted.as_bar().key
                 && e.wait.lock.mode.conflicts(wanted.mode)
         };
         self.entries
@@ -187,13 +196,37 @@ impl Bars {
 
     /// Withdraws the open question of a session, and releases these of its bars.
     pub fn release(&mut self, server: &impl Server, owner: Owner, locks: &[Lock], gid: Gid) {
-        let ends = |e: &Entry| !matches!(e.state, State::Held) || locks.contains(&e.wait.lock);
-        self.remove(server, gid, |e| e.wait.owner == owner && ends(e));
+        self.remove(server, gid, |entry| entry.wait.owner == owner);
+        for lock in locks {
+            self.lower(server, lock.key, gid, |holder| holder == (owner, lock.mode));
+        }
     }
 
     /// Forgets a member whose tenure has ended at `gid`.
     pub fn forget_member(&mut self, server: &impl Server, member: MemberId, gid: Gid) {
         self.remove(server, gid, |entry| entry.wait.owner.member == member);
+        for key in Vec::from_iter(self.held.keys().copied()) {
+            self.lower(server, key, gid, |(owner, _)| owner.member == member);
+        }
+    }
+
+    fn lower(
+        &mut self,
+        server: &impl Server,
+        key: Key,
+        gid: Gid,
+        ends: impl Fn((Owner, Mode)) -> bool,
+    ) {
+        let Some(holders) = self.held.get_mut(&key) else {
+            return;
+        };
+        for _ in holders.extract_if(.., |holder| ends(*holder)) {
+            server.board().lower_bar(key.id, gid);
+            self.is_due = true;
+        }
+        if holders.is_empty() {
+            self.held.remove(&key);
+        }
     }
 
     fn remove(&mut self, server: &impl Server, gid: Gid, ends: impl Fn(&Entry) -> bool) {
@@ -212,41 +245,50 @@ impl Bars {
 
     /// Answers those that need not wait any more. `last_gid` covers all commits of this member.
     pub fn serve(&mut self, server: &impl Server, last_gid: Gid, out: &mut Answers) {
-        let mut place = 0;
-        while self.is_due && place < self.entries.len() {
-            let entry = &self.entries[place];
-            match entry.state {
-                State::Kept if self.bars_of(server, place).is_empty() => {
-                    let Lock { key, mode } = entry.wait.lock;
+        if !std::mem::take(&mut self.is_due) {
+            return;
+        }
+        let (mut entries, mut ahead) = (std::mem::take(&mut self.entries), Ahead::new());
+        entries.retain(|entry| {
+            let Wait {
+                owner,
+                number,
+                lock,
+                ..
+            } = entry.wait;
+            let gid = match entry.state {
+                State::Kept if self.bars_of(entry.wait, &ahead).next().is_none() => {
                     server.with_table(|table| {
-                        if table.is_asking(entry.wait.owner.slot, entry.wait.number) {
-                            server
-                                .seat(entry.wait.owner.slot)
-                                .announce(Lock { key, mode });
+                        if table.is_asking(owner.slot, number) {
+                            server.seat(owner.slot).announce(lock);
                         }
                     });
-                    let gid = server.board().last_bar(key.id);
-                    out.push(answer(&self.entries.remove(place), Answer::Granted { gid }));
-                    continue;
+                    server.board().last_bar(lock.key.id)
                 }
-                State::Raised | State::Draining(_) if self.awaited(server, place).is_empty() => {
-                    out.push(answer(entry, Answer::Granted { gid: last_gid }));
-                    if !entry.is_bar() {
-                        self.entries.remove(place);
-                        continue;
-                    }
-                    self.entries[place].state = State::Held;
+                State::Raised | State::Draining(_) if self.awaited(server, entry).is_empty() => {
+                    last_gid
                 }
-                _ => {}
+                _ => {
+                    entry.line_up(server, &mut ahead);
+                    return true;
+                }
+            };
+            if entry.is_bar() {
+                self.held
+                    .entry(lock.key)
+                    .or_default()
+                    .push((owner, lock.mode));
             }
-            place += 1;
-        }
-        self.is_due = false;
+            out.push(answer(entry, Answer::Granted { gid }));
+            false
+        });
+        self.entries = entries;
     }
 
     /// Who waits for whom.
     pub fn edges(&self, server: &impl Server, out: &mut Vec<Edge>) {
-        for (place, entry) in self.entries.iter().enumerate() {
+        let mut ahead = Ahead::new();
+        for entry in &self.entries {
             let edge = |(blocker, held)| Edge {
                 waiter: entry.wait.owner,
                 wait: entry.wait.number,
@@ -266,19 +308,15 @@ impl Bars {
                 )
             };
             match entry.state {
-                State::Held => {}
-                State::Kept => out.extend(
-                    self.bars_of(server, place)
-                        .iter()
-                        .map(|b| edge((b.wait.owner, b.wait.lock))),
-                ),
-                _ => out.extend(self.awaited(server, place).into_iter().map(weak).map(edge)),
+                State::Kept => out.extend(self.bars_of(entry.wait, &ahead).map(edge)),
+                _ => out.extend(self.awaited(server, entry).into_iter().map(weak).map(edge)),
             }
+            entry.line_up(server, &mut ahead);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.held.is_empty()
     }
 }
 

@@ -27,6 +27,33 @@ fn movable(edge: &Edge, findings: &Findings) -> Option<u64> {
         .then_some(wait.number)
 }
 
+/// Drops the edges that lead to no cycle, or come from none. Otherwise each session in a long queue
+/// would search all of it.
+pub(super) fn trim(edges: &mut Vec<Edge>) {
+    trim_from(edges, |edge| (edge.blocker, edge.waiter));
+    trim_from(edges, |edge| (edge.waiter, edge.blocker));
+}
+
+/// Kahn's algorithm: drops the edges from sessions that no edge leads to, until there are none.
+fn trim_from(edges: &mut Vec<Edge>, ends: fn(&Edge) -> (Owner, Owner)) {
+    // For each session, the number of edges that lead to it, and where its own lead.
+    let mut nodes: BTreeMap<Owner, (usize, Vec<Owner>)> = BTreeMap::new();
+    for (from, to) in edges.iter().map(ends) {
+        nodes.entry(from).or_default().1.push(to);
+        nodes.entry(to).or_default().0 += 1;
+    }
+    let sources = nodes.iter().filter(|(_, (count, _))| *count == 0);
+    let mut sources: Vec<Owner> = sources.map(|(owner, _)| *owner).collect();
+    while let Some((_, targets)) = sources.pop().and_then(|source| nodes.remove(&source)) {
+        for target in targets {
+            let (count, _) = nodes.get_mut(&target).expect("an edge leads to it");
+            *count -= 1;
+            sources.extend((*count == 0).then_some(target));
+        }
+    }
+    edges.retain(|edge| nodes.contains_key(&ends(edge).0));
+}
+
 /// The shortest cycle through a session, from that session on. Edges are sorted.
 fn cycle(edges: &[Edge], start: Owner, counts: impl Fn(&Edge) -> bool) -> Option<Vec<&Edge>> {
     let mut reached_by: BTreeMap<Owner, &Edge> = BTreeMap::new();

@@ -1,16 +1,16 @@
 //! The locks that this member grants: those of other members, and the queues of all.
 
 use super::frame::Ticket;
+use super::holdings::{Holdings, Name};
 use super::key::{Key, Lock, Mode, Owner, Space};
 use super::request::{Acquire, Answer, Patience};
 use super::survey::Edge;
 use super::table::Table;
 use crate::ids::{Gid, MemberId};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 
-/// The member of locks whose sessions may not know yet that they have lost them.
-const NOBODY: MemberId = MemberId(0);
 /// A waiter has edges to so many of those ahead of it. They have edges to the others.
 const QUEUE_EDGES_MAX: usize = 8;
 
@@ -31,7 +31,79 @@ impl Waiter {
     }
 }
 
-type Holders = SmallVec<[(Owner, Mode); 2]>;
+/// The holders of a key, in ascending order. Thousands may share one, and as many wait for it.
+struct Holders(SmallVec<[(Mode, Owner); 2]>);
+
+impl Holders {
+    fn add(&mut self, holder: (Mode, Owner)) {
+        self.0
+            .insert(self.0.partition_point(|other| *other < holder), holder);
+    }
+
+    /// Those of each mode that conflicts with this one.
+    fn against(&self, wanted: Mode) -> impl Iterator<Item = &[(Mode, Owner)]> {
+        self.by_mode()
+            .filter(move |same| same[0].0.conflicts(wanted))
+    }
+
+    fn by_mode(&self) -> impl Iterator<Item = &[(Mode, Owner)]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (mode, _) = *rest.first()?;
+            rest.split_off(..rest.partition_point(|other| other.0 == mode))
+        })
+    }
+
+    /// The holders that keep a request from the key.
+    fn blockers(&self, waiter: &Waiter, lock: Lock) -> impl Iterator<Item = (Mode, Owner)> {
+        let is_tried = waiter.request.patience == Patience::Try {} && lock.mode != Mode::Whole;
+        let rivals = self.against(lock.mode).flatten().copied();
+        rivals.filter(move |(_, h)| {
+            *h != waiter.owner && (h.member != waiter.owner.member || is_tried)
+        })
+    }
+
+    /// Those `ahead` in the queue that keep a request from the key.
+    fn rivals(
+        &self,
+        waiter: &Waiter,
+        lock: Lock,
+        ahead: &[Waiter],
+    ) -> impl DoubleEndedIterator<Item = (Mode, Owner)> {
+        let is_own =
+            |same: &&[(Mode, Owner)]| same.binary_search(&(same[0].0, waiter.owner)).is_ok();
+        let own: SmallVec<[Mode; 8]> = self
+            .by_mode()
+            .filter(is_own)
+            .map(|same| same[0].0)
+            .collect();
+        let mode_of = move |other: &Waiter| other.lock(lock.key).mode;
+        let counted = if lock.key.space.is_relation() {
+            // As in the heap, a request passes the queue unless it would have to wait anyway. So
+            // sessions of the holder's member don't overtake those of others.
+            let passes = !own.is_empty()
+                || self.against(lock.mode).next().is_none()
+                || lock.mode == Mode::Whole
+                || waiter.request.patience == Patience::Claim {};
+            if passes { 0 } else { ahead.len() }
+        } else if own.is_empty() {
+            ahead.len()
+        } else {
+            // As in `JoinWaitQueue`, it goes before the first one that waits for its owner.
+            let waits_for_it = |other| own.iter().any(|mode| mode.conflicts(mode_of(other)));
+            ahead.iter().position(waits_for_it).unwrap_or(ahead.len())
+        };
+        let all = ahead[..counted]
+            .iter()
+            .map(move |other| (mode_of(other), other.owner));
+        all.filter(move |(mode, _)| mode.conflicts(lock.mode))
+    }
+
+    fn keep_out(&self, waiter: &Waiter, lock: Lock, ahead: &[Waiter]) -> bool {
+        self.blockers(waiter, lock).next().is_some()
+            || self.rivals(waiter, lock, ahead).next().is_some()
+    }
+}
 
 /// Answers for sessions of any member.
 pub(super) type Answers = Vec<(MemberId, Ticket, Answer)>;
@@ -40,9 +112,7 @@ pub(super) type Answers = Vec<(MemberId, Ticket, Answer)>;
 pub(super) struct Home {
     me: MemberId,
     /// Locks of other members. Those of this one are in the table.
-    holders: HashMap<Key, Holders>,
-    /// The same by owner, oldest first, each with its round.
-    owned: BTreeMap<Owner, Vec<(Lock, u32)>>,
+    pub holdings: Holdings,
     /// A request waits in the queue of the first key that is not free, and holds none.
     queues: BTreeMap<Key, Vec<Waiter>>,
     /// Keys whose queues may move.
@@ -55,8 +125,7 @@ impl Home {
     pub fn new(me: MemberId) -> Home {
         Home {
             me,
-            holders: HashMap::new(),
-            owned: BTreeMap::new(),
+            holdings: Holdings::default(),
             queues: BTreeMap::new(),
             due: BTreeSet::new(),
             ended: BTreeMap::new(),
@@ -64,72 +133,39 @@ impl Home {
     }
 
     fn holders(&self, table: &Table<'_>, key: Key) -> Holders {
-        let mut all = self.holders.get(&key).cloned().unwrap_or_default();
         let member = self.me;
-        all.extend((table.holders(key)).map(|(slot, mode)| (Owner { member, slot }, mode)));
-        all
+        let own = table
+            .holders(key)
+            .map(|(slot, mode)| (Owner { member, slot }, mode));
+        let mut all: SmallVec<_> = self
+            .holdings
+            .holders(key)
+            .chain(own)
+            .map(|(o, m)| (m, o))
+            .collect();
+        all.sort_unstable();
+        Holders(all)
     }
 
-    /// Visits the sessions that keep a request from one key, with their modes, and whether they are
-    /// only among those `ahead` in its queue.
-    fn blockers(
-        &self,
-        table: &Table<'_>,
-        (waiter, lock): (&Waiter, Lock),
-        ahead: &[Waiter],
-        mut visit: impl FnMut(Owner, Mode, bool),
-    ) {
-        let holders = self.holders(table, lock.key);
-        let is_tried = waiter.request.patience == Patience::Try {} && lock.mode != Mode::Whole;
-        let mut would_wait = false;
-        for (holder, mode) in holders.iter().filter(|(h, _)| *h != waiter.owner) {
-            would_wait |= mode.conflicts(lock.mode);
-            if mode.conflicts(lock.mode) && (holder.member != waiter.owner.member || is_tried) {
-                visit(*holder, *mode, false);
-            }
-        }
-        let own = || holders.iter().filter(|(h, _)| *h == waiter.owner);
-        let mode_of = |other: &Waiter| other.lock(lock.key).mode;
-        let counted = if lock.key.space.is_relation() {
-            // As in the heap, a request passes the queue unless it would have to wait anyway. So
-            // sessions of the holder's member don't overtake those of others.
-            let passes = !would_wait
-                || own().next().is_some()
-                || lock.mode == Mode::Whole
-                || waiter.request.patience == Patience::Claim {};
-            if passes { 0 } else { ahead.len() }
-        } else {
-            // As in `JoinWaitQueue`, it goes before the first one that waits for its owner.
-            let waits_for_it = |other| own().any(|(_, mode)| mode.conflicts(mode_of(other)));
-            ahead.iter().position(waits_for_it).unwrap_or(ahead.len())
-        };
-        let rivals = ahead[..counted]
-            .iter()
-            .rev()
-            .filter(|o| mode_of(o).conflicts(lock.mode));
-        for other in rivals.take(QUEUE_EDGES_MAX) {
-            visit(other.owner, mode_of(other), true);
-        }
-    }
-
-    /// The first key that a request must wait for. In the queue of `queued`, only `ahead` count.
+    /// The first key that a request must wait for. `queued` has the key in whose queue it is, the
+    /// holders of that key, and the requests ahead of it.
     fn obstacle(
         &self,
         table: &Table<'_>,
         waiter: &Waiter,
-        queued: Option<(Key, &[Waiter])>,
+        queued: Option<(Key, &Holders, &[Waiter])>,
     ) -> Option<Key> {
         let locks = &waiter.request.locks;
         let whole = Lock::new(locks.space(), 0, Mode::Whole);
         let whole = locks.space().is_relation().then_some(whole);
-        let is_blocked = |lock: &Lock| {
-            let ahead = match queued {
-                Some((key, ahead)) if key == lock.key => ahead,
-                _ => self.queues.get(&lock.key).map_or(&[][..], Vec::as_slice),
-            };
-            let mut is_blocked = false;
-            self.blockers(table, (waiter, *lock), ahead, |_, _, _| is_blocked = true);
-            is_blocked
+        let is_blocked = |lock: &Lock| match queued {
+            Some((key, holders, ahead)) if key == lock.key => {
+                holders.keep_out(waiter, *lock, ahead)
+            }
+            _ => {
+                let ahead = self.queues.get(&lock.key).map_or(&[][..], Vec::as_slice);
+                self.holders(table, lock.key).keep_out(waiter, *lock, ahead)
+            }
         };
         (whole.into_iter().chain(locks.iter().copied()))
             .find(is_blocked)
@@ -139,7 +175,8 @@ impl Home {
     /// Grants a request, refuses it, or queues it.
     pub fn acquire(&mut self, table: &mut Table<'_>, waiter: Waiter, out: &mut Answers) {
         let Some(key) = self.obstacle(table, &waiter, None) else {
-            return self.grant(table, &waiter, out);
+            self.grant(table, &waiter, out);
+            return;
         };
         if waiter.request.patience == (Patience::Wait {}) {
             waiter
@@ -153,93 +190,71 @@ impl Home {
         }
     }
 
-    fn grant(&mut self, table: &mut Table<'_>, waiter: &Waiter, out: &mut Answers) {
+    /// Returns whether the session holds the locks from now on.
+    fn grant(&mut self, table: &mut Table<'_>, waiter: &Waiter, out: &mut Answers) -> bool {
         let Acquire { locks, keeps, .. } = waiter.request;
-        for lock in locks.iter().filter(|_| keeps) {
-            if waiter.owner.member != self.me {
+        let is_remote = waiter.owner.member != self.me;
+        let holds = keeps && (is_remote || table.is_asking(waiter.owner.slot, waiter.number));
+        for lock in locks.iter().filter(|_| holds) {
+            if is_remote {
                 self.hold(table, waiter.owner, *lock, waiter.round);
-            } else if table.is_asking(waiter.owner.slot, waiter.number) {
+            } else {
                 table.record(waiter.owner.slot, *lock);
             }
         }
         let gid = table.last_gid(&locks);
         out.push(answer(waiter, Answer::Granted { gid }));
+        holds
     }
 
     /// Notes a lock of another member, unless its transaction has ended meanwhile.
     pub fn hold(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, round: u32) {
         match self.ended.get(&owner) {
-            Some((ended, gid)) if has_ended((lock, round), *ended) => table.note_gid(lock, *gid),
-            _ => {
-                table.contest(lock, 1);
-                self.holders
-                    .entry(lock.key)
-                    .or_default()
-                    .push((owner, lock.mode));
-                self.owned.entry(owner).or_default().push((lock, round));
+            Some((ended, gid)) if has_ended(lock.key.space, round, *ended) => {
+                table.note_gid(lock, *gid)
             }
+            _ => self.holdings.hold(table, owner, lock, round),
         }
     }
 
-    fn unhold(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, gid: Gid) {
-        table.note_gid(lock, gid);
-        table.contest(lock, -1);
-        let holders = self.holders.get_mut(&lock.key).expect("an owned lock");
-        let at = holders.iter().position(|h| *h == (owner, lock.mode));
-        holders.remove(at.expect("an owned lock"));
-        if holders.is_empty() {
-            self.holders.remove(&lock.key);
-        }
-        if self.queues.contains_key(&lock.key) {
-            self.due.insert(lock.key);
-        }
-    }
-
-    /// Drops those locks of an owner that `ends` selects.
-    fn drop_owned(
+    /// Releases the batches in a range that `ends` selects.
+    fn end(
         &mut self,
         table: &mut Table<'_>,
-        owner: Owner,
+        range: impl RangeBounds<Name>,
         gid: Gid,
-        ends: impl Fn((Lock, u32)) -> bool,
+        ends: impl Fn(&Name) -> bool,
     ) {
-        let Some(mut owned) = self.owned.remove(&owner) else {
-            return;
+        let names: SmallVec<[Name; 8]> = self.holdings.names(range).filter(ends).collect();
+        let freed = |key| {
+            self.due
+                .extend(self.queues.contains_key(&key).then_some(key))
         };
-        for (lock, _) in owned.extract_if(.., |held| ends(*held)) {
-            self.unhold(table, owner, lock, gid);
-        }
-        if !owned.is_empty() {
-            self.owned.insert(owner, owned);
+        if !self.holdings.end(table, &names, gid, freed) {
+            self.recheck();
         }
     }
 
     /// Releases a lock, if the owner has it here.
     pub fn release(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, gid: Gid) {
         table.note_gid(lock, gid);
-        let is_held = |holders: &Holders| holders.contains(&(owner, lock.mode));
-        if !self.holders.get(&lock.key).is_some_and(is_held) {
-            return;
+        if self.holdings.release(table, owner, lock) && self.queues.contains_key(&lock.key) {
+            self.due.insert(lock.key);
         }
-        let owned = self.owned.get_mut(&owner).expect("a holder");
-        let at = owned.iter().rposition(|(held, _)| *held == lock);
-        owned.remove(at.expect("a held lock"));
-        if owned.is_empty() {
-            self.owned.remove(&owner);
-        }
-        self.unhold(table, owner, lock, gid);
     }
 
     /// Releases the row locks of a transaction whose changeset has passed with `gid`.
     pub fn end_round(&mut self, table: &mut Table<'_>, owner: Owner, round: u32, gid: Gid) {
-        self.drop_owned(table, owner, gid, |held| has_ended(held, round));
+        self.end(table, Name::of(owner), gid, |name| {
+            has_ended(name.space, name.round, round)
+        });
     }
 
     /// Notes that a round has ended, of which a report may still tell. Returns whether the session
     /// has locks here.
     pub fn note_end(&mut self, owner: Owner, round: u32, gid: Gid) -> bool {
         self.ended.insert(owner, (round, gid));
-        self.owned.contains_key(&owner)
+        self.holdings.names(Name::of(owner)).next().is_some()
     }
 
     /// Drops the requests that `is_void` selects.
@@ -268,43 +283,24 @@ impl Home {
     ) {
         self.withdraw(table, |waiter| waiter.owner.member == member);
         self.ended.retain(|owner, _| owner.member != member);
-        let owners: Vec<Owner> = self
-            .owned
-            .keys()
-            .copied()
-            .filter(|o| o.member == member)
-            .collect();
-        for owner in owners {
-            let locks = self.owned[&owner].iter().map(|(lock, _)| *lock);
-            let kept: Vec<Lock> = locks
-                .filter(|l| withholds && l.key.space.is_advisory())
-                .collect();
-            for lock in kept {
-                self.hold(table, Owner::default(), lock, 0);
-            }
-            self.drop_owned(table, owner, gid, |_| true);
+        let is_its = |name: &Name| name.owner.member == member;
+        let is_kept = |name: &Name| withholds && is_its(name) && name.space.is_advisory();
+        for name in Vec::from_iter(self.holdings.names(..).filter(is_kept)) {
+            self.holdings.withhold(name);
         }
+        self.end(table, .., gid, is_its);
     }
 
     /// Frees the advisory locks of members that were expelled.
-    pub fn free_withheld(&mut self, table: &mut Table<'_>) {
-        self.drop_owned(table, Owner::default(), Gid::ZERO, |_| true);
+    pub fn free_withheld(&mut self) {
+        self.holdings.free_withheld();
+        self.recheck();
     }
 
     /// Forgets the spaces that have a new epoch.
     pub fn forget_spaces(&mut self, table: &mut Table<'_>, has_moved: impl Fn(Space) -> bool) {
         self.withdraw(table, |waiter| has_moved(waiter.request.locks.space()));
-        let owners: Vec<Owner> = self
-            .owned
-            .keys()
-            .copied()
-            .filter(|o| o.member != NOBODY)
-            .collect();
-        for owner in owners {
-            self.drop_owned(table, owner, Gid::ZERO, |(lock, _)| {
-                has_moved(lock.key.space)
-            });
-        }
+        self.end(table, .., Gid::ZERO, |name| has_moved(name.space));
     }
 
     /// Has all queues looked at, because a session of this member has released something.
@@ -320,9 +316,9 @@ impl Home {
     /// Grants what has become free.
     pub fn serve(&mut self, table: &mut Table<'_>, out: &mut Answers) {
         while let Some(key) = self.due.pop_first() {
-            let mut left = Vec::new();
+            let (mut holders, mut left) = (self.holders(table, key), Vec::new());
             for waiter in self.queues.remove(&key).unwrap_or_default() {
-                match self.obstacle(table, &waiter, Some((key, &left))) {
+                match self.obstacle(table, &waiter, Some((key, &holders, &left))) {
                     Some(obstacle) if obstacle == key => left.push(waiter),
                     Some(obstacle) => self.queues.entry(obstacle).or_default().push(waiter),
                     None => {
@@ -331,7 +327,10 @@ impl Home {
                             .locks
                             .iter()
                             .for_each(|l| table.contest(*l, -1));
-                        self.grant(table, &waiter, out);
+                        if self.grant(table, &waiter, out) {
+                            let same = waiter.request.locks.iter().filter(|lock| lock.key == key);
+                            same.for_each(|lock| holders.add((lock.mode, waiter.owner)));
+                        }
                     }
                 }
             }
@@ -344,36 +343,35 @@ impl Home {
     /// Who waits for whom.
     pub fn edges(&self, table: &Table<'_>, out: &mut Vec<Edge>) {
         for (key, queue) in &self.queues {
+            let holders = self.holders(table, *key);
             for (place, waiter) in queue.iter().enumerate() {
                 let wanted = waiter.lock(*key);
-                self.blockers(
-                    table,
-                    (waiter, wanted),
-                    &queue[..place],
-                    |blocker, mode, is_queued| {
-                        out.push(Edge {
-                            waiter: waiter.owner,
-                            wait: waiter.number,
-                            wanted,
-                            blocker,
-                            held: Lock { key: *key, mode },
-                            is_queued,
-                        });
-                    },
-                );
+                let edge = |is_queued| {
+                    move |(mode, blocker)| Edge {
+                        waiter: waiter.owner,
+                        wait: waiter.number,
+                        wanted,
+                        blocker,
+                        held: Lock { key: *key, mode },
+                        is_queued,
+                    }
+                };
+                out.extend(holders.blockers(waiter, wanted).map(edge(false)));
+                let rivals = holders.rivals(waiter, wanted, &queue[..place]);
+                out.extend(rivals.rev().take(QUEUE_EDGES_MAX).map(edge(true)));
             }
         }
     }
 
     /// Whether it has no locks and no requests.
     pub fn is_empty(&self) -> bool {
-        self.holders.is_empty() && self.owned.is_empty() && self.queues.is_empty()
+        self.holdings.is_empty() && self.queues.is_empty()
     }
 }
 
 /// Whether a lock of some round has ended with round `ended`. Rounds wrap around.
-fn has_ended((lock, round): (Lock, u32), ended: u32) -> bool {
-    lock.key.space.is_relation() && ended.wrapping_sub(round) < 1 << 31
+fn has_ended(space: Space, round: u32, ended: u32) -> bool {
+    space.is_relation() && ended.wrapping_sub(round) < 1 << 31
 }
 
 fn answer(waiter: &Waiter, answer: Answer) -> (MemberId, Ticket, Answer) {

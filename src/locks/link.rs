@@ -1,6 +1,7 @@
 //! Messages between two tenures arrive once each and in order, whatever happens to connections.
 
 use super::frame::{Frame, Message};
+use crate::limits::LOCKS_IN_SLICE;
 use std::collections::VecDeque;
 
 /// Ticks without an acknowledgement after which messages are sent again. They double each time.
@@ -8,6 +9,47 @@ const RESEND_TICKS: u32 = 3;
 const RESEND_TICKS_MAX: u32 = 24;
 /// A frame takes no further message once it has so many locks.
 const FRAME_LOCKS: usize = 16 << 10;
+
+/// A message, or a part of its locks.
+pub(super) struct Slice {
+    /// Version of the directory for which it was made.
+    pub version: u64,
+    pub message: Message,
+    /// Whether it completes the message.
+    pub is_last: bool,
+}
+
+/// The work that a message makes, in locks.
+fn weight(message: &Message) -> usize {
+    match message {
+        Message::Release { locks, .. } => locks.len().max(1),
+        Message::Report { held, .. } => held.len().max(1),
+        _ => 1,
+    }
+}
+
+/// Takes so many locks out of a message, if it has more.
+fn split(message: &mut Message, count: usize) -> Option<Message> {
+    let left = weight(message)
+        .checked_sub(count)
+        .filter(|left| *left > 0)?;
+    match message {
+        Message::Release { ticket, locks, gid } => Some(Message::Release {
+            ticket: *ticket,
+            locks: locks.split_off(left),
+            gid: *gid,
+        }),
+        Message::Report {
+            realm, gid, held, ..
+        } => Some(Message::Report {
+            realm: *realm,
+            gid: *gid,
+            held: held.split_off(left),
+            cursors: Vec::new(),
+        }),
+        _ => None,
+    }
+}
 
 /// One end of the link.
 #[derive(Debug)]
@@ -23,8 +65,10 @@ pub(super) struct Link {
     stalled: u32,
     patience: u32,
     received: u64,
-    /// Messages that were made for a later directory than this member has, and those behind them.
+    /// Messages that wait for a later directory or another turn, and those behind them.
     inbox: VecDeque<(u64, Message)>,
+    /// Locks that may still be handled in this turn.
+    budget: usize,
 }
 
 impl Link {
@@ -39,6 +83,7 @@ impl Link {
             patience: RESEND_TICKS,
             received: 0,
             inbox: VecDeque::new(),
+            budget: LOCKS_IN_SLICE,
         }
     }
 
@@ -60,11 +105,7 @@ impl Link {
             .get(self.sent)
             .filter(|_| locks < FRAME_LOCKS)
         {
-            locks += match &next.1 {
-                Message::Release { locks, .. } => locks.len(),
-                Message::Report { held, .. } => held.len(),
-                _ => 1,
-            };
+            locks += weight(&next.1);
             frame.messages.push(next.clone());
             self.sent += 1;
         }
@@ -88,9 +129,30 @@ impl Link {
         }
     }
 
-    /// The next message, unless it was made for a later directory than this version.
-    pub fn next(&mut self, version: u64) -> Option<(u64, Message)> {
-        self.inbox.pop_front_if(|(of, _)| *of <= version)
+    /// Whether a message waits that was made for no later directory than this version.
+    pub fn has_next(&self, version: u64) -> bool {
+        self.inbox.front().is_some_and(|(of, _)| *of <= version)
+    }
+
+    /// As much of that message as this turn has room for.
+    pub fn next(&mut self, version: u64) -> Option<Slice> {
+        if self.budget == 0 || !self.has_next(version) {
+            return None;
+        }
+        let (version, first) = self.inbox.front_mut()?;
+        let (version, part) = (*version, split(first, self.budget));
+        let is_last = part.is_none();
+        let message = part.or_else(|| Some(self.inbox.pop_front()?.1))?;
+        self.budget -= weight(&message);
+        Some(Slice {
+            version,
+            message,
+            is_last,
+        })
+    }
+
+    pub fn begin_turn(&mut self) {
+        self.budget = LOCKS_IN_SLICE;
     }
 
     pub fn tick(&mut self) {

@@ -14,7 +14,7 @@ use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
 use super::home::{Answers, Home};
 use super::key::{Lock, Owner};
-use super::link::Link;
+use super::link::{Link, Slice};
 use super::request::Answer;
 use super::survey::{Activity, Findings};
 use super::table::Table;
@@ -172,6 +172,21 @@ impl<S: Server> Manager<S> {
         self.promises.awaits_apply() || self.granting.awaits_apply()
     }
 
+    /// Whether [`Manager::drain`] has another slice of work at once.
+    pub fn has_backlog(&self) -> bool {
+        let version = self.directory.version;
+        self.home.holdings.needs_sweep() || self.links.values().any(|link| link.has_next(version))
+    }
+
+    fn work_off_backlog(&mut self) {
+        self.links.values_mut().for_each(Link::begin_turn);
+        if self.has_backlog() {
+            self.read_links();
+            self.server
+                .with_table(|table| self.home.holdings.sweep(table));
+        }
+    }
+
     /// Handles a changeset that has passed.
     pub fn committed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
         self.last_gid = gid;
@@ -227,16 +242,22 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    fn read_link(&mut self, from: MemberId) {
-        let version = self.directory.version;
-        while let Some((of, message)) = self.links.get_mut(&from).and_then(|l| l.next(version)) {
-            self.handle(from, of, message);
+    fn read_links(&mut self) {
+        for member in Vec::from_iter(self.links.keys().copied()) {
+            self.read_link(member);
         }
     }
 
-    /// Handles a message that was made for this version of the directory.
-    fn handle(&mut self, from: MemberId, version: u64, message: Message) {
-        match message {
+    fn read_link(&mut self, from: MemberId) {
+        let version = self.directory.version;
+        while let Some(slice) = self.links.get_mut(&from).and_then(|l| l.next(version)) {
+            self.handle(from, slice);
+        }
+    }
+
+    fn handle(&mut self, from: MemberId, slice: Slice) {
+        let version = slice.version;
+        match slice.message {
             Message::Answer { ticket, answer } => self.answered(from, version, ticket, answer),
             Message::Search { ticket } => self.search(from, ticket),
             Message::Survey { id, scope } => {
@@ -247,7 +268,7 @@ impl<S: Server> Manager<S> {
             Message::Signal { pid, terminates } => {
                 self.out.push(Output::Signal { pid, terminates })
             }
-            request => self.serve(from, version, request),
+            _ => self.serve(from, slice),
         }
     }
 
@@ -275,7 +296,14 @@ impl<S: Server> Manager<S> {
     fn settle(&mut self) {
         loop {
             while let Some((version, message)) = self.own.pop_front() {
-                self.handle(self.me, version, message);
+                self.handle(
+                    self.me,
+                    Slice {
+                        version,
+                        message,
+                        is_last: true,
+                    },
+                );
             }
             self.grant();
             if self.own.is_empty() {
@@ -284,9 +312,10 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Finishes the work on all that was passed in, and appends what is to be done.
+    /// Ends a turn: works on what was passed in, and appends what is to be done.
     pub fn drain(&mut self, out: &mut Vec<Output>) {
         if self.directory.is_on {
+            self.work_off_backlog();
             self.settle();
             self.keep_promises();
             self.send_frames();

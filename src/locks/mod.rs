@@ -6,6 +6,7 @@ pub mod codec;
 mod deadlock;
 pub mod directory;
 pub mod frame;
+mod holdings;
 mod home;
 pub mod key;
 mod link;

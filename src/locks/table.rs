@@ -430,7 +430,7 @@ impl Table<'_> {
         self.lists[slot as usize].asking == number
     }
 
-    /// Takes out the locks whose release other members must be told of, newest first.
+    /// Takes out the locks whose release other members must be told of.
     pub(super) fn take_released(&mut self, slot: u32) -> (Vec<Lock>, Gid) {
         let lists = &mut self.lists[slot as usize];
         let (mut at, gid) = (std::mem::take(&mut lists.released), lists.released_gid);
@@ -440,7 +440,6 @@ impl Table<'_> {
             locks.push(record.lock());
             self.free(std::mem::replace(&mut at, record.older));
         }
-        locks.reverse();
         (locks, gid)
     }
 

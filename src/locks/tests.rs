@@ -193,7 +193,7 @@ proptest! {
                 3 if from == 0 => ends[1].receive(std::mem::replace(&mut late, frame)),
                 _ => (0..fate).for_each(|_| ends[1 - from].receive(frame.clone())),
             }
-            arrived.extend(std::iter::from_fn(|| ends[1].next(0)).map(|(_, message)| message));
+            arrived.extend(std::iter::from_fn(|| ends[1].next(0)).map(|slice| slice.message));
         }
         let sent: Vec<_> = (0..fates.len() as u64).step_by(2).map(release).collect();
         prop_assert_eq!(arrived, sent);

@@ -489,7 +489,9 @@ impl Host for PgHost {
     fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool {
         // Waiting work may need memory, which helpers release when they finish.
         let work_waits = work_waits || self.outbox.has_work() || self.locks.manager.awaits_apply();
-        self.locks.events.is_empty() && wake::prepare_sleep(self.shared, work_waits, commits)
+        self.locks.events.is_empty()
+            && !self.locks.manager.has_backlog()
+            && wake::prepare_sleep(self.shared, work_waits, commits)
     }
 
     fn flush(&mut self) {

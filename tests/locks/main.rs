@@ -2,6 +2,7 @@
 
 mod changeset;
 mod check;
+mod limits;
 mod member;
 mod reference;
 #[path = "../sim/rng.rs"]

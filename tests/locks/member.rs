@@ -17,9 +17,9 @@ const RECORDS: usize = 1 + SLOTS * KEYS_MAX + 24;
 
 struct Memory {
     head: Head,
-    lists: [Lists; SLOTS],
-    chains: [u32; 8],
-    records: [Record; RECORDS],
+    lists: Vec<Lists>,
+    chains: Vec<u32>,
+    records: Vec<Record>,
 }
 
 /// What a session has in the lock manager and the heap of its server.
@@ -39,7 +39,7 @@ pub struct Shared {
     rate: u64,
     pub visible: Cell<Gid>,
     pub board: Board,
-    pub seats: [Seat; SLOTS],
+    pub seats: Vec<Seat>,
     pub locals: RefCell<[Local; SLOTS]>,
     memory: RefCell<Box<Memory>>,
 }
@@ -55,6 +55,24 @@ impl std::ops::Deref for Machine {
 }
 
 impl Machine {
+    /// Only the first [`SLOTS`] sessions can have anything in the lock manager.
+    pub fn new(time: &Rc<Cell<u64>>, rate: u64, slots: usize, records: usize) -> Machine {
+        Machine(Rc::new(Shared {
+            time: Rc::clone(time),
+            rate,
+            visible: Cell::default(),
+            board: Board::default(),
+            seats: (0..slots).map(|_| Seat::default()).collect(),
+            locals: RefCell::default(),
+            memory: RefCell::new(Box::new(Memory {
+                head: Head::default(),
+                lists: vec![Lists::default(); slots],
+                chains: vec![0; (records / 8).next_power_of_two()],
+                records: vec![Record::default(); records],
+            })),
+        }))
+    }
+
     /// The other sessions that hold something in conflict with a lock.
     pub fn rivals(&self, slot: usize, lock: Lock) -> Vec<usize> {
         let is_rival =
@@ -101,7 +119,7 @@ impl Server for Machine {
     }
 
     fn slots(&self) -> u32 {
-        SLOTS as u32
+        self.seats.len() as u32
     }
 
     fn seat(&self, slot: u32) -> &Seat {
@@ -172,20 +190,7 @@ impl Member {
         rate: u64,
         opens_at: usize,
     ) -> Member {
-        let machine = Machine(Rc::new(Shared {
-            time: Rc::clone(time),
-            rate,
-            visible: Cell::default(),
-            board: Board::default(),
-            seats: Default::default(),
-            locals: RefCell::default(),
-            memory: RefCell::new(Box::new(Memory {
-                head: Head::default(),
-                lists: Default::default(),
-                chains: Default::default(),
-                records: [Record::default(); RECORDS],
-            })),
-        }));
+        let machine = Machine::new(time, rate, SLOTS, RECORDS);
         Member {
             id,
             incarnation,

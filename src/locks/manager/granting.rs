@@ -6,6 +6,7 @@ use crate::limits::READ_LEASE;
 use crate::locks::frame::{Held, Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
 use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::link::Slice;
 use crate::locks::request::Answer;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::Wait;
@@ -76,7 +77,15 @@ impl<S: Server> Manager<S> {
     }
 
     /// Handles a message for a home.
-    pub(super) fn serve(&mut self, from: MemberId, version: u64, message: Message) {
+    pub(super) fn serve(
+        &mut self,
+        from: MemberId,
+        Slice {
+            version,
+            message,
+            is_last,
+        }: Slice,
+    ) {
         let owner = |ticket: Ticket| Owner {
             member: from,
             slot: ticket.slot,
@@ -132,7 +141,7 @@ impl<S: Server> Manager<S> {
             Message::Next { ticket, .. } => answers.push((from, ticket, Answer::Again {})),
             Message::Release { ticket, locks, gid } => {
                 self.release(owner(ticket), version, &locks, gid);
-                if ticket.number != 0 {
+                if ticket.number != 0 && is_last {
                     answers.push((from, ticket, Answer::Granted { gid: Gid::ZERO }));
                 }
             }
@@ -140,23 +149,14 @@ impl<S: Server> Manager<S> {
                 realm: Space::BARS,
                 held,
                 ..
-            } => {
-                let is_awaited = self.tenure.unreported.remove(&from);
-                if is_awaited {
-                    for Held { slot, lock, .. } in held {
-                        self.bars
-                            .hold(&self.server, Owner { member: from, slot }, lock);
-                    }
-                    self.open_if_reported();
-                }
-            }
+            } => self.reported_bars(from, &held, is_last),
             Message::Report {
                 realm,
                 gid,
                 held,
                 cursors,
             } if self.is_current(realm, version) => {
-                self.reported((from, version), realm, gid, &held, &cursors);
+                self.reported((from, version), (realm, is_last), gid, &held, &cursors);
             }
             // Its sender tells the new home.
             _ => {}
@@ -174,17 +174,29 @@ impl<S: Server> Manager<S> {
         let locks: Vec<Lock> = locks.iter().filter(is_here).copied().collect();
         self.server.with_table(|table| {
             self.home.withdraw(table, |waiter| waiter.owner == owner);
-            // The newest is found first.
-            for lock in locks.into_iter().rev() {
+            for lock in locks {
                 self.home.release(table, owner, lock, gid);
             }
         });
     }
 
+    fn reported_bars(&mut self, member: MemberId, held: &[Held], is_last: bool) {
+        if !self.tenure.unreported.contains(&member) {
+            return;
+        }
+        for &Held { slot, lock, .. } in held {
+            self.bars.hold(&self.server, Owner { member, slot }, lock);
+        }
+        if is_last {
+            self.tenure.unreported.remove(&member);
+            self.open_if_reported();
+        }
+    }
+
     fn reported(
         &mut self,
         (from, version): (MemberId, u64),
-        name: Space,
+        (name, is_last): (Space, bool),
         gid: Gid,
         held: &[Held],
         cursors: &[Cursor],
@@ -192,8 +204,11 @@ impl<S: Server> Manager<S> {
         let Some(realm) = self.granting.realms.get_mut(&name) else {
             return;
         };
-        if !realm.unreported.remove(&from) {
+        if !realm.unreported.contains(&from) {
             return;
+        }
+        if is_last {
+            realm.unreported.remove(&from);
         }
         realm.gid = realm.gid.max(gid);
         self.granting.has_news = true;

@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a cycle is surveyed again while some member lags.
 const CONFIRMATIONS_MAX: u32 = 8;
+/// A search follows the waits of so many sessions near a cycle, and leaves others to the next one.
+const SUSPECTS_MAX: usize = 16;
 
 /// A question for a lock: its session, and its number.
 type Question = (Owner, u64);
@@ -216,6 +218,16 @@ impl<S: Server> Manager<S> {
                 findings
                     .edges
                     .retain(|edge| !ended.contains(&(edge.waiter, edge.wait)));
+                deadlock::trim(&mut findings.edges);
+                let waits = |owner: &Owner| {
+                    findings
+                        .edges
+                        .binary_search_by_key(owner, |e| e.waiter)
+                        .is_ok()
+                };
+                suspects.retain(|(owner, _)| waits(owner));
+                let later = suspects.split_off(suspects.len().min(SUSPECTS_MAX));
+                self.surveys.suspects.extend(later);
                 suspects.retain(|(owner, number)| {
                     deadlock::remedy(&findings, *owner, *number).is_some()
                 });

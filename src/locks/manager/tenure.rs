@@ -75,9 +75,7 @@ impl<S: Server> Manager<S> {
         for frame in std::mem::take(&mut self.early) {
             self.receive(frame);
         }
-        for member in self.links.keys().copied().collect::<Vec<_>>() {
-            self.read_link(member);
-        }
+        self.read_links();
         self.ask_for_standing();
     }
 
@@ -209,7 +207,13 @@ impl<S: Server> Manager<S> {
         }
         // From here on, sessions take nothing there by themselves. So the reports are complete.
         self.publish_realms();
-        let mut cursors = self.forget_spaces(has_moved);
+        let mut cursors: BTreeMap<Space, Vec<Cursor>> = BTreeMap::new();
+        for cursor in self.forget_spaces(has_moved) {
+            cursors
+                .entry(new.realm(cursor.space))
+                .or_default()
+                .push(cursor);
+        }
         let mut held: BTreeMap<Space, Vec<Held>> = BTreeMap::new();
         for lock in self.held(|s| has_moved(s) && new.home(s).member != self.me, true) {
             held.entry(new.realm(lock.lock.key.space))
@@ -219,9 +223,7 @@ impl<S: Server> Manager<S> {
         for (realm, home) in moved {
             self.ticks.moved(realm);
             if home.epoch >= self.since() {
-                let cursors = cursors
-                    .extract_if(.., |c| new.realm(c.space) == realm)
-                    .collect();
+                let cursors = cursors.remove(&realm).unwrap_or_default();
                 self.report(
                     home.member,
                     realm,

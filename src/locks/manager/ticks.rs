@@ -179,8 +179,7 @@ impl<S: Server> Manager<S> {
                 .with_table(|table| table.withhold_advisory(false));
         }
         if is_over(&mut self.tenure.withheld_until) {
-            self.server
-                .with_table(|table| self.home.free_withheld(table));
+            self.home.free_withheld();
         }
     }
 
