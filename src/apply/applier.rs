@@ -13,11 +13,10 @@ use crate::pg::guard::Result;
 use crate::pg::heap::{Context, Snapshot};
 use crate::pg::tuple::TupleBuffer;
 use crate::pg::{sys, transaction};
-use crate::process::channel::control;
 use crate::row::layout::Span;
+use crate::worker::fresh;
 use smallvec::SmallVec;
 use std::collections::HashSet;
-use std::sync::atomic::Ordering;
 
 /// Applies entries of a changeset within one transaction.
 pub struct Applier<'t> {
@@ -45,11 +44,12 @@ pub struct Applier<'t> {
 
 impl<'t> Applier<'t> {
     /// Notes whether the changeset with this header and GID changes the schema.
-    pub(super) fn announce(&mut self, header: &Header, gid: Gid) {
+    pub(super) fn announce(&mut self, header: &Header, gid: Gid) -> Result<()> {
         self.schema.announced = header.flags & FLAG_SCHEMA != 0;
         if self.schema.announced {
-            control().invalidating.store(gid.0, Ordering::SeqCst);
+            fresh::announce_invalidations(gid)?;
         }
+        Ok(())
     }
 
     /// To be called in a transaction that has just begun.

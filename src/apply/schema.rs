@@ -345,6 +345,8 @@ impl Applier<'_> {
                 Ok(())
             }
             SchemaStep::Invalidate { relation } => schema::invalidate(relation.0),
+            SchemaStep::InvalidateDecoding { relation } => schema::invalidate_decoding(relation.0),
+            SchemaStep::InvalidateCatalog { catalog } => schema::invalidate_catalog(catalog.0),
             SchemaStep::FindLibrary { task, name } => libraries::answer(task, name),
             SchemaStep::AskRows {
                 table,

@@ -15,6 +15,7 @@ use crate::pg::heap::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
 use crate::pg::{backend, latch, schema, sys, transaction};
 use crate::process::{commit_order, failover};
+use crate::worker::fresh;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
@@ -93,6 +94,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
                 ));
             }
             await_turn(request.gid)?;
+            fresh::announce_invalidations(request.gid)?;
             commit_order::enter(request.gid, request.gid);
             two_phase::finish(&name, true).inspect_err(|_| commit_order::withdraw(request.gid))?;
             current::set(None);

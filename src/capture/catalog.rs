@@ -5,7 +5,9 @@
 
 use super::locality::{self, Locality};
 use super::scope::{self, Scope};
-use super::{obstacles, schema, serializable, server_objects, subscription, unlogged};
+use super::{
+    invalidation, obstacles, schema, serializable, server_objects, subscription, unlogged,
+};
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -70,6 +72,7 @@ pub(super) fn is_sent(
         check_references(locality, old.as_ref(), &row)?;
     }
     if locality != Locality::Group {
+        invalidation::changes_local_object();
         return Ok(false);
     }
     if let Change::Update(old, new) = change

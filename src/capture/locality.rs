@@ -36,6 +36,13 @@ pub fn known(object: Object) -> Option<Locality> {
     KNOWN.with(|known| known.borrow().get(&object).copied())
 }
 
+/// Whether the transaction has met an object as one of this member. Catalogs can't be read while a
+/// lock is being taken or a cache invalidated, and other members accept such steps for objects
+/// that they lack.
+pub(super) fn is_known_local(object: Object) -> bool {
+    known(object).is_some_and(|locality| locality != Locality::Group)
+}
+
 /// Forgets all objects.
 pub fn forget() {
     KNOWN.with(|known| known.borrow_mut().clear());

@@ -1,6 +1,7 @@
 //! Records what a transaction does while it runs. See `README.md` in this folder.
 
 pub mod budget;
+pub mod invalidation;
 pub mod oid_share;
 pub mod savepoints;
 

@@ -1,15 +1,14 @@
 //! Captures what goes with the rows of catalogs in a schema change: keys of objects, and steps for
 //! files, indexes and locks.
 
-use super::locality::{self, Locality};
+use super::locality::{self, is_known_local};
 use super::relation::{FIRST_NORMAL_OID, Relation};
 use super::scope::{self, Scope};
 use super::server_objects;
 use super::transaction::{self, KeyUse, keeps};
-use super::{savepoints, subscription, table_lock};
+use super::{invalidation, savepoints, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::feature;
 use crate::ids::{Gid, Oid};
 use crate::limits::INDEX_AHEAD_PAGES;
 use crate::pg::catalog::{self, Row};
@@ -39,8 +38,6 @@ struct State {
     copies: HashSet<u32>,
     /// Other files that it has named since the last rollback.
     named: HashSet<u32>,
-    /// The relation that was invalidated last, if nothing was captured since.
-    invalidated: Option<u32>,
     /// Libraries of new functions, for [`take_libraries`].
     libraries: Vec<CString>,
 }
@@ -57,16 +54,15 @@ fn with<T>(f: impl FnOnce(&mut State) -> T) -> T {
 
 /// Called when a subtransaction was rolled back.
 pub fn subtransaction_aborted() {
-    with(|state| {
-        state.invalidated = None;
-        state.named.clear();
-    });
+    with(|state| state.named.clear());
+    invalidation::forget();
 }
 
 /// Called at the end of the transaction.
 pub fn transaction_ended() {
     STATE.with(|state| state.borrow_mut().take());
     locality::forget();
+    invalidation::forget();
 }
 
 /// Must be called before a change of the schema is captured. If no statement has announced one, it
@@ -93,17 +89,9 @@ fn sends(relation: u32) -> Result<bool> {
     Ok(true)
 }
 
-/// Whether the transaction has met an object as one of this member. Catalogs can't be read while a
-/// lock is being taken or a cache invalidated, and other members accept these steps for objects
-/// that they lack.
-fn is_known_local(object: Object) -> bool {
-    locality::known(object).is_some_and(|locality| locality != Locality::Group)
-}
-
 fn step(step: SchemaStep<'_>) -> Result<()> {
     transaction::enter()?;
     transaction::changes_schema();
-    with(|state| state.invalidated = None);
     transaction::append(|b| b.schema(step))
 }
 
@@ -384,31 +372,6 @@ pub fn missing_cleared(table: u32) -> Result<()> {
         return Ok(());
     }
     step(SchemaStep::ClearMissing { table: Oid(table) })
-}
-
-/// Captures that cached facts about a relation are void; 0 stands for all relations.
-///
-/// Outside of schema changes, that counts for tables whose rows the transaction has changed.
-/// Extensions such as pg_cron tell their processes of changed rows in this way.
-pub fn invalidated(relation: u32) -> Result<()> {
-    let is_news = || {
-        scope::current() == Scope::Open
-            && transaction::has_keys_of(relation)
-            && scope::all_have(feature::SCHEMA_CHANGES)
-    };
-    if !schema::is_captured() && !is_news() {
-        return Ok(());
-    }
-    let is_catalog = relation != 0 && relation < FIRST_NORMAL_OID;
-    let again = with(|state| state.invalidated) == Some(relation);
-    if is_catalog || again || is_known_local(Object::relation(relation)) {
-        return Ok(());
-    }
-    step(SchemaStep::Invalidate {
-        relation: Oid(relation),
-    })?;
-    with(|state| state.invalidated = Some(relation));
-    Ok(())
 }
 
 /// Called before a row of a catalog is sent. Adds the key of the row's object, and names the roles

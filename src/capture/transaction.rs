@@ -8,6 +8,7 @@ use crate::certifier::pins::{self, Step};
 use crate::changeset::encode::{Builder, Mark, Relations, Taken};
 use crate::changeset::entry::{ReplOrigin, SequenceChange};
 use crate::changeset::fragment::FragmentsOf;
+use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, Oid};
@@ -44,6 +45,7 @@ struct State {
     cuts: KeyTruncations,
     local_effects: bool,
     changes_schema: bool,
+    invalidates: bool,
     drops_replorigin: bool,
     notifies: bool,
 }
@@ -57,6 +59,7 @@ thread_local! {
             cuts: KeyTruncations::new(),
             local_effects: false,
             changes_schema: false,
+            invalidates: false,
             drops_replorigin: false,
             notifies: false,
         }))
@@ -95,9 +98,9 @@ pub fn relations() -> Relations {
     })
 }
 
-/// Whether the changeset has changes, and keys of this relation.
-pub fn has_keys_of(relation: u32) -> bool {
-    extent() == Extent::Changes && relations().binary_search(&relation).is_ok()
+/// Size of the changeset so far, without what has gone ahead.
+pub fn bytes() -> usize {
+    with(|state| state.builder.as_ref().map_or(0, ChainBuilder::total_bytes))
 }
 
 /// The keys that the changeset would have if it ended now, and whether some stand for whole
@@ -202,7 +205,7 @@ pub fn take_ahead() -> Option<Taken<ChainWriter<'static>>> {
 
 /// Whether the next change would fail for want of memory.
 pub fn lacks_room() -> bool {
-    let own = with(|state| state.builder.as_ref().map_or(0, ChainBuilder::total_bytes));
+    let own = bytes();
     own > SMALL_BYTES && budget().lacks_room(own)
 }
 
@@ -317,6 +320,14 @@ pub fn entries(
 /// Appends what the changeset does to pins. It must come last, so that it is in no fragment.
 pub fn add_step(step: &Step) -> Result<()> {
     append(|builder| builder.message(pins::PREFIX, &step.encoded()))
+}
+
+/// Appends an invalidation. Members apply the changeset like a schema change, but it can be
+/// prepared.
+pub fn invalidation(step: SchemaStep<'_>) -> Result<()> {
+    enter()?;
+    with(|state| state.invalidates = true);
+    append(|builder| builder.schema(step))
 }
 
 /// Appends a notification.
@@ -437,7 +448,7 @@ pub fn take() -> Option<Pending> {
         Some(Pending {
             builder,
             local_effects: state.local_effects,
-            changes_schema: state.changes_schema,
+            changes_schema: state.changes_schema || state.invalidates,
             drops_replorigin: state.drops_replorigin,
             notifies: state.notifies,
         })
@@ -501,6 +512,7 @@ pub fn discard() {
         state.marks.clear();
         state.local_effects = false;
         state.changes_schema = false;
+        state.invalidates = false;
         state.drops_replorigin = false;
         state.notifies = false;
         state.builder.take()

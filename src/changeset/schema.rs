@@ -67,6 +67,16 @@ pub enum SchemaStep<'a> {
         /// OID of the relation.
         relation: Oid,
     },
+    /// Likewise what logical decoding has cached.
+    InvalidateDecoding {
+        /// OID of the relation.
+        relation: Oid,
+    },
+    /// The rows of a catalog that sessions have cached are no longer valid.
+    InvalidateCatalog {
+        /// OID of the catalog.
+        catalog: Oid,
+    },
     /// Name of a role or tablespace that what follows refers to. Such an object belongs to the
     /// whole server, and can have another OID on each member.
     ServerObject {
@@ -164,6 +174,8 @@ const FIND_LIBRARY: u8 = 15;
 const REPLORIGIN: u8 = 16;
 const ASK_ROWS: u8 = 17;
 const HAS_ROWS: u8 = 18;
+const INVALIDATE_DECODING: u8 = 19;
+const INVALIDATE_CATALOG: u8 = 20;
 
 const TAIL_BYTES_MAX: usize = 24;
 
@@ -173,7 +185,7 @@ pub(super) const fn tail_bytes(kind: u8) -> Option<usize> {
         1 | 6 | REPLORIGIN => Some(1),
         2 => Some(5),
         3 | 4 | 5 | 8 | SERVER_OBJECT | SETTING | CLEAR_MISSING | COPY_FILE | INDEX_WANTED
-        | FIND_LIBRARY => Some(0),
+        | FIND_LIBRARY | INVALIDATE_DECODING | INVALIDATE_CATALOG => Some(0),
         7 | ASK_ROWS => Some(9),
         ANSWER => Some(12),
         HAS_ROWS => Some(TAIL_BYTES_MAX),
@@ -242,6 +254,8 @@ impl<'a> SchemaStep<'a> {
                 (7, [sequence.0, 0])
             }
             SchemaStep::Invalidate { relation } => (8, [relation.0, 0]),
+            SchemaStep::InvalidateDecoding { relation } => (INVALIDATE_DECODING, [relation.0, 0]),
+            SchemaStep::InvalidateCatalog { catalog } => (INVALIDATE_CATALOG, [catalog.0, 0]),
             SchemaStep::ServerObject { class, object, .. } => (SERVER_OBJECT, [class.0, object.0]),
             SchemaStep::Setting { .. } => (SETTING, [0, 0]),
             SchemaStep::ClearMissing { table } => (CLEAR_MISSING, [table.0, 0]),
@@ -326,6 +340,12 @@ impl<'a> SchemaStep<'a> {
             },
             (8, [relation, 0], []) => SchemaStep::Invalidate {
                 relation: Oid(relation),
+            },
+            (INVALIDATE_DECODING, [relation, 0], []) => SchemaStep::InvalidateDecoding {
+                relation: Oid(relation),
+            },
+            (INVALIDATE_CATALOG, [catalog, 0], []) => SchemaStep::InvalidateCatalog {
+                catalog: Oid(catalog),
             },
             (SERVER_OBJECT, [class, object], []) if !text.is_empty() => SchemaStep::ServerObject {
                 class: Oid(class),

@@ -1,5 +1,6 @@
 //! Schema changes, as reported by the commands that make them.
 
+use crate::capture::invalidation;
 use crate::capture::scope::{self, Scope};
 use crate::capture::{large_object, schema};
 use crate::pg::guard::{boundary, boundary_nofail};
@@ -13,7 +14,7 @@ use crate::worker::locks::rows;
 use crate::worker::{large, sequence};
 use std::ffi::{c_char, c_int};
 
-/// The schema is being changed, so locks and invalidations are captured.
+/// The schema is being changed, so locks are captured.
 #[unsafe(no_mangle)]
 pub static mut pgr_captures_schema: bool = false;
 
@@ -103,8 +104,25 @@ extern "C" fn pgr_do_missing_cleared(table: u32) {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_relcache_invalidated(relation: u32) {
-    boundary(|| schema::invalidated(relation));
+extern "C" fn pgr_do_relcache_invalidated(relation: u32, persistence: c_char) {
+    boundary(|| invalidation::relation(relation, persistence as u8));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_relsync_invalidated(relation: u32) {
+    boundary(|| invalidation::decoding(relation));
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_catalog_invalidated(catalog: u32) {
+    boundary(|| invalidation::catalog(catalog));
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_tuple_invalidated(rel: sys::Relation, tuple: sys::HeapTuple) {
+    // SAFETY: during this call, the relation is open and the tuple stays in place.
+    let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
+    boundary(|| invalidation::row(rel, tuple));
 }
 
 #[unsafe(no_mangle)]

@@ -239,6 +239,18 @@ pub fn invalidate(relation: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_relcache_invalidate(relation, e) })
 }
 
+/// Likewise for logical decoding.
+pub fn invalidate_decoding(relation: u32) -> Result<()> {
+    // SAFETY: a plain integer.
+    guard::call0(|e| unsafe { sys::pgr_shim_relsync_invalidate(relation, e) })
+}
+
+/// Likewise for the cached rows of a catalog.
+pub fn invalidate_catalog(catalog: u32) -> Result<()> {
+    // SAFETY: a plain integer.
+    guard::call0(|e| unsafe { sys::pgr_shim_catalog_invalidate(catalog, e) })
+}
+
 /// Locks an object until the end of the transaction. The object need not exist.
 pub fn lock(object: Object, mode: i32) -> Result<()> {
     // SAFETY: plain integers.

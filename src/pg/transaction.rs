@@ -184,3 +184,10 @@ pub fn used_temporary_objects() -> bool {
     // SAFETY: a variable of this process.
     unsafe { sys::MyXactFlags as u32 & sys::XACT_FLAGS_ACCESSEDTEMPNAMESPACE != 0 }
 }
+
+/// Number of the current command. Unlike [`command_id`], this does not mark it as one that writes.
+#[must_use]
+pub fn current_command() -> u32 {
+    // SAFETY: reads a variable of this process.
+    unsafe { sys::pgr_shim_current_command() }
+}

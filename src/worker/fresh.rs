@@ -64,6 +64,14 @@ pub fn note(is_fresh: bool) {
     }
 }
 
+/// Called by a helper before it commits a GID that may have invalidations. PostgreSQL sends them
+/// only when the commit is visible.
+pub fn announce_invalidations(gid: Gid) -> Result<()> {
+    await_invalidations()?;
+    control().invalidating.store(gid.0, Ordering::SeqCst);
+    Ok(())
+}
+
 /// Waits until a helper has told all sessions of the schema change that it has just made visible.
 pub fn await_invalidations() -> Result<()> {
     let (pending, mut begun) = (&control().invalidating, None);

@@ -448,6 +448,9 @@ extern int	pgr_shim_sequence_fill(Relation rel, int64 last_value, bool is_called
 extern int	pgr_shim_forget_relation(Oid relid, ErrorData **edata);
 extern int	pgr_shim_clear_missing(Relation table, ErrorData **edata);
 extern int	pgr_shim_relcache_invalidate(Oid relid, ErrorData **edata);
+extern int	pgr_shim_relsync_invalidate(Oid relid, ErrorData **edata);
+extern int	pgr_shim_catalog_invalidate(Oid catalog, ErrorData **edata);
+extern CommandId pgr_shim_current_command(void);
 extern int	pgr_shim_lock_object(PgrObject object, int mode, ErrorData **edata);
 
 /* shim_search.c */

@@ -776,6 +776,25 @@ pgr_shim_relcache_invalidate(Oid relid, ErrorData **edata)
 	GUARD(relcache_invalidate(relid));
 }
 
+/* Only a command that has used its id ends with invalidations. */
+int
+pgr_shim_relsync_invalidate(Oid relid, ErrorData **edata)
+{
+	GUARD(CacheInvalidateRelSync(relid); GetCurrentCommandId(true));
+}
+
+int
+pgr_shim_catalog_invalidate(Oid catalog, ErrorData **edata)
+{
+	GUARD(CacheInvalidateCatalog(catalog); GetCurrentCommandId(true));
+}
+
+CommandId
+pgr_shim_current_command(void)
+{
+	return GetCurrentCommandId(false);
+}
+
 static void
 lock_object(PgrObject object, int mode)
 {

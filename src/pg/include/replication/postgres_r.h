@@ -1178,8 +1178,8 @@ pgr_worker_connected(void)
 /* ---------------- schema changes ---------------- */
 
 /*
- * The schema is being changed, so locks and invalidations are captured.  Changes
- * of catalogs and files are always reported.
+ * The schema is being changed, so locks are captured.  Invalidations, and changes
+ * of catalogs and files, are always reported.
  */
 extern PGDLLIMPORT bool pgr_captures_schema;
 
@@ -1346,14 +1346,47 @@ pgr_missing_cleared(Oid relid)
 }
 
 /* What sessions know of a relation (0: of any) is void from this command on. */
-extern void pgr_do_relcache_invalidated(Oid relid);
+extern void pgr_do_relcache_invalidated(Oid relid, char persistence);
 
 static inline void
-pgr_relcache_invalidated(Oid relid)
+pgr_relcache_invalidated(Oid relid, char persistence)
 {
 	if (unlikely(pgr_enabled))
-		pgr_do_relcache_invalidated(relid);
+		pgr_do_relcache_invalidated(relid, persistence);
 }
+
+/* Likewise what logical decoding knows of it. */
+extern void pgr_do_relsync_invalidated(Oid relid);
+
+static inline void
+pgr_relsync_invalidated(Oid relid)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_relsync_invalidated(relid);
+}
+
+/* Likewise all cached rows of a catalog. */
+extern void pgr_do_catalog_invalidated(Oid catalog);
+
+static inline void
+pgr_catalog_invalidated(Oid catalog)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_catalog_invalidated(catalog);
+}
+
+/* Likewise one row, which may not have changed. */
+extern void pgr_do_tuple_invalidated(Relation rel, HeapTuple tuple);
+
+static inline void
+pgr_tuple_invalidated(Relation rel, HeapTuple tuple)
+{
+	if (unlikely(pgr_enabled))
+		pgr_do_tuple_invalidated(rel, tuple);
+}
+
+/* inval.c */
+extern void CacheInvalidateChangedTuple(Relation relation, HeapTuple tuple, HeapTuple newtuple);
 
 /* ---------------- maintenance ---------------- */
 

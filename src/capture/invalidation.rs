@@ -1,0 +1,133 @@
+//! Sends the invalidations that no changed row implies. Extensions tell their processes of changes
+//! in this way, and so do some of PostgreSQL's statements.
+//!
+//! `scripts/invalidations` checks that this table has all kinds of `sinval.h`, and all functions of
+//! `inval.h` that make them.
+//!
+//! | kind | made by | on other members |
+//! |---|---|---|
+//! | `SharedInvalCatcacheMsg`, `SharedInvalSnapshotMsg` | `CacheInvalidateHeapTuple` | the helper's heap makes them for a changed row; otherwise [`row`] |
+//! | the same | `CacheInvalidateHeapTupleInplace` | nothing: each member writes such columns by itself |
+//! | `SharedInvalCatalogMsg` | `CacheInvalidateCatalog` | [`catalog`] |
+//! | `SharedInvalRelcacheMsg` | `CacheInvalidateRelcache`, `CacheInvalidateRelcacheAll`, `CacheInvalidateRelcacheByRelid`, `CacheInvalidateRelcacheByTuple` | [`relation()`] |
+//! | `SharedInvalRelSyncMsg` | `CacheInvalidateRelSync`, `CacheInvalidateRelSyncAll` | [`decoding`] |
+//! | `SharedInvalSmgrMsg` | `CacheInvalidateSmgr` | each member makes them for its own files |
+//! | `SharedInvalRelmapMsg` | `CacheInvalidateRelmap` | likewise |
+
+use super::locality::{self, Locality};
+use super::relation::is_catalog;
+use super::scope::{self, Scope};
+use super::transaction;
+use crate::changeset::schema::SchemaStep;
+use crate::coordinator::message::feature;
+use crate::ids::Oid;
+use crate::pg::catalog::Row;
+use crate::pg::guard::Result;
+use crate::pg::relation::{self, Handle, Tuple};
+use crate::pg::schema::Object;
+use crate::pg::transaction::{current_command, local_id};
+use crate::pg::{backend, sys};
+use crate::process::{channel, left};
+use std::cell::Cell;
+
+/// The local id of a transaction, and the number of one of its commands.
+type Command = (u32, u32);
+
+thread_local! {
+    /// The last command that has changed an object which only this member has.
+    static LOCAL: Cell<Option<Command>> = const { Cell::new(None) };
+    /// The last step, and the size of the changeset with it.
+    static LAST: Cell<Option<(SchemaStep<'static>, usize)>> = const { Cell::new(None) };
+}
+
+fn command() -> Option<Command> {
+    Some((local_id(), current_command()))
+}
+
+/// Notes that the command changes an object which only this member has. What it invalidates for
+/// that, such as the parent of a temporary table, is no news to others.
+pub(super) fn changes_local_object() {
+    LOCAL.set(command());
+}
+
+/// Called when a transaction or a subtransaction has ended, and the last step may be gone.
+pub(super) fn forget() {
+    LAST.set(None);
+}
+
+fn is_sent() -> bool {
+    match scope::current() {
+        Scope::Schema | Scope::Implicit => true,
+        Scope::Local => false,
+        // A helper runs the same triggers on every member.
+        Scope::Open => {
+            !backend::is_helper()
+                && !channel::in_maintenance()
+                && !left::has(backend::database())
+                && LOCAL.get() != command()
+                && scope::all_have(feature::SCHEMA_CHANGES)
+        }
+    }
+}
+
+fn send(step: SchemaStep<'static>) -> Result<()> {
+    // A trigger may invalidate the same for each row.
+    if is_sent() && LAST.get() != Some((step, transaction::bytes())) {
+        transaction::invalidation(step)?;
+        LAST.set(Some((step, transaction::bytes())));
+    }
+    Ok(())
+}
+
+/// Captures that cached facts about a relation are void; 0 stands for all relations.
+pub fn relation(oid: u32, persistence: u8) -> Result<()> {
+    if persistence == b't' || locality::is_known_local(Object::relation(oid)) {
+        return Ok(());
+    }
+    send(SchemaStep::Invalidate { relation: Oid(oid) })
+}
+
+/// Likewise for what logical decoding has cached.
+pub fn decoding(oid: u32) -> Result<()> {
+    let relation = Oid(oid);
+    send(match scope::all_have(feature::INVALIDATIONS) {
+        true => SchemaStep::InvalidateDecoding { relation },
+        // pgoutput listens to both.
+        false => SchemaStep::Invalidate { relation },
+    })
+}
+
+/// Captures that all cached rows of a catalog are void.
+pub fn catalog(oid: u32) -> Result<()> {
+    send(match scope::all_have(feature::INVALIDATIONS) {
+        true => SchemaStep::InvalidateCatalog { catalog: Oid(oid) },
+        // This at least ends all cached plans.
+        false => SchemaStep::Invalidate { relation: Oid(0) },
+    })
+}
+
+/// Captures that a row is void, although it has not changed. Its hashes may be others on another
+/// member, so its whole catalog stands for it.
+pub fn row(rel: Handle, tuple: Tuple) -> Result<()> {
+    let oid = relation::oid(rel);
+    if !is_sent() || !is_catalog(oid) || relation::form(rel).relkind as u8 != b'r' {
+        return Ok(());
+    }
+    let row = Row::of(rel, tuple)?;
+    if locality::of_row(&row)? != Locality::Group {
+        return Ok(());
+    }
+    catalog(oid)?;
+    // As in `CacheInvalidateHeapTupleCommon`.
+    let described = match oid {
+        sys::RelationRelationId => row.number(sys::Anum_pg_class_oid),
+        sys::AttributeRelationId => row.number(sys::Anum_pg_attribute_attrelid),
+        sys::IndexRelationId => row.number(sys::Anum_pg_index_indexrelid),
+        sys::ConstraintRelationId => row.number(sys::Anum_pg_constraint_conrelid),
+        _ => 0,
+    };
+    match described {
+        0 => Ok(()),
+        oid => send(SchemaStep::Invalidate { relation: Oid(oid) }),
+    }
+}
