@@ -17,7 +17,7 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{c_string, internal};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, names, schema, sys};
+use crate::pg::{elog, latch, names, roles, schema, sys};
 use crate::process::channel::control;
 use crate::process::{databases, view};
 use crate::worker::{commit, detached};
@@ -53,12 +53,7 @@ pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
 }
 
 fn role(name: &[u8]) -> Result<u32> {
-    Ok(
-        match schema::server_object_oid(sys::AuthIdRelationId, &c_string(name)?)? {
-            0 => POWERLESS_ROLE,
-            oid => oid,
-        },
-    )
+    Ok(roles::find(&c_string(name)?)?.unwrap_or(POWERLESS_ROLE))
 }
 
 fn check_lineage(message: &Message) -> Result<()> {

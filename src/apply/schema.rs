@@ -26,7 +26,7 @@ use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
-use crate::pg::{local, rebuild, replorigin, sys};
+use crate::pg::{local, rebuild, replorigin, roles, sys};
 use crate::process::channel::control;
 use crate::row::tuple::TupleBytes;
 use crate::shmem::index_builds::BuildError;
@@ -404,6 +404,7 @@ impl Applier<'_> {
                 object,
                 name,
             } => {
+                roles::forget_cached()?;
                 let local = schema::server_object_oid(class.0, name)?;
                 if local != object.0 {
                     let (class, oid) = (class.0, object.0);

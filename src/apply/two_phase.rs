@@ -13,7 +13,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
-use crate::pg::{backend, latch, schema, sys, transaction};
+use crate::pg::{backend, latch, roles, sys, transaction};
 use crate::process::{commit_order, failover};
 use crate::worker::fresh;
 use std::cell::Cell;
@@ -69,11 +69,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
         }) => {
             await_turn(request.gid)?;
             prepare::keep_only(&locks)?;
-            let owner = match schema::server_object_oid(sys::AuthIdRelationId, &c_string(&owner)?)?
-            {
-                0 => BOOTSTRAP_SUPERUSER,
-                oid => oid,
-            };
+            let owner = roles::find(&c_string(&owner)?)?.unwrap_or(BOOTSTRAP_SUPERUSER);
             PREPARING.set((changeset.header().commit_ts, owner));
             let sums = row_hashes::sums();
             failover::label(transaction::xid()? as u32, request.gid)?;

@@ -468,6 +468,7 @@ fn count(relation: &Relation, old: &Row<'_>, change: [&[u8]; 2]) -> Result<()> {
 /// roles, whose OIDs can differ between members.
 fn large_object(rel: Handle, tuple: Tuple, data: &[u8]) -> Result<()> {
     let oid = large_object_oid(data)?;
+    schema::refer_to_roles(rel, tuple)?;
     let described = large_object::describe(rel, tuple)?;
     transaction::append(|b| b.large_object(oid, &described.owner, described.acl.as_deref()))
 }

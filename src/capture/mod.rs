@@ -1,7 +1,6 @@
 //! Records what a transaction does while it runs. See `README.md` in this folder.
 
 pub mod budget;
-pub mod invalidation;
 pub mod oid_share;
 pub mod savepoints;
 
@@ -15,6 +14,8 @@ pub mod change;
 pub mod entries;
 #[cfg(feature = "server")]
 pub mod evaluate;
+#[cfg(feature = "server")]
+pub mod invalidation;
 #[cfg(feature = "server")]
 pub mod large_object;
 #[cfg(feature = "server")]
@@ -31,6 +32,8 @@ pub mod prepare;
 pub mod read;
 #[cfg(feature = "server")]
 pub mod relation;
+#[cfg(feature = "server")]
+pub mod role_names;
 #[cfg(feature = "server")]
 pub mod roles;
 #[cfg(feature = "server")]

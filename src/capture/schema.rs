@@ -3,6 +3,7 @@
 
 use super::locality::{self, is_known_local};
 use super::relation::{FIRST_NORMAL_OID, Relation};
+use super::role_names::{self, named_key};
 use super::scope::{self, Scope};
 use super::server_objects;
 use super::transaction::{self, KeyUse, keeps};
@@ -17,7 +18,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::{backend, group_locks, library, locks, rebuild, replorigin, sys, tuple};
 use crate::process::channel::control;
-use crate::writeset::hash::{Digest, KeyHash, What};
+use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_LOCK_ONLY;
 use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE};
 use savepoints::Place;
@@ -32,6 +33,8 @@ struct State {
     locks: HashMap<(Object, i32), Place>,
     /// Roles and tablespaces that the changeset already names.
     server_objects: HashMap<Object, Place>,
+    /// Roles whose names have keys.
+    roles: HashMap<u32, Place>,
     /// Files that the changeset creates.
     created: HashSet<u32>,
     /// Those of them that have the content of another file.
@@ -149,16 +152,6 @@ pub fn object_key(object: Object) -> u64 {
         .finish()
 }
 
-/// Key by names. Roles can have another OID on each member.
-pub fn named_key<'n>(class: u32, names: impl IntoIterator<Item = &'n CStr>) -> u64 {
-    let hash = names
-        .into_iter()
-        .fold(KeyHash::new(class, What::Object), |hash, name| {
-            hash.add(Digest::new().bytes(name.to_bytes()).finish())
-        });
-    hash.finish()
-}
-
 /// Adds the keys by which changes of the same role, membership or setting conflict, whatever OIDs
 /// members have for it.
 fn name_row(rel: Handle, row: Tuple, roles: &[Object], mode: LockMode) -> Result<()> {
@@ -176,6 +169,11 @@ fn name_row(rel: Handle, row: Tuple, roles: &[Object], mode: LockMode) -> Result
                 class: relation,
                 oid,
             })?;
+            let mode = if new == old.as_deref() {
+                mode
+            } else {
+                LockMode::Update
+            };
             for name in new.into_iter().chain(old.as_deref()) {
                 let usage = KeyUse { mode, flags: 0 };
                 transaction::key(relation, named_key(relation, [name]), usage)?;
@@ -396,8 +394,8 @@ pub(super) fn takes(
         }
     }
     let roles = server_objects::of_row(rel, row)?;
+    roles.iter().copied().try_for_each(name_server_object)?;
     name_row(rel, row, &roles, mode)?;
-    roles.into_iter().try_for_each(name_server_object)?;
     if new
         && relation.oid == sys::ProcedureRelationId
         && let Some(name) = library::of_function(rel, row)?
@@ -424,19 +422,43 @@ pub fn take_libraries() -> Vec<CString> {
     })
 }
 
+/// Returns the name of a role, and adds its key.
+fn refer_to_role(oid: u32) -> Result<Option<CString>> {
+    let Some(named) = role_names::hold(oid)? else {
+        return Ok(None);
+    };
+    transaction::enter()?;
+    transaction::add_key(named.reference())?;
+    with(|state| state.roles.insert(oid, transaction::place()));
+    Ok(Some(named.name))
+}
+
+/// Adds the keys of all roles in a row that travels with their names, as that of a large object.
+pub(super) fn refer_to_roles(rel: Handle, row: Tuple) -> Result<()> {
+    for Object { oid, .. } in server_objects::all_of_row(rel, row)? {
+        if !with(|state| state.roles.get(&oid).copied()).is_some_and(keeps) {
+            refer_to_role(oid)?;
+        }
+    }
+    Ok(())
+}
+
 /// Adds the name of a role or tablespace, unless the changeset has it.
 fn name_server_object(object: Object) -> Result<()> {
     if with(|state| state.server_objects.get(&object).copied()).is_some_and(keeps) {
         return Ok(());
     }
-    let Some(name) = schema::server_object_name(object)? else {
+    let name = match object.class {
+        sys::AuthIdRelationId => refer_to_role(object.oid)?,
+        // Each member has its own tablespaces, and no changeset renames one.
+        _ => schema::server_object_name(object)?,
+    };
+    let Some(name) = name else {
         return Ok(());
     };
     let (mode, flags) = (LockMode::KeyShare, KEY_LOCK_ONLY);
     transaction::enter()?;
-    for key in [object_key(object), named_key(object.class, [&*name])] {
-        transaction::key(object.class, key, KeyUse { mode, flags })?;
-    }
+    transaction::key(object.class, object_key(object), KeyUse { mode, flags })?;
     let place = transaction::place();
     step(SchemaStep::ServerObject {
         class: Oid(object.class),

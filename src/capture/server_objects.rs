@@ -134,12 +134,16 @@ pub fn replace(row: &mut Values, mut visit: impl FnMut(Object, Part) -> u32) -> 
 /// They come in the order of the columns: keys are made of their names, and must not depend on
 /// OIDs.
 pub(super) fn of_row(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
+    let mut objects = all_of_row(catalog, tuple)?;
+    objects.retain(|object| object.oid >= FIRST_NORMAL_OID);
+    Ok(objects)
+}
+
+/// The same with those that every server has.
+pub(super) fn all_of_row(catalog: Handle, tuple: Tuple) -> Result<Vec<Object>> {
     let (mut objects, mut seen) = (Vec::new(), HashSet::new());
     replace(&mut Values::of(catalog, tuple), |object, _| {
-        if matches!(object.class, ROLES | TABLESPACES)
-            && object.oid >= FIRST_NORMAL_OID
-            && seen.insert(object)
-        {
+        if matches!(object.class, ROLES | TABLESPACES) && seen.insert(object) {
             objects.push(object);
         }
         object.oid

@@ -10,15 +10,15 @@ use crate::ids::MemberId;
 use crate::locks::codec::Codec;
 use crate::locks::key::{Lock, Owner};
 use crate::locks::request::Question;
-use crate::locks::survey::{Activity, Findings, Scope};
+use crate::locks::survey::{Activity, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::heap::c_string;
-use crate::pg::{activity, guc, latch, schema, shmem, sys};
+use crate::pg::{activity, guc, latch, shmem, sys};
 use crate::process::channel::control;
 use crate::process::{databases, membership, view};
 use crate::shmem::SlotNo;
 use crate::worker::locks::{ask, board};
+use crate::worker::roles;
 use std::collections::BTreeSet;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
@@ -190,7 +190,7 @@ pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> 
         let (Some(pid), Some(session)) = (pid, Activity::decoded(detail)) else {
             continue;
         };
-        let role = schema::server_object_oid(sys::AuthIdRelationId, &c_string(&session.role)?)?;
+        let role = roles::of_session(owner.member, Login::decode(&session.role))?;
         let database = databases::oid(session.database);
         // SAFETY: by the caller.
         unsafe { activity::add(call, &session.columns, database, pid, role) }?;
@@ -214,7 +214,8 @@ pub fn signal(wanted: i32, terminates: bool) -> Result<bool> {
     let Some((member, role)) = (wanted > 0).then(|| find(wanted)).transpose()?.flatten() else {
         return Ok(false);
     };
-    if let Some(lacks) = group_locks::may_signal(&role)? {
+    if let Some(lacks) = group_locks::may_signal(roles::of_session(member, Login::decode(&role))?)?
+    {
         return Err(denied(lacks, terminates));
     }
     let pid = wanted & ((1 << PID_BITS) - 1);

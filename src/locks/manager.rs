@@ -58,7 +58,7 @@ pub trait Server {
     fn local_waits(&self) -> Vec<(u32, u64, u32)>;
     /// The slots that have a session, with their processes.
     fn processes(&self) -> Vec<(u32, i32)>;
-    /// Name of the role of a session.
+    /// The encoded [`Login`](super::survey::Login) of a session.
     fn role(&self, slot: u32) -> Vec<u8>;
     /// The slots that have a client's session in a replicated database, and what that does.
     fn activity(&self) -> Vec<(u32, Activity)>;

@@ -22,12 +22,41 @@ pub enum Scope {
 
 variants!(Scope { 0 => Waits {}, 1 => Locks {}, 2 => Session { pid }, 3 => Activity {} });
 
+/// The role of a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Login<'a> {
+    /// The name that it had when the session began. Another role may have that by now.
+    pub name: &'a [u8],
+    /// Its OID on the session's member. Release 0.3.0 knows only the name.
+    pub oid: Option<u32>,
+}
+
+impl Login<'_> {
+    /// The name, and if there is an OID, a zero and that.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = self.name.to_vec();
+        self.oid.inspect(|oid| (0u8, *oid).put(&mut out));
+        out
+    }
+
+    /// Reverses [`Login::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Login<'_> {
+        let mut parts = bytes.splitn(2, |byte| *byte == 0);
+        Login {
+            name: parts.next().unwrap_or_default(),
+            oid: parts.next().and_then(u32::decoded),
+        }
+    }
+}
+
 /// A session as `pg_stat_activity` shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Activity {
     /// Number of its database.
     pub database: u32,
-    /// Name of its role.
+    /// Its encoded [`Login`].
     pub role: Vec<u8>,
     /// The other columns that are not null, as their numbers and texts.
     pub columns: Vec<(u8, Vec<u8>)>,
@@ -83,7 +112,7 @@ pub struct Findings {
     pub held: Vec<(Owner, Lock)>,
     /// The processes of sessions.
     pub pids: Vec<(Owner, i32)>,
-    /// What was asked about them: the name of a role, or an encoded [`Activity`].
+    /// What was asked about them: an encoded [`Login`] or [`Activity`].
     pub details: Vec<(Owner, Vec<u8>)>,
 }
 

@@ -3,6 +3,7 @@
 use super::outbox::Outbox;
 use crate::changeset::sink::Sink;
 use crate::coordinator::Event;
+use crate::coordinator::message::feature;
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::locks::board::{Board, Seat};
 use crate::locks::directory::Directory;
@@ -10,7 +11,7 @@ use crate::locks::frame::Ticket;
 use crate::locks::key::Lock;
 use crate::locks::manager::{Manager, Output, Server, Transaction};
 use crate::locks::request::Answer;
-use crate::locks::survey::{Activity, Findings};
+use crate::locks::survey::{Activity, Findings, Login};
 use crate::locks::table::Table;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
@@ -127,7 +128,14 @@ impl Server for Postgres {
     }
 
     fn role(&self, slot: u32) -> Vec<u8> {
-        self.slot(slot).user.get().into_bytes()
+        let features = self.0.control().features.load(Ordering::Relaxed);
+        let oid = (features >= feature::SESSION_ROLES.into()).then(|| group_locks::role_of(slot));
+        let name = self.slot(slot).user.get();
+        Login {
+            name: name.as_bytes(),
+            oid,
+        }
+        .encode()
     }
 
     fn activity(&self) -> Vec<(u32, Activity)> {

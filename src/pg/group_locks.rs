@@ -5,7 +5,7 @@ use super::relation::{Handle, Tuple};
 use super::{shmem, sys};
 use crate::locks::key::{COMMIT_GATE, Key, Space, object};
 use crate::locks::table::Table;
-use std::ffi::{CStr, CString, c_int};
+use std::ffi::{CStr, c_int};
 use std::time::Duration;
 
 /// Runs `body` under the lock of the table. `body` must not call PostgreSQL.
@@ -175,6 +175,13 @@ pub fn identity() -> (i32, String) {
     }
 }
 
+/// The role with which the process in a slot has logged in.
+#[must_use]
+pub fn role_of(slot: u32) -> u32 {
+    // SAFETY: a slot's number is below the number of PGPROCs.
+    unsafe { sys::pgr_shim_role_of(slot.cast_signed()) }
+}
+
 /// The local id of the transaction in a slot.
 #[must_use]
 pub fn transaction_of(slot: u32) -> u32 {
@@ -220,11 +227,10 @@ pub enum Lacks {
 }
 
 /// What the user lacks to signal a session of this role.
-pub fn may_signal(role: &[u8]) -> Result<Option<Lacks>> {
-    let role = CString::new(role).unwrap_or_default();
-    // SAFETY: a C string; in a transaction.
+pub fn may_signal(role: u32) -> Result<Option<Lacks>> {
+    // SAFETY: in a transaction.
     let lacks = guard::call(0, |out, e| unsafe {
-        sys::pgr_shim_may_signal(role.as_ptr(), out, e)
+        sys::pgr_shim_may_signal(role, out, e)
     })?;
     Ok(match lacks {
         0 => None,

@@ -49,6 +49,7 @@ pub fn describe(rel: Handle, tuple: Tuple) -> Result<Described> {
 
 /// Creates a large object, or changes its owner and privileges. `acl` is as in [`Described`].
 pub fn set(oid: u32, owner: &CStr, acl: Option<&[u8]>) -> Result<()> {
+    super::roles::forget_cached()?;
     let items = acl.unwrap_or_default();
     // SAFETY: a C string, and bytes that hold C strings, as a changeset does.
     guard::call0(|e| unsafe {

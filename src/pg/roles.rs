@@ -3,6 +3,7 @@
 
 use super::guard::{self, Result};
 use super::{relation, sys};
+use std::ffi::CStr;
 
 /// Whether [`in_value`] can ever find a role in values of this type.
 pub fn may_be_in(typid: u32) -> Result<bool> {
@@ -45,4 +46,16 @@ pub fn is_database_written(database: u32) -> Result<bool> {
     guard::call(false, |out, e| unsafe {
         sys::pgr_shim_is_database_written(database, out, e)
     })
+}
+
+/// Lets the next lookups of roles see all that is visible. A commit sends its invalidations later.
+pub fn forget_cached() -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_forget_cached_roles(e) })
+}
+
+/// The role that has this name after all visible commits.
+pub fn find(name: &CStr) -> Result<Option<u32>> {
+    forget_cached()?;
+    super::names::plain(sys::AuthIdRelationId, name)
 }

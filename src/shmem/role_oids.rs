@@ -4,6 +4,7 @@
 
 use super::sync::{AtomicU64, Ordering};
 use crate::ids::{GroupId, MemberId};
+use crate::writeset::hash::Digest;
 
 const BUCKETS: usize = 509;
 const WAYS: usize = 16;
@@ -33,6 +34,12 @@ impl Key {
     #[must_use]
     pub fn new(group: GroupId, member: MemberId, role: u32) -> Key {
         Key(u64::from(role) << 32 | u64::from(member.0) << 16 | group.0 & 0xffff & !STATE)
+    }
+
+    /// The key for whether this role has the OID `theirs` on that member.
+    #[must_use]
+    pub fn under(self, theirs: u32) -> Key {
+        Key(Digest::new().number(self.0).number(theirs.into()).finish() & !STATE)
     }
 }
 

@@ -6,7 +6,8 @@
 
 use super::index_builds::others;
 use super::libraries;
-use crate::capture::schema::{named_key, object_key};
+use crate::capture::role_names::{self, named_key};
+use crate::capture::schema::object_key;
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction as captured;
 use crate::changeset::{Key, LockMode};
@@ -16,7 +17,6 @@ use crate::ids::Gid;
 use crate::member::databases::{self as messages, Change};
 use crate::pg::databases::{self as pg, TEMPLATE0, TEMPLATE1};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::schema::{self, Object};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{backend, elog, latch, names, sys, transaction, two_phase};
 use crate::process::channel::{self, control};
@@ -126,11 +126,11 @@ pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
 }
 
 fn role_name(oid: u32) -> Result<Vec<u8>> {
-    let name = schema::server_object_name(Object {
-        class: sys::AuthIdRelationId,
-        oid,
-    })?;
-    Ok(name.unwrap_or_default().into_bytes())
+    let dropped = || PgError::new("42704", format!("role {oid} was concurrently dropped"));
+    Ok(role_names::read(oid)?
+        .ok_or_else(dropped)?
+        .name
+        .into_bytes())
 }
 
 /// Makes the checks of this server. `None` if there is nothing to do.
@@ -200,6 +200,15 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
     let written = |hash| key(sys::DatabaseRelationId, hash, LockMode::Update, 0);
     let row = |database| written(object_key(pg::object(database)));
     let named = |name| written(by_name(sys::DatabaseRelationId, name));
+    let roles = sys::AuthIdRelationId;
+    let role = |name| {
+        key(
+            roles,
+            by_name(roles, name),
+            LockMode::KeyShare,
+            KEY_LOCK_ONLY,
+        )
+    };
     let exists = |database, flags| {
         existence(
             databases::number(database),
@@ -216,21 +225,17 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
             owner,
             ..
         } => {
-            let roles = sys::AuthIdRelationId;
-            let owner = key(
-                roles,
-                by_name(roles, owner),
-                LockMode::KeyShare,
-                KEY_LOCK_ONLY,
-            );
             vec![
                 row(*database),
                 named(name),
                 exists(*template, KEY_LOCK_ONLY),
-                owner,
+                role(owner),
             ]
         }
-        Change::Drop { database, .. } => vec![row(*database), exists(*database, 0)],
+        Change::Drop {
+            database,
+            forced_by,
+        } => vec![row(*database), exists(*database, 0), role(forced_by)],
         Change::Rename { database, name } => vec![row(*database), named(name)],
         Change::Add { .. } | Change::AddFuture {} => Vec::new(),
     }

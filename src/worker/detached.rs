@@ -106,13 +106,14 @@ pub fn send(
 }
 
 /// Sends a message that a helper of the first database handles, whichever this process has.
-pub fn send_to_first(flags: u16, prefix: &CStr, content: &[u8]) -> Result<Sent> {
+pub fn send_to_first(flags: u16, prefix: &CStr, content: &[u8], keys: &[Key]) -> Result<Sent> {
     let header = Header {
         flags,
         database: Oid(databases::first()),
         ..commit::header(0, 0)
     };
     send_claimed(header, with_ranges(Ranges::ticket), None, |builder, _| {
+        keys.iter().try_for_each(|key| builder.key(*key))?;
         builder.message(prefix, content)
     })
 }

@@ -3,22 +3,27 @@
 //! Rows travel as bytes, and their keys are hashes of the values, so OIDs in them can't be
 //! translated. But a server that came by ACCEPT may have other OIDs for roles, and any server may
 //! have roles of its own. So when a member first stores a role, it asks the others, and remembers
-//! their answers.
+//! their answers. It finds the role of another member's session in the same way.
 
 use super::{commit, consistency, detached};
 use crate::capture::message::ROLES;
+use crate::capture::relation::FIRST_NORMAL_OID;
+use crate::capture::role_names::{self, Named};
+use crate::changeset;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::message::feature;
 use crate::group_state::MemberRole;
 use crate::ids::{GroupId, MemberId};
+use crate::locks::codec::Codec;
+use crate::locks::survey::Login;
 use crate::pg::guard::{PgError, Result};
+use crate::pg::heap::c_string;
 use crate::pg::schema::{self, Object};
-use crate::pg::sequence::with_ranges;
-use crate::pg::{backend, elog, latch, roles, sys, transaction};
+use crate::pg::{elog, latch, roles, sys};
 use crate::process::channel::{self, control};
 use crate::process::view;
+use crate::shmem::clock;
 use crate::shmem::members::MemberRow;
-use crate::shmem::ranges::Ranges;
 use crate::shmem::role_oids::{Agreement, Key};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
@@ -33,6 +38,8 @@ const MICROSECONDS_PER_MINUTE: u64 = 60_000_000;
 /// Kinds of messages; see `changeset/FORMAT.md`.
 const QUESTION: u8 = 1;
 const ANSWER: u8 = 2;
+const PAIR_QUESTION: u8 = 3;
+const PAIR_ANSWER: u8 = 4;
 
 fn key(member: MemberId, role: u32) -> Key {
     Key::new(
@@ -47,6 +54,10 @@ fn name_of(oid: u32) -> Result<Option<CString>> {
     schema::server_object_name(Object { class, oid })
 }
 
+fn minute() -> u64 {
+    clock::now_us() / MICROSECONDS_PER_MINUTE
+}
+
 fn can_answer(member: &MemberRow) -> bool {
     member.answers() && (member.voter || member.role == MemberRole::NonVoter)
 }
@@ -57,7 +68,6 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
         return Ok(());
     }
     let (cache, members) = (&control().role_oids, view::members());
-    let minute = || backend::now().cast_unsigned() / MICROSECONDS_PER_MINUTE;
     for role in roles {
         let is_open = |member: &&MemberRow| match cache.get(key(member.id, role)) {
             _ if member.id == view::me() || member.role == MemberRole::Witness => false,
@@ -69,9 +79,9 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
         let open: Vec<&MemberRow> = members.iter().filter(is_open).collect();
         // The OID of a dropped role is only a number.
         if !open.is_empty()
-            && let Some(name) = name_of(role)?
+            && let Some(named) = role_names::hold(role)?
         {
-            ask(role, &name, &open)?;
+            ask(role, &named.name, &open)?;
         }
     }
     Ok(())
@@ -82,29 +92,89 @@ fn ask(role: u32, name: &CStr, members: &[&MemberRow]) -> Result<()> {
     for member in members.iter().filter(|member| can_answer(member)) {
         cache.set(key(member.id, role), Agreement::Unknown);
     }
-    let sent = send(QUESTION, roles::is_written(role)?, role, name.to_bytes())?;
+    let sent = send(
+        QUESTION,
+        roles::is_written(role)?,
+        role,
+        name.to_bytes(),
+        &[],
+    )?;
     let begun = Instant::now();
     for member in members {
-        let key = key(member.id, role);
-        while cache.get(key) == Agreement::Unknown {
-            if !can_answer(member) || begun.elapsed() > ANSWER_TIMEOUT {
-                cache.set(key, Agreement::Silent);
-                break;
-            }
-            if consistency::defers_abort() {
-                return Err(commit::serialization());
-            }
-            sent.ordered()?;
-            latch::sleep_interruptible(
-                Some(RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-            )?;
-        }
-        if cache.get(key) == Agreement::Differs {
+        if await_answer(key(member.id, role), member, &sent, begun)? == Agreement::Differs {
             return Err(differs(name, member.id));
         }
     }
     Ok(())
+}
+
+fn await_answer(
+    key: Key,
+    member: &MemberRow,
+    sent: &detached::Sent,
+    begun: Instant,
+) -> Result<Agreement> {
+    let cache = &control().role_oids;
+    while cache.get(key) == Agreement::Unknown {
+        if !can_answer(member) || begun.elapsed() > ANSWER_TIMEOUT {
+            cache.set(key, Agreement::Silent);
+            break;
+        }
+        if consistency::defers_abort() {
+            return Err(commit::serialization());
+        }
+        sent.ordered()?;
+        latch::sleep_interruptible(
+            Some(RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
+        )?;
+    }
+    Ok(cache.get(key))
+}
+
+/// This member's OID for the role of a session; 0 if that is not known for sure.
+pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
+    let by_name = schema::server_object_oid(sys::AuthIdRelationId, &c_string(login.name)?)?;
+    let theirs = login.oid.unwrap_or(by_name);
+    if theirs == by_name || theirs < FIRST_NORMAL_OID || member == view::me() {
+        return Ok(theirs);
+    }
+    // The role was renamed or dropped, or has another OID here.
+    for own in [theirs, by_name] {
+        if own != 0 && is_pair(member, own, theirs)? {
+            return Ok(own);
+        }
+    }
+    Ok(0)
+}
+
+/// Whether a role of this member has the OID `theirs` on another one. That never changes.
+fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
+    let (cache, key) = (&control().role_oids, key(member, own).under(theirs));
+    match cache.get(key) {
+        Agreement::Unknown => {}
+        Agreement::Silent if cache.takes_reminder(minute()) => cache.set(key, Agreement::Unknown),
+        known => return Ok(known == Agreement::Same),
+    }
+    let members = view::members();
+    let member = members.iter().find(|row| row.id == member);
+    let (Some(member), Some(Named { name, key: guard })) = (member, role_names::read(own)?) else {
+        return Ok(false);
+    };
+    // Others don't know a name that is not committed.
+    if roles::is_written(own)? {
+        return Ok(false);
+    }
+    let rest = [own.encoded(), name.into_bytes()].concat();
+    let sent = send(PAIR_QUESTION, false, theirs, &rest, &[guard]);
+    // The question fails without a majority, or if the role is renamed again.
+    match sent
+        .ok()
+        .filter(|sent| matches!(sent.verdict(), Ok(Some(_))))
+    {
+        Some(sent) => Ok(await_answer(key, member, &sent, Instant::now())? == Agreement::Same),
+        None => Ok(false),
+    }
 }
 
 fn differs(name: &CStr, member: MemberId) -> PgError {
@@ -121,11 +191,15 @@ fn differs(name: &CStr, member: MemberId) -> PgError {
 
 /// Helpers handle the message after all earlier commits, so they know the roles that the sender
 /// knew.
-fn send(kind: u8, flag: bool, role: u32, rest: &[u8]) -> Result<detached::Sent> {
+fn send(
+    kind: u8,
+    flag: bool,
+    role: u32,
+    rest: &[u8],
+    keys: &[changeset::Key],
+) -> Result<detached::Sent> {
     let content = [&[kind, flag.into()], &role.to_le_bytes()[..], rest].concat();
-    detached::send(FLAG_SCHEMA, with_ranges(Ranges::ticket), |builder, _| {
-        builder.message(ROLES, &content)
-    })
+    detached::send_to_first(FLAG_SCHEMA, ROLES, &content, keys)
 }
 
 /// Called in a helper for a question or an answer.
@@ -134,6 +208,11 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
         return Ok(());
     };
     let role = u32::from_le_bytes(role);
+    let agreement = if flag != 0 {
+        Agreement::Same
+    } else {
+        Agreement::Differs
+    };
     match kind {
         QUESTION if sender != view::me() => {
             answer(
@@ -144,12 +223,27 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
             )?;
         }
         ANSWER if rest == view::me().0.to_le_bytes() => {
-            let agreement = if flag != 0 {
-                Agreement::Same
-            } else {
-                Agreement::Differs
-            };
             control().role_oids.set(key(sender, role), agreement);
+        }
+        PAIR_QUESTION if sender != view::me() => {
+            if let Some((own, name)) = rest.split_first_chunk() {
+                let is_same = roles::find(&c_string(name)?)? == Some(role);
+                reply(
+                    PAIR_ANSWER,
+                    is_same,
+                    role,
+                    &(sender, u32::from_le_bytes(*own)).encoded(),
+                );
+            }
+        }
+        PAIR_ANSWER => {
+            if let Some((asker, own)) = <(MemberId, u32)>::decoded(rest)
+                && asker == view::me()
+            {
+                control()
+                    .role_oids
+                    .set(key(sender, own).under(role), agreement);
+            }
         }
         _ => {}
     }
@@ -157,11 +251,10 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
 }
 
 fn answer(asker: MemberId, role: u32, name: &CStr, is_uncommitted: bool) -> Result<()> {
-    transaction::accept_invalidations()?;
-    let is_same = match schema::server_object_oid(sys::AuthIdRelationId, name)? {
+    let is_same = match roles::find(name)? {
         // A new role gets the origin's OID here if that is free.
-        0 => is_uncommitted && name_of(role)?.is_none(),
-        here => here == role,
+        None => is_uncommitted && name_of(role)?.is_none(),
+        Some(here) => here == role,
     };
     if !is_same {
         let message = format!(
@@ -169,14 +262,18 @@ fn answer(asker: MemberId, role: u32, name: &CStr, is_uncommitted: bool) -> Resu
         );
         elog::log(sys::WARNING, &message);
     }
+    reply(ANSWER, is_same, role, &asker.0.to_le_bytes());
+    Ok(())
+}
+
+fn reply(kind: u8, is_same: bool, role: u32, rest: &[u8]) {
     // These are about earlier answers.
     while channel::receive().is_some() {}
     // A member that catches up can't send. It is asked again.
-    if let Err(error) = send(ANSWER, is_same, role, &asker.0.to_le_bytes()) {
+    if let Err(error) = send(kind, is_same, role, rest, &[]) {
         elog::log(
             sys::DEBUG1,
-            &format!("could not answer for role {name:?}: {error}"),
+            &format!("could not answer for role {role}: {error}"),
         );
     }
-    Ok(())
 }

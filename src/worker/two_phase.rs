@@ -6,13 +6,12 @@
 
 use super::{commit, consistency, detached, fresh, locks, outcome};
 use crate::capture::transaction as captured;
-use crate::capture::{prepare, row_hashes, serializable};
+use crate::capture::{prepare, role_names, row_hashes, serializable};
 use crate::certifier::pins::Step;
 use crate::changeset::{Key, LockMode};
 use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::schema::{self, Object};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
 use crate::pg::{backend, elog, latch, replorigin, sys, transaction};
 use crate::process::channel::{self, control};
@@ -93,17 +92,17 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
         two_phase::user(),
         [prepare::list_locks()?, advisory].concat(),
     );
-    let owner = schema::server_object_name(Object {
-        class: sys::AuthIdRelationId,
-        oid: user,
-    })?;
+    let owner = role_names::hold(user)?;
+    owner
+        .iter()
+        .try_for_each(|owner| captured::add_key(owner.key))?;
     let others = control()
         .others_max_prepared
         .load(Ordering::Relaxed)
         .checked_sub(1);
     let step = Step::Prepare {
         name: name.to_bytes().to_vec(),
-        owner: owner.unwrap_or_default().into_bytes(),
+        owner: owner.map_or_else(Vec::new, |owner| owner.name.into_bytes()),
         limit: two_phase::limit().min(others.unwrap_or(u32::MAX)),
         locks: listed.clone(),
     };

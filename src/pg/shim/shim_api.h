@@ -417,6 +417,7 @@ extern int	pgr_shim_rebuilder_start(ErrorData **edata);
 extern int	pgr_shim_rebuilder_connect(Oid database, ErrorData **edata);
 
 /* shim_roles.c */
+extern int	pgr_shim_forget_cached_roles(ErrorData **edata);
 extern int	pgr_shim_may_name_roles(Oid type, bool *out, ErrorData **edata);
 extern int	pgr_shim_value_roles(Oid type, Datum value, List **roles, ErrorData **edata);
 extern int	pgr_shim_specified_role(const RoleSpec *role, Oid *out, ErrorData **edata);
@@ -650,11 +651,12 @@ extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId
 							  bool key_share, HeapTuple *out, ErrorData **edata);
 extern bool pgr_shim_is_session(void);
 extern const char *pgr_shim_login_name(void);
+extern Oid	pgr_shim_role_of(int process);
 extern uint32 pgr_shim_transaction_of(int process);
 extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n,
 								   ErrorData **edata);
 extern int	pgr_shim_lock_commits(Oid relation, ErrorData **edata);
-extern int	pgr_shim_may_signal(const char *role, int *out, ErrorData **edata);
+extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);
 extern int	pgr_shim_cancel_request(int pid, const uint8 *key, int length, ErrorData **edata);
 extern bool pgr_shim_has_process(int pid);

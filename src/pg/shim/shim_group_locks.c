@@ -136,6 +136,12 @@ pgr_shim_login_name(void)
 	return MyProcPort != NULL ? MyProcPort->user_name : NULL;
 }
 
+Oid
+pgr_shim_role_of(int process)
+{
+	return GetPGProcByNumber(process)->roleId;
+}
+
 /* The local id of the transaction of a process; it may have ended. */
 uint32
 pgr_shim_transaction_of(int process)
@@ -177,10 +183,8 @@ pgr_shim_lock_commits(Oid relation, ErrorData **edata)
 }
 
 static int
-may_signal(const char *name)
+may_signal(Oid role)
 {
-	Oid			role = get_role_oid(name, true);
-
 	if (!OidIsValid(role) || superuser_arg(role))
 		return superuser() ? 0 : 1;
 	return has_privs_of_role(GetUserId(), role) ||
@@ -192,7 +196,7 @@ may_signal(const char *name)
  * may signal it, 1 if that takes a superuser, 2 if other privileges.
  */
 int
-pgr_shim_may_signal(const char *role, int *out, ErrorData **edata)
+pgr_shim_may_signal(Oid role, int *out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = may_signal(role));
 }

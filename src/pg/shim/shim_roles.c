@@ -8,14 +8,17 @@
 
 #include "access/htup_details.h"
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/array.h"
+#include "utils/catcache.h"
 #include "utils/lsyscache.h"
 #include "utils/multirangetypes.h"
 #include "utils/rangetypes.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/typcache.h"
 
@@ -165,4 +168,10 @@ int
 pgr_shim_is_database_written(Oid database, bool *out, ErrorData **edata)
 {
 	GUARD(CommandCounterIncrement(); *out = is_written(DATABASEOID, database));
+}
+
+int
+pgr_shim_forget_cached_roles(ErrorData **edata)
+{
+	PGR_GUARD(edata, InvalidateCatalogSnapshot(); CatalogCacheFlushCatalog(AuthIdRelationId));
 }
