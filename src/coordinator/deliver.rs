@@ -19,7 +19,7 @@ use crate::changeset::header::{
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MessageId};
-use crate::writeset::database::{existence, scoped};
+use crate::writeset::database::{concerns_logins, existence, scoped};
 use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
@@ -282,6 +282,9 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
+        if header.flags & FLAG_SCHEMA != 0 && changeset.keys().any(concerns_logins) {
+            out.push(Effect::LoginsChange(gid));
+        }
         if self.replicated.directory.is_on {
             // The transaction of a hold goes on, and keeps its locks.
             let claim = claim.filter(|_| !matches!(step, Some(Step::Hold { .. })));

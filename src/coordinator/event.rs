@@ -345,6 +345,8 @@ pub enum Effect {
     SetView(View),
     /// A message of a hot swap was delivered: its position, its sender and its content.
     Swap(u64, MemberId, Bytes),
+    /// The changeset with this GID changes what a login reads, such as a role.
+    LoginsChange(Gid),
     /// The directory of locks has changed, after this GID.
     Directory(Box<Directory>, Gid),
     /// A changeset has passed in a group that locks across members.

@@ -6,6 +6,7 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys};
 use crate::process::{databases, membership};
 use crate::worker::locks;
+use crate::worker::login;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_void};
 
@@ -59,6 +60,13 @@ extern "C" fn PgrCoordinatorMain(_argument: sys::Datum) {
     // With exit code 1, the postmaster starts the coordinator again, unless it shuts down itself.
     // SAFETY: nothing of Rust is alive here. The before_shmem_exit callbacks run.
     unsafe { sys::pgr_shim_exit(1) }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_before_login() {
+    if shmem::try_shared().is_some() {
+        boundary(|| super::transactions::watch_exit().and_then(|()| login::before_login()));
+    }
 }
 
 #[unsafe(no_mangle)]

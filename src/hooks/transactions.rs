@@ -9,11 +9,21 @@ use crate::process::phase::Phase;
 use crate::process::{channel, membership, proxy};
 use crate::utility::classify::server_wide;
 use crate::worker::{self, consistency, fragments, locks, victim};
+use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
 /// Registers the callbacks. Must be called once in each process.
 pub fn watch() -> Result<()> {
     transaction::on_end(Some(on_xact), Some(on_subxact))?;
+    watch_exit()
+}
+
+/// Registers the callback for the end of the process, unless that is done.
+pub fn watch_exit() -> Result<()> {
+    thread_local!(static IS_WATCHED: Cell<bool> = const { Cell::new(false) });
+    if IS_WATCHED.replace(true) {
+        return Ok(());
+    }
     transaction::before_exit(on_exit)
 }
 

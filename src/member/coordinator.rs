@@ -221,6 +221,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
     crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
     control.board.forget_group();
     control.replaced_gid.store(0, Ordering::SeqCst);
+    control.login_gid.store(0, Ordering::SeqCst);
     control.checks.clear();
     control.row_hashes.clear();
 }

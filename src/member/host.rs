@@ -910,6 +910,10 @@ impl Host for PgHost {
         self.locks.follow(directory, last_gid, is_open);
     }
 
+    fn logins_change(&mut self, gid: Gid) {
+        self.control().login_gid.store(gid.0, Ordering::SeqCst);
+    }
+
     fn passed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {
         self.locks.manager.committed(gid, origin, claim);
         if claim.is_some() {

@@ -23,6 +23,7 @@ pub mod latch;
 pub mod library;
 pub mod local;
 pub mod locks;
+pub mod login;
 pub mod maintenance;
 pub mod names;
 pub mod notify;

@@ -125,6 +125,8 @@ pub trait Host {
     fn swap(&mut self, _seq: u64, _from: MemberId, _content: Bytes) {}
     /// See [`Effect::Directory`].
     fn directory(&mut self, _directory: Directory, _last_gid: Gid) {}
+    /// See [`Effect::LoginsChange`].
+    fn logins_change(&mut self, _gid: Gid) {}
     /// See [`Effect::Passed`].
     fn passed(&mut self, _gid: Gid, _origin: MemberId, _claim: Option<Claim>) {}
 }
@@ -421,6 +423,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             Effect::SetView(view) => self.host.view(&view),
             Effect::Swap(seq, from, content) => self.host.swap(seq, from, content),
             Effect::Directory(directory, gid) => self.host.directory(*directory, gid),
+            Effect::LoginsChange(gid) => self.host.logins_change(gid),
             Effect::Passed { gid, origin, claim } => self.host.passed(gid, origin, claim),
             Effect::Witness(reason) => self.host.witness(&reason),
             Effect::Fail(reason, cure) => {

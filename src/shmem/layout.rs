@@ -179,6 +179,8 @@ pub struct Control {
     pub replaced_gid: AtomicU64,
     /// GID of the schema change that a helper applies, until all sessions are told of it; else 0.
     pub invalidating: AtomicU64,
+    /// The last GID that has changed what a login reads. The coordinator writes it.
+    pub login_gid: AtomicU64,
     /// Cancel requests for other members.
     pub cancels: Cancels,
 }
@@ -399,6 +401,7 @@ impl Control {
             board: Board::default(),
             replaced_gid: zero(),
             invalidating: zero(),
+            login_gid: zero(),
             cancels: Cancels::default(),
         }
     }

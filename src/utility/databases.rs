@@ -23,7 +23,7 @@ use crate::process::channel::{self, control};
 use crate::process::databases;
 use crate::shmem::index_builds::BuildError;
 use crate::shmem::ranges::Ranges;
-use crate::worker::{consistency, outcome};
+use crate::worker::{consistency, fresh, outcome};
 use crate::writeset::database::existence;
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
 use std::ffi::{CStr, CString};
@@ -263,7 +263,8 @@ fn make(change: &Change, since: Gid) -> Result<()> {
     if !consistency::await_visible_unless(gid, backend::is_terminated)? {
         return Err(unknown());
     }
-    // A new connection does not wait for fresh reads.
+    fresh::spread(gid);
+    // With local locks, a new connection waits for nothing.
     await_others(gid, begun.elapsed())?;
     backend::forget_cancel();
     transaction::accept_invalidations()

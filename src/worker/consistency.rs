@@ -251,7 +251,7 @@ pub fn await_visible(gid: Gid) -> Result<bool> {
 }
 
 /// The same, but returns false as soon as the session `gives_up`.
-pub fn await_visible_unless(gid: Gid, gives_up: fn() -> bool) -> Result<bool> {
+pub fn await_visible_unless(gid: Gid, gives_up: impl Fn() -> bool) -> Result<bool> {
     let (readers, wants) = (&control().readers, &slot().wants_gid);
     let mut there = readers.wait(wants, gid, &control().visible);
     let _wait = Waiting;
@@ -279,9 +279,9 @@ pub fn ask(question: impl FnOnce(u64) -> ToCoordinator) -> Result<Option<Gid>> {
 }
 
 /// The same, but returns `None` as soon as the session `gives_up`.
-fn ask_unless(
+pub(super) fn ask_unless(
     question: impl FnOnce(u64) -> ToCoordinator,
-    gives_up: fn() -> bool,
+    gives_up: impl Fn() -> bool,
 ) -> Result<Option<Gid>> {
     let wanted = next_wait();
     let is_open =

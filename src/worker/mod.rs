@@ -24,6 +24,8 @@ pub mod large;
 #[cfg(feature = "server")]
 pub mod locks;
 #[cfg(feature = "server")]
+pub mod login;
+#[cfg(feature = "server")]
 pub mod outcome;
 #[cfg(feature = "server")]
 pub mod preparing;

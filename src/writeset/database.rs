@@ -4,7 +4,7 @@
 //! the number of the database. That of the group's first database is 0, which changes no key.
 
 use super::hash::{Digest, KeyHash, What};
-use super::key::{Key, LockMode};
+use super::key::{KEY_LOCK_ONLY, KEY_READ, Key, LockMode};
 use crate::ids::Gid;
 
 /// OID of `pg_database`.
@@ -18,6 +18,17 @@ const SERVER_CATALOGS: [u32; 9] = [1213, 1260, 1261, DATABASES, 2396, 2964, 3592
 #[must_use]
 pub fn is_of_server(relation: u32) -> bool {
     relation <= SERVER_CATALOGS[8] && SERVER_CATALOGS.contains(&relation)
+}
+
+/// The other catalogs that a login reads before its first snapshot, for its triggers and settings:
+/// `pg_am`, `pg_event_trigger` and `pg_ts_config`.
+const LOGIN_CATALOGS: [u32; 3] = [2601, 3466, 3602];
+
+/// Whether this key of a schema change stands for a change that logins must see.
+#[must_use]
+pub fn concerns_logins(key: Key) -> bool {
+    key.flags & (KEY_LOCK_ONLY | KEY_READ) == 0
+        && (is_of_server(key.relation) || LOGIN_CATALOGS.contains(&key.relation))
 }
 
 /// Returns what certification makes of the keys of this database.

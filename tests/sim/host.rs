@@ -160,6 +160,7 @@ impl Server {
                 }
             }
             Effect::Swap(..) => unreachable!("no member sends one"),
+            Effect::LoginsChange(_) => {}
             Effect::Directory(..) | Effect::Passed { .. } => unreachable!("tests/locks has locks"),
             Effect::SetView(view) => {
                 ctx.check.view(&view);

@@ -688,6 +688,11 @@ extern int pgr_shim_take_lock(const LOCKTAG *tag, LOCKMODE mode, bool waits, boo
 extern int pgr_shim_release_tag(const LOCKTAG *tag, LOCKMODE mode, ErrorData **edata);
 extern Oid pgr_shim_user(void);
 
+/* shim_login.c */
+extern int	pgr_shim_login_is_monitor(bool *out, ErrorData **edata);
+extern const char *pgr_shim_login_options(void);
+extern int	pgr_shim_login_seconds(void);
+
 /* shim_databases.c */
 typedef struct PgrDatabasePlan
 {

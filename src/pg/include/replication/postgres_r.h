@@ -184,6 +184,12 @@ extern void PgrCoordinatorMain(Datum main_arg);
 extern void PgrHelperMain(Datum main_arg);
 
 /*
+ * Before a client is authenticated: waits for the roles and databases that the
+ * group has acknowledged.
+ */
+extern void pgr_before_login(void);
+
+/*
  * In every backend once it knows its database and user.  Raises FATAL when
  * clients can't be let into the database now.
  */
