@@ -4,9 +4,10 @@ use super::{current, mailbox};
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::{self, Autovacuum, Cause, Local};
-use crate::pg::{backend, guc, shmem, sys};
+use crate::pg::{guc, shmem, sys};
 use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
+use crate::shmem::clock;
 use crate::shmem::layout::role;
 use crate::shmem::{ProcSlot, SlotNo};
 use std::cell::{Cell, RefCell};
@@ -162,7 +163,6 @@ fn gives_way_later(blocker: &Blocker, slot: &ProcSlot, now: Instant) -> bool {
     if autovacuum == Autovacuum::No && slot.maintenance.load(Ordering::Relaxed) == 0 {
         return false;
     }
-    let clock = u64::try_from(backend::now()).unwrap_or(0);
-    let used = shmem::shared().control().patience.waits(clock);
+    let used = shmem::shared().control().patience.waits(clock::now_us());
     guc::max_apply_delay().is_none_or(|delay| Duration::from_micros(used) < delay)
 }

@@ -488,6 +488,7 @@ pub fn lock(rel: Handle, tuple: Tuple, mode: LockMode) -> Result<()> {
     if relation.kind != Kind::Replicated || backend::is_helper() {
         return Ok(());
     }
+    left::check_data_locks()?;
     transaction::enter()?;
     if !transaction::keeps(relation.row_intent.get()) {
         table_lock::locks_rows(relation.oid)?;

@@ -7,7 +7,7 @@ use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::relation;
 use crate::pg::transaction::{in_vacuum, local_id};
-use crate::process::channel;
+use crate::process::{channel, left};
 use crate::writeset::hash::KeyHash;
 use crate::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
 use rapidhash::fast::SeedableState;
@@ -108,6 +108,7 @@ pub fn locked(relation: u32, mode: i32, children: bool) -> Result<()> {
     if persistence != b'p' {
         return Ok(());
     }
+    left::check_data_locks()?;
     transaction::enter()?;
     append(relation, mode, keys)?;
     // Changed rows have the keys of their partition, even if the statement names the parent. So a

@@ -9,8 +9,8 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::shmem::cancels::Request;
+use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
-use crate::worker::locks::{self, objects};
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -20,10 +20,6 @@ pub static mut pgr_takes_locks: bool = false;
 /// The transaction has row locks of the group that it may have to give back.
 #[unsafe(no_mangle)]
 pub static mut pgr_tries_row: bool = false;
-
-/// The session has advisory locks of the group.
-#[unsafe(no_mangle)]
-pub static mut pgr_has_advisory: bool = false;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_lock(
@@ -48,11 +44,6 @@ extern "C" fn pgr_do_unlocked_all() {
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) {
     boundary(|| objects::wait_for_lockers(tag, mode));
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_watch_advisory() {
-    boundary(locks::watch_advisory);
 }
 
 #[unsafe(no_mangle)]

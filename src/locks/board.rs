@@ -15,6 +15,8 @@ const BAR_BUCKETS: usize = 1024;
 #[derive(Debug)]
 pub struct Board {
     pub(super) is_on: AtomicBool,
+    /// The last group that the server has left since its start locks across members.
+    pub(super) was_on: AtomicBool,
     pub(super) has_lease: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
@@ -44,6 +46,7 @@ impl Default for Board {
     fn default() -> Board {
         Board {
             is_on: AtomicBool::default(),
+            was_on: AtomicBool::default(),
             has_lease: AtomicBool::default(),
             has_readers: AtomicBool::default(),
             tenure: AtomicU64::default(),
@@ -62,6 +65,12 @@ impl Board {
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.is_on.load(SeqCst)
+    }
+
+    /// Whether the group that this server has left is known to lock across members.
+    #[must_use]
+    pub fn was_on(&self) -> bool {
+        self.was_on.load(SeqCst)
     }
 
     /// This member's tenure, once it can take locks; otherwise 0.

@@ -267,8 +267,8 @@ pub fn is_autovacuum() -> bool {
 /// Whether this process serves a client.
 #[must_use]
 pub fn is_client() -> bool {
-    // SAFETY: a variable of this process.
-    unsafe { sys::MyBackendType == sys::B_BACKEND }
+    // SAFETY: reads variables of this process.
+    unsafe { sys::pgr_shim_runs_sql() }
 }
 
 /// Whether to call [`crate::worker::consistency::before_snapshot`] before the session's next

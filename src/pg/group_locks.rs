@@ -299,9 +299,3 @@ pub fn set_tries_row(tries: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_tries_row = tries };
 }
-
-/// Whether the timer for advisory locks must be started again after an error.
-pub fn set_has_advisory(has: bool) {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_has_advisory = has };
-}

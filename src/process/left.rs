@@ -57,10 +57,31 @@ pub fn check_writes() -> Result<()> {
 
 /// The error for writes to that database.
 pub fn refused() -> PgError {
+    refusal("takes no writes", "have what is written")
+}
+
+/// Like [`check_writes`], before a session takes a lock that is to exclude others.
+pub fn check_locks() -> Result<()> {
+    if !has(backend::database()) {
+        return Ok(());
+    }
+    Err(refusal("grants no locks", "know what is locked"))
+}
+
+/// Likewise for a lock of rows or of a table. With local locks, these never excluded other members.
+pub fn check_data_locks() -> Result<()> {
+    if shmem::shared().control().board.was_on() {
+        check_locks()
+    } else {
+        Ok(())
+    }
+}
+
+fn refusal(what: &str, lack: &str) -> PgError {
     let group = Left::read(Path::new(shmem::DATA_DIR)).ok().flatten();
     let group = group.map_or_else(String::new, |left| format!(" \"{}\"", left.name));
-    PgError::new("25006", "this database takes no writes, for its server has left its replication group")
-        .detail(format!("Replication group{group} went on without it, and would not have what is written here."))
+    PgError::new("25006", format!("this database {what}, for its server has left its replication group"))
+        .detail(format!("Replication group{group} went on without it, and would not {lack} here."))
         .hint("Connect to a member of the group. If this is to be a database of its own, run ALTER DATABASE ... ALLOW WRITES.")
 }
 

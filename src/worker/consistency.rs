@@ -64,6 +64,7 @@ pub fn before_snapshot() -> Result<()> {
     if !transaction::has_xid() && change::takes_index_wait() {
         await_index_builds()?;
     }
+    fresh::warn_if_left();
     let reserves = fairness::wants();
     let reads_after = backend::reads_after();
     let reads = fresh::reads();
@@ -95,6 +96,7 @@ pub fn before_snapshot() -> Result<()> {
 /// Called before a READ COMMITTED transaction takes another snapshot. A client's statement waits
 /// once, because its functions and foreign keys may take a snapshot for each row.
 pub fn before_later_snapshot() -> Result<()> {
+    fresh::warn_if_left();
     let reads = if query::has_waited() {
         Reads::Eventual
     } else {

@@ -10,6 +10,7 @@ use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, latch, sys};
 use crate::process::channel::{self, control};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::process::left;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -28,7 +29,8 @@ pub fn begin_repairs() {
     IS_FOR_REPAIRS.set(true);
 }
 
-fn is_repairing() -> bool {
+/// Whether the session has begun while the member was closed, and that still is.
+pub(super) fn is_repairing() -> bool {
     let is_closed = || control().state.load(Ordering::SeqCst) != GroupState::Online as u32;
     IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
     IS_FOR_REPAIRS.get()
@@ -61,6 +63,20 @@ pub fn note(is_fresh: bool) {
     if !IS_WARNED.replace(!is_fresh) && !is_fresh {
         let message = "this member can't tell what its replication group has committed, and may show old data";
         elog::log(sys::WARNING, message);
+    }
+}
+
+/// Tells a session once that its server has left the group, unless it accepts old data.
+pub fn warn_if_left() {
+    if left::has(backend::database())
+        && guc::reads() != Reads::Eventual
+        && backend::is_client()
+        && !IS_WARNED.replace(true)
+    {
+        elog::log(
+            sys::WARNING,
+            "this server has left its replication group, and may show old data",
+        );
     }
 }
 

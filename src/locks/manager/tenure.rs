@@ -295,6 +295,7 @@ impl<S: Server> Manager<S> {
     pub fn close(&mut self, has_left: bool) {
         let board = self.server.board();
         if has_left {
+            board.was_on.store(self.directory.is_on, SeqCst);
             board.is_on.store(false, SeqCst);
         }
         if has_left && self.since() != 0 && self.directory.tenures.len() == 1 {

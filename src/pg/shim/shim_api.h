@@ -320,7 +320,6 @@ extern void pgr_shim_lock_error_cleanup(void);
 extern bool pgr_shim_holds_transaction(void);
 extern LocalTransactionId pgr_shim_local_xid(void);
 extern bool pgr_shim_in_vacuum(void);
-extern int	pgr_shim_look_again_in(int milliseconds, ErrorData **edata);
 extern int	pgr_shim_autovacuum(int process);
 extern void pgr_shim_cancel(int process, LocalTransactionId transaction);
 extern bool pgr_shim_is_serialization_failure(void);
@@ -650,6 +649,7 @@ extern bool pgr_shim_is_own_row(HeapTuple tuple);
 extern int	pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 							  bool key_share, HeapTuple *out, ErrorData **edata);
 extern bool pgr_shim_is_session(void);
+extern bool pgr_shim_runs_sql(void);
 extern const char *pgr_shim_login_name(void);
 extern Oid	pgr_shim_role_of(int process);
 extern uint32 pgr_shim_transaction_of(int process);
@@ -660,7 +660,6 @@ extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);
 extern int	pgr_shim_cancel_request(int pid, const uint8 *key, int length, ErrorData **edata);
 extern bool pgr_shim_has_process(int pid);
-extern int	pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata);
 extern void pgr_shim_end_session(const char *message, const char *detail);
 extern int	pgr_shim_add_lock(LockData *data, const LOCKTAG *tag, LOCKMODE mode, bool granted,
 							  int pid, ErrorData **edata);
@@ -687,6 +686,10 @@ extern int pgr_shim_release_object_locks(ErrorData **edata);
 extern int pgr_shim_take_lock(const LOCKTAG *tag, LOCKMODE mode, bool waits, bool *taken, ErrorData **edata);
 extern int pgr_shim_release_tag(const LOCKTAG *tag, LOCKMODE mode, ErrorData **edata);
 extern Oid pgr_shim_user(void);
+
+/* shim_timer.c */
+extern int	pgr_shim_look_again_in(int milliseconds, ErrorData **edata);
+extern int	pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata);
 
 /* shim_login.c */
 extern int	pgr_shim_login_is_monitor(bool *out, ErrorData **edata);

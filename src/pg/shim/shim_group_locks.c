@@ -11,6 +11,8 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/postgres_r.h"
+#include "replication/slot.h"
+#include "replication/walsender.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
@@ -20,7 +22,6 @@
 #include "utils/array.h"
 #include "utils/fmgrprotos.h"
 #include "utils/syscache.h"
-#include "utils/timeout.h"
 
 void
 pgr_shim_lock_table_lock(void)
@@ -124,9 +125,16 @@ pgr_shim_is_own_row(HeapTuple tuple)
 bool
 pgr_shim_is_session(void)
 {
-	return MyBackendType == B_BACKEND ||
+	return MyBackendType == B_BACKEND || am_db_walsender ||
 		(MyBackendType == B_BG_WORKER && !pgr_owns_worker(MyBgworkerEntry) &&
 		 (MyBgworkerEntry->bgw_flags & BGWORKER_CLASS_PARALLEL) == 0);
+}
+
+/* Does it run a client's SQL?  A WAL sender with a database does, between its own commands. */
+bool
+pgr_shim_runs_sql(void)
+{
+	return MyBackendType == B_BACKEND || (am_db_walsender && MyReplicationSlot == NULL);
 }
 
 /* The role with which the client has logged in; NULL without a client. */
@@ -223,28 +231,6 @@ pgr_shim_has_process(int pid)
 		if (GetPGProcByNumber(i)->pid == pid)
 			return true;
 	return false;
-}
-
-static void
-call_every(void (*handler) (void), int milliseconds)
-{
-	static TimeoutId timeout = MAX_TIMEOUTS;
-
-	if (timeout == MAX_TIMEOUTS)
-		timeout = RegisterTimeout(USER_TIMEOUT, handler);
-	if (milliseconds == 0)
-		disable_timeout(timeout, false);
-	else if (!get_timeout_active(timeout))
-		enable_timeout_every(timeout,
-							 TimestampTzPlusMilliseconds(GetCurrentTimestamp(), milliseconds),
-							 milliseconds);
-}
-
-/* Has a signal handler called again and again, or with 0 no longer.  It is always the same. */
-int
-pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata)
-{
-	PGR_GUARD(edata, call_every(handler, milliseconds));
 }
 
 /* Ends the session, as a failure of the server would. */

@@ -877,28 +877,6 @@ pgr_shim_in_vacuum(void)
 	return (MyProc->statusFlags & PROC_IN_VACUUM) != 0;
 }
 
-static void
-look_again(void)
-{
-	/* the timeout's own handler has set the latch */
-}
-
-static void
-look_again_in(int milliseconds)
-{
-	static TimeoutId timeout = MAX_TIMEOUTS;
-
-	if (timeout == MAX_TIMEOUTS)
-		timeout = RegisterTimeout(USER_TIMEOUT, look_again);
-	enable_timeout_after(timeout, milliseconds);
-}
-
-int
-pgr_shim_look_again_in(int milliseconds, ErrorData **edata)
-{
-	GUARD(look_again_in(milliseconds));
-}
-
 /*
  * 1 for an autovacuum worker, 2 for one that prevents wraparound.  The process
  * may have ended, and the answer may then be outdated.

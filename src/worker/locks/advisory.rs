@@ -1,12 +1,13 @@
 //! Advisory locks also guard things outside the database. So a session that may have lost one is
 //! ended, by a timer of its own, before the home gives the lock to another one.
 
-use super::{await_tenure, board, is_closed, objects, unavailable, with};
+use super::{await_tenure, board, check_alone, is_closed, objects, unavailable, with};
 use crate::limits::{ADVISORY_CHECK_INTERVAL, READ_LEASE};
 use crate::locks::key::Lock;
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, latch, sys};
+use crate::process::left;
 use crate::shmem::clock::since_boot;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,17 +30,21 @@ pub(super) fn acquire(lock: Lock, patience: Patience) -> Result<bool> {
     }
     let is_granted = objects::strong(lock, patience)?;
     if let Some(tenure) = with(|s| s.objects.contains(&lock).then_some(s.tenure)) {
+        if TENURE.load(Ordering::Relaxed) == 0 {
+            group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))?;
+        }
         TENURE.store(tenure, Ordering::Relaxed);
-        group_locks::set_has_advisory(true);
         end_if_lost();
-        watch()?;
+    } else {
+        // The server may have left meanwhile.
+        check_alone()?;
     }
     Ok(is_granted)
 }
 
 fn is_lost() -> bool {
     let tenure = TENURE.load(Ordering::Relaxed);
-    tenure != 0 && !board().keeps_advisory(tenure, since_boot())
+    tenure != 0 && (!board().keeps_advisory(tenure, since_boot()) || left::database() != 0)
 }
 
 extern "C" fn look() {
@@ -48,15 +53,9 @@ extern "C" fn look() {
     }
 }
 
-/// Starts the timer, unless it runs.
-pub fn watch() -> Result<()> {
-    group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))
-}
-
 /// Notes that the session has no advisory lock of the group any more.
 pub(super) fn forget() {
     if TENURE.swap(0, Ordering::Relaxed) != 0 {
-        group_locks::set_has_advisory(false);
         // A timer that stays finds nothing to do.
         let _ = group_locks::call_every(look, None);
     }

@@ -10,9 +10,10 @@ pub mod commit;
 pub mod objects;
 pub mod rows;
 
-pub use advisory::{end_if_lost, watch as watch_advisory};
+pub use advisory::end_if_lost;
 
 use super::commit::{last_gid_in_group, refused_now, state};
+use super::fresh;
 use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -23,7 +24,7 @@ use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, shmem, sys};
 use crate::process::channel::{self, control, slot};
-use crate::process::disks;
+use crate::process::{disks, left};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
@@ -194,6 +195,16 @@ pub fn unavailable() -> PgError {
         "cannot write or take locks in a replicated database now",
         state,
     )
+}
+
+/// Called before a session takes a lock without the group. Fails if sessions of other servers may
+/// hold that lock from a group of which this one knows nothing now.
+fn check_alone() -> Result<()> {
+    // A server notes that it has left before its state ends.
+    if state() == Some(GroupState::Left) || fresh::is_repairing() {
+        return Err(unavailable());
+    }
+    left::check_locks()
 }
 
 /// The member's tenure, for which this waits. `None` if the group doesn't lock across members, or

@@ -2,8 +2,8 @@
 
 use super::ask::{self, Outcome};
 use super::{
-    Cover, advisory, await_tenure, begin, board, is_closed, lost, takes_part, unavailable, visible,
-    with,
+    Cover, advisory, await_tenure, begin, board, check_alone, is_closed, lost, takes_part,
+    unavailable, visible, with,
 };
 use crate::capture::scope::{self, Scope};
 use crate::locks::key::{Lock, Mode, Space};
@@ -37,6 +37,9 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     };
     let is_advisory = lock.key.space.is_advisory();
     if !board().is_on() {
+        if is_advisory {
+            check_alone()?;
+        }
         if lock.mode != Mode::AccessShare && !is_advisory {
             with(|s| s.transaction.cover = Cover::Broken);
         }

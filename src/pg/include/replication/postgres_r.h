@@ -610,18 +610,11 @@ extern PGDLLIMPORT bool pgr_preparing;
 extern void pgr_do_before_message(int type, const char *body, int length);
 extern void pgr_do_after_preparing(void);
 
-/* The session has advisory locks of the group, and a timer that watches them. */
-extern PGDLLIMPORT bool pgr_has_advisory;
-extern void pgr_do_watch_advisory(void);
-
 /* A message is about to be read. */
 static inline void
 pgr_await_message(bool in_batch)
 {
 	pgr_in_batch = in_batch;
-	/* An error stops all timers. */
-	if (unlikely(pgr_has_advisory))
-		pgr_do_watch_advisory();
 	if (unlikely(pgr_preparing))
 		pgr_do_after_preparing();
 	if (!in_batch)
