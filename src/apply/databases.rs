@@ -9,7 +9,7 @@ use crate::changeset::header::Header;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::Oid;
 use crate::locks::codec::Codec;
-use crate::member::databases::{Change, Message, lineage};
+use crate::member::databases::{Change, Message, check_disks, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::pg::databases::{self as pg, Plan};
@@ -117,9 +117,19 @@ fn check(message: &Message) -> Result<()> {
                     owner: role(owner)?,
                 },
             )?;
+            if pg::sessions(used) == 0 {
+                return check_disks(used, statement);
+            }
         }
+        Change::Drop { .. } if pg::has_active_slots(used) => {
+            let name = used_name.to_string_lossy();
+            let message =
+                format!("database \"{name}\" is used by an active logical replication slot");
+            return Err(PgError::new("55006", message));
+        }
+        // The sessions end only when all members have agreed.
         Change::Drop { forced_by, .. } if !forced_by.is_empty() => {
-            return pg::force(used, role(forced_by)?);
+            return pg::check_force(used, role(forced_by)?);
         }
         _ => {}
     }
@@ -211,8 +221,8 @@ fn make_room(name: &CStr) -> Result<()> {
     pg::rename(own, &c_string(aside.as_bytes())?)
 }
 
-/// Keeps new sessions out of a database until the commit, and ends all its processes but one. They
-/// have come since the members were asked, or belong to the library.
+/// Keeps new sessions out of a database until the commit, and ends all its processes but one.
+/// Without FORCE, they have come since the members were asked, or belong to the library.
 fn close(database: u32, spared: i32) -> Result<()> {
     schema::lock(pg::object(database), sys::ShareLock as i32)?;
     let closing = &control().databases.closing;

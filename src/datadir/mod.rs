@@ -8,4 +8,5 @@ pub mod left_group;
 pub mod new_copy;
 #[cfg(any(feature = "server", test))]
 pub mod replayed;
+pub mod room;
 pub mod timeline;

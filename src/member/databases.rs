@@ -7,13 +7,18 @@
 use crate::capture::message::DATABASES;
 use crate::changeset::Key;
 use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use crate::datadir::room::Needs;
 use crate::locks::codec::{Codec, fields, variants};
-use crate::pg::databases::system_identifier;
-use crate::pg::guard::Result;
+use crate::pg::databases::{self as pg, system_identifier};
+use crate::pg::guard::{PgError, Result};
+use crate::pg::heap::c_string;
 use crate::pg::sequence::with_ranges;
+use crate::pg::{catalog, sys};
 use crate::process::{channel, databases, membership};
 use crate::shmem::ranges::Ranges;
 use crate::worker::detached::{self, Sent};
+use std::io;
+use std::path::Path;
 
 /// What happens to a database. Databases are given by their OIDs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +75,40 @@ fields!(Message {
 #[must_use]
 pub fn lineage() -> (u64, u32) {
     (system_identifier(), databases::first())
+}
+
+/// Fails unless this server has room for what a CREATE DATABASE copies. Once that is ordered, it
+/// can't be called off.
+pub fn check_disks(template: u32, statement: &[u8]) -> Result<()> {
+    let Some(row) = catalog::row(pg::object(template))? else {
+        return Ok(());
+    };
+    let usual = row.number(sys::Anum_pg_database_dattablespace);
+    let named = pg::named_tablespace(&c_string(statement)?)?;
+    let failed = |error: io::Error| {
+        let sqlstate = match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "53100",
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => "42501",
+            _ => "58030",
+        };
+        PgError::new(sqlstate, format!("could not copy the template: {error}"))
+    };
+    let (mut needs, mut bytes) = (Needs::default(), 0);
+    let tablespaces = catalog::rows(sys::TableSpaceRelationId, 0, &[])?;
+    let oids = tablespaces.iter().filter_map(|row| Some(row.object()?.oid));
+    for from in oids.filter(|oid| *oid != sys::GLOBALTABLESPACE_OID) {
+        let mut into = pg::path(template, named.filter(|_| from == usual).unwrap_or(from))?;
+        into.pop();
+        bytes += needs
+            .add_copy(&pg::path(template, from)?, &into)
+            .map_err(failed)?;
+    }
+    // Each page is logged, and a server that can't write WAL crashes.
+    let wal = bytes.min(pg::max_wal_bytes());
+    needs
+        .add(Path::new("pg_wal"), wal, 0)
+        .and_then(|()| needs.check())
+        .map_err(failed)
 }
 
 /// Sends a message with these keys. Helpers of the first database handle it.

@@ -4,6 +4,7 @@ use super::guard::{self, Result};
 use super::schema::Object;
 use super::{catalog, sys};
 use std::ffi::{CStr, CString};
+use std::path::PathBuf;
 use std::ptr;
 
 /// OID of database `postgres`, which initdb and pg_upgrade keep.
@@ -91,11 +92,45 @@ pub fn rename(oid: u32, name: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_rename_database(oid, name.as_ptr(), e) })
 }
 
-/// Ends the sessions of a database that exists, if this user may. The transaction survives an
-/// error.
-pub fn force(oid: u32, user: u32) -> Result<()> {
+/// The tablespace that a CREATE DATABASE names, if this server has it.
+pub fn named_tablespace(text: &CStr) -> Result<Option<u32>> {
+    // SAFETY: a result of `text`; in a transaction.
+    let oid = guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_named_tablespace(text.as_ptr(), out, e)
+    })?;
+    Ok((oid != 0).then_some(oid))
+}
+
+/// The folder of a database in a tablespace, from the data directory.
+pub fn path(database: u32, tablespace: u32) -> Result<PathBuf> {
+    // SAFETY: the result is a C string in the current memory context.
+    unsafe {
+        let path = guard::call(ptr::null(), |out, e| {
+            sys::pgr_shim_database_path(database, tablespace, out, e)
+        })?;
+        Ok(CStr::from_ptr(path).to_string_lossy().into_owned().into())
+    }
+}
+
+/// `max_wal_size` in bytes.
+#[must_use]
+pub fn max_wal_bytes() -> u64 {
+    // SAFETY: a setting, which only this process's main thread writes.
+    u64::from(unsafe { sys::max_wal_size_mb }.unsigned_abs()) << 20
+}
+
+/// Whether a process uses a logical slot of a database.
+#[must_use]
+pub fn has_active_slots(oid: u32) -> bool {
+    // SAFETY: reads shared memory under its lock.
+    unsafe { sys::pgr_shim_has_active_slots(oid) }
+}
+
+/// Fails unless this user may end the sessions of a database that exists. The transaction survives
+/// an error.
+pub fn check_force(oid: u32, user: u32) -> Result<()> {
     // SAFETY: in a transaction.
-    guard::call0(|e| unsafe { sys::pgr_shim_force_database(oid, user, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_check_force(oid, user, e) })
 }
 
 /// Whether a database has subscriptions.

@@ -161,6 +161,7 @@ fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Optio
             }
             let (name, owner, statement) =
                 (name.to_bytes().to_vec(), role_name(owner)?, pg::text(node)?);
+            messages::check_disks(template, &statement)?;
             Change::Create {
                 database,
                 name,
@@ -230,6 +231,8 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
                 named(name),
                 exists(*template, KEY_LOCK_ONLY),
                 role(owner),
+                // No database has this OID. Two copies must not count on the same free room.
+                row(0),
             ]
         }
         Change::Drop {
@@ -311,9 +314,11 @@ fn ask(change: &Change) -> Result<Option<BuildError>> {
 
 fn refused(error: BuildError) -> PgError {
     let said = guard::unpack_sqlstate(error.sqlstate);
-    let known = ["0A000", "22023", "42501", "42809", "42P04", "55006"]
-        .into_iter()
-        .find(|code| *code == said);
+    let known = [
+        "0A000", "22023", "42501", "42809", "42P04", "53100", "55006", "58030",
+    ]
+    .into_iter()
+    .find(|code| *code == said);
     PgError::new(known.unwrap_or("55000"), error.message).detail(format!(
         "Member {} of the replication group says so.",
         error.member

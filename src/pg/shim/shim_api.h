@@ -706,7 +706,10 @@ typedef struct PgrDatabasePlan
 
 extern int pgr_shim_check_database_statement(const Node *statement, const char *text, PgrDatabasePlan *out,
 								  ErrorData **edata);
-extern int pgr_shim_force_database(Oid database, Oid user, ErrorData **edata);
+extern int pgr_shim_check_force(Oid database, Oid user, ErrorData **edata);
+extern int pgr_shim_named_tablespace(const char *text, Oid *out, ErrorData **edata);
+extern int pgr_shim_database_path(Oid database, Oid tablespace, const char **out, ErrorData **edata);
+extern bool pgr_shim_has_active_slots(Oid database);
 extern int pgr_shim_statement_text(const Node *statement, const char **out, ErrorData **edata);
 extern int pgr_shim_check_created_database(const char *text, PgrDatabasePlan plan, ErrorData **edata);
 extern int pgr_shim_create_database(const char *text, PgrDatabasePlan plan, ErrorData **edata);

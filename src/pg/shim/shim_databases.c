@@ -19,12 +19,14 @@
 #include "nodes/makefuncs.h"
 #include "postmaster/bgworker_internals.h"
 #include "replication/postgres_r.h"
+#include "replication/slot.h"
 #include "storage/bufmgr.h"
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/md.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
+#include "storage/procsignal.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/resowner.h"
@@ -63,7 +65,13 @@ run(Node *statement, const char *text)
 
 	state->p_sourcetext = text;
 	if (IsA(statement, CreatedbStmt))
-		createdb(state, (CreatedbStmt *) statement);
+	{
+		Oid			database = createdb(state, (CreatedbStmt *) statement);
+
+		/* The files have holes until then, and no checkpoint could end without their room. */
+		if (!pgr_checks_database)
+			FlushDatabaseBuffers(database);
+	}
 	else if (IsA(statement, DropdbStmt))
 		DropDatabase(state, (DropdbStmt *) statement);
 	else
@@ -74,9 +82,12 @@ run(Node *statement, const char *text)
 	}
 }
 
-/* Runs a statement in a subtransaction, and rolls that back.  So no lock remains. */
-static void
-check(Node *statement, const char *text, Oid user)
+/*
+ * Runs a statement in a subtransaction, and returns its error.  If it only
+ * checks, that is rolled back in any case.  So no lock remains.
+ */
+static ErrorData *
+attempt(Node *statement, const char *text, Oid user, bool only_checks)
 {
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
@@ -84,7 +95,7 @@ check(Node *statement, const char *text, Oid user)
 
 	checked = (PgrDatabasePlan) {0};
 	BeginInternalSubTransaction(NULL);
-	pgr_checks_database = true;
+	pgr_checks_database = only_checks;
 	PG_TRY();
 	{
 		if (OidIsValid(user))
@@ -102,9 +113,20 @@ check(Node *statement, const char *text, Oid user)
 	}
 	PG_END_TRY();
 	pgr_checks_database = false;
-	RollbackAndReleaseCurrentSubTransaction();
+	if (only_checks || error != NULL)
+		RollbackAndReleaseCurrentSubTransaction();
+	else
+		ReleaseCurrentSubTransaction();
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
+	return error;
+}
+
+static void
+check(Node *statement, const char *text, Oid user)
+{
+	ErrorData  *error = attempt(statement, text, user, true);
+
 	if (error != NULL)
 		ReThrowError(error);
 }
@@ -120,9 +142,9 @@ pgr_shim_check_database_statement(const Node *statement, const char *text, PgrDa
 	PGR_GUARD(edata, check(copyObject(unconstify(Node *, statement)), text, InvalidOid); *out = checked);
 }
 
-/* Ends the sessions of a database, if this user may.  After an error the transaction may go on. */
+/* May this user end the sessions of a database?  After an error the transaction may go on. */
 int
-pgr_shim_force_database(Oid database, Oid user, ErrorData **edata)
+pgr_shim_check_force(Oid database, Oid user, ErrorData **edata)
 {
 	PGR_GUARD(edata, check(NULL, get_database_name(database), user));
 }
@@ -177,14 +199,61 @@ pgr_shim_check_created_database(const char *text, PgrDatabasePlan plan, ErrorDat
 }
 
 static void
+discard_files(Oid database)
+{
+	DropDatabaseBuffers(database);
+	ForgetDatabaseSyncRequests(database);
+	remove_dbtablespaces(database);
+}
+
+static void
 create_database(const char *text, PgrDatabasePlan plan)
 {
+	ErrorData  *error;
+
 	/* A crash may have interrupted an earlier attempt. */
-	DropDatabaseBuffers(plan.database);
-	ForgetDatabaseSyncRequests(plan.database);
-	remove_dbtablespaces(plan.database);
-	run((Node *) resolved(text, plan), NULL);
+	discard_files(plan.database);
+	error = attempt((Node *) resolved(text, plan), NULL, InvalidOid, false);
+	if (error != NULL)
+	{
+		discard_files(plan.database);
+		/* Open files would keep their room, and the next attempt has the same names. */
+		smgrreleaseall();
+		EmitProcSignalBarrier(PROCSIGNAL_BARRIER_SMGRRELEASE);
+		ReThrowError(error);
+	}
 	CommandCounterIncrement();
+}
+
+static Oid
+named_tablespace(const char *text)
+{
+	foreach_node(DefElem, given, castNode(CreatedbStmt, stringToNode(text))->options)
+		if (strcmp(given->defname, "tablespace") == 0 && given->arg != NULL)
+			return get_tablespace_oid(defGetString(given), true);
+	return InvalidOid;
+}
+
+/* The tablespace that it names, if this server has that. */
+int
+pgr_shim_named_tablespace(const char *text, Oid *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = named_tablespace(text));
+}
+
+int
+pgr_shim_database_path(Oid database, Oid tablespace, const char **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = GetDatabasePath(database, tablespace));
+}
+
+bool
+pgr_shim_has_active_slots(Oid database)
+{
+	int			all,
+				active;
+
+	return ReplicationSlotsCountDBSlots(database, &all, &active) && active > 0;
 }
 
 /* Runs it.  No database may have its OID. */
