@@ -7,6 +7,7 @@
 
 use super::group::quote;
 use super::libpq::{self, Connection, Row};
+use super::owner::{RIGHTS, Rights};
 use super::{LocalGroupError, Result};
 
 struct Index {
@@ -16,7 +17,7 @@ struct Index {
 }
 
 /// Returns how many indexes were searched, and the differences between members. An index is skipped
-/// if it can't be searched from here, because its functions need a setting.
+/// if it can't be searched from here, because its functions need a setting or a privilege.
 pub(super) fn compare(
     members: &[usize],
     snapshots: &mut [Connection],
@@ -48,35 +49,52 @@ pub(super) fn compare(
 }
 
 fn search(snapshot: &mut Connection, sql: &str) -> libpq::Result<Vec<Row>> {
-    // Operators of extensions, and names in users' functions, are usually in `public`.
-    let settings = "SET LOCAL search_path = public; SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
+    let settings = "SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
     snapshot.query_and_undo(&format!("{settings}; {sql}"))
 }
 
 fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
-    // One row for each key of an index.
-    let sql = "SELECT n.nspname, t.relname, c.relname, pg_get_expr(i.indpred, i.indrelid), \
+    // One row for each key of an index. Names outside of `pg_catalog` come with their schemas.
+    let sql = format!(
+        "SELECT n.nspname, t.relname, c.relname, pg_get_expr(i.indpred, i.indrelid), \
                       pg_get_indexdef(i.indexrelid, k, true), \
-                      m.amname, (SELECT opcname FROM pg_opclass WHERE oid = i.indclass[0]) \
+                      m.amname, (SELECT opcname FROM pg_opclass WHERE oid = i.indclass[0]), {RIGHTS}, \
+                      (SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) \
+                       FROM pg_opclass l JOIN pg_amop ON (amopfamily, amoplefttype, amoprighttype) = (opcfamily, opcintype, opcintype) \
+                            JOIN pg_operator o ON o.oid = amopopr \
+                       WHERE l.oid = i.indclass[k - 1] AND (m.amname, amopstrategy) IN (('btree', 3), ('hash', 1))) \
                FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_class t ON t.oid = i.indrelid \
                     JOIN pg_namespace n ON n.oid = t.relnamespace JOIN pg_am m ON m.oid = c.relam, generate_series(1, i.indnkeyatts) k \
                WHERE (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL OR m.amname <> 'btree') AND i.indisvalid \
-                 AND t.relkind IN ('r', 'm') AND t.relpersistence = 'p' ORDER BY 1, 2, 3, k";
-    let rows = snapshot.query(sql)?;
+                 AND t.relkind IN ('r', 'm') AND t.relpersistence = 'p' ORDER BY 1, 2, 3, k"
+    );
+    let rows = snapshot.query(&sql)?;
     let index = |rows: &[Row]| {
         let row = &rows[0];
         let (schema, table, name) = (row.text(0), row.text(1), row.text(2));
-        let keys: Vec<&str> = rows.iter().map(|row| row.text(4)).collect();
-        let table = format!("ONLY {}.{}", quote(schema), quote(table));
+        let keys: Vec<_> = rows.iter().map(|row| (row.text(4), row.text(8))).collect();
+        let (rights, table) = (
+            Rights::parse(row.get(7)),
+            format!("ONLY {}.{}", quote(schema), quote(table)),
+        );
+        let lend = |query: &dyn Fn(&str) -> String| {
+            let (first, query) = rights.lend(&table, query);
+            format!("{first}; {query}")
+        };
         let predicate = row.get(3).unwrap_or("true");
         let count = |condition: &str| {
-            let key = keys[0];
-            vec![format!(
-                "SELECT count(*)::text FROM {table} WHERE ({key}) {condition} AND {predicate}"
-            )]
+            let (key, _) = keys[0];
+            vec![lend(&|table| {
+                format!(
+                    "SELECT count(*)::text, '' FROM {table} WHERE ({key}) {condition} AND {predicate}"
+                )
+            })]
         };
         let searches = match (row.text(5), row.text(6)) {
-            ("btree" | "hash", _) => probes(&table, &keys, predicate),
+            _ if rights == Rights::None => Vec::new(),
+            ("btree" | "hash", _) => DIGESTS
+                .map(|digest| lend(&|table| probe(table, &keys, predicate, digest)))
+                .into(),
             ("gist" | "spgist", _) => count("IS NOT NULL"),
             ("gin", "array_ops" | "jsonb_ops" | "jsonb_path_ops") => count("@> '{}'"),
             ("gin", "tsvector_ops") => count("@@ 'a | !a'::tsquery"),
@@ -90,27 +108,23 @@ fn list(snapshot: &mut Connection) -> libpq::Result<Vec<Index>> {
     Ok(rows.chunk_by(is_same).map(index).collect())
 }
 
-/// Queries that search an index for each of its values. The digest has no text of a value: equal
-/// values may look different, and DISTINCT keeps any one of them. The second query is for types
-/// without a hash function.
-fn probes(table: &str, keys: &[&str], predicate: &str) -> Vec<String> {
+/// A digest has no text of a value: equal values may look different, and DISTINCT keeps any one of
+/// them. The second one is for types without a hash function.
+const DIGESTS: [&str; 2] = ["hash_record_extended(ROW(d.*, f.n), 0)", "hashint8(f.n)"];
+
+/// A query that searches an index for each of its values. Each key has its operator of equality.
+fn probe(table: &str, keys: &[(&str, &str)], predicate: &str, digest: &str) -> String {
     let numbered = || keys.iter().enumerate();
     let values: Vec<String> = numbered()
-        .map(|(i, key)| format!("({key}) AS v{i}"))
+        .map(|(i, (key, _))| format!("({key}) AS v{i}"))
         .collect();
     let equal: Vec<String> = numbered()
-        .map(|(i, key)| format!("({key}) = d.v{i}"))
+        .map(|(i, (key, equals))| format!("({key}) {equals} d.v{i}"))
         .collect();
     let (values, equal) = (values.join(", "), equal.join(" AND "));
-    let query = |digest| {
-        format!(
-            "SELECT format('%s %s', count(*), sum({digest})) \
-             FROM (SELECT DISTINCT {values} FROM {table} WHERE {predicate}) d, \
-             LATERAL (SELECT count(*) AS n FROM {table} WHERE {equal} AND {predicate}) f"
-        )
-    };
-    vec![
-        query("hash_record_extended(ROW(d.*, f.n), 0)"),
-        query("hashint8(f.n)"),
-    ]
+    format!(
+        "SELECT count(*)::text, sum({digest})::text \
+         FROM (SELECT DISTINCT {values} FROM {table} WHERE {predicate}) d, \
+         LATERAL (SELECT count(*) AS n FROM {table} WHERE {equal} AND {predicate}) f"
+    )
 }

@@ -10,6 +10,7 @@ pub mod group;
 mod indexes;
 pub mod libpq;
 pub mod network;
+mod owner;
 pub mod server;
 pub mod status;
 mod storage;
@@ -96,3 +97,10 @@ pub(crate) fn db_error(error: &postgres::Error) -> String {
         }
     }
 }
+
+/// What a session of `pgr` begins with, like those of PostgreSQL's client programs. The owner of a
+/// database chooses its settings, and could have the session call functions of theirs.
+const SECURE: &str = "SET search_path = pg_catalog, pg_temp; SET standard_conforming_strings = on";
+
+/// Options of a connection that asks a member about itself, however far that is behind.
+const AT_ONCE: &str = "-c replication_consistency=eventual";

@@ -287,7 +287,20 @@ impl Server {
 
     /// Connects to a database as `postgres`.
     pub fn connect(&self, database: &str) -> Result<postgres::Client> {
-        postgres::Client::connect(&self.url(database), postgres::NoTls).map_err(|e| {
+        self.connect_with(database, "")
+    }
+
+    /// Connects to `postgres`, to ask the member about itself.
+    pub(super) fn monitor(&self) -> Result<postgres::Client> {
+        let options = format!(
+            " options='{} -c search_path=pg_catalog,pg_temp'",
+            super::AT_ONCE
+        );
+        self.connect_with("postgres", &options)
+    }
+
+    fn connect_with(&self, database: &str, more: &str) -> Result<postgres::Client> {
+        postgres::Client::connect(&(self.url(database) + more), postgres::NoTls).map_err(|e| {
             LocalGroupError::on(
                 self,
                 format!("connecting to database {database}"),

@@ -68,7 +68,7 @@ impl<'a> Asked<'a> {
     pub(crate) fn state(&mut self) -> Result<GroupState> {
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => self.server.connect("postgres")?,
+            None => self.server.monitor()?,
         };
         let state = ask(self.server, &mut client)?;
         self.client = Some(client);

@@ -3,6 +3,7 @@
 
 use super::group::quote;
 use super::libpq::{self, Connection};
+use super::owner::{NEEDS_SUPERUSER, RIGHTS, Rights};
 use super::server::{Server, pause_briefly};
 use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, storage};
 use crate::row::text;
@@ -14,7 +15,11 @@ const DIFFERENCES_SHOWN: usize = 10;
 
 /// Settings for long reads, whatever a member has configured. Functions of indexes may read the
 /// last ones.
-const SETTINGS: [(&str, &str); 9] = [
+const SETTINGS: [(&str, &str); 12] = [
+    // Policies, constraints and views have users' code. A view may have taken the name of a table.
+    ("row_security", "off"),
+    ("constraint_exclusion", "off"),
+    ("restrict_nonsystem_relation_kind", "view, foreign-table"),
     ("statement_timeout", "0"),
     ("transaction_timeout", "0"),
     ("idle_in_transaction_session_timeout", "0"),
@@ -56,6 +61,31 @@ struct Table {
     /// What is printed of a row of `source`, which is called `t`.
     columns: String,
     key: Option<String>,
+    rights: Rights,
+}
+
+impl Table {
+    /// Returns a query for the key and the text of each row, which works until [`Table::close`].
+    fn open(&self, snapshot: &mut Connection) -> libpq::Result<String> {
+        let key = self
+            .key
+            .as_ref()
+            .map_or("''".to_owned(), |k| format!("ROW({k})::text"));
+        let query =
+            |source: &str| format!("SELECT {key}, ROW({})::text FROM {source} t", self.columns);
+        let (first, query) = self.rights.lend(&self.source, query);
+        if self.rights != Rights::Own {
+            snapshot.execute(&format!("SAVEPOINT reading; {first}"))?;
+        }
+        Ok(query)
+    }
+
+    fn close(&self, snapshot: &mut Connection) -> libpq::Result<()> {
+        if self.rights == Rights::Own {
+            return Ok(());
+        }
+        snapshot.execute("ROLLBACK TO reading; RELEASE reading")
+    }
 }
 
 /// Catalogs with user data: name, text after FROM, and key. Roles are compared by name.
@@ -278,12 +308,11 @@ fn compare_sequences(
     Ok((lists[0].len(), differences))
 }
 
-/// Begins a read-only transaction, and returns the GID of its snapshot. `None` if commits happened
-/// meanwhile.
+/// Begins a transaction, and returns the GID of its snapshot. `None` if commits happened meanwhile.
 fn snapshot(client: &mut Connection) -> libpq::Result<Option<i64>> {
     let gid = "SELECT last_committed_gid, last_ordered_gid FROM pg_stat_get_replication_group()";
     let before = client.query_one(gid)?.number(0);
-    client.execute("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
+    client.execute("BEGIN ISOLATION LEVEL REPEATABLE READ, READ WRITE")?;
     // This statement takes the snapshot.
     let after = client.query_one(gid)?;
     Ok(before.filter(|_| before == after.number(0) && before == after.number(1)))
@@ -324,6 +353,7 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
             name: catalog.name,
             columns: "t.*".into(),
             key: None,
+            rights: Rights::Own,
         };
         for (other, member) in others.iter_mut().zip(&members[1..]) {
             let numbers = (members[0], *member);
@@ -333,6 +363,12 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
         }
     }
     for table in &lists[0] {
+        if table.rights == Rights::None {
+            report
+                .unchecked
+                .push(format!("table {}: {NEEDS_SUPERUSER}", table.name));
+            continue;
+        }
         report.tables += 1;
         if others.is_empty() {
             report.rows +=
@@ -358,19 +394,22 @@ fn compare(members: &[usize], snapshots: &mut [Connection], gid: i64) -> Result<
 }
 
 fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
-    let sql = "SELECT n.nspname, c.relname, \
+    let sql = format!(
+        "SELECT n.nspname, t.relname, \
                (SELECT string_agg('t.' || quote_ident(a.attname), ', ' ORDER BY k.ord) \
                   FROM pg_index i, unnest(i.indkey::int2[]) WITH ORDINALITY k(attnum, ord), pg_attribute a \
-                 WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.attnum), c.oid \
-               FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-               WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated \
-                 AND n.nspname NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2";
-    let rows = snapshot.query(sql)?;
+                 WHERE i.indrelid = t.oid AND i.indisprimary AND a.attrelid = t.oid AND a.attnum = k.attnum), t.oid, {RIGHTS} \
+               FROM pg_class t JOIN pg_namespace n ON n.oid = t.relnamespace \
+               WHERE t.relkind IN ('r', 'm') AND t.relpersistence = 'p' AND t.relispopulated \
+                 AND n.nspname NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"
+    );
+    let rows = snapshot.query(&sql)?;
     let large_objects = LARGE_OBJECTS.map(|(name, source, key)| Table {
         name: name.into(),
         source: source.into(),
         columns: "t.*".into(),
         key: Some(key.into()),
+        rights: Rights::Own,
     });
     let mut query = |sql: &str| {
         let row = snapshot.query_opt(sql)?;
@@ -387,6 +426,7 @@ fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
             name,
             columns: columns.list,
             key: key.map(str::to_owned),
+            rights: Rights::parse(row.get(4)),
         });
     }
     tables.extend(large_objects);
@@ -394,7 +434,9 @@ fn tables(snapshot: &mut Connection) -> libpq::Result<Vec<Table>> {
 }
 
 fn count(snapshot: &mut Connection, table: &Table) -> libpq::Result<u64> {
-    let row = snapshot.query_one(&format!("SELECT count(*) FROM {} t", table.source))?;
+    let rows = table.open(snapshot)?;
+    let row = snapshot.query_one(&format!("SELECT count(*) FROM ({rows}) t"))?;
+    table.close(snapshot)?;
     Ok(row.number(0).unwrap_or_default())
 }
 
@@ -407,13 +449,9 @@ fn compare_table(
     numbers: (usize, usize),
     differences: &mut Vec<String>,
 ) -> libpq::Result<u64> {
-    let key = table
-        .key
-        .as_ref()
-        .map_or("''".to_owned(), |k| format!("ROW({k})::text"));
+    let rows = table.open(first).and(table.open(other))?;
     let sql = format!(
-        "COPY (SELECT {key} COLLATE \"C\", ROW({})::text COLLATE \"C\" FROM {} t ORDER BY 1, 2) TO STDOUT",
-        table.columns, table.source
+        "COPY (SELECT k COLLATE \"C\", r COLLATE \"C\" FROM ({rows}) t(k, r) ORDER BY 1, 2) TO STDOUT"
     );
     let (mut left, mut right) = (first.copy_out(&sql)?, other.copy_out(&sql)?);
     let next = |side: &mut libpq::CopyOut<'_>| side.next().transpose();
@@ -456,6 +494,7 @@ fn compare_table(
             b = next(&mut right)?;
         }
     }
+    table.close(first).and(table.close(other))?;
     if found > DIFFERENCES_SHOWN {
         differences.push(format!(
             "table {}: {} more differences between members {} and {}",

@@ -394,10 +394,11 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
         transaction::commit()?;
         return Ok((name, UNKNOWN));
     }
-    let digest = query::first(&format!(
+    let sql = format!(
         "SELECT hashtextextended(concat_ws(' ', count(*), sum(hashtextextended(ROW({list})::text COLLATE \"C\", 0))) COLLATE \"C\", 0)
          FROM ONLY {name} t"
-    ))?;
+    );
+    let digest = query::first_of(&sql, Some(relation.0))?;
     let digest: i64 = digest.and_then(|d| d.parse().ok()).ok_or_else(unreadable)?;
     transaction::commit()?;
     // The other two values have a meaning.

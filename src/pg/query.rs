@@ -27,10 +27,21 @@ pub fn system_apart(sql: &str) -> Result<()> {
 
 /// The first column of a query's first row, as text. `None` if there is no row, or if it is null.
 pub fn first(sql: &str) -> Result<Option<String>> {
+    first_of(sql, None)
+}
+
+/// The same for a query that reads a user's `table`. The planner evaluates the constant parts of
+/// its indexes and statistics, and does that with the rights of its owner.
+pub fn first_of(sql: &str, table: Option<u32>) -> Result<Option<String>> {
     let sql = c_string(sql)?;
     let text = guard::call(std::ptr::null(), |out, e| {
         // SAFETY: a C string and a place for the answer.
-        unsafe { sys::pgr_shim_sql_first(sql.as_ptr(), out, e) }
+        unsafe {
+            match table {
+                Some(table) => sys::pgr_shim_sql_first_of_table(sql.as_ptr(), table, out, e),
+                None => sys::pgr_shim_sql_first(sql.as_ptr(), out, e),
+            }
+        }
     })?;
     // SAFETY: null, or a C string in the current memory context.
     let text = (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) });

@@ -2,7 +2,7 @@
 
 use super::commands::programs;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
-use postgres_r::local_group::libpq::{Connection, Conninfo, Libpq};
+use postgres_r::local_group::libpq::{self, Connection, Conninfo, Libpq};
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::io::{self, IsTerminal as _};
 
@@ -22,12 +22,20 @@ pub fn parse(connection: &str) -> Result<Conninfo> {
 
 /// Connects. On a terminal, it asks for a password that is missing.
 pub fn connect(connection: &str) -> Result<Connection> {
+    connect_by(connection, Connection::open)
+}
+
+/// The same with another way to open the connection.
+pub fn connect_by(
+    connection: &str,
+    open: fn(&Conninfo) -> libpq::Result<Connection>,
+) -> Result<Connection> {
     let conninfo = parse(connection)?;
-    let opened = match Connection::open(&conninfo) {
+    let opened = match open(&conninfo) {
         Err(error) if error.needs_password && io::stdin().is_terminal() => {
             let password =
                 ask_password().map_err(|e| LocalGroupError::new("reading the password", e))?;
-            Connection::open(&conninfo.with("password", password))
+            open(&conninfo.with("password", password))
         }
         opened => opened,
     };

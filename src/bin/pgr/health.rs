@@ -110,7 +110,7 @@ impl Member {
         let client = match self.client.take() {
             Some(client) => client,
             None => {
-                let mut client = Connection::open(&self.conninfo)?;
+                let mut client = Connection::open_at_once(&self.conninfo)?;
                 client.execute(&format!("SET statement_timeout = {}", PATIENCE.as_millis()))?;
                 client
             }

@@ -1,8 +1,9 @@
 //! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
 
-use super::connect::connect;
+use super::connect::connect_by;
 use super::json::Json;
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
+use postgres_r::local_group::libpq::Connection;
 use postgres_r::local_group::status::{GroupState, group_state};
 use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server};
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ use std::process::ExitCode;
 
 /// Prints the group as one member knows it.
 pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
-    let report = Report::ask(&mut connect(connection)?);
+    let report = Report::ask(&mut connect_by(connection, Connection::open_at_once)?);
     let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
     let problems = report.problems();
     if json {

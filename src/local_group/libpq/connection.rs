@@ -3,6 +3,7 @@
 
 use super::library::{PGconn, PGresult, c_string, text};
 use super::{Conninfo, Error, Libpq, Result};
+use crate::local_group::{AT_ONCE, SECURE};
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr::{self, NonNull};
 use std::str::FromStr;
@@ -36,6 +37,21 @@ unsafe impl Send for Connection {}
 extern "C" fn ignore_notice(_: *mut c_void, _: *const c_char) {}
 
 impl Connection {
+    /// Connects without waiting for a member that lags, if the user may.
+    pub fn open_at_once(conninfo: &Conninfo) -> Result<Connection> {
+        match Connection::open(&conninfo.clone().with_default("options", AT_ONCE)) {
+            // A pooler, or a server without replication, refuses the option.
+            Err(e)
+                if ["options", "replication_consistency"]
+                    .iter()
+                    .any(|word| e.message.contains(word)) =>
+            {
+                Connection::open(conninfo)
+            }
+            opened => opened,
+        }
+    }
+
     /// Connects.
     pub fn open(conninfo: &Conninfo) -> Result<Connection> {
         let libpq = conninfo.libpq;
@@ -45,7 +61,7 @@ impl Connection {
         // SAFETY: the string lives during the call.
         let raw = NonNull::new(unsafe { (libpq.PQconnectdb)(string.as_ptr()) });
         let raw = raw.ok_or_else(|| Error::new("out of memory"))?;
-        let connection = Connection { libpq, raw };
+        let mut connection = Connection { libpq, raw };
         // SAFETY: the connection exists until it is dropped, also if it has failed.
         unsafe {
             if (libpq.PQstatus)(raw.as_ptr()) != CONNECTION_OK {
@@ -56,6 +72,7 @@ impl Connection {
             }
             (libpq.PQsetNoticeProcessor)(raw.as_ptr(), ignore_notice, ptr::null_mut());
         }
+        connection.execute(SECURE)?;
         Ok(connection)
     }
 

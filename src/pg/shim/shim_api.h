@@ -533,6 +533,7 @@ extern int	pgr_shim_system_sql_apart(const char *sql, ErrorData **edata);
 extern int	pgr_shim_find_system_view(const char *name, bool *exists, bool *readable,
 									  ErrorData **edata);
 extern int	pgr_shim_sql_first(const char *sql, const char **out, ErrorData **edata);
+extern int	pgr_shim_sql_first_of_table(const char *sql, Oid table, const char **out, ErrorData **edata);
 extern int	pgr_shim_next_transaction(ErrorData **edata);
 extern int	pgr_shim_wait_for_transactions(ErrorData **edata);
 extern int	pgr_shim_flush_all_wal(ErrorData **edata);

@@ -6,8 +6,10 @@
  * jumped over.
  */
 #include "shim.h"
+#include "shim_heap.h"
 
 #include "access/parallel.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/namespace.h"
@@ -18,6 +20,7 @@
 #include "executor/spi.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "optimizer/planner.h"
 #include "pgstat.h"
 #include "postmaster/autovacuum.h"
 #include "postmaster/bgworker.h"
@@ -645,6 +648,48 @@ int
 pgr_shim_sql_first(const char *sql, const char **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = sql_first(sql));
+}
+
+static Relation planned_table;
+
+static PlannedStmt *
+plan_as_owner(Query *query, const char *text, int options, ParamListInfo parameters)
+{
+	PgrUser		saved;
+	PlannedStmt *plan;
+
+	/* The queries of the owner's functions have their own users. */
+	planner_hook = NULL;
+	pgr_become_owner(planned_table, &saved);
+	plan = standard_planner(query, text, options, parameters);
+	pgr_become_self(&saved);
+	return plan;
+}
+
+static void
+sql_first_of_table(const char *sql, Oid table, const char **out)
+{
+	planner_hook_type usual = planner_hook;
+
+	planned_table = table_open(table, AccessShareLock);
+	planner_hook = plan_as_owner;
+	PG_TRY();
+	{
+		*out = sql_first(sql);
+	}
+	PG_FINALLY();
+	{
+		planner_hook = usual;
+	}
+	PG_END_TRY();
+	table_close(planned_table, NoLock);
+}
+
+/* The same for a query of one table, which is planned with the rights of its owner. */
+int
+pgr_shim_sql_first_of_table(const char *sql, Oid table, const char **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, sql_first_of_table(sql, table, out));
 }
 
 static void
