@@ -223,7 +223,9 @@ impl Pinned {
 pub struct Pins {
     /// By the GID of the changeset that made them.
     holders: BTreeMap<Gid, Pinned>,
-    index: BTreeSet<(Pin, Gid)>,
+    /// The number of holders of each pin, and the sum of these.
+    index: BTreeMap<Pin, u32>,
+    count: usize,
 }
 
 impl Pins {
@@ -299,7 +301,7 @@ impl Pins {
             );
             pins.extend(keys.clone().chain([exists]).filter_map(|key| Pin::of(&key)));
         }
-        if self.index.len() + pins.len() > certifier.config.keys_max {
+        if self.count + pins.len() > certifier.config.keys_max {
             return Err(Refusal::TooLarge);
         }
         let commits = matches!(step, Some(Step::Decide { commits: true, .. }));
@@ -358,7 +360,7 @@ impl Pins {
             };
             let same = self
                 .index
-                .range((lowest, Gid::ZERO)..)
+                .range(lowest..)
                 .take_while(|(pin, _)| pin.hash == key.hash);
             same.into_iter()
                 .any(|(pin, _)| pin.refuses(key, header, is_pinned))
@@ -398,7 +400,10 @@ impl Pins {
     }
 
     fn insert(&mut self, gid: Gid, pinned: Pinned) {
-        self.index.extend(pinned.pins.iter().map(|pin| (*pin, gid)));
+        for pin in &pinned.pins {
+            *self.index.entry(*pin).or_default() += 1;
+        }
+        self.count += pinned.pins.len();
         self.holders.insert(gid, pinned);
     }
 
@@ -408,8 +413,11 @@ impl Pins {
             .remove(&gid)
             .map_or_else(Vec::new, |pinned| pinned.pins);
         for pin in &pins {
-            self.index.remove(&(*pin, gid));
+            if let Some(holders @ 2..) = self.index.remove(pin) {
+                self.index.insert(*pin, holders - 1);
+            }
         }
+        self.count -= pins.len();
         pins
     }
 }

@@ -82,6 +82,8 @@ pub struct Open {
     /// Members with open transactions. The value is the number of delivered bytes at the member's
     /// last message.
     heard: BTreeMap<MemberId, u64>,
+    /// Their keys by the position of the first fragment. Some may have ended.
+    firsts: BTreeMap<u64, (MemberId, u32)>,
 }
 
 impl Open {
@@ -163,6 +165,9 @@ impl Open {
                     begun: bytes,
                 };
                 self.transactions.insert(key, transaction);
+                self.firsts
+                    .retain(|_, other| *other != key && self.transactions.contains_key(other));
+                self.firsts.insert(delivery.seq, key);
                 self.heard.insert(id.member, bytes);
             }
         }
@@ -198,8 +203,7 @@ impl Open {
 
     /// The fragments of the transaction whose first fragment has this position.
     pub fn by_first_fragment(&self, first: u64) -> Option<&Fragments> {
-        let mut all = self.transactions.values().map(|t| &t.fragments);
-        all.find(|f| f.first() == Some(first))
+        Some(&self.transactions.get(self.firsts.get(&first)?)?.fragments)
     }
 
     /// Ends a transaction, because its changeset has come or will never come. Returns the places of

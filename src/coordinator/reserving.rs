@@ -50,8 +50,8 @@ pub struct Reserving {
     resting: Option<DeferredReservation>,
     /// Whether the session's reservation has not been ordered yet.
     undelivered: bool,
-    /// Sessions that wait for the end of another member's reservation, each with the relation.
-    kept_out: Vec<(u32, Ticket)>,
+    /// Sessions that wait for the end of another member's reservation, by relation.
+    kept_out: BTreeMap<u32, Vec<Ticket>>,
     /// Age of each reservation in ticks, since this member first saw it.
     ages: BTreeMap<(MemberId, u64), u32>,
     /// Likewise for the pins of each foreign commit.
@@ -175,7 +175,11 @@ impl Coordinator {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(who), Outcome::NotPrimary, out);
         }
-        self.reserving.kept_out.push((relation, who));
+        self.reserving
+            .kept_out
+            .entry(relation)
+            .or_default()
+            .push(who);
     }
 
     /// Answers the sessions whose relation is no longer reserved by another member.
@@ -184,13 +188,10 @@ impl Coordinator {
             return;
         }
         let (me, gid) = (self.config.me, self.replicated.last_gid());
-        let waiting = std::mem::take(&mut self.reserving.kept_out);
-        for (relation, who) in waiting {
-            if self.replicated.is_kept_out(me, relation) {
-                self.reserving.kept_out.push((relation, who));
-            } else {
-                self.verdict(Some(who), Outcome::BarrierReached { gid }, out);
-            }
+        let is_free = |relation: &u32, _: &mut _| !self.replicated.is_kept_out(me, *relation);
+        let freed = self.reserving.kept_out.extract_if(.., is_free);
+        for who in Vec::from_iter(freed.flat_map(|(_, waiting)| waiting)) {
+            self.verdict(Some(who), Outcome::BarrierReached { gid }, out);
         }
     }
 
@@ -294,7 +295,7 @@ impl Coordinator {
         let kept_out = std::mem::take(&mut self.reserving.kept_out);
         for who in refused
             .chain(resting)
-            .chain(kept_out.into_iter().map(|(_, who)| who))
+            .chain(kept_out.into_values().flatten())
         {
             self.verdict(Some(who), Outcome::NotPrimary, out);
         }

@@ -15,8 +15,9 @@ pub const NAME: &str = "pg_group.xids";
 const KEPT: usize = 1 << 16;
 const ID_BYTES: usize = size_of::<u64>();
 
-/// Adds an id.
-pub fn add(dir: &Path, xid: u64) -> io::Result<()> {
+/// Adds ids.
+pub fn add(dir: &Path, xids: &[u64]) -> io::Result<()> {
+    let bytes = |xids: &[u64]| Vec::from_iter(xids.iter().flat_map(|xid| xid.to_le_bytes()));
     let path = dir.join(NAME);
     let mut file = OpenOptions::new().append(true).create(true).open(&path)?;
     let length = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
@@ -25,16 +26,15 @@ pub fn add(dir: &Path, xid: u64) -> io::Result<()> {
         if torn != 0 {
             file.set_len((length - torn) as u64)?;
         }
-        file.write_all(&xid.to_le_bytes())?;
+        file.write_all(&bytes(xids))?;
         return file.sync_data();
     }
     let mut kept = read(dir)?;
-    kept.drain(..kept.len() - (KEPT - 1));
-    kept.push(xid);
-    let bytes: Vec<u8> = kept.iter().flat_map(|xid| xid.to_le_bytes()).collect();
+    kept.extend(xids);
+    kept.drain(..kept.len() - KEPT);
     let new = dir.join(format!("{NAME}.new"));
     let mut file = File::create(&new)?;
-    file.write_all(&bytes)?;
+    file.write_all(&bytes(&kept))?;
     file.sync_all()?;
     fs::rename(&new, &path)?;
     File::open(dir)?.sync_all()
@@ -62,20 +62,20 @@ mod tests {
         let dir = &std::env::temp_dir().join(format!("pgr-xids-{}", std::process::id()));
         fs::create_dir_all(dir).expect("a folder");
         assert!(!contains(dir, 7));
-        add(dir, 7).expect("room");
+        add(dir, &[7]).expect("room");
         // A crash while the next id is written.
         let mut file = OpenOptions::new()
             .append(true)
             .open(dir.join(NAME))
             .expect("it is there");
         file.write_all(&[1, 2, 3]).expect("room");
-        add(dir, 9).expect("room");
+        add(dir, &[9]).expect("room");
         assert!(contains(dir, 7) && contains(dir, 9) && !contains(dir, 8));
         let many: Vec<u8> = (100..100 + 2 * KEPT as u64 - 2)
             .flat_map(u64::to_le_bytes)
             .collect();
         file.write_all(&many).expect("room");
-        add(dir, 10).expect("room");
+        add(dir, &[10]).expect("room");
         assert!(!contains(dir, 7) && contains(dir, 10));
         assert_eq!(read(dir).expect("whole").len(), KEPT);
         assert!(contains(dir, 100 + 2 * KEPT as u64 - 3));

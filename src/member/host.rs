@@ -94,6 +94,8 @@ pub struct PgHost {
     has_data: bool,
     /// The number that this server had before it joined again.
     former: Option<MemberId>,
+    /// Ids of this server's transactions that helpers get in this turn.
+    replayed: Vec<u64>,
     /// The other members as they were stored last.
     remembered: Option<Vec<MemberInfo>>,
     /// This member's address and its start, until another member has connected.
@@ -141,6 +143,7 @@ impl PgHost {
             health: Health::new(identity.member, site),
             surveys: collations::Surveys::new(site.collations),
             has_data,
+            replayed: Vec::new(),
             former: rejoin::pending(&own_dir()).map(|request| request.member),
             remembered: None,
             unreached: Some((identity.address.clone(), Instant::now())),
@@ -495,6 +498,7 @@ impl Host for PgHost {
     }
 
     fn flush(&mut self) {
+        take_down(&std::mem::take(&mut self.replayed));
         if let Err(reason) = self.outbox.send_work(&self.helpers) {
             self.broken = Some(reason);
         }
@@ -599,7 +603,7 @@ impl Host for PgHost {
         if let ToHelper::Apply(request) = &message {
             (self.control().ordered_gid).fetch_max(request.gid.0, Ordering::Relaxed);
             if request.origin == view::me() || Some(request.origin) == self.former {
-                take_down(request);
+                self.replayed.extend(committed_xid(request));
             }
         }
         if let Err(reason) = self.outbox.queue(helper, message) {
@@ -932,17 +936,20 @@ pub(super) fn is_reloaded(seen: &mut u32) -> bool {
     std::mem::replace(seen, now) != now
 }
 
-/// Records that a helper commits a transaction of this server. PostgreSQL will show the
-/// transaction's own id as rolled back.
-fn take_down(request: &ApplyRequest<Bytes>) {
+/// The id of the transaction that a request commits, if there is one.
+fn committed_xid(request: &ApplyRequest<Bytes>) -> Option<u64> {
     let changeset = Changeset::reopen(&request.changeset, request.outline);
     // A transaction that is prepared may still be rolled back.
     let commits = |c: &Changeset| !matches!(pins::Step::of(c), Some(pins::Step::Prepare { .. }));
-    let xid = changeset.ok().filter(commits).map_or(0, |c| c.header().xid);
-    if xid == 0 {
-        return;
-    }
-    if let Err(error) = replayed::add(Path::new(shmem::DATA_DIR), xid) {
+    Some(changeset.ok().filter(commits)?.header().xid).filter(|xid| *xid != 0)
+}
+
+/// Records that helpers commit transactions of this server. PostgreSQL will show their own ids as
+/// rolled back.
+fn take_down(xids: &[u64]) {
+    if !xids.is_empty()
+        && let Err(error) = replayed::add(Path::new(shmem::DATA_DIR), xids)
+    {
         let name = replayed::NAME;
         elog::log(
             sys::WARNING,

@@ -23,7 +23,7 @@ use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId};
+use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::directory::{Claim, Directory};
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
@@ -157,6 +157,8 @@ impl fmt::Display for End {
 const LAST_TICKS: u32 = 30;
 /// Longest time for which a leader goes on before a regular end, so that another member takes over.
 const HAND_OVER_TIME: Duration = Duration::from_secs(1);
+/// A backlog is worked off for so long. Then ticks, connections and helpers get their turn.
+const SLICE: Duration = Duration::from_millis(20);
 
 /// Parts of the loop, as created by [`super::start`].
 pub struct Parts<G> {
@@ -187,6 +189,10 @@ pub struct Loop<H, G> {
     peers: Peers,
     log: LogFiles,
     reread: Reread,
+    /// Messages to read from the log again. Each may take a whole segment.
+    reads: VecDeque<(u64, u64, MessageId)>,
+    /// Whether the last turn has left nothing to do.
+    is_settled: bool,
     recorder: Recorder,
     flush_clock: FlushClock,
     /// When the host first asked this leader to stop.
@@ -241,6 +247,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             stopping_since: None,
             address,
             wake,
+            reads: VecDeque::new(),
+            is_settled: true,
             wake_armed: false,
             next_tick: Instant::now() + tick(),
             delay: CommitDelay::default(),
@@ -318,9 +326,14 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         &self.gcs
     }
 
-    /// Passes inputs, events and outputs on until none is left.
+    /// Passes inputs, events and outputs on until none is left, or for [`SLICE`].
     fn settle(&mut self) {
+        let begun = Instant::now();
         loop {
+            if let Some((seq, index, id)) = self.reads.pop_front() {
+                let payload = self.reread.read(index, id).map_err(|e| e.to_string());
+                self.events.push_back(Event::LogRead { seq, payload });
+            }
             for input in self.inputs.drain(..) {
                 match input {
                     Input::Frame { from, bytes } if is_side_frame(&bytes) => {
@@ -346,8 +359,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 Ok(None) => {}
                 Err(e) => self.log_failed(&e),
             }
-            let done = quiet && self.inputs.is_empty() && self.events.is_empty();
-            if done || self.end.is_some() {
+            self.is_settled =
+                quiet && self.inputs.is_empty() && self.events.is_empty() && self.reads.is_empty();
+            if self.is_settled || self.end.is_some() || begun.elapsed() > SLICE {
                 return;
             }
         }
@@ -447,10 +461,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             GcsCommand::Abandon => self.gcs.abandon(),
             GcsCommand::Remove(member) => self.gcs.remove(member),
             GcsCommand::HandOver(to) => self.gcs.hand_over(&to),
-            GcsCommand::Read { seq, index, id } => {
-                let payload = self.reread.read(index, id).map_err(|e| e.to_string());
-                self.events.push_back(Event::LogRead { seq, payload });
-            }
+            GcsCommand::Read { seq, index, id } => self.reads.push_back((seq, index, id)),
         }
     }
 
@@ -522,7 +533,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         let until_tick = self.next_tick.saturating_duration_since(Instant::now());
         let (commits, delay) = self.awaited.unwrap_or((1, Duration::MAX));
         let work_waits = self.core.work_waits();
-        let idle = self.events.is_empty()
+        let idle = self.is_settled
+            && self.events.is_empty()
             && self.inputs.is_empty()
             && self.host.prepare_to_sleep(work_waits, commits as u32);
         let timeout = if idle {

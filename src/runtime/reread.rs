@@ -1,9 +1,10 @@
 //! Reads delivered messages from the group log again. These are changesets that waited for a helper
 //! and had no room in memory.
 
-use crate::gcs::egcs::disk::{Disk, FileDisk};
+use crate::gcs::egcs::disk::FileDisk;
 use crate::gcs::egcs::log::{EntryKind, Record};
-use crate::gcs::egcs::segment::{HEADER_BYTES, Header, Scan, file_name, parse_name};
+use crate::gcs::egcs::reader::DiskReader;
+use crate::gcs::egcs::segment::Header;
 use crate::gcs::egcs::wire::decode_batch;
 use crate::ids::{GroupId, MemberId, MessageId};
 use bytes::Bytes;
@@ -14,9 +15,7 @@ use std::path::Path;
 /// Reads whole segments and keeps the last one, because the requested messages are usually close
 /// together.
 pub struct Reread {
-    disk: FileDisk,
-    group: GroupId,
-    member: MemberId,
+    reader: DiskReader<FileDisk>,
     /// Batches of the last segment, by log index.
     last: BTreeMap<u64, Bytes>,
 }
@@ -25,9 +24,7 @@ impl Reread {
     /// Reads the log in a directory.
     pub fn new(dir: &Path, group: GroupId, member: MemberId) -> Reread {
         Reread {
-            disk: FileDisk::open(dir),
-            group,
-            member,
+            reader: DiskReader::new(FileDisk::open(dir), group, member),
             last: BTreeMap::new(),
         }
     }
@@ -54,9 +51,9 @@ impl Reread {
     }
 
     fn entry(&mut self, index: u64) -> io::Result<Bytes> {
-        let headers = self.headers(index)?;
+        let headers = self.reader.headers()?;
         // A delivered entry is final, so it is the newest one with its index.
-        for header in headers.iter().rev() {
+        for header in headers.iter().rev().filter(|h| h.first_index <= index) {
             self.last = self.batches(header)?;
             if let Some(data) = self.last.get(&index) {
                 return Ok(data.clone());
@@ -66,30 +63,9 @@ impl Reread {
         Err(io::Error::new(io::ErrorKind::NotFound, what))
     }
 
-    /// Returns the headers of the segments that may contain the entry, oldest first.
-    fn headers(&self, index: u64) -> io::Result<Vec<Header>> {
-        let mut headers = Vec::new();
-        for name in self.disk.list()? {
-            let Some(number) = parse_name(&name) else {
-                continue;
-            };
-            // A segment that was prepared for later use has no header yet.
-            if let Some(header) = Header::decode(&self.disk.read(&name, 0, HEADER_BYTES)?)
-                && (header.group, header.member, header.segment)
-                    == (self.group, self.member, number)
-                && header.first_index <= index
-            {
-                headers.push(header);
-            }
-        }
-        Ok(headers)
-    }
-
     fn batches(&self, header: &Header) -> io::Result<BTreeMap<u64, Bytes>> {
-        let len = usize::try_from(header.size).map_err(io::Error::other)?;
-        let bytes = self.disk.read(&file_name(header.segment), 0, len)?;
         let mut batches = BTreeMap::new();
-        for found in Scan::new(header, bytes.into()) {
+        for found in self.reader.scan(header)? {
             if let Record::Entry(e) = found.record {
                 batches.split_off(&e.index);
                 if e.kind == EntryKind::Batch {

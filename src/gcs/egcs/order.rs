@@ -23,6 +23,10 @@ struct State {
     seen: BTreeMap<MemberId, (Incarnation, u64)>,
 }
 
+/// A large transaction can put checkpoints off for hours. One is asked for right after its last
+/// delivery, so older changes than these are not kept.
+const CHANGES_MAX: usize = 1 << 18;
+
 /// Changes since the last checkpoint.
 #[derive(Clone, Debug)]
 enum Event {
@@ -157,6 +161,10 @@ impl Order {
     fn end(&mut self, index: u64, term: u64) {
         (self.now.index, self.now.term) = (index, term);
         self.since.push_back(Event::End(index, term));
+        let old = self.since.len().saturating_sub(CHANGES_MAX);
+        self.since
+            .drain(..old)
+            .for_each(|event| self.base.replay(event));
     }
 
     /// The state after exactly the first `seq` messages, for a checkpoint. Returns `None` if `seq`

@@ -9,10 +9,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 
+/// Entries that are returned at once. The caller drops them at each append, and asks again.
+const RUN_ENTRIES_MAX: usize = 4096;
+
 /// Reads durable parts of the log. A call blocks while it reads a segment.
 pub trait LogReader {
-    /// The entry with this index and term, and the entries after it from the same segment. `high`
-    /// is the first index that is not wanted.
+    /// The entry with this index and term, and some entries after it from the same segment.
+    /// `high` is the first index that is not wanted.
     fn entries(&self, low: u64, term: u64, high: u64) -> io::Result<Vec<Entry>>;
     /// The checkpoint that the mark describes.
     fn checkpoint(&self, mark: Mark) -> io::Result<Checkpoint>;
@@ -25,6 +28,8 @@ pub struct DiskReader<D> {
     member: MemberId,
     /// Entries of the last segment that was read, by index.
     last: RefCell<BTreeMap<u64, Entry>>,
+    /// The headers that were read, by segment. A log may have thousands, and they never change.
+    headers: RefCell<BTreeMap<u64, Header>>,
 }
 
 impl<D: Disk> DiskReader<D> {
@@ -35,25 +40,32 @@ impl<D: Disk> DiskReader<D> {
             group,
             member,
             last: RefCell::default(),
+            headers: RefCell::default(),
         }
     }
 
     /// Headers of all segments, oldest first.
-    fn headers(&self) -> io::Result<Vec<Header>> {
-        let mut headers = Vec::new();
+    pub fn headers(&self) -> io::Result<Vec<Header>> {
+        let mut known = self.headers.take();
+        let mut headers = self.headers.borrow_mut();
         for name in self.disk.list()? {
-            if let Some(number) = segment::parse_name(&name)
-                && let Some(h) = Header::decode(&self.disk.read(&name, 0, HEADER_BYTES)?)
-                && (h.group, h.member, h.segment) == (self.group, self.member, number)
-            {
-                headers.push(h);
-            }
+            let Some(number) = segment::parse_name(&name) else {
+                continue;
+            };
+            let header = match known.remove(&number) {
+                // A segment that was prepared for later use has no header yet.
+                None => Header::decode(&self.disk.read(&name, 0, HEADER_BYTES)?),
+                known => known,
+            };
+            let is_ours =
+                |h: &Header| (h.group, h.member, h.segment) == (self.group, self.member, number);
+            headers.extend(header.filter(is_ours).map(|header| (number, header)));
         }
-        headers.sort_by_key(|h| h.segment);
-        Ok(headers)
+        Ok(headers.values().copied().collect())
     }
 
-    fn scan(&self, header: &Header) -> io::Result<Scan> {
+    /// The records of a segment.
+    pub fn scan(&self, header: &Header) -> io::Result<Scan> {
         let name = segment::file_name(header.segment);
         Ok(Scan::new(header, self.disk.whole(&name)?))
     }
@@ -62,7 +74,7 @@ impl<D: Disk> DiskReader<D> {
         let last = self.last.borrow();
         last.get(&low).filter(|e| e.term == term)?;
         let mut run: Vec<Entry> = Vec::new();
-        for (_, e) in last.range(low..high) {
+        for (_, e) in last.range(low..high).take(RUN_ENTRIES_MAX) {
             if run.last().is_some_and(|b| b.index + 1 != e.index) {
                 break;
             }

@@ -21,6 +21,8 @@ const POSITION_CONTEXT_BYTES: usize = 14;
 /// With so many outputs, further ones wait until these are handled. So a backlog is worked off
 /// within the processor's cache.
 const OUTPUTS_MAX: usize = 256;
+/// Likewise with so many bytes to deliver, which may all be keys to certify.
+const OUTPUT_BYTES_MAX: usize = 4 << 20;
 
 impl Node {
     /// Lets Raft and the queues produce the outputs that follow from all inputs so far.
@@ -30,7 +32,7 @@ impl Node {
             log.commit_to(log.last_index());
         }
         self.follow_term();
-        while self.life == Life::Running && self.out.len() < OUTPUTS_MAX {
+        while self.life == Life::Running && self.has_room_for_outputs() {
             self.tell_stored();
             self.commit_stored();
             self.send_own();
@@ -50,6 +52,14 @@ impl Node {
             self.emit(Event::Abandoned);
         }
         self.trim_cache();
+    }
+
+    fn has_room_for_outputs(&self) -> bool {
+        let bytes = |output: &Output| match output {
+            Output::Event(Event::Deliver(delivery)) => delivery.payload.len(),
+            _ => 0,
+        };
+        self.out.len() < OUTPUTS_MAX && self.out.iter().map(bytes).sum::<usize>() < OUTPUT_BYTES_MAX
     }
 
     /// Keeps entries in memory only for followers that lack them.
