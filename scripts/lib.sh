@@ -46,8 +46,11 @@ as_account() {
 tree_folder() {
 	mkdir -p "$build"
 	if as_account test -x "$build"; then echo "$build"; return; fi
-	local folder
-	folder=/var/tmp/postgres-r-$(sha256sum <<<"$top" | cut -c1-12)
+	kept_folder "$(sha256sum <<<"$top" | cut -c1-12)"
+}
+# A folder outside of the checkout.
+kept_folder() { # name
+	local folder=/var/tmp/postgres-r-$1
 	mkdir -p "$folder"
 	# Anybody may make folders there: take only our own.
 	[ -O "$folder" ] && [ ! -L "$folder" ] || die "$folder belongs to somebody else"

@@ -4,7 +4,7 @@
 //! The database need not have the extension. Its functions are declared as temporary ones, in a
 //! transaction that is rolled back.
 
-use super::libpq::{Connection, Error};
+use super::libpq::{Connection, Error, Row};
 use super::verify::Report;
 
 const DECLARE: &str = "SET LOCAL event_triggers = off;
@@ -20,6 +20,8 @@ const RELATIONS: &str = "SELECT c.oid, c.oid::regclass::text, relkind = 'i'
     FROM pg_class c LEFT JOIN pg_index ON indexrelid = c.oid JOIN pg_am m ON m.oid = relam
     WHERE (c.oid >= 16384 OR relname ^@ 'pg_largeobject') AND relpersistence <> 't' AND relkind IN ('r', 'm', 't', 'i')
       AND (amname = 'heap' OR amname = 'btree' AND indisvalid AND indexprs IS NULL AND indpred IS NULL) ORDER BY 2";
+
+const RELATIONS_AT_ONCE: usize = 32;
 
 /// SQLSTATEs of damaged data and of a damaged index.
 const FAULTS: [&str; 2] = ["XX001", "XX002"];
@@ -44,21 +46,42 @@ pub(super) fn check(member: usize, client: &mut Connection, report: &mut Report)
 fn check_all(member: usize, client: &mut Connection, report: &mut Report) -> Result<(), Error> {
     client.execute("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE")?;
     client.execute(DECLARE)?;
-    let is_fault = |error: &Error| error.code.as_deref().is_some_and(|c| FAULTS.contains(&c));
-    for relation in client.query(RELATIONS)? {
-        let (oid, name) = (format!("{}::oid", relation.text(0)), relation.text(1));
-        let (kind, query) = if relation.is_true(2) {
-            ("index", INDEX)
-        } else {
-            ("table", TABLE)
-        };
-        let (list, text) = match client.query_and_undo(&query.replace("$1", &oid)).as_deref() {
-            Ok([]) => continue,
-            Ok([fault, ..]) => (&mut report.differences, fault.text(0).to_owned()),
-            Err(e) if is_fault(e) => (&mut report.differences, e.to_string()),
-            Err(e) => (&mut report.unchecked, e.to_string()),
-        };
-        list.push(format!("{kind} {name} on member {member}: {text}"));
+    for some in client.query(RELATIONS)?.chunks(RELATIONS_AT_ONCE) {
+        // Nearly all are sound, and a query costs more than the check of a small one.
+        let queries = Vec::from_iter(
+            some.iter()
+                .map(|relation| format!("({})", query(relation).1)),
+        );
+        let faults = client.query_and_undo(&queries.join(" UNION ALL "));
+        if !faults.is_ok_and(|faults| faults.is_empty()) {
+            some.iter()
+                .for_each(|relation| check_one(member, client, relation, report));
+        }
     }
     client.execute("ROLLBACK")
+}
+
+/// The kind of a relation, and the query that checks it.
+fn query(relation: &Row) -> (&'static str, String) {
+    let (kind, query) = if relation.is_true(2) {
+        ("index", INDEX)
+    } else {
+        ("table", TABLE)
+    };
+    (
+        kind,
+        query.replace("$1", &format!("{}::oid", relation.text(0))),
+    )
+}
+
+fn check_one(member: usize, client: &mut Connection, relation: &Row, report: &mut Report) {
+    let is_fault = |error: &Error| error.code.as_deref().is_some_and(|c| FAULTS.contains(&c));
+    let ((kind, query), name) = (query(relation), relation.text(1));
+    let (list, text) = match client.query_and_undo(&query).as_deref() {
+        Ok([]) => return,
+        Ok([fault, ..]) => (&mut report.differences, fault.text(0).to_owned()),
+        Err(e) if is_fault(e) => (&mut report.differences, e.to_string()),
+        Err(e) => (&mut report.unchecked, e.to_string()),
+    };
+    list.push(format!("{kind} {name} on member {member}: {text}"));
 }

@@ -216,14 +216,10 @@ fn a_transaction_is_as_large_as_the_member_with_least_room_takes() {
 fn helpers_let_go_of_tables_that_they_do_not_use() {
     let many = "DO $$ BEGIN FOR i IN 1..1500 LOOP EXECUTE format('CREATE TABLE many_%s (id int4 PRIMARY KEY, v int4)', i); END LOOP; END $$;";
     let group = group("many-tables", 2, many);
-    let mut client = group.client(1);
-    for round in 0..2 {
-        for i in 1..=1500 {
-            client
-                .batch_execute(&format!("INSERT INTO many_{i} VALUES ({round}, {i})"))
-                .expect("insert");
-        }
-    }
+    // With assertions, each statement of a client would check the memory of all these tables.
+    let inserts = "DO $$ BEGIN FOR round IN 0..1 LOOP FOR i IN 1..1500 LOOP
+        EXECUTE format('INSERT INTO many_%s VALUES (%s, %s)', i, round, i); COMMIT; END LOOP; END LOOP; END $$";
+    group.execute(1, inserts);
     group.wait_in_step(PATIENCE).expect("in step");
     assert_eq!(group.assert_identical(), 3000);
     let helpers: i64 = query_one(
