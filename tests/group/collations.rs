@@ -1,9 +1,9 @@
 //! Another version of a collation library keeps a member out only while the database uses that
 //! library.
 
+use crate::libraries::{compile, restart_with};
 use crate::support::{PATIENCE, TestGroup, assert_refused, await_state, group};
 use postgres_r::local_group::server::{StopMode, wait_for};
-use std::process::Command;
 
 /// Stands in for the libraries of a later operating system.
 const NEWER: &str = r#"#include <string.h>
@@ -13,29 +13,12 @@ void ucol_getVersion(const UCollator *collator, UVersionInfo version) { memset(v
 "#;
 
 fn restart_with_newer_libraries(group: &TestGroup, number: usize) {
-    let (source, library) = (group.dir.join("newer.c"), group.dir.join("newer.so"));
-    std::fs::write(&source, NEWER).expect("write");
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
-        .args([&library, &source])
-        .status();
-    assert!(compiled.expect("cc").success());
     let server = group.member(number).expect("member");
-    server.stop(StopMode::Fast).expect("stop");
-    let mut start = server.program("pg_ctl");
-    start
-        .env("LD_PRELOAD", library)
-        .args([
-            "start",
-            "-s",
-            "-o",
-            "-c replication_leader_priority=1",
-            "-D",
-        ])
-        .arg(&server.data)
-        .arg("-l")
-        .arg(&server.log);
-    assert!(start.status().expect("pg_ctl").success());
+    restart_with(
+        server,
+        &compile(group, "newer", NEWER),
+        "-c replication_leader_priority=1",
+    );
 }
 
 fn await_survey(group: &TestGroup, numbers: &[usize], providers: &str) {

@@ -37,6 +37,7 @@ mod large;
 mod large_objects;
 mod leader;
 mod leaving;
+mod libraries;
 mod load;
 mod locks;
 mod maintenance;

@@ -8,7 +8,14 @@ mod failover_consumers;
 mod failover_slots;
 mod faults;
 mod foreign;
+mod invalidations;
+mod logins;
+mod net;
+mod one_holder;
 mod reads;
+mod refusals;
+mod rights;
+mod role_names;
 mod rows;
 mod sequences;
 mod signals;
@@ -41,6 +48,46 @@ fn whole(name: &str, members: usize, configuration: &str, init: &str) -> TestGro
 fn connect(group: &TestGroup, number: usize, database: &str) -> Client {
     let server = group.member(number).expect("member");
     server.connect(database).unwrap_or_else(|e| panic!("{e}"))
+}
+
+/// A group with the defaults, and a session on each member in the new database `shop`.
+fn shop(name: &str, configuration: &str, init: &str) -> (TestGroup, [Client; 3]) {
+    let group = whole(name, 3, configuration, "CREATE EXTENSION injection_points");
+    group.execute(1, "CREATE DATABASE shop");
+    run(&mut connect(&group, 1, "shop"), init);
+    let clients = [1, 2, 3].map(|number| connect(&group, number, "shop"));
+    (group, clients)
+}
+
+/// Connects to `shop`. `more` is added to the connection string.
+fn log_in(group: &TestGroup, number: usize, more: &str) -> Result<Client, Error> {
+    let url = group.member(number).expect("member").url("shop");
+    Client::connect(&format!("{url} {more}"), postgres::NoTls)
+}
+
+/// The only value of a query, as text.
+fn text(client: &mut Client, sql: &str) -> String {
+    let row = client.query_one(&format!("SELECT coalesce(({sql})::text, '')"), &[]);
+    row.unwrap_or_else(|e| panic!("{sql}: {e:?}")).get(0)
+}
+
+/// Waits until a query counts anything.
+fn await_any(client: &mut Client, sql: &str) {
+    wait_for(PATIENCE, || (number(client, sql) > 0).then_some(())).expect(sql);
+}
+
+/// A session that sees its member as it is.
+fn watcher(group: &TestGroup, number: usize) -> Client {
+    let options =
+        "dbname=app options='-c replication_consistency=eventual -c replication_activity=member'";
+    log_in(group, number, options).expect("a superuser")
+}
+
+/// Lets the process go on that [`stop_at`] has stopped.
+fn go_on(group: &TestGroup, number: usize, point: &str) {
+    let sql =
+        format!("SELECT injection_points_detach('{point}'), injection_points_wakeup('{point}')");
+    run(&mut watcher(group, number), &sql);
 }
 
 fn fails(client: &mut Client, sql: &str, wanted: &str) {

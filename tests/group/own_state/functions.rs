@@ -1,28 +1,12 @@
 //! Functions that write catalogs without a statement.
 
 use super::{assert_refused, assert_sound, group, values};
-use crate::support::{TestGroup, bin_dir};
-use std::process::Command;
+use crate::libraries::compile;
+use crate::support::TestGroup;
 
 /// Compiles `functions.c`, and creates its functions.
 fn install(group: &TestGroup) {
-    let config = Command::new(bin_dir().join("pg_config"))
-        .arg("--includedir-server")
-        .output();
-    let headers = String::from_utf8(config.expect("pg_config").stdout).expect("a path");
-    let library = group.dir.join("functions.so");
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-Wall", "-Werror", "-I", headers.trim()])
-        .args([
-            concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/tests/group/own_state/functions.c"
-            ),
-            "-o",
-        ])
-        .arg(&library)
-        .status();
-    assert!(compiled.expect("cc").success());
+    let library = compile(group, "functions", include_str!("functions.c"));
     for function in [
         "define_table(text)",
         "swap_files(regclass, regclass)",
