@@ -34,6 +34,8 @@ struct Release {
     depth: u8,
     /// Its table of acknowledged rows, and that table's column for the writer.
     acknowledged: (&'static str, &'static str),
+    /// Whether it has the defaults that came with 0.3.0: group locks, all databases, own timelines.
+    is_whole_server: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
     changes: &'static [&'static str],
 }
@@ -42,6 +44,7 @@ const RELEASE_0_1_0: Release = Release {
     name: "0.1.0",
     depth: 0,
     acknowledged: ("acknowledged", "who"),
+    is_whole_server: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
@@ -58,6 +61,7 @@ const RELEASE_0_2_0: Release = Release {
     name: "0.2.0",
     depth: 1,
     acknowledged: ("ack", "w"),
+    is_whole_server: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE orders ADD n int4 DEFAULT 8, ALTER late TYPE int8, DROP h",
@@ -67,6 +71,18 @@ const RELEASE_0_2_0: Release = Release {
         "ALTER TABLE cache ADD v text; REVOKE SELECT ON orders FROM clerk",
         "DROP EXTENSION hstore; REINDEX TABLE orders; VACUUM FULL last",
         "INSERT INTO orders (m, note) VALUES ('odd', 'later')",
+    ],
+};
+
+const RELEASE_0_3_0: Release = Release {
+    name: "0.3.0",
+    depth: 1,
+    acknowledged: ("written", "writer"),
+    is_whole_server: true,
+    changes: &[
+        "CREATE TABLE later (id int8 PRIMARY KEY)",
+        "ALTER TABLE pending ADD n int4 DEFAULT 8; CREATE INDEX CONCURRENTLY ON ack (m)",
+        "ALTER DATABASE second RENAME TO renamed; INSERT INTO ack (m) VALUES (3)",
     ],
 };
 
@@ -90,12 +106,41 @@ fn what_0_2_0_stored_opens_and_goes_on() {
     let release = &RELEASE_0_2_0;
     let group = open(release, &support::bin_dir());
     has_all_rows(&group, release);
-    let has_own = group.member(2).expect("member");
-    let mine: String = query_one(has_own, "own", "SELECT mine::text FROM mine").expect("its row");
-    assert_eq!(mine, "(42)");
+    keeps_own_database(&group);
     creates_later_views(&group);
     group.assert_identical();
     goes_on(group, release);
+}
+
+#[test]
+fn what_0_3_0_stored_opens_and_goes_on() {
+    let release = &RELEASE_0_3_0;
+    let group = open(release, &support::bin_dir());
+    has_all_rows(&group, release);
+    keeps_own_database(&group);
+    finishes_what_0_3_0_began(&group);
+    group.assert_identical();
+    goes_on(group, release);
+}
+
+fn keeps_own_database(group: &TestGroup) {
+    let has_own = group.member(2).expect("member");
+    let mine: String = query_one(has_own, "own", "SELECT mine::text FROM mine").expect("its row");
+    assert_eq!(mine, "(42)");
+}
+
+/// The prepared transaction commits, and the failover slot gives its row and all before it.
+fn finishes_what_0_3_0_began(group: &TestGroup) {
+    group.execute(3, "COMMIT PREPARED 'open'");
+    let changes = "SELECT count(*) FROM pg_logical_slot_peek_changes('cdc', NULL, NULL) WHERE data ~ '^table public.(ack|pending): INSERT'";
+    for server in &group.servers {
+        let count = |database, sql| {
+            query_one::<i64>(server, database, sql).unwrap_or_else(|e| panic!("{e}"))
+        };
+        assert_eq!(count("app", "SELECT sum(id) FROM pending"), 1);
+        assert_eq!(count("second", "SELECT count(*) FROM t"), 1000);
+        assert_eq!(count("app", changes), 601);
+    }
 }
 
 /// What a stored group can do once it has opened.
@@ -104,7 +149,9 @@ fn goes_on(mut group: TestGroup, release: &Release) {
     changes_its_schema(&group, release);
     group.assert_identical();
     dumps_without_its_views(&group);
-    takes_a_timeline_and_keeps_its_backups(&group);
+    if !release.is_whole_server {
+        takes_a_timeline_and_keeps_its_backups(&group);
+    }
 
     // One member leaves, and another one joins.
     group.execute(2, "ALTER DATABASE app STOP REPLICATION");
@@ -257,7 +304,7 @@ fn changes_its_schema(group: &TestGroup, release: &Release) {
     }
 }
 
-/// A dump restores into a database without replication.
+/// A dump restores into a new database.
 fn dumps_without_its_views(group: &TestGroup) {
     let server = group.member(3).expect("member");
     let recorded = "SELECT count(*) FROM pg_class c WHERE relnamespace = 'pg_catalog'::regnamespace

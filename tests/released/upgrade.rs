@@ -1,7 +1,10 @@
 //! A group of an earlier release is upgraded member by member, while clients write.
 
 use crate::support::{PATIENCE, Stop, TestGroup, bin_dir};
-use crate::{RELEASE_0_1_0, RELEASE_0_2_0, Release, creates_later_views, open};
+use crate::{
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, creates_later_views,
+    finishes_what_0_3_0_began, open,
+};
 use postgres::Client;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::group::{query_one, reachable_programs};
@@ -74,11 +77,52 @@ fn a_group_of_0_2_0_is_upgraded_under_load() {
     is_upgraded_under_load(&RELEASE_0_2_0);
 }
 
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_3_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_3_0);
+}
+
+/// Each member does what the releases certify, lock or tell each other in different ways.
+fn members_work_together(group: &TestGroup) {
+    for number in 1..=3 {
+        let mut client = group.client_with(number, "application_name", &format!("m{number}"));
+        let mut other = group.client(number % 3 + 1);
+        let prepare =
+            "BEGIN; SELECT FROM ack FOR SHARE; UPDATE cache SET v = v; PREPARE TRANSACTION 'p'";
+        client.batch_execute(prepare).expect(prepare);
+        for sql in [
+            "COMMIT PREPARED 'p'",
+            "CREATE ROLE a; CREATE DOMAIN d AS int4; ALTER DOMAIN d ADD CHECK (VALUE > 0); ALTER DOMAIN d OWNER TO a",
+            "ALTER ROLE a RENAME TO b",
+            "DROP OWNED BY b; DROP ROLE b",
+        ] {
+            other.batch_execute(sql).expect(sql);
+        }
+        let role = format!(
+            "SELECT max(usename::text) FROM pg_stat_activity WHERE application_name = 'm{number}'"
+        );
+        assert_eq!(
+            other
+                .query_one(&role, &[])
+                .expect("a row")
+                .get::<_, &str>(0),
+            "postgres"
+        );
+    }
+}
+
 /// `PGR_RELEASE_BINDIR` has the programs of the release.
 fn is_upgraded_under_load(release: &Release) {
     let (table, who) = release.acknowledged;
     let old = std::env::var_os("PGR_RELEASE_BINDIR").expect("the programs of the release");
     let mut group: TestGroup = open(release, &PathBuf::from(old));
+    if release.is_whole_server {
+        group.execute(
+            1,
+            "CREATE TABLE written (writer int4, n int4, PRIMARY KEY (writer, n))",
+        );
+    }
     let servers = group.servers.clone();
     // Both releases may have to be copied for the account.
     let next = group.dir.join("next");
@@ -104,6 +148,9 @@ fn is_upgraded_under_load(release: &Release) {
             group.servers[number - 1].bin.clone_from(&new);
             group.start(number);
             all_go_on(&last);
+            if release.is_whole_server {
+                members_work_together(&group);
+            }
         }
         stop.store(true, Ordering::Relaxed);
         let waits = writers.into_iter().map(|w| w.join().expect("a writer"));
@@ -131,8 +178,12 @@ fn is_upgraded_under_load(release: &Release) {
     });
     created.expect("schema changes once the group has settled");
     let locks = || query_one::<String>(&group.servers[2], "app", "SHOW replication_locks");
-    assert_eq!(locks().expect("the setting"), "local");
-    group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
+    if release.is_whole_server {
+        finishes_what_0_3_0_began(&group);
+    } else {
+        assert_eq!(locks().expect("the setting"), "local");
+        group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
+    }
     assert_eq!(locks().expect("the setting"), "group");
     let mut holder = group.client(2);
     (holder.batch_execute("SELECT pg_advisory_lock(1)")).expect("a free lock");
