@@ -7,7 +7,7 @@ use crate::locks::key::Lock;
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, latch, sys};
-use crate::process::left;
+use crate::process::{databases, left};
 use crate::shmem::clock::since_boot;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -44,7 +44,9 @@ pub(super) fn acquire(lock: Lock, patience: Patience) -> Result<bool> {
 
 fn is_lost() -> bool {
     let tenure = TENURE.load(Ordering::Relaxed);
-    tenure != 0 && (!board().keeps_advisory(tenure, since_boot()) || left::database() != 0)
+    // A server that has left one group may be in another one, with another database.
+    let has_left = left::database() != 0 && databases::first() == 0;
+    tenure != 0 && (has_left || !board().keeps_advisory(tenure, since_boot()))
 }
 
 extern "C" fn look() {
