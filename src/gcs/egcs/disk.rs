@@ -129,6 +129,15 @@ impl Disk for FileDisk {
         Ok(buf)
     }
 
+    /// The allocator would keep the memory of several segments after they are freed.
+    fn whole(&self, name: &str) -> io::Result<Bytes> {
+        let file = File::open(self.path(name))?;
+        let len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+        let mut memory = memmap2::MmapOptions::new().len(len).populate().map_anon()?;
+        file.read_exact_at(&mut memory, 0)?;
+        Ok(Bytes::from_owner(memory))
+    }
+
     fn size(&self, name: &str) -> io::Result<u64> {
         Ok(fs::metadata(self.path(name))?.len())
     }
