@@ -19,7 +19,6 @@ impl Group {
         let mut options = UpOptions::new(bin);
         options.members = members;
         options.port = port;
-        options.whole_server = true;
         options.configuration = [CONFIGURATION, OPTIMISTIC].concat();
         let mut say = |text: &str| println!("  {text}");
         let group = LocalGroup::up(&dir.join("group"), &options, &mut say);

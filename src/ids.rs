@@ -69,3 +69,8 @@ impl fmt::Display for MessageId {
         write!(f, "{}.{}.{}", self.member, self.incarnation, self.number)
     }
 }
+
+impl GroupId {
+    /// No group has this id. An empty server asks for it, because it does not know its group yet.
+    pub const ANY: GroupId = GroupId(0);
+}

@@ -129,6 +129,8 @@ pub const HELPERS_MAX: usize = 64 + 256 + 1;
 
 /// Ticks after which an idle helper of a further database ends: 10 s.
 pub const HELPER_IDLE_TICKS: u64 = 100;
+/// Most copies that a member gives at a time. More servers ask another member, or try again.
+pub const COPIES_MAX: usize = 4;
 
 /// Replicated databases beside the first one.
 pub const DATABASES_MAX: usize = 10_000;

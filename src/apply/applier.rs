@@ -6,9 +6,10 @@ use super::new_version::Columns;
 use super::schema::state::SchemaChange;
 use super::tables::Tables;
 use crate::changeset::entry::SequenceChange;
-use crate::changeset::header::{FLAG_SCHEMA, Header};
+use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
 use crate::ids::Gid;
 use crate::ids::Oid;
+use crate::member::collations;
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, Snapshot};
 use crate::pg::tuple::TupleBuffer;
@@ -47,6 +48,9 @@ impl<'t> Applier<'t> {
     pub(super) fn announce(&mut self, header: &Header, gid: Gid) -> Result<()> {
         self.schema.announced = header.flags & FLAG_SCHEMA != 0;
         if self.schema.announced {
+            if header.flags & FLAG_DETACHED == 0 {
+                collations::schema_changes();
+            }
             fresh::announce_invalidations(gid)?;
         }
         Ok(())

@@ -49,6 +49,14 @@ pub fn apply(
     apply_entries(open(changeset)?.entries(), applier, position)
 }
 
+/// Whether a changeset is a message about the whole server, which needs no particular database.
+pub(super) fn concerns_server(changeset: &Changeset<'_>) -> Result<bool> {
+    let opened = open(changeset)?;
+    Ok(
+        matches!(opened.entries().next(), Some(Ok(Entry::Message { prefix, .. })) if [DATABASES, FAILOVER_SLOTS, ROLES].contains(&prefix)),
+    )
+}
+
 /// The changeset of a request.
 pub(super) fn reopen(request: &Request) -> Result<Changeset<'_>> {
     Changeset::reopen(&request.changeset, request.outline).map_err(|e| damaged(&e))

@@ -9,7 +9,7 @@ use crate::changeset::header::Header;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::Oid;
 use crate::locks::codec::Codec;
-use crate::member::databases::{Change, Message, check_disks, lineage};
+use crate::member::databases::{Change, Message, check_disks, close, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::pg::databases::{self as pg, Plan};
@@ -17,23 +17,19 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{c_string, internal};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, names, roles, schema, sys};
+use crate::pg::{elog, latch, names, roles, sys};
 use crate::process::channel::control;
 use crate::process::{databases, view};
 use crate::worker::{commit, detached};
 use std::ffi::{CStr, CString};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// How often the helper looks whether the processes of a database have ended.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Handles a message in the changeset with this header.
 pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
     let message = Message::decoded(content)
         .ok_or_else(|| internal("a message about a database is damaged"))?;
     if message.task == 0 {
-        return make(&message, header);
+        return make(&message, header).map(|()| databases::store_or_warn());
     }
     // A member that catches up can't send. The session does not wait for it.
     if header.origin != view::me() && commit::is_open() {
@@ -88,7 +84,7 @@ fn check(message: &Message) -> Result<()> {
         }
         Change::Drop { database, .. } => (*database, None),
         Change::Rename { database, name } => (*database, Some(c_string(name)?)),
-        Change::Add { .. } | Change::AddFuture {} => return Ok(()),
+        Change::Add { .. } | Change::AddFuture {} | Change::KeepOne {} => return Ok(()),
     };
     // If it is gone, the change fails certification.
     let Some(used_name) = pg::name(used)? else {
@@ -178,11 +174,12 @@ fn make(message: &Message, header: &Header) -> Result<()> {
         // makes them again.
         &Change::Drop { database, .. } if pg::has_subscriptions(database)? => {}
         &Change::Drop { database, .. } => {
+            databases::invalidate(database);
             close(database, 0)?;
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
-            failover::forget_database(database)?;
-            databases::remove(database);
+            failover::forget_database(databases::number(database))?;
+            databases::remove(database)?;
         }
         &Change::Rename { database, ref name } => {
             let name = c_string(name)?;
@@ -197,9 +194,17 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             ));
         }
         &Change::Add { database } => databases::add(database)?,
-        Change::AddFuture {} => {
-            databases::add_future()?;
-            databases::keep_first_name()?;
+        Change::AddFuture {} => databases::add_future()?,
+        Change::KeepOne {} => {
+            for database in databases::all()
+                .into_iter()
+                .filter(|oid| databases::number(*oid) != 0)
+            {
+                databases::invalidate(database);
+                close(database, 0)?;
+                failover::forget_database(database)?;
+            }
+            databases::keep_only_founding()?;
         }
     }
     Ok(())
@@ -219,19 +224,4 @@ fn make_room(name: &CStr) -> Result<()> {
         ),
     );
     pg::rename(own, &c_string(aside.as_bytes())?)
-}
-
-/// Keeps new sessions out of a database until the commit, and ends all its processes but one.
-/// Without FORCE, they have come since the members were asked, or belong to the library.
-fn close(database: u32, spared: i32) -> Result<()> {
-    schema::lock(pg::object(database), sys::ShareLock as i32)?;
-    let closing = &control().databases.closing;
-    closing.store(database, Ordering::SeqCst);
-    let mut waited = Ok(());
-    while waited.is_ok() && pg::end_processes(database, spared) {
-        waited =
-            latch::sleep_interruptible(Some(RECHECK_INTERVAL), sys::WAIT_EVENT_BACKEND_TERMINATION);
-    }
-    closing.store(0, Ordering::SeqCst);
-    waited
 }

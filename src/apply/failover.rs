@@ -89,7 +89,7 @@ pub(super) fn handle(content: &[u8], header: &Header, gid: Gid) -> Result<()> {
     change(|slots| registry::apply(slots, &requests, header.origin, gid))
 }
 
-/// Forgets the slots of a further database that is dropped.
+/// Forgets the slots of the database with this number, which is dropped.
 pub(super) fn forget_database(database: u32) -> Result<()> {
     change(|slots| slots.retain(|slot| slot.database != database))
 }

@@ -11,7 +11,9 @@ use super::visible::{self, is_committed, shown, wait_for};
 use super::{changeset, current, failover, read_ahead, rebuild, set_aside};
 use crate::changeset::decode::Changeset;
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
+use crate::datadir::new_copy;
 use crate::ids::Gid;
+use crate::member::healing::inherited;
 use crate::member::helpers::system_views;
 use crate::member::prepared;
 use crate::pg;
@@ -27,6 +29,7 @@ use crate::process::lost_xids;
 use crate::process::phase::Phase;
 use crate::shmem::clock;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
+use crate::worker::fresh;
 use crate::worker::{commit, victim};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -42,7 +45,7 @@ const MARKS_RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 pub fn main(number: u32) -> Result<()> {
     guard::install_panic_hook();
     let wanted = pg::databases::of_worker();
-    let Some(database) = choose_database(wanted)? else {
+    let Some(database) = choose_database(number, wanted)? else {
         return Ok(());
     };
     backend::start_helper(database)?;
@@ -52,18 +55,20 @@ pub fn main(number: u32) -> Result<()> {
     if number == 0 {
         transaction::begin()?;
         // Other helpers wait for this, so that none drops a database meanwhile.
-        if control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
+        if !databases::is_loaded() {
             databases::load_all()?;
             failover::load()?;
             control().databases.is_loaded.store(1, Ordering::SeqCst);
         }
-        databases::keep_first_name()?;
+        system_views::serve_postgres()?;
         transaction::commit()?;
-        let is_copy = prepared::roll_back_copied()?;
-        rebuild::go_on_after_start(is_copy)?;
+        if Some(database) != databases::any() {
+            return Ok(());
+        }
+        inherited::remove()?;
+        rebuild::go_on_after_start(prepared::take_copied()?)?;
         system_views::look()?;
     }
-    await_marks()?;
     crash_mark::attach(number)?;
     let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shown())
         .map_err(|e| internal(format!("could not read the crashes of helpers: {e}")))?;
@@ -72,17 +77,18 @@ pub fn main(number: u32) -> Result<()> {
         memory: Context::scratch(c"pgr helper")?,
         alone_until: crashes.last_suspect(),
         doubted: None,
-        dropped: Some(wanted).filter(|wanted| *wanted != 0 && *wanted != database),
+        dropped: Some(wanted).filter(|wanted| databases::oid(*wanted) != database),
         crashes,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
     loop {
         crash_mark::clear();
+        fresh::end_invalidations();
         guc::reload_if_asked()?;
         match next() {
             Some(ToHelper::Apply(request)) if helper.dropped.is_some() => {
                 // A new database may have got the number. The next process goes there.
-                if helper.dropped.is_some_and(databases::is_further) {
+                if helper.dropped.is_some_and(databases::is_usable) {
                     return Ok(());
                 }
                 helper.apply(request)?;
@@ -127,21 +133,32 @@ fn is_closing(database: u32) -> bool {
 
 /// Waits until helper 0 has read which databases are replicated. Returns false without a group.
 fn await_marks() -> Result<bool> {
-    while databases::first() != 0 && control().databases.is_loaded.load(Ordering::SeqCst) == 0 {
+    while databases::has_group() && !databases::is_loaded() {
         latch::sleep_interruptible(
             Some(MARKS_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
         )?;
     }
-    Ok(databases::first() != 0)
+    Ok(databases::has_group())
 }
 
 /// The database in which a helper works for the one with this number. If that was dropped, it
-/// passes the turns of the last changesets from the first one.
-fn choose_database(number: u32) -> Result<Option<u32>> {
-    let is_there =
-        number != 0 && pg::databases::mortal(await_marks)? && databases::is_further(number);
-    Ok(Some(if is_there { number } else { databases::first() }).filter(|oid| *oid != 0))
+/// passes the turns of the last changesets from another one.
+fn choose_database(helper: u32, number: u32) -> Result<Option<u32>> {
+    if helper == 0 && databases::has_group() && !databases::is_loaded() {
+        // The stored list may be out of date. Any database will do to read the marks.
+        let attempt = control().databases.attempts.fetch_add(1, Ordering::SeqCst) as usize;
+        let others = new_copy::database_folders(Path::new(shmem::DATA_DIR)).unwrap_or_default();
+        return Ok(databases::any()
+            .into_iter()
+            .chain(others.keys().copied())
+            .cycle()
+            .nth(attempt));
+    }
+    let is_there = pg::databases::mortal(await_marks)? && databases::is_usable(number);
+    Ok(is_there
+        .then(|| databases::oid(number))
+        .or_else(databases::any))
 }
 
 /// The state of a helper's process.
@@ -276,8 +293,7 @@ impl Helper {
             }
             last = request.gid;
         }
-        let _ =
-            (control.invalidating).compare_exchange(last.0, 0, Ordering::SeqCst, Ordering::SeqCst);
+        fresh::end_invalidations();
         index_oids::committed();
         read_ahead::committed();
         applied(last)?;
@@ -328,7 +344,8 @@ impl Helper {
 
     fn attempt(&mut self, request: &Request) -> Result<()> {
         let changeset = changeset::reopen(request)?;
-        if self.dropped.is_some() || two_phase::is_prepared(&changeset) {
+        let is_void = self.dropped.is_some() && !changeset::concerns_server(&changeset)?;
+        if is_void || two_phase::is_prepared(&changeset) {
             return self.pass_turn(request);
         }
         // After a crash, the next one must be the fault of this changeset.

@@ -14,6 +14,7 @@ use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::ids::{Gid, Oid};
 use crate::member::index_builder;
+use crate::member::prepared;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::Unfinished;
 use crate::pg::{elog, guc, heap, latch, rebuild, sys, transaction};
@@ -48,7 +49,7 @@ pub(super) fn set_aside(index: u32, gid: Gid, why: &str) -> Result<bool> {
             "index {name} can't take an entry of transaction {gid}, and is not used until it is rebuilt: {why}"
         ),
     );
-    index_builder::begin(membership::number())?;
+    index_builder::begin(membership::database())?;
     Ok(true)
 }
 
@@ -57,7 +58,7 @@ pub(super) fn go_on() -> Result<()> {
     let mut next = rebuild::next_unfinished(0)?;
     while let Some((index, state)) = next {
         if state != Unfinished::Built || asked(index).is_some() {
-            return index_builder::begin(membership::number());
+            return index_builder::begin(membership::database());
         }
         next = rebuild::next_unfinished(index)?;
     }
@@ -75,14 +76,17 @@ pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
     if is_copy {
         rebuild::build_again()?;
     }
-    for database in control().databases.all() {
+    for database in databases::all()
+        .into_iter()
+        .filter(|oid| *oid != membership::database())
+    {
         if is_copy {
             control().databases.want(database, Chore::Copied);
         }
         control().databases.want(database, Chore::Indexes);
     }
     match rebuild::next_unfinished(0)? {
-        Some(_) => index_builder::begin(membership::number()),
+        Some(_) => index_builder::begin(membership::database()),
         None => index_builder::go_on(),
     }
 }
@@ -137,10 +141,11 @@ pub fn main() -> Result<()> {
         index_builder::leave();
         return index_builder::go_on();
     };
-    rebuild::connect(databases::oid(database))?;
+    rebuild::connect(database)?;
     scope::replace(Scope::Local);
     let chores = &control().databases;
     if chores.take(database, Chore::Copied) {
+        prepared::roll_back_copied()?;
         rebuild::build_again()?;
     }
     // An error that ends the process lies in this memory when it is reported.

@@ -92,6 +92,8 @@ const PURGE_FACTOR: usize = 2;
 const PURGE_BASE: usize = 32;
 /// If at least so many entries are to be purged, and few others remain, the index is built anew.
 const REBUILD_FROM: usize = 1 << 10;
+/// Most entries that are indexed again in one step.
+const REBUILD_MAX: usize = 1 << 16;
 /// Keys or entries whose index cells are loaded into the cache together, ahead of their use.
 const AHEAD: usize = 16;
 /// Capacity of `pending` that is kept between changesets.
@@ -333,7 +335,7 @@ impl Certifier {
     /// time to index the others again, it removes all of them.
     fn purge(&mut self, count: usize) {
         let (old, retained) = self.history.split_at(self.floor);
-        if old >= REBUILD_FROM && old >= 2 * retained {
+        if old >= REBUILD_FROM && old >= 2 * retained && retained <= REBUILD_MAX {
             return self.rebuild();
         }
         for nth in 0..count {

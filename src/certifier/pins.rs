@@ -223,6 +223,9 @@ impl Pinned {
 pub struct Pins {
     /// By the GID of the changeset that made them.
     holders: BTreeMap<Gid, Pinned>,
+    /// The same by their kinds. Each changeset looks at those that commit.
+    prepared: BTreeMap<Vec<u8>, Gid>,
+    committing: BTreeSet<Gid>,
     /// The number of holders of each pin, and the sum of these.
     index: BTreeMap<Pin, u32>,
     count: usize,
@@ -243,11 +246,10 @@ impl Pins {
 
     /// GIDs of the commits on foreign servers that [`Pins::unpin`] can end, in ascending order.
     pub fn foreign_commits(&self) -> impl Iterator<Item = Gid> {
-        let untimed = self
-            .holders
+        self.committing
             .iter()
-            .filter(|(_, pinned)| pinned.is_untimed());
-        untimed.map(|(gid, _)| *gid)
+            .copied()
+            .filter(|gid| self.holders[gid].is_untimed())
     }
 
     /// Ends the pins of one of them.
@@ -321,14 +323,11 @@ impl Pins {
 
     /// Who would hold the keys of a changeset that passes.
     fn admit(&self, header: &Header, step: Option<&Step>) -> Result<Option<Holder>, Refusal> {
-        let is_prepared = |pinned: &&Pinned| matches!(pinned.holder, Holder::Prepared { .. });
         match step {
             Some(Step::Prepare { name, .. }) if self.prepared(name).is_some() => {
                 Err(Refusal::NameInUse)
             }
-            Some(Step::Prepare { limit, .. })
-                if self.holders.values().filter(is_prepared).count() >= *limit as usize =>
-            {
+            Some(Step::Prepare { limit, .. }) if self.prepared.len() >= *limit as usize => {
                 Err(Refusal::TooMany)
             }
             Some(Step::Prepare { name, .. }) => Ok(Some(Holder::Prepared { name: name.clone() })),
@@ -370,15 +369,14 @@ impl Pins {
     }
 
     fn find(&self, is_wanted: impl Fn(&Holder) -> bool) -> Option<Gid> {
-        let found = self
-            .holders
+        self.committing
             .iter()
-            .find(|(_, pinned)| is_wanted(&pinned.holder));
-        found.map(|(gid, _)| *gid)
+            .copied()
+            .find(|gid| is_wanted(&self.holders[gid].holder))
     }
 
     fn prepared(&self, wanted: &[u8]) -> Option<Gid> {
-        self.find(|holder| matches!(holder, Holder::Prepared { name } if name == wanted))
+        self.prepared.get(wanted).copied()
     }
 
     fn committing(&self, header: &Header, wanted: u64) -> Option<Gid> {
@@ -403,15 +401,27 @@ impl Pins {
         for pin in &pinned.pins {
             *self.index.entry(*pin).or_default() += 1;
         }
+        self.add_holder(gid, pinned);
+    }
+
+    /// Returns false if another holder has its GID or its name.
+    fn add_holder(&mut self, gid: Gid, pinned: Pinned) -> bool {
         self.count += pinned.pins.len();
-        self.holders.insert(gid, pinned);
+        let is_new = match &pinned.holder {
+            Holder::Prepared { name } => self.prepared.insert(name.clone(), gid).is_none(),
+            Holder::Committing { .. } => self.committing.insert(gid),
+        };
+        self.holders.insert(gid, pinned).is_none() && is_new
     }
 
     fn remove(&mut self, gid: Gid) -> Vec<Pin> {
-        let pins = self
-            .holders
-            .remove(&gid)
-            .map_or_else(Vec::new, |pinned| pinned.pins);
+        let Some(Pinned { holder, pins }) = self.holders.remove(&gid) else {
+            return Vec::new();
+        };
+        self.committing.remove(&gid);
+        if let Holder::Prepared { name } = holder {
+            self.prepared.remove(&name);
+        }
         for pin in &pins {
             if let Some(holders @ 2..) = self.index.remove(pin) {
                 self.index.insert(*pin, holders - 1);
@@ -434,11 +444,22 @@ impl Codec for Pins {
     fn get(bytes: &mut &[u8]) -> Option<Pins> {
         let mut pins = Pins::default();
         for (gid, pinned) in Vec::<(Gid, Pinned)>::get(bytes)? {
-            if pins.holders.contains_key(&gid) || !pinned.pins.is_sorted() {
+            if !pinned.pins.is_sorted() || !pins.add_holder(gid, pinned) {
                 return None;
             }
-            pins.insert(gid, pinned);
         }
+        // Building the index from sorted pins is several times quicker than inserting them.
+        let mut all: Vec<Pin> = pins
+            .holders
+            .values()
+            .flat_map(|pinned| &pinned.pins)
+            .copied()
+            .collect();
+        all.sort();
+        pins.index = all
+            .chunk_by(Pin::eq)
+            .map(|same| (same[0], same.len() as u32))
+            .collect();
         Some(pins)
     }
 }

@@ -9,6 +9,7 @@
 use super::provider;
 use super::start_stop::{self, Claim};
 use crate::coordinator::message::feature;
+use crate::datadir::database_list::List;
 use crate::datadir::group_file::State;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, GroupId, Oid};
@@ -139,7 +140,22 @@ struct Begun {
 
 /// Begins a copy. Its snapshot lasts as long as the transaction of this connection.
 fn begin(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
+    // The provider may give up its other databases, so all that can fail comes first.
+    describe(remote, group, database)?;
+    roles::check(remote)?;
+    let is_whole = !remote
+        .rows::<1>("SELECT 1 FROM pg_shdepend WHERE deptype IN ('g', 'w')")?
+        .is_empty();
     remote.run("BEGIN ISOLATION LEVEL READ COMMITTED")?;
+    let begun = describe(remote, group, database)?;
+    if is_whole {
+        let warning = "the group replicates only this database from now on: \"postgres\", the templates and new databases belong to each member";
+        elog::log(sys::WARNING, warning);
+    }
+    Ok(begun)
+}
+
+fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
     let rows = remote.rows("SELECT * FROM pg_replication_copy_start()")?;
     let Some([name, id, features, gid, snapshot, sequences, invitation]) = rows.first() else {
         return Err(PgError::new("XX000", "a member has not begun a copy"));
@@ -267,15 +283,15 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     start_stop::next_transaction()?;
     start_stop::flush_all_wal()?;
     no_data::set(false)?;
-    collations::survey()?;
-    coordinator::enter(&begun.state, &begun.invitation)?;
+    collations::survey_only()?;
+    enter(&begun)?;
     drop(held);
     await_group()
 }
 
 /// Joins the group without a copy. The database stays empty, and closed.
 fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
-    let begun = begin(&remote, group, database)?;
+    let begun = describe(&remote, group, database)?;
     drop(remote);
     if begun.state.features < feature::HEALTH.into() {
         let message = "members of an earlier release can't work with a witness";
@@ -283,8 +299,13 @@ fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
     }
     start_stop::flush_all_wal()?;
     no_data::set(true)?;
-    coordinator::enter(&begun.state, &begun.invitation)?;
+    enter(&begun)?;
     await_group()
+}
+
+fn enter(begun: &Begun) -> Result<()> {
+    let list = List::of_one(begun.state.group, begun.state.database.0);
+    coordinator::enter(&begun.state, &list, Some(&begun.invitation))
 }
 
 /// Copies the rows of all tables. `remote` has begun the copy, and ends it.

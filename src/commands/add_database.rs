@@ -3,27 +3,33 @@
 //!
 //! Only a group of one can do that. Its later members get all databases with their base backups.
 
+use super::local_objects;
 use super::start_stop::{self, Claim, suitable};
-use crate::capture::scope;
+use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
 use crate::member::databases::{self as messages, Change};
+use crate::member::healing::own_data;
+use crate::member::helpers::system_views;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::databases as pg;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{elog, latch, query, rebuild, sys, transaction};
+use crate::pg::{query, rebuild, schema, sys, transaction};
 use crate::process::channel::control;
 use crate::process::{databases, starting};
 use crate::worker::{consistency, outcome};
 use std::ffi::CStr;
-use std::time::Duration;
 
 /// Argument of a helper's main function that checks a database instead.
 pub const CHECKS: u32 = u32::MAX - 8;
 /// The same for the process that adds one.
 pub const ADDS: u32 = u32::MAX - 9;
+/// The same for the one that lists its unlogged tables.
+pub const LISTS: u32 = u32::MAX - 12;
+/// The same for the one that looks whether it is empty.
+pub const INSPECTS: u32 = u32::MAX - 13;
 
-/// Pause before a process is started again for which no slot was free.
-const SLOT_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// No database has this OID. Its lock guards the one place for the answers of visitors.
+const ANSWER_LOCK: u32 = 2;
 /// What a visitor leaves in place of a SQLSTATE if it succeeds.
 const DONE: &str = "00000";
 
@@ -32,7 +38,7 @@ const DONE: &str = "00000";
 pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     start_stop::privileged("start")?;
     let group = start_stop::check_start(group, gcs)?;
-    let is_new = databases::first() == 0;
+    let is_new = !databases::has_group();
     if !is_new && !start_stop::is_own_group(&group) {
         return start_stop::check_no_group();
     }
@@ -52,17 +58,11 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
         }
         if is_new || start_stop::is_alone() {
             wanted.push(oid);
-        } else {
-            let name = name.to_string_lossy();
-            elog::log(
-                sys::NOTICE,
-                &format!(
-                    "database \"{name}\" stays this server's own, because it may differ between members"
-                ),
-            );
         }
     }
-    wanted.iter().try_for_each(|oid| visit(CHECKS, *oid))?;
+    wanted
+        .iter()
+        .try_for_each(|oid| visit(CHECKS, *oid).map(drop))?;
     if is_new {
         start_stop::start_group(backend::database(), &group)?;
     }
@@ -72,27 +72,25 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
         if oid == backend::database() {
             add_current()
         } else {
-            visit(ADDS, oid)
+            visit(ADDS, oid).map(drop)
         }?;
     }
     Ok(())
 }
 
-/// Has a process do its work in a database, and returns its error.
-fn visit(work: u32, database: u32) -> Result<()> {
-    let refusal = &control().databases.refusal;
-    refusal.iter().for_each(|text| text.set(""));
-    while !pg::visit(work, database)? {
-        latch::sleep_interruptible(
-            Some(SLOT_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
-    let [sqlstate, message] = refusal.each_ref().map(|text| text.get());
+/// Has a process do its work in a database, and returns its answer.
+pub fn visit(work: u32, database: u32) -> Result<String> {
+    scope::within(Scope::Local, || {
+        schema::lock(pg::object(ANSWER_LOCK), sys::ExclusiveLock as i32)
+    })?;
+    let (sqlstate, message) = &control().databases.answer;
+    sqlstate.set("");
+    pg::visit(work, database)?;
+    let (sqlstate, message) = (sqlstate.get(), message.get());
     let name = pg::name(database)?.unwrap_or_default();
     let name = name.to_string_lossy();
     match sqlstate.as_str() {
-        DONE => Ok(()),
+        DONE => Ok(message),
         code => Err(PgError::new(if code == "0A000" { "0A000" } else { "55000" }, format!("cannot replicate database \"{name}\": {}", if code.is_empty() { "see the server's log" } else { &message }))
             .hint(format!("ALTER DATABASE \"{name}\" START REPLICATION in that database tells more. To leave it out, name it in \"replication_local_databases\"."))),
     }
@@ -103,17 +101,20 @@ pub fn visitor(work: u32) -> Result<()> {
     guard::install_panic_hook();
     rebuild::connect(pg::of_worker())?;
     transaction::begin()?;
-    let done = if work == ADDS { add_current() } else { check() };
-    let [sqlstate, message] = &control().databases.refusal;
-    if let Err(error) = &done {
-        message.set(&error.message());
-    }
+    let done = match work {
+        ADDS => add_current().map(|()| String::new()),
+        CHECKS => check().map(|()| String::new()),
+        LISTS => local_objects::unlogged_tables(),
+        _ => own_data::content().map(Option::unwrap_or_default),
+    };
+    let (sqlstate, message) = &control().databases.answer;
+    message.set(&done.as_ref().map_or_else(PgError::message, String::clone));
     sqlstate.set(
         &done
             .as_ref()
-            .map_or_else(PgError::sqlstate, |()| DONE.into()),
+            .map_or_else(PgError::sqlstate, |_| DONE.into()),
     );
-    done
+    done.map(drop)
 }
 
 fn check() -> Result<()> {
@@ -135,7 +136,7 @@ pub fn add_current() -> Result<()> {
     check()?;
     databases::check_room()?;
     let _claim = Claim::take()?;
-    start_stop::create_views()?;
+    system_views::create_all()?;
     start_stop::next_transaction()?;
     assert_eq!(
         starting::stage(),

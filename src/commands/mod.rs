@@ -3,6 +3,7 @@
 pub mod accepting;
 pub mod add_database;
 pub mod failover_slots;
+pub mod local_objects;
 pub mod lock_waits;
 pub mod provider;
 pub mod remove_member;

@@ -44,6 +44,7 @@ fn check_superuser() -> Result<()> {
 }
 
 /// What belongs to a copy, beside the rows.
+#[derive(Default)]
 struct Begun {
     snapshot: String,
     /// OID, `last_value` and `is_called` of each sequence.
@@ -51,25 +52,28 @@ struct Begun {
 }
 
 /// SQL function `pg_replication_copy_start`. Tables can't be dropped, truncated or rewritten before
-/// the end of the transaction.
+/// the end of the transaction. Outside of a block, no copy could follow. So there it only describes
+/// the group, and invites to it. `prepare` is called before a copy begins.
 ///
 /// # Safety
 /// `call` must be the call data of the SQL function.
-pub unsafe fn start(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+pub unsafe fn start(
+    call: sys::FunctionCallInfo,
+    prepare: fn() -> Result<()>,
+) -> Result<sys::Datum> {
     // SAFETY: by the caller.
     let mut rows = unsafe { Rows::begin(call) }?;
     check_superuser()?;
-    if transaction::has_one_snapshot() {
-        let message = "a copy can't begin in a transaction with one snapshot";
-        return Err(PgError::new("25001", message).hint("Use READ COMMITTED."));
+    if !databases::has_group() {
+        return Err(PgError::new(
+            "55000",
+            "this server is no member of a replication group",
+        ));
     }
-    let gid = await_order()?;
-    let begun = begin();
-    let in_time = row_check::release(&control().copy, gid);
-    let begun = begun?;
-    if !in_time {
-        return Err(busy());
-    }
+    let (gid, begun) = match query::in_block() {
+        true => begin_in_order(prepare)?,
+        false => (control().visible.passed(), Begun::default()),
+    };
     let secret = coordinator::secret_file().map_err(|why| PgError::new("55000", why))?;
     let control = control();
     rows.add(&[
@@ -82,6 +86,22 @@ pub unsafe fn start(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         some(backup::invite(Path::new(&secret))?),
     ])?;
     Ok(null())
+}
+
+fn begin_in_order(prepare: fn() -> Result<()>) -> Result<(Gid, Begun)> {
+    if transaction::has_one_snapshot() {
+        let message = "a copy can't begin in a transaction with one snapshot";
+        return Err(PgError::new("25001", message).hint("Use READ COMMITTED."));
+    }
+    prepare()?;
+    let gid = await_order()?;
+    let begun = begin();
+    let in_time = row_check::release(&control().copy, gid);
+    let begun = begun?;
+    if !in_time {
+        return Err(busy());
+    }
+    Ok((gid, begun))
 }
 
 fn busy() -> PgError {

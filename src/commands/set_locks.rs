@@ -38,6 +38,11 @@ pub fn set(name: &CStr, value: Option<&str>, top_level: bool) -> Result<()> {
             return Err(PgError::new("22023", message).hint("Available values: group, local."));
         }
     };
+    switch(is_on)
+}
+
+/// Lets the group lock across members, or no longer.
+pub fn switch(is_on: bool) -> Result<()> {
     if is_on && control().features.load(Ordering::Relaxed) < feature::LOCKS.into() {
         return Err(PgError::new("0A000", "cannot lock across the members of this replication group yet")
             .detail("Some member runs a release that can't, or has not been heard of since this one started.")

@@ -1,5 +1,6 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
+use crate::datadir::database_list::List;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId};
 use crate::limits::GROUP_NAME_BYTES_MAX;
@@ -9,7 +10,7 @@ use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation;
 use crate::pg::sequence::{self, Tuple};
-use crate::pg::{elog, guc, latch, query, shmem, sys};
+use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::channel;
 use crate::process::databases;
 use crate::process::left;
@@ -45,7 +46,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
     not_in_block(top_level, statement)?;
     let database = current_database(name, "starts")?;
     let group = check_start(group, gcs)?;
-    if databases::first() != 0 && !databases::is_replicated(database) && is_own_group(&group) {
+    if databases::has_group() && !databases::is_replicated(database) && is_own_group(&group) {
         return Ok(false);
     }
     start_group(database, &group).map(|()| true)
@@ -74,7 +75,7 @@ pub(super) fn check_start(group: &CStr, gcs: Option<&CStr>) -> Result<String> {
     Ok(group)
 }
 
-/// Forms a group whose first database is that of the session.
+/// Forms a group with the database of the session.
 pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     // These checks are repeated below. Here they only give an early answer.
     suitable::check()?;
@@ -91,7 +92,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
         left::allow_writes()?;
     }
     databases::unmark_all()?;
-    create_views()?;
+    system_views::create_all()?;
     let mut id = 0;
     // SAFETY: a place for eight bytes.
     if !unsafe { sys::pgr_shim_strong_random(&raw mut id) } || id == 0 {
@@ -110,17 +111,16 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
         )?;
     }
     // Captured changes refer to these positions.
-    coordinator::begin_at(GroupId(id), group, Gid::ZERO);
+    coordinator::begin_at(
+        GroupId(id),
+        group,
+        Gid::ZERO,
+        &List::of_one(GroupId(id), database),
+    );
     let _starting = close_for_start(database)?;
     // The coordinator answers at once, and a cancel would have no effect any more.
     let _held = HeldInterrupts::new();
     claim.request(ToCoordinator::StartGroup, "start replication")
-}
-
-/// Gives the database of the session the functions and views of Postgres-R.
-pub(super) fn create_views() -> Result<()> {
-    system_views::create_functions()?;
-    system_views::statements().try_for_each(|statement| query::system(&statement))
 }
 
 /// Returns when the database of the session has committed all that is not captured. Its commits
@@ -416,7 +416,8 @@ pub fn is_superuser() -> bool {
     unsafe { sys::pgr_shim_is_superuser() }
 }
 
-pub(super) fn privileged(verb: &str) -> Result<()> {
+/// Fails unless the user is a superuser.
+pub fn privileged(verb: &str) -> Result<()> {
     if is_superuser() {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
-use crate::process::disks;
+use crate::process::{databases, disks};
 use crate::shmem::Control;
 use crate::shmem::conflicts::Kind;
 use std::ffi::{CString, c_char, c_void};
@@ -80,7 +80,7 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     let Some((mut rows, c)) = unsafe { begin(call) }? else {
         return Ok(null());
     };
-    let database = c.database.load(Relaxed);
+    let database = databases::any().unwrap_or_default();
     let state = disks::shown_state();
     let failure = match state {
         GroupState::Failed => c.failure.get(),

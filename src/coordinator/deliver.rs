@@ -14,12 +14,12 @@ use crate::certifier::pins::Step;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, ISOLATION_SERIALIZABLE,
+    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, FLAG_STRICT, ISOLATION_SERIALIZABLE,
 };
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MessageId};
-use crate::writeset::database::{concerns_logins, existence, scoped};
+use crate::writeset::database::{DATABASES, concerns_logins, existence, scoped};
 use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
 use bytes::Bytes;
@@ -248,7 +248,7 @@ impl Coordinator {
         let database = header.database_number();
         // A transaction fails if its database was dropped. A detached changeset keeps no entries
         // from being forgotten, so helpers skip it instead.
-        let exists = (database != 0 && !detached)
+        let exists = ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached)
             .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
         let verdict = (self.replicated).judge((header, step.as_ref()), claim, keys, digest_gids);
@@ -300,7 +300,8 @@ impl Coordinator {
         // applied alone.
         let depends_on = if header.flags & FLAG_SCHEMA != 0 {
             self.schema_gid = gid;
-            if detached && database == 0 {
+            if detached && (database == 0 || changeset.keys().any(|key| key.relation == DATABASES))
+            {
                 self.dispatch.databases_change(gid);
             }
             Gid(gid.0 - 1)

@@ -488,8 +488,6 @@ pub struct Stats {
     pub witness: Option<WitnessStats>,
     /// Last GID of the order that was delivered here.
     pub last_ordered: Gid,
-    /// GID of the last schema change that this incarnation has seen.
-    pub last_schema_change: Gid,
     /// Number of changesets in the queue and in helpers.
     pub apply_queue: usize,
     /// Bytes of the changesets that wait in memory.

@@ -130,8 +130,10 @@ pub mod feature {
     pub const INVALIDATIONS: u8 = STRICT_PINS;
     /// Sessions whose roles other members know by their OIDs.
     pub const SESSION_ROLES: u8 = STRICT_PINS;
+    /// The database with number 0 can be dropped and renamed like any other.
+    pub const EQUAL_DATABASES: u8 = 17;
     /// Newest feature of this release.
-    pub const ALL: u8 = STRICT_PINS;
+    pub const ALL: u8 = EQUAL_DATABASES;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

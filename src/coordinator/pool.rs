@@ -72,7 +72,7 @@ impl Pool {
     /// Whether a database may get work that has this GID. It must be as it is at that GID, and no
     /// helper may be in the way of an earlier statement about it.
     pub(super) fn is_settled(&self, database: u32, gid: Gid) -> bool {
-        database == 0 || self.changes.front().is_none_or(|change| *change > gid)
+        database == 0 || self.changes.front().is_none_or(|change| *change >= gid)
     }
 
     pub(super) fn committed(&mut self, gid: Gid) {

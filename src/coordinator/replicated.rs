@@ -349,10 +349,11 @@ impl Replicated {
             }
         }
         self.digests.encode(&mut out);
-        let mut certifier = Vec::new();
-        self.certifier.encode(&mut certifier);
-        out.extend_from_slice(&(certifier.len() as u64).to_le_bytes());
-        out.extend_from_slice(&certifier);
+        0_u64.put(&mut out);
+        let start = out.len();
+        self.certifier.encode(&mut out);
+        let length = (out.len() - start) as u64;
+        out[start - 8..start].copy_from_slice(&length.to_le_bytes());
         if self.directory.version != 0 {
             out.extend(self.directory.encode());
         }

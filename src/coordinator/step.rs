@@ -145,7 +145,6 @@ impl Coordinator {
             failure: self.failure.clone(),
             witness: self.witness_stats(),
             last_ordered: self.replicated.last_gid(),
-            last_schema_change: self.schema_gid,
             apply_queue: self.dispatch.len(),
             apply_queue_bytes: self.dispatch.bytes(),
             in_flight: self.in_flight.changesets(),

@@ -15,6 +15,8 @@ use std::io::{ErrorKind, Read, Write};
 
 /// No frame of an engine begins with this byte.
 const FIRST_BYTE: u8 = 0xC0;
+/// Precedes each frame of a guest. A request to join has the id of its group there, which is not 0.
+pub const GUEST_PREFIX: [u8; 8] = [0; 8];
 /// Most bytes in a frame.
 pub const CHUNK_BYTES: usize = 64 << 10;
 const WINDOW_BYTES: u64 = 512 << 10;
@@ -26,6 +28,8 @@ const SILENCE_TICKS: u32 = (30_000 / TICK_MS) as u32;
 pub enum Frame {
     /// The receiver asks for a copy that has this GID.
     Request(Gid),
+    /// A guest asks for the state of a member that could give a copy. The answer is one `Data`.
+    Describe,
     /// The bytes from this offset on.
     Data(u64, Bytes),
     /// No more bytes come after this offset.
@@ -51,6 +55,7 @@ impl Frame {
             Frame::Data(offset, bytes) => (2, *offset, bytes),
             Frame::End(offset) => (3, *offset, &[]),
             Frame::Ack(offset) => (4, *offset, &[]),
+            Frame::Describe => (6, 0, &[]),
             Frame::Close(reason) => (5, 0, reason.as_bytes()),
         };
         let mut out = vec![FIRST_BYTE, kind];
@@ -63,7 +68,9 @@ impl Frame {
     /// Decodes a frame, and the number of its transfer.
     #[must_use]
     pub fn decode(mut bytes: Bytes) -> Option<(u64, Frame)> {
-        let [_, kind] = bytes.try_get_u16().ok()?.to_be_bytes();
+        let [FIRST_BYTE, kind] = bytes.try_get_u16().ok()?.to_be_bytes() else {
+            return None;
+        };
         let (transfer, number) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
         let frame = match kind {
             1 => Frame::Request(Gid(number)),
@@ -71,6 +78,7 @@ impl Frame {
             3 => Frame::End(number),
             4 => Frame::Ack(number),
             5 => Frame::Close(String::from_utf8_lossy(&bytes).into_owned()),
+            6 => Frame::Describe,
             _ => return None,
         };
         Some((transfer, frame))

@@ -4,8 +4,6 @@
 //! It is always replaced as a whole: a temporary file is written, synced and renamed, and the
 //! directory is synced.
 //!
-//! `pg_group.database` beside it has the name of the replicated database.
-//!
 //! Invariant: the GID in the file is at most that of the flushed WAL. It is at least that of every
 //! commit record before the redo point of the newest completed checkpoint. So the GID of the data
 //! is the highest GID in the file and in the commit records that redo reads.
@@ -26,6 +24,9 @@ pub const INVITATION: &str = "pg_group.invitation";
 /// Subdirectory for the files that belong to this server as a member.
 pub const DIR: &str = "pg_group";
 
+/// The file in it with the addresses of the other members.
+pub const MEMBERS: &str = "members";
+
 const MAGIC: u32 = u32::from_le_bytes(*b"PgrS");
 const VERSION: u16 = 1;
 const NAME_AT: usize = 32;
@@ -45,7 +46,7 @@ pub struct State {
     pub group: GroupId,
     /// Name of the group, chosen by its administrator.
     pub name: String,
-    /// The replicated database.
+    /// The database that has number 0, or had it until it was dropped.
     pub database: Oid,
     /// GID of the data when the file was written.
     pub gid: Gid,
@@ -84,7 +85,9 @@ impl From<io::Error> for Error {
 }
 
 impl State {
-    fn encode(&self) -> [u8; BYTES] {
+    /// The bytes of the file.
+    #[must_use]
+    pub fn encode(&self) -> [u8; BYTES] {
         assert!(self.name.len() <= GROUP_NAME_BYTES_MAX);
         let mut b = [0; BYTES];
         b[0..4].copy_from_slice(&MAGIC.to_le_bytes());
@@ -100,7 +103,8 @@ impl State {
         b
     }
 
-    fn decode(bytes: &[u8]) -> Result<State, Error> {
+    /// Reverses [`State::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<State, Error> {
         let b: &[u8; BYTES] = bytes.try_into().map_err(|_| Error::Damaged)?;
         let u16_at = |at: usize| u16::from_le_bytes([b[at], b[at + 1]]);
         let u32_at = |at: usize| u32::from_le_bytes([b[at], b[at + 1], b[at + 2], b[at + 3]]);
@@ -159,10 +163,10 @@ pub fn exists(data_dir: &Path) -> bool {
     data_dir.join(NAME).exists()
 }
 
-/// Removes the file, and the name of the database, because the data directory no longer belongs to
+/// Removes the file, and the list of databases, because the data directory no longer belongs to
 /// a group.
 pub fn remove(data_dir: &Path) -> io::Result<()> {
-    for name in [DATABASE, NAME] {
+    for name in [DATABASES, NAME] {
         match fs::remove_file(data_dir.join(name)) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
@@ -171,24 +175,8 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     File::open(data_dir)?.sync_all()
 }
 
-/// File with the name of the replicated database. Sessions ask for a database by its name, also
-/// while no process can read the catalogs yet.
-const DATABASE: &str = "pg_group.database";
-
-/// Reads the name of the replicated database. It is empty if an earlier release has written the
-/// data.
-#[must_use]
-pub fn database_name(data_dir: &Path) -> String {
-    fs::read_to_string(data_dir.join(DATABASE)).unwrap_or_default()
-}
-
-/// Keeps the name of the replicated database.
-pub fn keep_database_name(data_dir: &Path, name: &str) -> io::Result<()> {
-    if database_name(data_dir) == name {
-        return Ok(());
-    }
-    replace(data_dir, DATABASE, name.as_bytes())
-}
+/// File name of [`super::database_list`].
+pub(super) const DATABASES: &str = "pg_group.database";
 
 #[cfg(test)]
 mod tests {

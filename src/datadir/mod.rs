@@ -2,6 +2,7 @@
 
 pub mod auto_conf;
 pub mod crashes;
+pub mod database_list;
 pub mod diverged;
 pub mod group_file;
 pub mod left_group;

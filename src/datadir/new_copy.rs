@@ -15,12 +15,12 @@
 //! does not start.
 
 pub mod archive;
-pub mod conninfo;
 pub(crate) mod files;
 
-use super::group_file::{DIR, State, replace};
-use crate::ids::Oid;
+use super::database_list::List;
+use super::group_file::{DIR, MEMBERS, State, replace};
 use files::{Step, empty, found, list, merge, name, remove, sync};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,10 @@ const ADOPTED: &str = "adopted";
 const FRESH: &str = "fresh";
 /// Files in a copy that stand for its [`Terms`].
 const KEEPS_MEMBER: &str = "keeps_member";
-const KEEPS_COMMON_TABLES: &str = "keeps_common_tables";
+const FOR_NEWCOMER: &str = "for_newcomer";
+const DISPENSABLE: &str = "dispensable";
+/// A file in `pg_group` with the databases of the copy that are not in its list.
+const INHERITED: &str = "inherited";
 
 /// The folder with the links to tablespaces.
 pub const TABLESPACES: &str = "pg_tblspc";
@@ -77,18 +80,29 @@ const DATA: [&str; 24] = [
     "pg_xact",
 ];
 
-/// `template1`, `template0` and `postgres`, which every server has.
-const COMMON_DATABASES: [Oid; 3] = [Oid(1), Oid(4), Oid(5)];
+/// Takes no connections, so as a rule it is as initdb has made it.
+const TEMPLATE0: u32 = 4;
 /// Relations that initdb has made have files with lower numbers.
 const FIRST_NORMAL_FILE: u32 = 16384;
 
-/// What a copy must not replace.
-#[derive(Clone, Copy, Debug, Default)]
+/// What a server is with its copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Successor {
+    /// It keeps its number, its votes and its log.
+    SameMember,
+    /// It joins its group again.
+    NewMember,
+    /// It has had no group, and joins that of the copy.
+    Newcomer,
+}
+
+/// What a copy may replace.
+#[derive(Clone, Debug)]
 pub struct Terms {
-    /// The member keeps its number, its votes and its log. Otherwise the server joins as a new one.
-    pub keeps_member: bool,
-    /// Tables in `postgres` and in the templates count like databases of this server's own.
-    pub keeps_common_tables: bool,
+    /// What becomes of the member.
+    pub successor: Successor,
+    /// Those of the [`unlisted`] databases that have nothing to lose.
+    pub dispensable: BTreeSet<u32>,
 }
 
 /// What a start has done.
@@ -128,15 +142,29 @@ fn version_folders(data_dir: &Path, location: &Path) -> io::Result<Vec<PathBuf>>
     Ok(folders)
 }
 
-/// Returns the reason why the data must not be replaced, if there is one.
-pub fn obstacle(data_dir: &Path, terms: Terms) -> io::Result<Option<&'static str>> {
-    let Some(state) = read_state(data_dir)? else {
-        return Ok(Some("it has left its group"));
-    };
-    let mut databases = list(&data_dir.join("base"))?;
+/// The folders of each database in all tablespaces, by its OID.
+pub fn database_folders(data_dir: &Path) -> io::Result<BTreeMap<u32, Vec<PathBuf>>> {
+    let mut folders = list(&data_dir.join("base"))?;
     for link in list(&data_dir.join(TABLESPACES))? {
         for version in version_folders(data_dir, &link)? {
-            databases.extend(list(&version)?);
+            folders.extend(list(&version)?);
+        }
+    }
+    let mut databases = BTreeMap::<u32, Vec<PathBuf>>::new();
+    for folder in folders {
+        if let Ok(oid) = name(&folder).parse() {
+            databases.entry(oid).or_default().push(folder);
+        }
+    }
+    Ok(databases)
+}
+
+/// The databases that have files, and are not known to be replicated.
+pub fn unlisted(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
+    let mut databases = database_folders(data_dir)?;
+    if let Some(state) = read_state(data_dir)? {
+        for entry in List::read(data_dir, state.group, state.database.0).entries {
+            databases.remove(&entry.oid);
         }
     }
     // The file of a dropped table stays until the next checkpoint, and is empty.
@@ -146,25 +174,45 @@ pub fn obstacle(data_dir: &Path, terms: Terms) -> io::Result<Option<&'static str
             .is_ok_and(|n: u32| n >= FIRST_NORMAL_FILE);
         is_new && fs::metadata(file).is_ok_and(|file| file.len() > 0)
     };
-    for folder in databases {
-        let Some(oid) = name(&folder)
-            .parse()
-            .ok()
-            .map(Oid)
-            .filter(|oid| *oid != state.database)
-        else {
-            continue;
-        };
-        if !COMMON_DATABASES.contains(&oid) {
-            return Ok(Some("it has other databases, which would be lost"));
-        }
-        if terms.keeps_common_tables && list(&folder)?.iter().any(has_rows) {
-            return Ok(Some(
-                "it has tables in \"postgres\" or a template, which would be lost",
-            ));
+    for folder in databases.remove(&TEMPLATE0).unwrap_or_default() {
+        if list(&folder)?.iter().any(has_rows) {
+            databases.entry(TEMPLATE0).or_default();
         }
     }
-    Ok(None)
+    Ok(databases.into_keys().collect())
+}
+
+/// Returns the reason why the data must not be replaced, if there is one.
+fn obstacle(data_dir: &Path, terms: &Terms) -> io::Result<Option<&'static str>> {
+    Ok(match (read_state(data_dir)?, terms.successor) {
+        (Some(_), Successor::Newcomer) => Some("it has entered a group meanwhile"),
+        (None, Successor::SameMember | Successor::NewMember) => Some("it has left its group"),
+        _ if unlisted(data_dir)?.is_subset(&terms.dispensable) => None,
+        _ => Some("it has other databases, which would be lost"),
+    })
+}
+
+fn write_oids(folder: &Path, file: &str, oids: &BTreeSet<u32>) -> io::Result<()> {
+    let lines: String = oids.iter().map(|oid| format!("{oid}\n")).collect();
+    replace(folder, file, lines.as_bytes())
+}
+
+/// A file that can't be read has none, so that nothing is deleted.
+fn read_oids(file: &Path) -> BTreeSet<u32> {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// The [`unlisted`] databases of the last copy, until [`forget_inherited`].
+#[must_use]
+pub fn inherited(data_dir: &Path) -> BTreeSet<u32> {
+    read_oids(&data_dir.join(DIR).join(INHERITED))
+}
+
+/// Ends [`inherited`].
+pub fn forget_inherited(data_dir: &Path) -> io::Result<()> {
+    let own = data_dir.join(DIR);
+    found(fs::remove_file(own.join(INHERITED)))?.map_or(Ok(()), |()| sync(&own))
 }
 
 fn read_state(dir: &Path) -> io::Result<Option<State>> {
@@ -204,28 +252,36 @@ pub fn discard(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Has the next start replace the data. The copy is whole and on disk.
-pub fn complete(data_dir: &Path, terms: Terms) -> io::Result<()> {
+pub fn complete(data_dir: &Path, terms: &Terms) -> io::Result<()> {
     let (_lock, own, copy) = (lock(data_dir)?, data_dir.join(DIR), folder(data_dir));
     let group = |dir| read_state(dir).map(|state| state.map(|state| state.group));
-    if group(&copy)? != group(data_dir)? {
+    if terms.successor != Successor::Newcomer && group(&copy)? != group(data_dir)? {
         return Err(io::Error::other(
             "the server that was copied belongs to another group",
         ));
     }
-    if terms.keeps_member {
-        replace(&copy, KEEPS_MEMBER, &[])?;
+    match terms.successor {
+        Successor::SameMember => replace(&copy, KEEPS_MEMBER, &[])?,
+        Successor::Newcomer => replace(&copy, FOR_NEWCOMER, &[])?,
+        Successor::NewMember => {}
     }
-    if terms.keeps_common_tables {
-        replace(&copy, KEEPS_COMMON_TABLES, &[])?;
-    }
+    write_oids(&copy, DISPENSABLE, &terms.dispensable)?;
     fs::rename(&copy, own.join(WHOLE))?;
     sync(&own)
 }
 
 fn terms_of(copy: &Path) -> io::Result<Terms> {
+    let successor = match (
+        copy.join(KEEPS_MEMBER).try_exists()?,
+        copy.join(FOR_NEWCOMER).try_exists()?,
+    ) {
+        (true, _) => Successor::SameMember,
+        (_, true) => Successor::Newcomer,
+        _ => Successor::NewMember,
+    };
     Ok(Terms {
-        keeps_member: copy.join(KEEPS_MEMBER).try_exists()?,
-        keeps_common_tables: copy.join(KEEPS_COMMON_TABLES).try_exists()?,
+        successor,
+        dispensable: read_oids(&copy.join(DISPENSABLE)),
     })
 }
 
@@ -252,7 +308,7 @@ fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
     let mut lost_slots = Vec::new();
     if whole.exists() {
         // Only now can no session create a database any more.
-        if let Some(obstacle) = obstacle(data_dir, terms_of(&whole)?)? {
+        if let Some(obstacle) = obstacle(data_dir, &terms_of(&whole)?)? {
             return discard(data_dir).map(|()| Adoption::Refused(obstacle));
         }
         step()?;
@@ -262,12 +318,12 @@ fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
     if copied.exists() {
         let slots = list(&data_dir.join("pg_replslot"))?;
         lost_slots.extend(slots.iter().map(|slot| name(slot).to_owned()));
-        if terms_of(&copied)?.keeps_member {
+        if terms_of(&copied)?.successor == Successor::SameMember {
             super::crashes::forget(data_dir)?;
             super::diverged::remove(data_dir)?;
             replace(&own, FRESH, &[])?;
         } else {
-            empty(&own, &[COPIED], step)?;
+            empty(&own, &[COPIED, MEMBERS], step)?;
         }
         remove_data(data_dir, step)?;
         step()?;
@@ -284,6 +340,7 @@ fn adopt_by(data_dir: &Path, step: Step) -> io::Result<Adoption> {
         merge(&adopted.join(top), &data_dir.join(top), step)?;
     }
     sync(data_dir)?;
+    write_oids(&own, INHERITED, &unlisted(data_dir)?)?;
     remove(&adopted, step)?;
     // Files that were copied to another device must not be copied again over newer data.
     sync(&own)?;

@@ -3,7 +3,8 @@
 use super::errors;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
-use crate::group_state::GroupState;
+use crate::group_state::{GroupState, MemberRole};
+use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, guc, shmem, sys};
 use crate::process::{databases, disks};
@@ -84,13 +85,20 @@ pub fn gate() -> Result<()> {
             sys::pgr_shim_in_recovery(),
         )
     };
-    if !databases::is_replicated(mine) || !client || standby {
+    if !client || standby {
         return Ok(());
+    }
+    if !databases::is_replicated(mine) {
+        return inherited::check_entry(mine);
     }
     if let Err(closed) = check_open(control) {
         // SAFETY: a variable that the postmaster has set.
         let is_upgrade = unsafe { sys::IsBinaryUpgrade };
-        if is_upgrade || !databases::is_for_repairs(mine) || !crate::pg::databases::is_monitor()? {
+        let name = crate::pg::databases::name(mine)?.unwrap_or_default();
+        if is_upgrade
+            || !databases::is_for_repairs(name.to_bytes())
+            || !crate::pg::databases::is_monitor()?
+        {
             return Err(closed);
         }
         let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
@@ -110,15 +118,17 @@ pub fn gate() -> Result<()> {
 
 /// Does the same for a client that has only named its database. The name is not known at all times,
 /// so [`gate`] follows.
-pub fn early_gate(database: &str) -> Result<()> {
+pub fn early_gate(database: &[u8]) -> Result<()> {
     let Some(control) = shmem::try_shared().map(Shared::control) else {
         return Ok(());
     };
     if database.is_empty() {
         return check_right(control);
     }
-    let is_replicated =
-        control.database_name.get() == database || control.databases.has_name(database.as_bytes());
+    // A witness has none of the group's databases, so it does not know their names.
+    let is_replicated = !databases::is_for_repairs(database)
+        && (control.databases.has_name(database)
+            || databases::is_whole_server() && guc::member_role() == MemberRole::Witness);
     // SAFETY: reads the state of the server.
     if !is_replicated || unsafe { sys::pgr_shim_in_recovery() } {
         return Ok(());

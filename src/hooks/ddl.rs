@@ -1,6 +1,6 @@
 //! START and STOP REPLICATION, and refused statements.
 
-use crate::commands::{accepting, add_database, start_stop};
+use crate::commands::{accepting, add_database, local_objects, start_stop};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::Handle;
 use crate::pg::{guc, sys};
@@ -23,14 +23,20 @@ unsafe extern "C" fn pgr_start_replication(
             start_stop::optional(gcs),
         )
     };
-    boundary(|| match start_stop::start(name, group, gcs, top_level)? {
-        true => Ok(()),
-        false => add_database::add_current(),
+    boundary(|| {
+        if !start_stop::start(name, group, gcs, top_level)? {
+            add_database::add_current()?;
+        }
+        local_objects::warn()
     });
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
+    // ALTER SYSTEM UPDATE REPLICATION has no arguments.
+    if arguments.is_null() {
+        return boundary(utility::defaults::update);
+    }
     // SAFETY: the grammar makes a list of two strings; only the second one may be null.
     let [group, gcs] = [0, 1].map(|nth| unsafe {
         let string = (*(*arguments).elements.add(nth))
@@ -38,7 +44,7 @@ unsafe extern "C" fn pgr_start_server_replication(arguments: *const sys::List) {
             .cast::<sys::String>();
         string.as_ref().map(|string| CStr::from_ptr(string.sval))
     });
-    boundary(|| utility::databases::start_server(group.unwrap_or_default(), gcs));
+    boundary(|| utility::defaults::start_server(group.unwrap_or_default(), gcs));
 }
 
 #[unsafe(no_mangle)]

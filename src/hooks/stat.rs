@@ -3,6 +3,7 @@
 use crate::commands::{provider, stat};
 use crate::pg::guard::boundary;
 use crate::pg::sys;
+use crate::utility::defaults;
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pg_stat_get_replication_group(call: sys::FunctionCallInfo) -> sys::Datum {
@@ -39,7 +40,7 @@ unsafe extern "C" fn pg_stat_get_replication_conflicts(call: sys::FunctionCallIn
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pg_replication_copy_start(call: sys::FunctionCallInfo) -> sys::Datum {
     // SAFETY: PostgreSQL passes the call.
-    boundary(|| unsafe { provider::start(call) })
+    boundary(|| unsafe { provider::start(call, defaults::keep_one_database) })
 }
 
 /// See shim_copy.c.

@@ -3,12 +3,14 @@
 
 use crate::capture::transaction::{self as captured};
 use crate::capture::{schema, scope, serializable, unlogged};
+use crate::member::collations;
+use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::phase::Phase;
 use crate::process::{channel, membership, proxy};
 use crate::utility::classify::server_wide;
-use crate::worker::{self, consistency, fragments, locks, victim};
+use crate::worker::{self, consistency, fragments, fresh, locks, victim};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
@@ -35,7 +37,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             sys::XACT_EVENT_PRE_COMMIT | sys::XACT_EVENT_PRE_PREPARE
         )
     {
-        boundary(server_wide::before_commit);
+        boundary(|| own_data::before_commit().and_then(|()| server_wide::before_commit()));
     }
     // The session has nothing more to do with a transaction that was prepared.
     let ends = [
@@ -50,6 +52,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             }
             captured::discard();
             schema::transaction_ended();
+            collations::transaction_ended();
             unlogged::forget(0);
             // SAFETY: a variable of this process.
             if event == sys::XACT_EVENT_COMMIT || unsafe { sys::pgr_replayed } {
@@ -100,6 +103,7 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         if channel::phase() == Phase::Multicast {
             locks::resign();
         }
+        fresh::end_invalidations();
         channel::leaves();
         locks::leave();
         consistency::leave();

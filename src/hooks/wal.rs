@@ -1,5 +1,6 @@
 //! Keeps the group's state and the last GID over checkpoints and crashes.
 
+use crate::datadir::database_list::List;
 use crate::datadir::group_file::{self, State};
 use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
@@ -56,9 +57,11 @@ fn startup() -> Result<()> {
     };
     control.group_id.store(state.group.0, Ordering::Relaxed);
     control.group_name.set(&state.name);
-    process::databases::belong_to(Some(state.group));
-    let database = group_file::database_name(Path::new(shmem::DATA_DIR));
-    control.database_name.set(&database);
+    process::databases::begin_with(&List::read(
+        Path::new(shmem::DATA_DIR),
+        state.group,
+        state.database.0,
+    ));
     recovered(state.gid);
     control.features.store(state.features, Ordering::Relaxed);
     control
@@ -91,6 +94,7 @@ fn archive_recovery_ends(control: &Control) -> Result<()> {
         group: GroupId(control.group_id.load(Ordering::Relaxed)),
         database,
         members: Vec::new(),
+        has_locks: false,
         name: name.clone(),
     });
     process::left::leave(left.as_ref()).map_err(|e| {
@@ -122,7 +126,8 @@ fn left(control: &Control) -> Result<()> {
         .hint("Remove it if the database is to be one of its own.")
     })?;
     if let Some(left) = left {
-        process::databases::belong_to(Some(left.group));
+        process::databases::begin_with(&List::of_one(left.group, left.database.0));
+        control.board.recall(left.has_locks);
         control.left.store(left.database.0, Ordering::SeqCst);
         control.epoch.fetch_add(1, Ordering::SeqCst);
     }

@@ -11,7 +11,8 @@ use super::{LocalGroupError, Result};
 /// that a table may have an index, a rule or a trigger; VACUUM corrects these.
 const CATALOGS: &str = "
 SELECT c.relname::text,
-       string_agg(quote_ident(a.attname) || CASE WHEN role.is_array THEN '::regrole[]' WHEN role.is_array IS NULL THEN '' ELSE '::regrole' END,
+       string_agg(quote_ident(a.attname) || CASE WHEN role.is_array THEN '::regrole[]::text' WHEN NOT role.is_array THEN '::regrole::text'
+                      WHEN a.atttypid IN ('aclitem[]'::regtype, 'pg_node_tree'::regtype) THEN '::text' ELSE '' END,
                   ', ' ORDER BY a.attnum),
        string_agg(target.catalog || '::int8 << 32 | ' || quote_ident(a.attname) || '::int8', ', ') FILTER (WHERE a.atttypid = 'oid'::regtype)
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
@@ -57,7 +58,7 @@ temporary(oids) AS MATERIALIZED (SELECT coalesce(array_agg(catalog::int8 << 32 |
     UNION ALL SELECT tableoid, oid FROM pg_policy WHERE polrelid IN (TABLE relation)) o)";
 
 /// Who may use the database, and how. Its OID and its XID horizons belong to each server.
-const DATABASE: &str = "SELECT datdba::regrole, datconnlimit, datallowconn, datistemplate,
+const DATABASE: &str = "SELECT datdba::regrole::text, datconnlimit, datallowconn, datistemplate,
     ARRAY(SELECT item::text COLLATE \"C\" FROM unnest(coalesce(datacl, acldefault('d', datdba))) item ORDER BY 1)
     FROM pg_database WHERE datname = current_database()";
 
@@ -97,7 +98,7 @@ fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
     let catalog = |row: &Row| {
         let (name, columns, objects) = (row.text(0).to_owned(), row.text(1), row.text(2));
         let rows = format!(
-            "SELECT {columns} FROM {name}, temporary WHERE NOT ARRAY[{objects}]::int8[] && oids"
+            "SELECT {columns} FROM {name}, temporary WHERE cardinality(oids) = 0 OR NOT ARRAY[{objects}]::int8[] && oids"
         );
         Catalog { name, rows }
     };
@@ -109,12 +110,13 @@ fn list(snapshot: &mut Connection) -> std::result::Result<Vec<Catalog>, Error> {
     Ok(rows.iter().map(catalog).chain([database]).collect())
 }
 
-/// Returns a column with a digest for each catalog.
+/// Returns a column with a digest for each catalog. The hash of a record is linear in those of its
+/// columns, so it is hashed again. Otherwise two rows could swap a value unnoticed.
 fn digest(snapshot: &mut Connection, catalogs: &[Catalog]) -> std::result::Result<Row, Error> {
     let digests: Vec<String> = (catalogs.iter())
         .map(|c| {
             format!(
-                "(SELECT format('%s rows %s', count(*), sum(hashtextextended(c::text, 0))) FROM ({}) c)",
+                "(SELECT format('%s rows %s', count(*), sum(hashint8extended(hash_record_extended(c, 0), 0))) FROM ({}) c)",
                 c.rows
             )
         })

@@ -6,10 +6,22 @@ use crate::datadir::auto_conf;
 use std::fmt::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 /// Time limit for a start with recovery, a base backup or a join.
 const SLOW: Duration = Duration::from_secs(300);
+
+/// How member 1 starts a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Beginning {
+    /// It fills the database, and then replicates the whole server.
+    FilledServer,
+    /// It replicates the whole server, and then creates and fills the database.
+    EmptyServer,
+    /// It fills the database, and replicates no other.
+    OneDatabase,
+}
 
 /// Options of `pgr up`.
 #[derive(Clone, Debug)]
@@ -23,9 +35,9 @@ pub struct UpOptions {
     pub database: String,
     /// Name of the group.
     pub group: String,
-    /// Whether all other databases are replicated, too.
-    pub whole_server: bool,
-    /// File with SQL that fills the database before it is replicated.
+    /// How the group begins.
+    pub beginning: Beginning,
+    /// File with SQL that fills the database.
     pub init: Option<PathBuf>,
     /// Fills the database with pgbench's tables at this scale instead.
     pub pgbench_scale: Option<u32>,
@@ -47,7 +59,7 @@ impl UpOptions {
             group: "app".into(),
             init: None,
             pgbench_scale: None,
-            whole_server: false,
+            beginning: Beginning::FilledServer,
             configuration: String::new(),
             template: None,
             bin,
@@ -292,78 +304,59 @@ impl LocalGroup {
         server.start(SLOW)?;
         self.servers.push(server.clone());
         self.save()?;
-        let database = quote(&self.database);
-        server.execute(
-            "postgres",
-            "creating the database",
-            &format!("CREATE DATABASE {database}"),
-        )?;
+        let (what, session) = match options.beginning {
+            Beginning::FilledServer => ("SYSTEM".into(), &*self.database),
+            Beginning::EmptyServer => ("SYSTEM".into(), "postgres"),
+            Beginning::OneDatabase => (
+                format!("DATABASE {}", quote(&self.database)),
+                &*self.database,
+            ),
+        };
+        if options.beginning != Beginning::EmptyServer {
+            self.fill(&server, options, say)?;
+        }
+        say(&format!("member 1: starting group {}", self.group));
+        let start = format!(
+            "ALTER {what} START REPLICATION IN GROUP {}",
+            quote(&self.group)
+        );
+        let notices = server.notices_of(session, "starting replication", &start)?;
+        notices
+            .iter()
+            .for_each(|notice| say(&format!("member 1: {notice}")));
+        status::wait_online(&server, SLOW)?;
+        if options.beginning == Beginning::EmptyServer {
+            self.fill(&server, options, say)?;
+        }
+        Ok(())
+    }
+
+    /// Creates the database, and gives it its content.
+    fn fill(&self, server: &Server, options: &UpOptions, say: &mut dyn FnMut(&str)) -> Result<()> {
+        if self.database != "postgres" {
+            let create = format!("CREATE DATABASE {}", quote(&self.database));
+            server.execute("postgres", "creating the database", &create)?;
+        }
+        let url = server.url(&self.database);
         if let Some(file) = &options.init {
             say(&format!("member 1: running {}", file.display()));
-            let text = std::fs::read_to_string(file).map_err(|e| {
-                LocalGroupError::on(&server, format!("reading {}", file.display()), e)
-            })?;
-            let init = self.dir.join("init.sql");
-            std::fs::write(&init, text)
-                .map_err(|e| LocalGroupError::on(&server, "copying the init file", e))?;
-            self.account.own(&init)?;
-            let (port, init) = (server.port.to_string(), init.display().to_string());
-            server.run(
-                "running the init file",
-                "psql",
-                &[
-                    "-h",
-                    "127.0.0.1",
-                    "-p",
-                    &port,
-                    "-U",
-                    "postgres",
-                    "-d",
-                    &self.database,
-                    "-v",
-                    "ON_ERROR_STOP=1",
-                    "-q",
-                    "-f",
-                    &init,
-                ],
-            )?;
+            // The file, and those that it includes, belong to the caller.
+            let mut psql = Command::new(options.bin.join("psql"));
+            psql.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-d", &url, "-f"])
+                .arg(file);
+            for (name, _) in
+                std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PG"))
+            {
+                psql.env_remove(name);
+            }
+            server.output("running the init file", "psql", &mut psql)?;
         }
         if let Some(scale) = options.pgbench_scale {
             say(&format!("member 1: pgbench tables, scale {scale}"));
-            let (port, scale) = (server.port.to_string(), scale.to_string());
-            server.run(
-                "filling pgbench's tables",
-                "pgbench",
-                &[
-                    "-i",
-                    "-q",
-                    "-s",
-                    &scale,
-                    "-h",
-                    "127.0.0.1",
-                    "-p",
-                    &port,
-                    "-U",
-                    "postgres",
-                    &self.database,
-                ],
-            )?;
+            let arguments = ["-i", "-q", "-s", &scale.to_string(), &url];
+            server.run("filling pgbench's tables", "pgbench", &arguments)?;
         }
-        say(&format!("member 1: starting group {}", self.group));
-        let what = if options.whole_server {
-            "SYSTEM".into()
-        } else {
-            format!("DATABASE {database}")
-        };
-        server.execute(
-            &self.database,
-            "starting replication",
-            &format!(
-                "ALTER {what} START REPLICATION IN GROUP {}",
-                quote(&self.group)
-            ),
-        )?;
-        status::wait_online(&server, SLOW)
+        Ok(())
     }
 
     /// Adds a member: copies a running provider, and lets the copy join the group.
@@ -395,7 +388,7 @@ impl LocalGroup {
     }
 
     /// Configures and adds a member that has its data already.
-    fn prepared(&mut self, server: Server) -> Result<Server> {
+    pub fn prepared(&mut self, server: Server) -> Result<Server> {
         let seeds: Vec<String> = self.servers.iter().map(|s| self.group_address(s)).collect();
         server.configure(&self.server_configuration(&server, &seeds))?;
         self.servers.push(server.clone());
@@ -554,7 +547,7 @@ pub fn reachable_programs(bin: &Path, dir: &Path, account: &Account) -> Result<P
         .parent()
         .ok_or_else(|| LocalGroupError::new(step, "no installation prefix"))?;
     let copy = dir.join("pgsql");
-    let done = std::process::Command::new("cp")
+    let done = Command::new("cp")
         .arg("-r")
         .arg(prefix)
         .arg(&copy)

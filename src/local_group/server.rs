@@ -53,7 +53,7 @@ impl Server {
         self.output(step, name, self.program(name).args(args))
     }
 
-    fn output(&self, step: &str, name: &str, command: &mut Command) -> Result<String> {
+    pub(super) fn output(&self, step: &str, name: &str, command: &mut Command) -> Result<String> {
         let output = command
             .stdin(Stdio::null())
             .output()
@@ -196,6 +196,11 @@ impl Server {
         .ok_or_else(|| LocalGroupError::on(self, "stopping", "it is still there after 120 s"))
     }
 
+    /// Whether the server has joined its group without data.
+    pub fn is_witness(&self) -> bool {
+        self.data.join("pg_group.no_data").exists()
+    }
+
     /// PID of the postmaster, if it is running.
     pub fn pid(&self) -> Option<Pid> {
         let text = std::fs::read_to_string(self.data.join("postmaster.pid")).ok()?;
@@ -296,7 +301,13 @@ impl Server {
             " options='{} -c search_path=pg_catalog,pg_temp'",
             super::AT_ONCE
         );
-        self.connect_with("postgres", &options)
+        // A restore drops it for a moment.
+        self.connect_with("postgres", &options).or_else(|error| {
+            match error.cause.contains("3D000") {
+                true => self.connect_with("template1", &options),
+                false => Err(error),
+            }
+        })
     }
 
     fn connect_with(&self, database: &str, more: &str) -> Result<postgres::Client> {
@@ -321,6 +332,17 @@ impl Server {
         self.connect(database)?
             .batch_execute(sql)
             .map_err(|e| LocalGroupError::on(self, step, super::db_error(&e)))
+    }
+
+    /// Like [`Server::execute`], and returns the notices and warnings.
+    pub fn notices_of(&self, database: &str, step: &str, sql: &str) -> Result<Vec<String>> {
+        let failed = |e| LocalGroupError::on(self, step, super::db_error(&e));
+        let (sender, notices) = std::sync::mpsc::channel();
+        let mut config: postgres::Config = self.url(database).parse().map_err(failed)?;
+        config.notice_callback(move |notice| drop(sender.send(notice.to_string())));
+        let mut client = config.connect(postgres::NoTls).map_err(failed)?;
+        client.batch_execute(sql).map_err(failed)?;
+        Ok(notices.try_iter().collect())
     }
 
     /// The last lines of the server's log.

@@ -5,7 +5,7 @@ use super::group::quote;
 use super::libpq::{self, Connection};
 use super::owner::{NEEDS_SUPERUSER, RIGHTS, Rights};
 use super::server::{Server, pause_briefly};
-use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, storage};
+use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, scope, storage};
 use crate::row::text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -50,6 +50,8 @@ pub struct Report {
     pub unreached: Vec<String>,
     /// Checks of storage that could not be made, with the reason.
     pub unchecked: Vec<String>,
+    /// Databases and tables that are not replicated, and so were not compared.
+    pub local: Vec<String>,
     /// Differences, one in each line. Empty if the members are equal.
     pub differences: Vec<String>,
 }
@@ -124,17 +126,21 @@ impl Members {
 
 /// Compares the members of a local group.
 pub fn verify(group: &LocalGroup, timeout: Duration) -> Result<Report> {
+    verify_except(group, &[], timeout)
+}
+
+/// The same without the databases that have these names.
+pub fn verify_except(group: &LocalGroup, skipped: &[&str], timeout: Duration) -> Result<Report> {
     let members = |database: Option<&str>| {
         let mut members = Members::default();
         for server in &group.servers {
-            members.add(
-                server.number,
-                reach(database.unwrap_or(&group.database), server),
-            );
+            if !server.is_witness() {
+                members.add(server.number, reach(database, &group.database, server));
+            }
         }
         Ok(members)
     };
-    compare_databases(members, timeout).map_err(|mut error| {
+    compare_databases(members, skipped, timeout).map_err(|mut error| {
         let server = (group.servers.iter()).find(|s| Some(s.number) == error.member);
         error.log = server.map_or_else(String::new, |s| s.log_tail(30));
         error
@@ -183,6 +189,8 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
                 differences.extend(found);
                 let mut report = compare(&numbers, &mut clients, *first)?;
                 end_snapshots(&numbers, &mut clients)?;
+                report.local = scope::local_tables(&mut clients[0])
+                    .map_err(|e| LocalGroupError::of(numbers[0], "listing tables", e))?;
                 report.sequences = sequences;
                 report.indexes = indexes;
                 report.unreached = unreached;
@@ -211,25 +219,35 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
     }
 }
 
-/// Compares all replicated databases, one after the other. `reach` connects to one of them on all
-/// members; without a name, to the group's first one.
+/// Compares the replicated databases that are not `skipped`, one after the other. `reach` connects
+/// to one of them on all members; without a name, to any.
 pub fn compare_databases(
     reach: impl Fn(Option<&str>) -> Result<Members>,
+    skipped: &[&str],
     timeout: Duration,
 ) -> Result<Report> {
-    let mut first = reach(None)?;
-    let mut lists = BTreeMap::new();
-    for (client, member) in first.clients.iter_mut().zip(&first.numbers) {
-        let rows = client
-            .query(FURTHER_DATABASES)
+    let mut any = reach(None)?;
+    let (mut others, mut local) = (BTreeMap::new(), Vec::new());
+    for (client, member) in any.clients.iter_mut().zip(&any.numbers) {
+        let databases = scope::databases(client)
             .map_err(|e| LocalGroupError::of(*member, "listing databases", e))?;
-        lists.extend(
-            rows.iter()
-                .map(|row| (row.text(0).to_owned(), row.is_true(1))),
-        );
+        for database in databases {
+            if database.is_local() {
+                local.push(format!(
+                    "database {} of member {member}",
+                    quote(&database.name)
+                ));
+            } else if database.is_replicated
+                && !database.is_current
+                && !skipped.contains(&&*database.name)
+            {
+                others.insert(database.name, database.takes_connections);
+            }
+        }
     }
-    let mut all = compare_members(first, timeout)?;
-    for (name, takes_connections) in lists {
+    let mut all = compare_members(any, timeout)?;
+    all.local.extend(local);
+    for (name, takes_connections) in others {
         if !takes_connections {
             all.unchecked
                 .push(format!("database {} takes no connections", quote(&name)));
@@ -238,14 +256,11 @@ pub fn compare_databases(
         let report = compare_members(reach(Some(&name))?, timeout)?;
         let named = |line: &String| format!("database {}: {line}", quote(&name));
         let is_new = |line: &&String| !all.unreached.contains(line);
-        all.differences.extend(
-            report
-                .differences
-                .iter()
-                .chain(report.unreached.iter().filter(is_new))
-                .map(named),
-        );
+        let unreached = report.unreached.iter().filter(is_new);
+        all.differences
+            .extend(report.differences.iter().chain(unreached).map(named));
         all.unchecked.extend(report.unchecked.iter().map(named));
+        all.local.extend(report.local);
         all.tables += report.tables;
         all.rows += report.rows;
         all.sequences += report.sequences;
@@ -254,16 +269,28 @@ pub fn compare_databases(
     Ok(all)
 }
 
-/// The replicated databases beside the first one. Earlier releases lack the view that shows them.
-const FURTHER_DATABASES: &str = "SELECT datname, datallowconn FROM pg_database d JOIN pg_shdepend m
-    ON (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g')";
-
-/// Connects to the database of a member. The error says why the member can't be compared.
-fn reach(database: &str, server: &Server) -> std::result::Result<Connection, String> {
+/// Connects to a database of a member; without a name, to the `usual` one if that is still there.
+/// The error says why the member can't be compared.
+fn reach(
+    database: Option<&str>,
+    usual: &str,
+    server: &Server,
+) -> std::result::Result<Connection, String> {
     if server.pid().is_none() {
         return Err("the server is not running".into());
     }
-    let mut client = server.open(database).map_err(|e| e.to_string())?;
+    let mut opened = server.open(database.unwrap_or(usual));
+    if opened.is_err() && database.is_none() {
+        let all = server
+            .open("postgres")
+            .and_then(|mut c| scope::databases(&mut c))
+            .unwrap_or_default();
+        let other = all.iter().find(|d| d.is_replicated && d.takes_connections);
+        if let Some(other) = other.filter(|_| all.iter().all(|d| d.name != usual)) {
+            opened = server.open(&other.name);
+        }
+    }
+    let mut client = opened.map_err(|e| e.to_string())?;
     let member = "SELECT FROM pg_stat_get_replication_group() WHERE database IS NOT NULL";
     match client.query_opt(member) {
         Ok(Some(_)) => Ok(client),

@@ -15,7 +15,7 @@ const BAR_BUCKETS: usize = 1024;
 #[derive(Debug)]
 pub struct Board {
     pub(super) is_on: AtomicBool,
-    /// The last group that the server has left since its start locks across members.
+    /// The last group that the server has left locks across members.
     pub(super) was_on: AtomicBool,
     pub(super) has_lease: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
@@ -71,6 +71,11 @@ impl Board {
     #[must_use]
     pub fn was_on(&self) -> bool {
         self.was_on.load(SeqCst)
+    }
+
+    /// Restores [`Board::was_on`] after a restart.
+    pub fn recall(&self, was_on: bool) {
+        self.was_on.store(was_on, SeqCst);
     }
 
     /// This member's tenure, once it can take locks; otherwise 0.

@@ -1,19 +1,19 @@
-//! Which collation libraries the replicated database uses. Only of those, members must have the
+//! Which collation libraries the replicated databases use. Only of those, members must have the
 //! same version.
 //!
-//! A process looks that up after the start and after schema changes. `pg_group.collations` keeps
-//! the result, a letter for each provider, because members connect before the database opens.
-//! Without the file, both libraries count.
+//! A process looks that up in each database, after the start and after its schema changes.
+//! `pg_group.collations` keeps the result, a letter for each provider, because members connect
+//! before the databases open. Without the file, both libraries count.
 
 use crate::coordinator::Stats;
 use crate::datadir::group_file::replace;
 use crate::gcs::egcs::kind::{ByLibrary, LIBRARIES};
 use crate::group_state::GroupState;
-use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
+use crate::pg::{self, backend, elog, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
-use crate::process::databases;
+use crate::shmem::databases::Chore;
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const NAME: &str = "pg_group.collations";
 /// The libraries as the catalogs name them.
 const LETTERS: ByLibrary<char> = ['c', 'i'];
 /// Shortest time between two surveys.
-const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// The providers of the collations in use that have a version. `pg_depend` lacks the uses of
 /// "unicode", which is pinned.
@@ -42,13 +42,42 @@ fn parse(providers: &str) -> ByLibrary<bool> {
     LETTERS.map(|provider| providers.contains(provider))
 }
 
-fn load(word: &AtomicU32) -> ByLibrary<bool> {
-    let bits = word.load(SeqCst);
+fn of_bits(bits: u32) -> ByLibrary<bool> {
     [bits & 1 != 0, bits & 2 != 0]
 }
 
-fn store(word: &AtomicU32, [libc, icu]: ByLibrary<bool>) {
-    word.store(u32::from(libc) | u32::from(icu) << 1, SeqCst);
+fn bits([libc, icu]: ByLibrary<bool>) -> u32 {
+    u32::from(libc) | u32::from(icu) << 1
+}
+
+fn load(word: &AtomicU32) -> ByLibrary<bool> {
+    of_bits(word.load(SeqCst))
+}
+
+fn store(word: &AtomicU32, libraries: ByLibrary<bool>) {
+    word.store(bits(libraries), SeqCst);
+}
+
+fn used_here() -> Result<ByLibrary<bool>> {
+    Ok(parse(&query::first(PROVIDERS)?.unwrap_or_default()))
+}
+
+thread_local! {
+    static CHANGES_SCHEMA: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Has the database of this process surveyed after the current transaction.
+pub fn schema_changes() {
+    CHANGES_SCHEMA.set(true);
+}
+
+/// Called when a transaction has ended.
+pub fn transaction_ended() {
+    if CHANGES_SCHEMA.take() {
+        control()
+            .databases
+            .want(backend::database(), Chore::Collations);
+    }
 }
 
 /// The result of the last survey.
@@ -65,6 +94,16 @@ pub fn set_differing(differing: ByLibrary<bool>) {
 
 /// Refuses a schema change that begins to use such a library.
 pub fn before_commit() -> Result<()> {
+    schema_changes();
+    check(used_here)
+}
+
+/// Refuses a copy of `template0` while a library differs. Its locale is not known beforehand.
+pub fn before_new_locale() -> Result<()> {
+    check(|| Ok([true; 2])).map_err(|e| e.detail("A copy of \"template0\" can have any locale."))
+}
+
+fn check(used: fn() -> Result<ByLibrary<bool>>) -> Result<()> {
     let (differing, before) = (
         load(&shmem::server().differing_collations),
         load(&shmem::server().used_collations),
@@ -75,7 +114,7 @@ pub fn before_commit() -> Result<()> {
     if doubtful.peek().is_none() {
         return Ok(());
     }
-    let used = parse(&query::first(PROVIDERS)?.unwrap_or_default());
+    let used = used()?;
     let Some(library) = doubtful.find(|&i| used[i]).map(|i| LIBRARIES[i]) else {
         return Ok(());
     };
@@ -88,36 +127,45 @@ pub fn before_commit() -> Result<()> {
 /// Main function of the process.
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
-    let database = control().database.load(SeqCst);
-    if database == 0 {
-        return Ok(());
-    }
+    let (database, all) = (pg::databases::of_worker(), &control().databases);
     rebuild::connect(database)?;
+    all.take(database, Chore::Collations);
+    // A process that is ended must leave the work to the next one.
+    all.set_collations(database, None);
     transaction::begin()?;
-    survey()?;
-    transaction::commit()
+    all.set_collations(database, Some(bits(used_here()?)));
+    transaction::commit()?;
+    // What counted goes on counting, as long as a database is not surveyed.
+    let counted = shmem::server().used_collations.load(SeqCst);
+    keep(of_bits(
+        all.collations()
+            .fold(0, |sum, (_, bits)| sum | bits.unwrap_or(counted)),
+    ))
 }
 
-/// Looks up and stores what the database of this process uses. Called in a transaction.
-pub fn survey() -> Result<()> {
-    let mut providers = query::first(PROVIDERS)?.unwrap_or_default();
-    providers.retain(|provider| LETTERS.contains(&provider));
-    // This process sees only one database.
-    if databases::are_several() {
-        providers = String::from_iter(LETTERS);
-    }
-    store(&shmem::server().used_collations, parse(&providers));
-    if parse(&providers) == stored() {
+/// Surveys the database of this process, which is the group's only one. Called in a transaction.
+pub fn survey_only() -> Result<()> {
+    keep(used_here()?)
+}
+
+fn keep(used: ByLibrary<bool>) -> Result<()> {
+    store(&shmem::server().used_collations, used);
+    if used == stored() {
         return Ok(());
     }
+    let providers: String = LETTERS
+        .into_iter()
+        .zip(used)
+        .filter_map(|(letter, is_used)| is_used.then_some(letter))
+        .collect();
     replace(Path::new(shmem::DATA_DIR), NAME, providers.as_bytes())
         .map_err(|e| PgError::new("58030", format!("could not write file \"{NAME}\": {e}")))
 }
 
 /// Decides when the coordinator starts the process.
 pub struct Surveys {
-    /// The last schema change that a survey has seen.
-    seen: Option<Gid>,
+    /// The database of the last survey. They take turns.
+    last: u32,
     next: Instant,
     told: Option<(ByLibrary<bool>, u8)>,
 }
@@ -128,36 +176,40 @@ impl Surveys {
     pub fn new(used: ByLibrary<bool>) -> Surveys {
         store(&shmem::server().used_collations, used);
         Surveys {
-            seen: None,
-            next: Instant::now(),
+            last: 0,
+            next: Instant::now() + PAUSE,
             told: None,
         }
     }
 
     /// Starts the process if the schema may have changed.
     pub fn tick(&mut self, stats: &Stats) {
-        let changed = stats.last_schema_change;
-        if self.seen == Some(changed)
-            || Instant::now() < self.next
-            || stats.state != GroupState::Online
-        {
+        if Instant::now() < self.next || stats.state != GroupState::Online {
             return;
         }
-        // A survey that may miss the last change is repeated.
-        let is_visible = control().visible.passed() >= changed;
+        self.next = Instant::now() + PAUSE;
+        let (all, turn) = (&control().databases, |oid: &u32| (*oid <= self.last, *oid));
+        let unknown = all
+            .collations()
+            .filter_map(|(oid, bits)| bits.is_none().then_some(oid));
+        let Some(database) = all
+            .wanting(Chore::Collations)
+            .chain(unknown)
+            .min_by_key(turn)
+        else {
+            return;
+        };
+        self.last = database;
         // SAFETY: the coordinator may register workers.
         let started = guard::call(false, |out, e| unsafe {
-            sys::pgr_shim_start_survey(NUMBER, out, e)
+            sys::pgr_shim_start_survey(NUMBER, database, out, e)
         });
-        let has_started = started.unwrap_or_else(|error| {
+        if let Err(error) = started {
             elog::log(
                 sys::WARNING,
                 &format!("could not start the process that looks for collations: {error}"),
             );
-            false
-        });
-        self.seen = (has_started && is_visible).then_some(changed);
-        self.next = Instant::now() + PAUSE;
+        }
     }
 
     /// The libraries in use and the features of the group, if either has changed.

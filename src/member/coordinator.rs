@@ -5,14 +5,18 @@
 //! adopts them. So the last visible GID is exact then, and the group's log contains what follows
 //! it.
 
+mod newcomer;
+
 use super::host::{self, PgHost};
 use super::moving::{self, Moving};
-use super::reclone::{self, NoCopy};
 use super::renumber::{self, Way};
-use super::{backup, collations, health, helpers, no_data, prepared, rejoin, subscription, trust};
+use super::{
+    backup, collations, healing, health, helpers, no_data, prepared, rejoin, subscription, trust,
+};
 use crate::coordinator::compatibility;
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::{GroupParameters, RecoveryAction, Ticket};
+use crate::datadir::database_list::List;
 use crate::datadir::group_file::{self, DIR, State};
 use crate::datadir::left_group::Left;
 use crate::datadir::{crashes, diverged, new_copy};
@@ -41,6 +45,7 @@ use crate::shmem::layout::{phase, role};
 use crate::shmem::ranges::Ranges;
 use crate::shmem::{Class, Control, SlotNo};
 use crate::transport;
+use newcomer::Newcomer;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -178,13 +183,17 @@ fn sleep() {
 
 /// Waits for START REPLICATION while no database is replicated.
 fn idle(control: &Control) -> Result<()> {
+    let mut newcomer = Newcomer::new();
     loop {
         host::serve_interrupts()?;
+        if !databases::has_group() {
+            newcomer.join_if_empty(control)?;
+        }
         // ACCEPT REPLICATION makes this server a member without a request.
         if ending() || control.database.load(Ordering::SeqCst) != 0 {
             return Ok(());
         }
-        if let Some(session) = requests(control) {
+        if let Some(session) = newcomer.start.or_else(|| requests(control)) {
             return form(control, session);
         }
         sleep();
@@ -208,11 +217,11 @@ fn rest(control: &Control, pause: Option<Duration>) -> Result<()> {
 }
 
 /// Sets the group that this server is about to belong to, and the position of its data.
-pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
+pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     let control = shmem::shared().control();
     control.group_id.store(group.0, Ordering::Relaxed);
     control.group_name.set(name);
-    databases::belong_to(Some(group));
+    databases::begin_with(list);
     for turn in [&control.logged, &control.visible] {
         turn.start(gid);
     }
@@ -228,17 +237,20 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid) {
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The
 /// coordinator goes on from there.
-pub fn enter(state: &State, invitation: &str) -> Result<()> {
+pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()> {
     let control = shmem::shared().control();
     let data_dir = Path::new(shmem::DATA_DIR);
     let entered = configured().and_then(|options| {
         let failed = |e: std::io::Error| e.to_string();
         start::forget(&data_dir.join(DIR)).map_err(|e| e.to_string())?;
         forget_failures().map_err(failed)?;
-        backup::accept(&options.secret, invitation).map_err(failed)?;
-        begin_at(state.group, &state.name, state.gid);
+        if let Some(invitation) = invitation {
+            backup::accept(&options.secret, invitation).map_err(failed)?;
+        }
+        begin_at(state.group, &state.name, state.gid, list);
         control.features.store(state.features, Ordering::Relaxed);
         shmem::with_state_lock(|| {
+            list.write(data_dir).map_err(failed)?;
             state.write(data_dir).map_err(failed)?;
             control
                 .state
@@ -263,6 +275,7 @@ fn forget_failures() -> std::io::Result<()> {
     diverged::remove(data_dir)?;
     crashes::forget(data_dir)?;
     new_copy::withdraw(data_dir)?;
+    new_copy::forget_inherited(data_dir)?;
     new_copy::settle(data_dir)
 }
 
@@ -324,7 +337,6 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
             };
         }
     }
-    helpers::system_views::serve_postgres()?;
     let mut passed = quiesce()?;
     control.firing.reset();
     let recovered = control.visible.passed();
@@ -432,47 +444,19 @@ fn fails(
     )
 }
 
-/// Waits after the member has ended because its data can't be used any more. If an administrator
-/// has named members to copy, takes a copy, and restarts the server with it.
+/// Takes a new copy, because the data is of no use any more, and restarts the server with it. Waits
+/// as long as that is not possible.
 fn replace_data(control: &Control, reason: &str) -> Result<()> {
-    let mut next = Some(Instant::now());
-    while control.database.load(Ordering::SeqCst) != 0 && !ending() {
+    let mut newcomer = Newcomer::new();
+    // A witness needs no copy, and goes on without a restart.
+    let goes_on = || control.state.load(Ordering::SeqCst) == GroupState::Recovering as u32;
+    while databases::has_group() && !goes_on() && !ending() {
+        newcomer.replace_data(control, reason)?;
         host::serve_interrupts()?;
         requests(control);
-        let is_due = next.is_some_and(|next| next <= Instant::now());
-        if let Some(provider) = guc::provider().filter(|_| is_due) {
-            take_copy(control, reason, &provider)?;
-            next = rejoin::pause().map(|pause| Instant::now() + pause);
-        }
         sleep();
     }
     Ok(())
-}
-
-/// Tries once to take a copy. If that succeeds, the server restarts.
-fn take_copy(control: &Control, reason: &str, provider: &str) -> Result<()> {
-    let (mut broken, mut shown) = (None, None);
-    let taken = reclone::take(provider, &mut |percent| {
-        if shown != Some(percent) {
-            shown = Some(percent);
-            let news = format!("{reason}; {percent} % of a new copy is here");
-            control.failure.set(&news);
-        }
-        requests(control);
-        broken = host::serve_interrupts().err();
-        sleep();
-        broken.is_none() && !ending() && control.database.load(Ordering::SeqCst) != 0
-    });
-    match taken {
-        Ok(()) => reclone::restart_server(),
-        Err(NoCopy::Stopped) => broken.map_or(Ok(()), Err),
-        Err(NoCopy::Failed(why)) => {
-            let news = format!("could not take a new copy of the data: {why}");
-            elog::log(sys::WARNING, &format!("replication group: {news}"));
-            control.failure.set(&format!("{reason}; {news}"));
-            Ok(())
-        }
-    }
 }
 
 fn failed(control: &Control, reason: &str) {
@@ -595,7 +579,7 @@ fn begin_and_run(
         prepared::copied();
     }
     // This incarnation may get beyond a copy that an earlier one has taken.
-    reclone::discard();
+    healing::discard();
     crashes::collect(data_dir).map_err(|e| format!("could not count crashes of helpers: {e}"))?;
     let record = moving::recover(&site, &network)?;
     let started = match start::restart(&site, recovered) {
@@ -728,18 +712,9 @@ fn ask_members<T>(
             .map_err(|_| "this copy has not joined its group, and knows no server to ask")?;
     }
     let options = configured()?;
-    let all_seeds = || {
-        let mut all = seeds(&options);
-        let more = known
-            .iter()
-            .map(|m| m.address.clone())
-            .filter(|a| !all.contains(a));
-        all.extend(more.collect::<Vec<_>>());
-        all
-    };
     let (mut broken, mut is_late, begun) = (None, false, Instant::now());
     let mut last = String::new();
-    let answer = ask(&all_seeds, &mut |news| {
+    let answer = ask(&|| all_seeds(&options), &mut |news| {
         if let Some(problem) = news.filter(|p| *p != last) {
             elog::log(
                 sys::LOG,
@@ -798,6 +773,7 @@ fn leaves(control: &Control) -> Option<Left> {
         group: GroupId(control.group_id.load(Ordering::Relaxed)),
         database,
         members: others.into_iter().map(|m| m.address).collect(),
+        has_locks: control.board.was_on() || control.board.is_on(),
         name: control.group_name.get(),
     })
 }
@@ -815,7 +791,7 @@ fn abandon_membership(control: &Control) -> Result<()> {
     left::leave(others.as_ref()).map_err(|e| failed(&e))?;
     // The subscriptions that remain now belong to this server alone.
     subscription::wake_launcher();
-    reclone::discard();
+    healing::discard();
     control.members.set(&[]);
     control.open_transactions.set(&[]);
     start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;
@@ -844,6 +820,16 @@ fn seeds(options: &Options) -> Vec<String> {
         // The coordinator has joined the group.
         system => transport::others(system),
     }
+}
+
+/// The same, and then the members that this server has last known.
+fn all_seeds(options: &Options) -> Vec<String> {
+    let mut all = seeds(options);
+    let mut known =
+        runtime::rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR)).unwrap_or_default();
+    known.retain(|member| !all.contains(&member.address));
+    all.extend(known.into_iter().map(|member| member.address));
+    all
 }
 
 /// Fails if this server would not know whom to ask for a group.

@@ -5,20 +5,25 @@
 //! (`apply/databases.rs`). At that GID the template is the same on all members.
 
 use crate::capture::message::DATABASES;
-use crate::changeset::Key;
 use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use crate::changeset::{Key, LockMode};
 use crate::datadir::room::Needs;
 use crate::locks::codec::{Codec, fields, variants};
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
-use crate::pg::sequence::with_ranges;
-use crate::pg::{catalog, sys};
-use crate::process::{channel, databases, membership};
-use crate::shmem::ranges::Ranges;
+use crate::pg::{catalog, latch, schema, sys};
+use crate::process::{channel, databases};
 use crate::worker::detached::{self, Sent};
+use crate::writeset::database::existence;
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often the helper looks whether the processes of a database have ended.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What happens to a database. Databases are given by their OIDs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +45,8 @@ pub enum Change {
     Add { database: u32 },
     /// New databases are replicated from now on.
     AddFuture {},
+    /// Only the database with number 0 is replicated from now on.
+    KeepOne {},
 }
 
 variants!(Change {
@@ -48,6 +55,7 @@ variants!(Change {
     3 => Rename { database, name },
     4 => Add { database },
     5 => AddFuture {},
+    6 => KeepOne {},
 });
 
 /// A change, or the question whether it can be made.
@@ -74,7 +82,7 @@ fields!(Message {
 /// same `template0`, and the same OIDs for their databases.
 #[must_use]
 pub fn lineage() -> (u64, u32) {
-    (system_identifier(), databases::first())
+    (system_identifier(), databases::oid(0))
 }
 
 /// Fails unless this server has room for what a CREATE DATABASE copies. Once that is ordered, it
@@ -111,7 +119,7 @@ pub fn check_disks(template: u32, statement: &[u8]) -> Result<()> {
         .map_err(failed)
 }
 
-/// Sends a message with these keys. Helpers of the first database handle it.
+/// Sends a message with these keys.
 pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
     let pid = std::process::id().cast_signed();
     let message = Message {
@@ -121,15 +129,46 @@ pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
         pid,
     };
     channel::attach(false);
-    membership::enter_group(databases::first());
-    let sent = detached::send(
+    let (mut keys, mut carrier) = (keys.to_vec(), 0);
+    if let Change::Drop { database, .. } | Change::Rename { database, .. } = change {
+        // No process can do this to its own database. So the helper needs another one that lasts.
+        let since = channel::control().visible.passed();
+        carrier = databases::number(databases::any_but(*database).ok_or_else(|| {
+            PgError::new(
+                "55006",
+                "cannot drop or rename the only database of a replication group",
+            )
+            .hint("Create another one first.")
+        })?);
+        if task == 0 {
+            keys.push(existence(
+                carrier,
+                since,
+                LockMode::KeyShare,
+                KEY_LOCK_ONLY | KEY_CHECK_FROM_LOCK,
+            ));
+        }
+    }
+    detached::send_to(
+        carrier,
         FLAG_SCHEMA | FLAG_AWAITED,
-        with_ranges(Ranges::ticket),
-        |builder, _| {
-            keys.iter().try_for_each(|key| builder.key(*key))?;
-            builder.message(DATABASES, &message.encoded())
-        },
-    );
-    membership::leave_group();
-    sent
+        DATABASES,
+        &message.encoded(),
+        &keys,
+    )
+}
+
+/// Keeps new sessions out of a database until the commit, and ends all its processes but one.
+/// Without FORCE, they have come since the members were asked, or belong to the library.
+pub fn close(database: u32, spared: i32) -> Result<()> {
+    schema::lock(pg::object(database), sys::ShareLock as i32)?;
+    let closing = &channel::control().databases.closing;
+    closing.store(database, Ordering::SeqCst);
+    let mut waited = Ok(());
+    while waited.is_ok() && pg::end_processes(database, spared) {
+        waited =
+            latch::sleep_interruptible(Some(RECHECK_INTERVAL), sys::WAIT_EVENT_BACKEND_TERMINATION);
+    }
+    closing.store(0, Ordering::SeqCst);
+    waited
 }

@@ -23,7 +23,7 @@ fn post(requests: Vec<Request>) -> Result<Sent> {
         _ => flags,
     });
     channel::attach(false);
-    detached::send_to_first(flags, FAILOVER_SLOTS, &requests.encoded(), &[])
+    detached::send_to_server(flags, FAILOVER_SLOTS, &requests.encoded(), &[])
 }
 
 /// Returns the GID of these requests once they are ordered.

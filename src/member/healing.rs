@@ -1,51 +1,75 @@
 //! Brings a witness back: by a new copy from another member, or by trying the changeset again.
 //! [`crate::coordinator::healing`] decides when.
 
+pub(super) mod guest;
+pub mod inherited;
+pub mod own_data;
 pub mod processes;
 mod socket;
 pub(super) mod transfers;
 
-use super::{reclone, rejoin};
+use super::rejoin;
 use crate::coordinator::healing::{CopyStage, Situation, Step, Turn};
 use crate::coordinator::{Stats, backoff};
 use crate::datadir::crashes::Crashes;
-use crate::datadir::new_copy::{self, Terms};
+use crate::datadir::new_copy::{self, Successor, Terms};
 use crate::ids::{Gid, MemberId};
 use crate::pg::{backend, elog, guc, healing, shmem, sys};
 use crate::process::channel::control;
+use crate::transport::quiet_thread;
+use own_data::{Search, Verdict};
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-use transfers::Transfers;
-
-/// How often a witness looks whether it may take a copy.
-const OBSTACLE_INTERVAL: Duration = Duration::from_secs(1);
+use std::time::Instant;
+use transfers::{End, Transfers};
 
 /// Whether helpers have crashed too often on this GID.
 pub(super) fn has_crashed_on(gid: Gid) -> bool {
     Crashes::read(Path::new(shmem::DATA_DIR), Gid::ZERO).is_ok_and(|crashes| crashes.bar(gid))
 }
 
-fn terms() -> Terms {
-    Terms {
-        keeps_member: true,
-        // An administrator who names providers has agreed that `postgres` is replaced.
-        keeps_common_tables: guc::provider().is_none(),
+/// The setting that forbids this server to take a copy by itself, if there is one.
+pub(super) fn forbidden() -> Option<&'static str> {
+    if guc::rejoin_interval().is_none() {
+        return Some("\"replication_rejoin_interval\" is 0");
+    }
+    (guc::provider().is_none() && healing::is_provider_set())
+        .then_some("\"replication_provider\" is set to ''")
+}
+
+/// Removes a copy that is not wanted any more. A thread does that, because the member must go on
+/// voting.
+pub(super) fn discard() {
+    let data_dir = Path::new(shmem::DATA_DIR);
+    if !new_copy::has_remains(data_dir) {
+        return own_data::unseal();
+    }
+    let begun = new_copy::withdraw(data_dir).and_then(|()| {
+        own_data::unseal();
+        // A process that still stores the copy removes it when its input ends. What is left is
+        // removed before the next copy.
+        let Ok(lock) = new_copy::lock(data_dir) else {
+            return Ok(());
+        };
+        quiet_thread::spawn("pgr discard", move || {
+            drop((new_copy::discard(data_dir), lock))
+        })
+        .map(drop)
+    });
+    if let Err(e) = begun {
+        elog::log(
+            sys::WARNING,
+            &format!("could not remove an unused copy of the data: {e}"),
+        );
     }
 }
 
-/// The reason why this server takes no copy by itself, if there is one.
-fn obstacle() -> Option<String> {
-    if guc::rejoin_interval().is_none() {
-        return Some("\"replication_rejoin_interval\" is 0".into());
-    }
-    if guc::provider().is_none() && healing::is_provider_set() {
-        return Some("\"replication_provider\" is set to ''".into());
-    }
-    match new_copy::obstacle(Path::new(shmem::DATA_DIR), terms()) {
-        Ok(obstacle) => obstacle.map(str::to_owned),
-        Err(e) => Some(format!("its files can't be read: {e}")),
-    }
+/// Ends this process as if it had crashed, so the postmaster begins anew with all others.
+fn restart_server() -> ! {
+    let news = "replication group: the server restarts with a new copy of its data";
+    elog::log(sys::LOG, news);
+    // SAFETY: nothing of this process is needed any more.
+    unsafe { nix::libc::_exit(2) }
 }
 
 /// A witness's way back, within one incarnation.
@@ -53,8 +77,10 @@ pub(super) struct Healer {
     reason: String,
     turn: Turn,
     retry_at: Option<Instant>,
-    /// The result of [`obstacle`], and when it was found.
-    obstacle: (Option<String>, Instant),
+    search: Search,
+    verdict: Verdict,
+    /// Whether a copy has come. It is whole after the verdict on the sealed server.
+    has_arrived: bool,
     /// Why the last copy has failed, and the pause after it.
     last_error: String,
     pause: backoff::Last,
@@ -69,7 +95,9 @@ impl Healer {
             reason: reason.to_owned(),
             turn: Turn::new(backend::now() as u32),
             retry_at: None,
-            obstacle: (obstacle(), Instant::now()),
+            search: Search::default(),
+            verdict: Verdict::Pending,
+            has_arrived: false,
             last_error: String::new(),
             pause: None,
             is_whole: false,
@@ -105,54 +133,71 @@ impl Healer {
                     sys::LOG,
                     &format!("replication group: taking a new copy from member {provider}"),
                 );
-                if let Err(why) = transfers.take(provider, now.witness.needs) {
+                if let Err(why) = transfers.take(End::Member(provider), now.witness.needs) {
                     self.copy_failed(why);
                 }
             }
-            Step::Restart => reclone::restart_server(),
+            Step::Restart => restart_server(),
         }
         Some(step)
     }
 
     fn stage(&mut self, transfers: &mut Transfers) -> CopyStage {
-        let data_dir = Path::new(shmem::DATA_DIR);
-        let outcome = transfers.take_outcome();
-        // A server must not restart for a copy that it would refuse.
-        if outcome.is_some() || self.is_whole || self.obstacle.1.elapsed() >= OBSTACLE_INTERVAL {
-            self.obstacle = (obstacle(), Instant::now());
-        }
-        if let Some(obstacle) = &self.obstacle.0 {
-            transfers.end_taking(Err(obstacle.clone()));
-            if std::mem::take(&mut self.is_whole) || outcome == Some(Ok(())) {
-                reclone::discard();
+        match transfers.take_outcome() {
+            Some(Ok(())) => {
+                self.has_arrived = true;
+                self.search.seal();
             }
-            return CopyStage::Barred;
-        }
-        let complete = |()| new_copy::complete(data_dir, terms()).map_err(|e| e.to_string());
-        match outcome.map(|outcome| outcome.and_then(complete)) {
-            Some(Ok(())) => self.is_whole = true,
             Some(Err(why)) => self.copy_failed(why),
             None => {}
         }
-        if transfers.taken_bytes().is_some() {
+        self.verdict =
+            forbidden().map_or_else(|| self.search.poll(), |why| Verdict::Kept(why.into()));
+        if let Verdict::Kept(why) = &self.verdict {
+            transfers.end_taking(Err(why.clone()));
+            transfers.take_outcome();
+            self.drop_copy();
+        } else if self.verdict == Verdict::Replaceable && self.has_arrived && !self.is_whole {
+            let terms = Terms {
+                successor: Successor::SameMember,
+                dispensable: self.search.dispensable(),
+            };
+            match new_copy::complete(Path::new(shmem::DATA_DIR), &terms) {
+                Ok(()) => self.is_whole = true,
+                Err(e) => self.copy_failed(e.to_string()),
+            }
+        }
+        if transfers.progress().is_some() || self.has_arrived && !self.is_whole {
             CopyStage::UnderWay
         } else if self.is_whole && healing::restarts_after_crash() {
             CopyStage::Whole
-        } else if self.is_whole || self.pause.is_some_and(|(_, end)| Instant::now() < end) {
+        } else if self.is_whole
+            || self.verdict != Verdict::Replaceable
+            || self.pause.is_some_and(|(_, end)| Instant::now() < end)
+        {
             CopyStage::Barred
         } else {
             CopyStage::Due
         }
     }
 
+    fn drop_copy(&mut self) {
+        if std::mem::take(&mut self.has_arrived) {
+            discard();
+            self.is_whole = false;
+        }
+    }
+
     fn copy_failed(&mut self, why: String) {
+        self.drop_copy();
         let now = Instant::now();
         let pause = backoff::next(self.pause, guc::rejoin_interval().unwrap_or_default(), now);
         (self.pause, self.last_error) = (Some((pause, now + pause)), why);
     }
 
     fn is_retry_due(&mut self) -> bool {
-        if self.is_whole || guc::rejoin_interval().is_none() {
+        if self.has_arrived || self.verdict == Verdict::Pending || guc::rejoin_interval().is_none()
+        {
             return false;
         }
         let now = Instant::now();
@@ -164,12 +209,15 @@ impl Healer {
 
     /// Shows in `failure`, and in the log, what the member waits for.
     fn tell(&mut self, now: &Situation, transfers: &Transfers) {
-        let news = match (&self.obstacle.0, transfers.taken_bytes()) {
-            (_, Some(bytes)) => format!("{} MB of a new copy are here", bytes >> 20),
+        let news = match (&self.verdict, transfers.progress()) {
+            (_, Some(progress)) => progress,
             _ if !self.is_whole && now.providers().is_empty() => {
                 format!("no member that it could copy has GID {}", now.witness.needs)
             }
-            (Some(obstacle), _) => format!("this server keeps its data, because {obstacle}"),
+            (Verdict::Pending, _) => "it looks what a new copy would delete".into(),
+            (Verdict::Kept(obstacle), _) => {
+                format!("this server keeps its data, because {obstacle}")
+            }
             _ if !now.witness.takes_turns => "a copy needs this release on all members".into(),
             _ if !now.is_spare() => "it waits until the group has a majority without it".into(),
             _ if self.is_whole => "a new copy is whole, and waits for a restart".into(),

@@ -3,7 +3,7 @@
 
 use super::cancels::Forwarder;
 use super::collations;
-use super::healing::transfers::Transfers;
+use super::healing::transfers::{End, Transfers};
 use super::healing::{Healer, has_crashed_on};
 use super::health::Health;
 use super::helpers::Helpers;
@@ -725,9 +725,7 @@ impl Host for PgHost {
             self.outbox.withdraw(helper);
         }
         // Writers of other members stop waiting for this one, so nobody may read here any more.
-        databases::all()
-            .into_iter()
-            .for_each(healing::terminate_sessions);
+        healing::terminate_sessions(databases::all());
         self.locks.manager.set_open(false);
         self.healer = Some(Healer::new(reason));
         let news = "this member closes its database, and goes on voting in its replication group";
@@ -755,7 +753,7 @@ impl Host for PgHost {
         } else if vitals::is_frame(&frame) {
             self.health.frame(from, frame);
         } else {
-            self.transfers.frame(from, frame);
+            self.transfers.frame(End::Member(from), frame);
         }
     }
 
@@ -770,6 +768,14 @@ impl Host for PgHost {
             .drain(others.map(|member| member.id), &mut frames);
         frames.extend(self.transfers.pump());
         frames
+    }
+
+    fn guest_frame(&mut self, connection: u64, frame: Bytes) {
+        self.transfers.frame(End::Guest(connection), frame);
+    }
+
+    fn guest_frames(&mut self, is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
+        self.transfers.guest_frames(is_connected)
     }
 
     fn notice(&mut self, notice: &Notice) {

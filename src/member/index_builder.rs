@@ -29,7 +29,7 @@ fn state() -> &'static AtomicU32 {
     &control().rebuilding
 }
 
-/// Starts the process, or tells it that there is more to do in the database with this number.
+/// Starts the process, or tells it that there is more to do in this database.
 pub fn begin(database: u32) -> Result<()> {
     control().databases.want(database, Chore::Indexes);
     go_on()
@@ -81,14 +81,14 @@ fn mine() -> u32 {
     shmem::my_slot().0 + FIRST_SLOT
 }
 
-/// Chooses the number of the database in which the process is to work. They take turns.
+/// Chooses the database in which the process is to work. They take turns.
 pub fn next_database() -> Option<u32> {
     let last = &control().rebuilt_database;
     let after = last.load(SeqCst);
     let next = control()
         .databases
         .wanting(Chore::Indexes)
-        .min_by_key(|number| (*number <= after, *number))?;
+        .min_by_key(|oid| (*oid <= after, *oid))?;
     last.store(next, SeqCst);
     Some(next)
 }

@@ -17,7 +17,6 @@ pub mod no_data;
 pub mod outbox;
 pub mod positions;
 pub mod prepared;
-mod reclone;
 mod rejoin;
 pub mod remote_catalogs;
 mod renumber;

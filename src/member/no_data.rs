@@ -7,6 +7,7 @@ use crate::datadir::new_copy::files::found;
 use crate::group_state::MemberRole;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
+use crate::process::{databases, starting};
 use std::fs;
 use std::path::Path;
 
@@ -28,10 +29,10 @@ pub fn role() -> std::result::Result<MemberRole, String> {
     let exists = Path::new(shmem::DATA_DIR).join(NAME).try_exists();
     match (exists, guc::member_role()) {
         (Err(e), _) => Err(format!("could not look for file \"{NAME}\": {e}")),
-        (Ok(true), _) => Ok(MemberRole::Witness),
-        (Ok(false), MemberRole::Witness) => Err(
+        (Ok(true), _) if databases::has_group() => Ok(MemberRole::Witness),
+        (Ok(false), MemberRole::Witness) if databases::has_group() || starting::database() != 0 => Err(
             "\"replication_member_role\" is witness, but this server has the data: set it back, and add a witness by \"pgr witness\"".into(),
         ),
-        (Ok(false), role) => Ok(role),
+        (Ok(_), role) => Ok(role),
     }
 }

@@ -15,24 +15,21 @@ pub fn copied() {
     // SAFETY: reads a counter, under its lock.
     let next = unsafe { sys::pgr_shim_next_xid() };
     shmem::server().copied_before.store(next, Ordering::SeqCst);
+    shmem::server().is_copied.store(1, Ordering::SeqCst);
 }
 
-/// Rolls back the transactions that came with the copy, once. Called by a helper, which is in the
-/// database, outside of transactions. Returns whether this server is a new copy.
-pub fn roll_back_copied() -> Result<bool> {
-    let pending = &shmem::server().copied_before;
-    let before = pending.swap(0, Ordering::SeqCst);
-    if before == 0 {
-        return Ok(false);
+/// Tells the first helper once that this server is a new copy, after [`roll_back_copied`].
+pub fn take_copied() -> Result<bool> {
+    let is_copied = &shmem::server().is_copied;
+    if is_copied.load(Ordering::SeqCst) != 0 {
+        roll_back_copied()?;
     }
-    let done = roll_back(before);
-    if done.is_err() {
-        pending.store(before, Ordering::SeqCst);
-    }
-    done.map(|()| true)
+    Ok(is_copied.swap(0, Ordering::SeqCst) != 0)
 }
 
-fn roll_back(before: u64) -> Result<()> {
+/// Rolls back those of this process's database. Called outside of transactions.
+pub fn roll_back_copied() -> Result<()> {
+    let before = shmem::server().copied_before.load(Ordering::SeqCst);
     transaction::begin()?;
     // SAFETY: in a transaction, as a superuser.
     guard::call0(|e| unsafe { sys::pgr_shim_roll_back_prepared(before, e) })?;

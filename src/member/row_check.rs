@@ -133,6 +133,11 @@ pub fn begin_here() {
     start_if_absent();
 }
 
+/// Databases are compared in the order of these.
+fn numbers() -> impl Iterator<Item = u32> {
+    databases::all().into_iter().map(databases::number)
+}
+
 /// Main function of the process.
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
@@ -149,9 +154,11 @@ pub fn main() -> Result<()> {
     }
     let checks = &control().checks;
     if leads() && checks.groups.load(Ordering::SeqCst) == 0
-        || !databases::is_replicated(databases::oid(checks.database.load(Ordering::SeqCst)))
+        || !databases::is_usable(checks.database.load(Ordering::SeqCst))
     {
-        checks.database.store(0, Ordering::SeqCst);
+        checks
+            .database
+            .store(numbers().min().unwrap_or_default(), Ordering::SeqCst);
     }
     rebuild::connect(databases::oid(checks.database.load(Ordering::SeqCst)))?;
     for (name, value) in text::SETTINGS.into_iter().chain(SCAN_SETTINGS) {
@@ -478,10 +485,7 @@ impl Pass {
                     "members have compared their tables: {equal} are equal, {others} differ or could not be compared"
                 ),
             );
-            let later = control()
-                .databases
-                .all()
-                .filter(|oid| *oid > membership::number());
+            let later = numbers().filter(|number| *number > membership::number());
             return Ok(later
                 .min()
                 .inspect(|next| {

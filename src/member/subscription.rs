@@ -1,9 +1,10 @@
 //! Decides which server runs the subscriptions of a replicated database.
 
+use super::healing::inherited;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
-use crate::pg::{backend, latch, maintenance, shmem, sys};
-use crate::process::singleton;
+use crate::pg::{self, backend, latch, maintenance, shmem, sys};
+use crate::process::{databases, singleton};
 use crate::worker::consistency;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,15 +32,14 @@ pub fn wake_launcher() {
 /// Whether this server runs the subscriptions of this database now.
 #[must_use]
 pub fn are_run_here(database: u32) -> bool {
-    singleton::may_run(database)
+    singleton::may_run(database) && !(databases::has_group() && inherited::has(database))
 }
 
 /// Gives up the subscriptions, because this server leaves a group that continues with them. This
 /// happens in the current transaction.
 pub fn give_up(database: u32) -> Result<()> {
     scope::within(Scope::Local, || {
-        // SAFETY: in a transaction of a superuser.
-        guard::call0(|e| unsafe { sys::pgr_shim_give_up_subscriptions(database, e) })
+        pg::databases::give_up_subscriptions(database)
     })
 }
 

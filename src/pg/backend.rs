@@ -358,3 +358,13 @@ pub fn fix_setting(name: &str, value: &str) -> Result<()> {
     // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
     guard::call0(|e| unsafe { sys::pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }
+
+/// Runs `work`, and serves all interrupts meanwhile but a cancel.
+pub fn without_cancel(work: impl FnOnce() -> Result<()>) -> Result<()> {
+    // SAFETY: a variable of this process.
+    let before = unsafe { (&raw mut sys::QueryCancelHoldoffCount).replace(1) };
+    let done = work();
+    // SAFETY: as above.
+    unsafe { sys::QueryCancelHoldoffCount = before };
+    done
+}

@@ -105,7 +105,7 @@ pub fn reindex(table: u32) -> Result<()> {
 pub fn start_process() -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_copier(NUMBER, out, e)
+        sys::pgr_shim_start_copier(NUMBER, 0, out, e)
     })
 }
 

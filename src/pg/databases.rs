@@ -2,17 +2,17 @@
 
 use super::guard::{self, Result};
 use super::schema::Object;
-use super::{catalog, sys};
+use super::{catalog, latch, sys};
 use std::ffi::{CStr, CString};
 use std::path::PathBuf;
 use std::ptr;
+use std::time::Duration;
 
-/// OID of database `postgres`, which initdb and pg_upgrade keep.
-pub const POSTGRES: u32 = 5;
-/// OID of database `template0`, likewise.
+/// OID of database `template0`, which initdb and pg_upgrade keep.
 pub const TEMPLATE0: u32 = 4;
-/// OID of database `template1`.
-pub const TEMPLATE1: u32 = 1;
+
+/// Pause before a process is started again for which no slot was free.
+const SLOT_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the checks of a statement have resolved. There is no database if it has nothing to do.
 pub type Plan = sys::PgrDatabasePlan;
@@ -141,6 +141,12 @@ pub fn has_subscriptions(oid: u32) -> Result<bool> {
     })? > 0)
 }
 
+/// Disables the subscriptions of a database, and takes their slots from them.
+pub fn give_up_subscriptions(oid: u32) -> Result<()> {
+    // SAFETY: in a transaction of a superuser.
+    guard::call0(|e| unsafe { sys::pgr_shim_give_up_subscriptions(oid, e) })
+}
+
 /// Number of sessions in a database.
 #[must_use]
 pub fn sessions(oid: u32) -> i32 {
@@ -207,12 +213,27 @@ pub fn mortal<T>(wait: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs a process with the main function of a helper to its end. Returns false if no slot is free.
-pub fn visit(number: u32, database: u32) -> Result<bool> {
+/// Runs a process with the main function of a helper to its end.
+pub fn visit(number: u32, database: u32) -> Result<()> {
     // SAFETY: a session may register workers.
-    guard::call(false, |out, e| unsafe {
+    while !guard::call(false, |out, e| unsafe {
         sys::pgr_shim_visit(number, database, out, e)
-    })
+    })? {
+        latch::sleep_interruptible(
+            Some(SLOT_RECHECK_INTERVAL),
+            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
+        )?;
+    }
+    Ok(())
+}
+
+/// All databases of the server.
+pub fn oids() -> Result<Vec<u32>> {
+    let rows = catalog::rows(sys::DatabaseRelationId, 0, &[])?;
+    Ok(rows
+        .iter()
+        .map(|row| row.number(sys::Anum_pg_database_oid))
+        .collect())
 }
 
 /// The database for which this helper or visitor was started.

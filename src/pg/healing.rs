@@ -9,14 +9,16 @@ use std::ptr;
 pub const SENDER: u32 = u32::MAX - 4;
 /// Likewise for the process that stores one.
 pub const RECEIVER: u32 = u32::MAX - 5;
+/// Likewise for the process that looks what a copy would delete.
+pub const INSPECTOR: u32 = u32::MAX - 14;
 
 type Edata = *mut *mut sys::ErrorData;
 
-/// Starts [`SENDER`] or [`RECEIVER`]. Returns false if there is no room for a background worker.
-pub fn start_process(number: u32) -> Result<bool> {
+/// Starts one of these processes. Returns false if there is no room for a background worker.
+pub fn start_process(number: u32, argument: u32) -> Result<bool> {
     // SAFETY: this process may register background workers.
     guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_copier(number, out, e)
+        sys::pgr_shim_start_copier(number, argument, out, e)
     })
 }
 
@@ -40,11 +42,17 @@ pub fn is_provider_set() -> bool {
     unsafe { sys::pgr_shim_is_provider_set() }
 }
 
-/// Tells all processes in a database to end.
-pub fn terminate_sessions(database: u32) {
-    assert_ne!(database, 0);
-    // SAFETY: sends signals, and raises nothing.
-    unsafe { sys::pgr_shim_terminate_sessions(database) };
+/// Tells all processes in these databases to end.
+pub fn terminate_sessions(mut databases: Vec<u32>) {
+    databases.sort_unstable();
+    // SAFETY: a sorted array with its length. It sends signals, and raises nothing.
+    unsafe { sys::pgr_shim_terminate_sessions(databases.as_ptr(), databases.len()) };
+}
+
+/// Waits for the other transactions that run in this database now.
+pub fn await_transactions() -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_wait_for_transactions(e) })
 }
 
 /// Begins the one base backup of this process, with a checkpoint.

@@ -59,3 +59,10 @@ pub fn find(name: &CStr) -> Result<Option<u32>> {
     forget_cached()?;
     super::names::plain(sys::AuthIdRelationId, name)
 }
+
+/// Whether the transaction has locked `pg_database` to change it.
+#[must_use]
+pub fn has_locked_databases() -> bool {
+    // SAFETY: reads the locks of this process.
+    unsafe { sys::pgr_shim_has_locked_databases() }
+}

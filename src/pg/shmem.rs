@@ -28,8 +28,10 @@ pub struct Server {
     /// `command_pid`.
     pub leaves_others: AtomicU32,
     /// Prepared transactions with lower XIDs came with the copy of another member, and must be
-    /// rolled back. 0 if there are none. Set by the coordinator, and taken by the first helper.
+    /// rolled back.
     pub copied_before: AtomicU64,
+    /// 1 from the join of a copy until the first helper has heard of it.
+    pub is_copied: AtomicU32,
     /// 1 if the replicated database lacks statistics views that this release has. Set by the first
     /// helper. Reset by the process that creates them, and by the helper that gets them from there.
     pub lacks_views: AtomicU32,
@@ -42,6 +44,8 @@ pub struct Server {
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.
     pub differing_collations: AtomicU32,
+    /// 1 while a copy is about to replace the data; see `member::healing::own_data`.
+    pub is_sealed: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,
 }

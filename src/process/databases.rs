@@ -1,53 +1,71 @@
 //! Which databases are replicated.
 //!
-//! A group has a *first* database, which `pg_group.state` names, and whose OID may differ between
-//! members. Each *further* one has the same OID on all members, and a mark in `pg_shdepend`. So
-//! marks are as durable as their databases, and come with base backups. A mark has a tag of the
-//! group, so it means nothing to the next one.
+//! Members know a database by a *number*: its OID, which is the same on all of them. The exception
+//! is the *founding* database, with which the group began. Its number is 0, because ACCEPT
+//! REPLICATION gives it another OID. `pg_group.state` has that OID, even after a DROP.
+//!
+//! Marks in `pg_shdepend` say which databases belong to the group. So they are as durable as their
+//! databases, and come with base backups. A mark has a tag of the group, so it means nothing to the
+//! next one.
 
 use super::channel::control;
-use crate::datadir::group_file;
-use crate::ids::GroupId;
+use crate::datadir::database_list::{Entry, List, checksum};
 use crate::limits::DATABASES_MAX;
-use crate::pg::databases::{self, POSTGRES};
+use crate::pg::databases;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, catalog, elog, query, shmem, sys};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// `deptype` of the mark of a further database.
-const FURTHER: u8 = b'g';
-/// `deptype` of the mark of the first database that says that new databases are replicated.
+/// `deptype` of the mark of a replicated database. The founding one needs none.
+const REPLICATED: u8 = b'g';
+/// `deptype` of the mark that says that new databases are replicated.
 const WHOLE_SERVER: u8 = b'w';
+/// `deptype` of the mark that says that the founding database was dropped.
+const FOUNDING_DROPPED: u8 = b'z';
+/// The object of a mark that outlives all databases.
+const NO_DATABASE: u32 = 0;
+
+/// The databases that client programs enter if they are given none.
+const FOR_MAINTENANCE: [&[u8]; 2] = [b"postgres", b"template1"];
+/// `datconnlimit` of a database whose removal has begun.
+const INVALID: u32 = (-2_i32).cast_unsigned();
 
 thread_local! {
-    /// The tag under which the database of this process was found to be a further one. It stays one
-    /// as long as it has processes.
+    /// The tag under which the database of this process was found in the list. It stays there as
+    /// long as it has processes.
     static OWN_TAG: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Forgets all further databases, and takes the marks of this group from now on.
-pub fn belong_to(group: Option<GroupId>) {
-    let tag = group.map_or(0, |group| (group.0 as u32).max(1));
-    control().databases.reset(tag);
+/// Replaces the list by that of another group, or of none.
+pub fn begin_with(list: &List) {
+    control().databases.reset(list);
 }
 
-/// The first database of this server's group, or 0.
-#[must_use]
-pub fn first() -> u32 {
+fn tag() -> u32 {
+    control().databases.tag.load(SeqCst)
+}
+
+fn founding() -> u32 {
     shmem::try_shared().map_or(0, |shared| shared.control().database.load(SeqCst))
 }
 
-/// Whether this is a further database of the group that this server is in, or has left.
+/// Whether this server belongs to a group.
 #[must_use]
-pub fn is_further(oid: u32) -> bool {
-    let all = &control().databases;
-    let tag = all.tag.load(SeqCst);
+pub fn has_group() -> bool {
+    founding() != 0
+}
+
+/// Whether a database belongs to the group that this server is in, forms, or has left.
+#[must_use]
+pub fn is_listed(oid: u32) -> bool {
+    let (all, tag) = (&control().databases, tag());
     if oid != backend::database() || tag == 0 {
-        return all.contains(oid);
+        return all.get(oid).is_some();
     }
-    if OWN_TAG.get() != tag && all.contains(oid) {
+    if OWN_TAG.get() != tag && all.get(oid).is_some() {
         OWN_TAG.set(tag);
     }
     OWN_TAG.get() == tag
@@ -56,35 +74,65 @@ pub fn is_further(oid: u32) -> bool {
 /// Whether a database belongs to this server's group.
 #[must_use]
 pub fn is_replicated(oid: u32) -> bool {
-    let first = first();
-    first != 0 && (oid == first || is_further(oid))
+    has_group() && is_listed(oid)
+}
+
+/// Whether processes can enter the replicated database with this number.
+#[must_use]
+pub fn is_usable(number: u32) -> bool {
+    control()
+        .databases
+        .get(oid(number))
+        .is_some_and(|entry| !entry.is_invalid)
 }
 
 /// All databases of this server's group.
 #[must_use]
 pub fn all() -> Vec<u32> {
-    std::iter::once(first())
-        .chain(control().databases.all())
-        .collect()
+    control().databases.all().map(|entry| entry.oid).collect()
+}
+
+/// A replicated database for work that concerns the whole server.
+#[must_use]
+pub fn any() -> Option<u32> {
+    any_but(0)
+}
+
+/// The same if the work is to drop or rename the database `oid`.
+#[must_use]
+pub fn any_but(oid: u32) -> Option<u32> {
+    // Earlier releases expect number 0. The processes of a template are ended for each copy.
+    let (founding, [postgres, template]) = (founding(), FOR_MAINTENANCE.map(checksum));
+    let rank = |e: &Entry| {
+        (
+            e.oid != founding,
+            e.name != postgres,
+            e.name == template,
+            e.oid,
+        )
+    };
+    let all = (founding != 0).then(|| control().databases.all())?;
+    let usable = all.filter(|entry| !entry.is_invalid && entry.oid != oid);
+    usable.min_by_key(rank).map(|entry| entry.oid)
 }
 
 /// Whether the group replicates new databases.
 #[must_use]
 pub fn is_whole_server() -> bool {
-    first() != 0 && control().databases.is_whole.load(SeqCst) != 0
+    has_group() && control().databases.is_whole.load(SeqCst) != 0
 }
 
-/// Whether the group has more than its first database, or may get more at any time.
+/// Whether the group has more than one database, or may get more at any time.
 #[must_use]
 pub fn are_several() -> bool {
-    is_whole_server() || control().databases.all().next().is_some()
+    is_whole_server() || control().databases.all().nth(1).is_some()
 }
 
-/// The number by which all members know a replicated database: its OID, or 0 for the first one.
+/// The number of a replicated database.
 #[must_use]
 pub fn number(oid: u32) -> u32 {
-    match first() {
-        first if first == 0 || first == oid => 0,
+    match founding() {
+        founding if founding == 0 || founding == oid => 0,
         _ => oid,
     }
 }
@@ -92,84 +140,143 @@ pub fn number(oid: u32) -> u32 {
 /// Reverses [`number`].
 #[must_use]
 pub fn oid(number: u32) -> u32 {
-    if number == 0 { first() } else { number }
+    if number == 0 { founding() } else { number }
 }
 
-/// Whether administrators may enter this database while the others are closed.
+/// Whether initdb makes a database with this name, and it takes connections.
 #[must_use]
-pub fn is_for_repairs(oid: u32) -> bool {
-    oid == POSTGRES && (oid != first() || is_whole_server())
+pub fn is_for_maintenance(name: &[u8]) -> bool {
+    FOR_MAINTENANCE.contains(&name)
+}
+
+/// Whether administrators may enter the replicated database with this name while it is closed.
+#[must_use]
+pub fn is_for_repairs(name: &[u8]) -> bool {
+    is_for_maintenance(name) && are_several()
+}
+
+/// Whether the list agrees with the catalogs. Until then it is that of `pg_group.database`.
+#[must_use]
+pub fn is_loaded() -> bool {
+    control().databases.is_loaded.load(SeqCst) != 0
 }
 
 /// Reads the marks of the database of this process. Called in a transaction.
 pub fn load_own() -> Result<()> {
     let own = backend::database();
-    if own == 0 || control().databases.tag.load(SeqCst) == 0 || is_further(own) {
+    if own == 0 || tag() == 0 || is_listed(own) {
         return Ok(());
     }
     load(
         sys::SharedDependDependerIndexId,
         &[0, sys::DatabaseRelationId, own],
     )
-}
-
-/// Reads all marks. Called in a transaction, while no helper can change them.
-pub fn load_all() -> Result<()> {
-    let tag = control().databases.tag.load(SeqCst);
-    load(
-        sys::SharedDependReferenceIndexId,
-        &[sys::DatabaseRelationId, tag],
-    )
+    .map(drop)
 }
 
 /// Reads all marks, unless a helper has done so. Called in a transaction.
 pub fn load_for_session() -> Result<()> {
-    if control().databases.is_loaded.load(SeqCst) == 0 {
-        load_all()
-    } else {
-        Ok(())
+    if !is_loaded() {
+        load_marks()?;
     }
+    Ok(())
 }
 
-fn load(index: u32, keys: &[u32]) -> Result<()> {
-    let all = &control().databases;
+/// Makes the list agree with the catalogs. Called in a transaction, while no helper changes them.
+pub fn load_all() -> Result<()> {
+    let marks = load_marks()?;
+    let has = |kind| marks.iter().any(|mark| mark.0 == kind);
+    let has_founding = !has(FOUNDING_DROPPED);
+    if has_founding {
+        publish(founding())?;
+    }
+    let stays =
+        |oid: &u32| marks.contains(&(REPLICATED, *oid)) || has_founding && *oid == founding();
+    all().into_iter().filter(|oid| !stays(oid)).for_each(forget);
+    control()
+        .databases
+        .is_whole
+        .store(has(WHOLE_SERVER).into(), SeqCst);
+    store_or_warn();
+    Ok(())
+}
+
+fn load_marks() -> Result<BTreeSet<(u8, u32)>> {
+    load(
+        sys::SharedDependReferenceIndexId,
+        &[sys::DatabaseRelationId, tag()],
+    )
+}
+
+/// Adds what these marks say to the list. Returns their kinds and databases.
+fn load(index: u32, keys: &[u32]) -> Result<BTreeSet<(u8, u32)>> {
+    let mut marks = BTreeSet::new();
     for mark in catalog::rows(sys::SharedDependRelationId, index, keys)? {
-        let is_ours = mark.number(sys::Anum_pg_shdepend_refobjid) == all.tag.load(SeqCst);
-        match mark.letter(sys::Anum_pg_shdepend_deptype) {
-            FURTHER if is_ours => publish(mark.number(sys::Anum_pg_shdepend_objid))?,
-            WHOLE_SERVER if is_ours => all.is_whole.store(1, SeqCst),
+        let (kind, oid) = (
+            mark.letter(sys::Anum_pg_shdepend_deptype),
+            mark.number(sys::Anum_pg_shdepend_objid),
+        );
+        match kind {
+            _ if mark.number(sys::Anum_pg_shdepend_refobjid) != tag() => continue,
+            REPLICATED => publish(oid)?,
+            WHOLE_SERVER => control().databases.is_whole.store(1, SeqCst),
             _ => {}
         }
+        marks.insert((kind, oid));
     }
-    Ok(())
+    Ok(marks)
 }
 
-/// Keeps the name of the first database, so that sessions can be refused before they are
-/// authenticated. Called in a transaction.
-pub fn keep_first_name() -> Result<()> {
-    let name = backend::database_name(first())?.filter(|_| !is_for_repairs(first()));
-    let name = name.unwrap_or_default();
-    control().database_name.set(&name);
-    if let Err(error) = group_file::keep_database_name(Path::new(shmem::DATA_DIR), &name) {
-        elog::log(
-            sys::WARNING,
-            &format!("could not keep the name of the database: {error}"),
-        );
-    }
-    Ok(())
+/// Writes the list to its file.
+pub fn store() -> Result<()> {
+    let stored =
+        shmem::with_state_lock(|| control().databases.list().write(Path::new(shmem::DATA_DIR)));
+    stored.map_err(|e| {
+        PgError::new(
+            "58030",
+            format!("could not store the list of replicated databases: {e}"),
+        )
+    })
 }
 
-/// Tells all processes of a further database, or of its new name.
+/// The same where the file may stay behind. DROP DATABASE must work on a disk that is full.
+pub fn store_or_warn() {
+    if let Err(error) = store() {
+        elog::log(sys::WARNING, &error.message());
+    }
+}
+
+/// Tells all processes of a replicated database, or of its new name.
 pub fn publish(oid: u32) -> Result<()> {
-    let name = databases::name(oid)?.filter(|_| oid != POSTGRES);
-    let name = name.as_ref().map(|name| name.to_bytes());
-    shmem::with_state_lock(|| control().databases.insert(oid, name));
+    if let Some(row) = catalog::row(databases::object(oid))? {
+        let is_invalid = row.number(sys::Anum_pg_database_datconnlimit) == INVALID;
+        let entry = Entry {
+            oid,
+            name: checksum(row.raw_name().to_bytes()),
+            is_invalid,
+        };
+        shmem::with_state_lock(|| control().databases.insert(entry));
+    }
     Ok(())
+}
+
+/// Keeps the library's processes out of a database whose files are about to be removed.
+pub fn invalidate(oid: u32) {
+    let all = &control().databases;
+    if let Some(entry) = all.get(oid) {
+        shmem::with_state_lock(|| {
+            all.insert(Entry {
+                is_invalid: true,
+                ..entry
+            })
+        });
+        store_or_warn();
+    }
 }
 
 /// Fails if the group can have no more databases.
 pub fn check_room() -> Result<()> {
-    if control().databases.all().count() >= DATABASES_MAX {
+    if control().databases.all().count() > DATABASES_MAX {
         let message =
             format!("a replication group can have at most {DATABASES_MAX} further databases");
         return Err(PgError::new("54000", message).hint("Drop one first."));
@@ -177,17 +284,54 @@ pub fn check_room() -> Result<()> {
     Ok(())
 }
 
-/// Makes a database a further one, in the current transaction.
+/// Makes a database a replicated one, in the current transaction.
 pub fn add(oid: u32) -> Result<()> {
-    databases::mark(oid, control().databases.tag.load(SeqCst), FURTHER)?;
+    databases::mark(oid, tag(), REPLICATED)?;
     publish(oid)
 }
 
 /// Lets the group replicate new databases, in the current transaction.
 pub fn add_future() -> Result<()> {
-    databases::mark(first(), control().databases.tag.load(SeqCst), WHOLE_SERVER)?;
+    // Earlier releases look for this mark at the founding database.
+    databases::mark(
+        if is_usable(0) {
+            founding()
+        } else {
+            NO_DATABASE
+        },
+        tag(),
+        WHOLE_SERVER,
+    )?;
     control().databases.is_whole.store(1, SeqCst);
     Ok(())
+}
+
+/// Takes a database that is dropped from the list, in the current transaction.
+pub fn remove(oid: u32) -> Result<()> {
+    forget(oid);
+    if oid == founding() {
+        databases::mark(NO_DATABASE, tag(), FOUNDING_DROPPED)?;
+        if is_whole_server() {
+            add_future()?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes all databases but that with number 0 local ones, in the current transaction. They have no
+/// processes.
+pub fn keep_only_founding() -> Result<()> {
+    unmark()?;
+    all()
+        .into_iter()
+        .filter(|oid| *oid != founding())
+        .for_each(forget);
+    control().databases.is_whole.store(0, SeqCst);
+    store()
+}
+
+fn forget(oid: u32) {
+    shmem::with_state_lock(|| control().databases.remove(oid));
 }
 
 /// Removes the marks and failover slots of earlier groups, in the current transaction. A server
@@ -198,10 +342,9 @@ pub fn unmark_all() -> Result<()> {
         return Ok(());
     }
     query::system(c"DELETE FROM pg_catalog.pg_shseclabel WHERE classoid = tableoid")?;
-    query::system(c"DELETE FROM pg_catalog.pg_shdepend WHERE deptype IN ('g', 'w')")
+    unmark()
 }
 
-/// Forgets a database that is dropped.
-pub fn remove(oid: u32) {
-    shmem::with_state_lock(|| control().databases.remove(oid));
+fn unmark() -> Result<()> {
+    query::system(c"DELETE FROM pg_catalog.pg_shdepend WHERE deptype IN ('g', 'w', 'z')")
 }

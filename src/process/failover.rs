@@ -30,7 +30,7 @@ pub fn group() -> GroupId {
 /// Whether this server is in a group. A standby of a member is not.
 #[must_use]
 pub fn is_member() -> bool {
-    databases::first() != 0 && !decoding::is_in_recovery()
+    databases::has_group() && !decoding::is_in_recovery()
 }
 
 /// The slots of the group.

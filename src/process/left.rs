@@ -1,7 +1,8 @@
 //! A database whose server has left its group while other members continued. It accepts no writes.
 
 use super::announce::{announce, tell_all};
-use super::databases;
+use super::{databases, starting};
+use crate::datadir::database_list::List;
 use crate::datadir::group_file;
 use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
@@ -20,8 +21,10 @@ pub fn database() -> u32 {
 /// Whether a database has belonged to that group.
 #[must_use]
 pub fn has(oid: u32) -> bool {
-    let first = database();
-    first != 0 && (oid == first || databases::is_further(oid))
+    let founding = database();
+    founding != 0
+        && (oid == founding
+            || !databases::has_group() && starting::database() != oid && databases::is_listed(oid))
 }
 
 /// Ends the membership of this server. If others go on with the group, `left` describes it, and the
@@ -38,7 +41,7 @@ pub fn leave(left: Option<&Left>) -> io::Result<()> {
         group_file::remove(data_dir)?;
         control.database.store(0, Ordering::SeqCst);
         if left.is_none() {
-            databases::belong_to(None);
+            databases::begin_with(&List::default());
         }
         Ok::<_, io::Error>(())
     })?;
@@ -94,7 +97,9 @@ pub fn allow_writes() -> Result<()> {
         )
     })?;
     shmem::shared().control().left.store(0, Ordering::SeqCst);
-    databases::belong_to(None);
+    if !databases::has_group() {
+        databases::begin_with(&List::default());
+    }
     tell_all();
     Ok(())
 }

@@ -87,9 +87,9 @@ pub fn derive() {
         // A helper sets this variable itself while it calls a trigger.
         if !sys::pgr_is_helper {
             let mine = sys::MyDatabaseId;
-            let is_replicated = [database, starting, left].contains(&mine)
+            let is_replicated = [starting, left].contains(&mine)
                 || ENTERED.get() != 0
-                || (database != 0 || left != 0) && databases::is_further(mine);
+                || (database != 0 || left != 0) && databases::is_listed(mine);
             pgr_enabled = mine != 0 && is_replicated && !sys::pgr_shim_in_recovery();
         }
         pgr_epoch_seen = epoch;

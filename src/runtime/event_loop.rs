@@ -103,6 +103,12 @@ pub trait Host {
     fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
         Vec::new()
     }
+    /// Handles the frame of a transfer from a server that is no member.
+    fn guest_frame(&mut self, _connection: u64, _frame: Bytes) {}
+    /// Takes out the frames for such servers. Called after [`Host::side_frames`].
+    fn guest_frames(&mut self, _is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
+        Vec::new()
+    }
     /// Reports a connection that was opened, closed or refused.
     fn notice(&mut self, notice: &Notice);
     /// Called at each tick, with new values for the statistics views.
@@ -287,6 +293,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             for (to, frame) in self.host.side_frames() {
                 (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);
             }
+            for (to, frame) in self.host.guest_frames(&|id| self.peers.has_guest(id)) {
+                (self.peers).reply(to, frame, &mut *self.backend, &mut self.inputs);
+            }
             self.peers.drive(&mut *self.backend);
             self.host.flush();
             self.recorder.note(self.gcs.delivered());
@@ -338,6 +347,12 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 match input {
                     Input::Frame { from, bytes } if is_side_frame(&bytes) => {
                         self.host.side_frame(from, bytes);
+                    }
+                    Input::Join { connection, bytes }
+                        if bytes.starts_with(&transfer::GUEST_PREFIX) =>
+                    {
+                        self.host
+                            .guest_frame(connection, bytes.slice(transfer::GUEST_PREFIX.len()..));
                     }
                     input => self.gcs.step(input),
                 }

@@ -4,6 +4,7 @@
 use super::nonce::Nonces;
 use super::start::{Site, StartError};
 use super::{rejoin, resolve};
+use crate::coordinator::transfer::GUEST_PREFIX;
 use crate::gcs::TICK_MS;
 use crate::gcs::egcs::auth::{AuthError, Handshake, Local, Secret, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
@@ -234,6 +235,65 @@ pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId)
         ))),
         Err(Ask::Failed(e)) => Err(e),
         Err(Ask::Stopped) => Err(ErrorKind::Interrupted.into()),
+    }
+}
+
+/// The connection of a server that takes a copy before it joins. It is always encrypted.
+pub struct Guest {
+    wire: Wire,
+    session: Session,
+}
+
+impl Guest {
+    /// Longest wait of [`Guest::receive`]. The caller also has a process to serve.
+    const PATIENCE: Duration = Duration::from_millis(1);
+
+    /// Connects to a member. `go_on` is as for [`join`].
+    pub fn connect(
+        site: &Site,
+        seed: &str,
+        group: GroupId,
+        go_on: &mut dyn FnMut(Option<&str>) -> bool,
+    ) -> io::Result<Guest> {
+        let mut asking = Asking::new(site, group, Nonces::new()?, go_on);
+        asking.takes_plain = false;
+        let (wire, session) = asking.connect(seed).map_err(|ask| match ask {
+            Ask::Failed(e) => e,
+            Ask::Stopped => ErrorKind::Interrupted.into(),
+        })?;
+        wire.tcp.set_read_timeout(Some(Guest::PATIENCE))?;
+        Ok(Guest { wire, session })
+    }
+
+    /// Sends the frame of a transfer.
+    pub fn send(&mut self, frame: &[u8]) -> io::Result<()> {
+        self.wire
+            .send_frame(&mut self.session, &[&GUEST_PREFIX, frame].concat())
+    }
+
+    /// Returns the next frame, if one comes at once.
+    pub fn receive(&mut self) -> io::Result<Option<Bytes>> {
+        let start = self.session.header_bytes();
+        loop {
+            if let Some(header) = self.wire.inbox.get(..start) {
+                let end = start + self.session.length(header).map_err(io::Error::other)?;
+                if self.wire.inbox.len() >= end {
+                    let frame = self.wire.inbox.split_to(end).freeze().slice(start..);
+                    return Ok(Some(frame).filter(|frame| !frame.is_empty()));
+                }
+            }
+            match self.wire.receive() {
+                Err(e)
+                    if matches!(
+                        e.kind(),
+                        ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
+                    ) =>
+                {
+                    return Ok(None);
+                }
+                received => received?,
+            }
+        }
     }
 }
 

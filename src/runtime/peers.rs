@@ -164,6 +164,11 @@ impl Peers {
         }
     }
 
+    /// Whether a server that is no member has this connection.
+    pub fn has_guest(&self, id: ConnId) -> bool {
+        self.joining.contains(&id)
+    }
+
     /// Queues the answer to a server that asked to join.
     pub fn reply(
         &mut self,
@@ -172,7 +177,7 @@ impl Peers {
         backend: &mut dyn Backend,
         inputs: &mut Vec<Input>,
     ) {
-        if self.joining.contains(&id) {
+        if self.has_guest(id) {
             self.send_on(id, bytes.into(), backend, inputs);
         }
     }

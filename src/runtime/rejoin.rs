@@ -11,7 +11,7 @@
 //! | `members` | a line for each other member: `voter` or `learner`, and its address |
 
 use super::start::StartError;
-use crate::datadir::group_file::replace;
+use crate::datadir::group_file::{MEMBERS, replace};
 use crate::datadir::new_copy::files::found;
 use crate::gcs::MemberInfo;
 use crate::gcs::egcs::members::Identity;
@@ -22,7 +22,6 @@ use std::path::Path;
 
 const LOST: &str = "lost";
 const REJOIN: &str = "rejoin";
-const MEMBERS: &str = "members";
 /// All these files.
 pub(super) const FILES: [&str; 3] = [LOST, REJOIN, MEMBERS];
 

@@ -155,7 +155,7 @@ impl Site {
     }
 
     /// Opens the directory of the member, and creates it if necessary.
-    pub(super) fn disk(&self) -> Result<FileDisk, StartError> {
+    pub fn disk(&self) -> Result<FileDisk, StartError> {
         open(&self.dir)
     }
 
@@ -324,6 +324,12 @@ fn voted(reader: &dyn egcs::reader::LogReader, found: &recover::Recovered, me: M
         .last()
         .and_then(|mark| reader.checkpoint(*mark).ok());
     newest.is_some_and(|c| c.members.iter().any(|m| m.id == me && m.voter))
+}
+
+/// Whether the server with this directory has ever been in a group.
+#[must_use]
+pub fn has_had_log(dir: &Path) -> bool {
+    dir.join(LOG_DIR).exists()
 }
 
 /// Lets the member in this directory start at another address from now on.

@@ -1,10 +1,10 @@
-//! The replicated databases beside the group's first one. The catalogs have the truth
-//! (`process/databases.rs`); this is for processes that can't read them.
+//! The list of replicated databases. The catalogs have the truth (`process/databases.rs`).
 //!
 //! Writers hold a lock of the server. An entry never moves, so readers need none.
 
 use super::members::Text;
 use super::sync::{AtomicU32, Ordering::SeqCst};
+use crate::datadir::database_list::{self, List, checksum};
 use crate::limits::DATABASES_MAX;
 
 /// Members check the limit before the order, so several may pass at once.
@@ -18,6 +18,8 @@ pub enum Chore {
     Indexes = 1,
     /// It came with a copy, whose provider may have been building an index.
     Copied = 2,
+    /// Its schema has changed, so it may use other collations.
+    Collations = 4,
 }
 
 #[repr(C)]
@@ -27,10 +29,26 @@ struct Entry {
     oid: AtomicU32,
     /// Checksum of the name, for sessions that have only named their database; 0 if unknown.
     name: AtomicU32,
+    is_invalid: AtomicU32,
     chores: AtomicU32,
+    /// See [`Databases::collations`].
+    collations: AtomicU32,
 }
 
-/// The further databases of the group that this server is in, or has left.
+impl Entry {
+    fn read(&self) -> database_list::Entry {
+        database_list::Entry {
+            oid: self.oid.load(SeqCst),
+            name: self.name.load(SeqCst),
+            is_invalid: self.is_invalid.load(SeqCst) != 0,
+        }
+    }
+}
+
+/// The collations of a database that nobody has looked at.
+const UNKNOWN: u32 = u32::MAX;
+
+/// The databases of the group that this server is in, or has left.
 #[repr(C)]
 #[derive(Debug)]
 pub struct Databases {
@@ -38,21 +56,17 @@ pub struct Databases {
     pub tag: AtomicU32,
     /// 1 if new databases are replicated.
     pub is_whole: AtomicU32,
-    /// 1 once all marks were read. Before that, only databases with sessions are here.
+    /// 1 once all marks were read.
     pub is_loaded: AtomicU32,
     /// The database whose processes a helper waits for to end, or 0.
     pub closing: AtomicU32,
-    /// Why the last process that was to add a database failed: SQLSTATE and message.
-    pub refusal: [Text; 2],
-    /// The chores of the first database.
-    first_chores: AtomicU32,
+    /// What the last process that has visited a database says: SQLSTATE and message.
+    pub answer: (Text, Text<256>),
+    /// How often helper 0 has tried to read the marks.
+    pub attempts: AtomicU32,
     /// Entries from here on were never used.
     used: AtomicU32,
     entries: [Entry; ROOM],
-}
-
-fn checksum(name: &[u8]) -> u32 {
-    crc32fast::hash(name).max(1)
 }
 
 impl Databases {
@@ -63,13 +77,15 @@ impl Databases {
             is_whole: zero(),
             is_loaded: zero(),
             closing: zero(),
-            refusal: std::array::from_fn(|_| Text::new()),
-            first_chores: zero(),
+            answer: (Text::new(), Text::new()),
+            attempts: zero(),
             used: zero(),
             entries: std::array::from_fn(|_| Entry {
                 oid: zero(),
                 name: zero(),
+                is_invalid: zero(),
                 chores: zero(),
+                collations: zero(),
             }),
         }
     }
@@ -82,18 +98,33 @@ impl Databases {
         self.used().find(|entry| entry.oid.load(SeqCst) == oid)
     }
 
-    /// Forgets all, and begins with the group that has this tag.
-    pub fn reset(&self, tag: u32) {
-        for word in [&self.used, &self.is_whole, &self.is_loaded] {
+    /// Replaces all by this list.
+    pub fn reset(&self, list: &List) {
+        for word in [&self.used, &self.is_loaded, &self.attempts] {
             word.store(0, SeqCst);
         }
-        self.tag.store(tag, SeqCst);
+        self.is_whole.store(list.is_whole.into(), SeqCst);
+        self.tag.store(list.tag, SeqCst);
+        list.entries
+            .iter()
+            .take(ROOM)
+            .for_each(|entry| self.insert(*entry));
     }
 
-    /// Whether this database is one of them.
+    /// Reverses [`Databases::reset`].
     #[must_use]
-    pub fn contains(&self, oid: u32) -> bool {
-        oid != 0 && self.find(oid).is_some()
+    pub fn list(&self) -> List {
+        List {
+            tag: self.tag.load(SeqCst),
+            is_whole: self.is_whole.load(SeqCst) != 0,
+            entries: self.all().collect(),
+        }
+    }
+
+    /// The database with this OID.
+    #[must_use]
+    pub fn get(&self, oid: u32) -> Option<database_list::Entry> {
+        self.find(oid).filter(|_| oid != 0).map(Entry::read)
     }
 
     /// Whether one of them has this name. Rarely, that is said of another name, too.
@@ -103,18 +134,23 @@ impl Databases {
         self.used().any(|entry| entry.name.load(SeqCst) == wanted)
     }
 
-    /// Their OIDs.
-    pub fn all(&self) -> impl Iterator<Item = u32> {
-        self.used()
-            .map(|entry| entry.oid.load(SeqCst))
-            .filter(|oid| *oid != 0)
+    /// All of them.
+    pub fn all(&self) -> impl Iterator<Item = database_list::Entry> {
+        self.used().map(Entry::read).filter(|entry| entry.oid != 0)
     }
 
-    /// Adds a database, or changes its name.
+    /// Adds a database, or changes it.
     ///
     /// # Panics
     /// If there is no room.
-    pub fn insert(&self, oid: u32, name: Option<&[u8]>) {
+    pub fn insert(
+        &self,
+        database_list::Entry {
+            oid,
+            name,
+            is_invalid,
+        }: database_list::Entry,
+    ) {
         let entry = self.find(oid).unwrap_or_else(|| {
             let free = self.find(0).unwrap_or_else(|| {
                 let next = &self.entries[self.used.load(SeqCst) as usize];
@@ -123,9 +159,11 @@ impl Databases {
                 next
             });
             free.chores.store(0, SeqCst);
+            free.collations.store(UNKNOWN, SeqCst);
             free
         });
-        entry.name.store(name.map_or(0, checksum), SeqCst);
+        entry.name.store(name, SeqCst);
+        entry.is_invalid.store(is_invalid.into(), SeqCst);
         entry.oid.store(oid, SeqCst);
     }
 
@@ -138,34 +176,50 @@ impl Databases {
         }
     }
 
-    fn chores(&self, number: u32) -> Option<&AtomicU32> {
-        match number {
-            0 => Some(&self.first_chores),
-            oid => self.find(oid).map(|entry| &entry.chores),
-        }
-    }
-
-    /// Notes a chore in the database with this number.
-    pub fn want(&self, number: u32, chore: Chore) {
-        if let Some(chores) = self.chores(number) {
-            chores.fetch_or(chore as u32, SeqCst);
+    /// Notes a chore in a database.
+    pub fn want(&self, oid: u32, chore: Chore) {
+        if let Some(entry) = self.find(oid) {
+            entry.chores.fetch_or(chore as u32, SeqCst);
         }
     }
 
     /// Takes a chore. Returns whether it was wanted.
-    pub fn take(&self, number: u32, chore: Chore) -> bool {
-        let taken = |chores: &AtomicU32| chores.fetch_and(!(chore as u32), SeqCst) & chore as u32;
-        self.chores(number).is_some_and(|chores| taken(chores) != 0)
+    pub fn take(&self, oid: u32, chore: Chore) -> bool {
+        let taken = |entry: &Entry| entry.chores.fetch_and(!(chore as u32), SeqCst) & chore as u32;
+        self.find(oid).is_some_and(|entry| taken(entry) != 0)
     }
 
-    /// The numbers of the databases that have a chore.
+    fn usable(&self) -> impl Iterator<Item = (u32, &Entry)> {
+        let valid = self
+            .used()
+            .filter(|entry| entry.is_invalid.load(SeqCst) == 0);
+        valid
+            .map(|entry| (entry.oid.load(SeqCst), entry))
+            .filter(|(oid, _)| *oid != 0)
+    }
+
+    /// The databases that have a chore.
     pub fn wanting(&self, chore: Chore) -> impl Iterator<Item = u32> {
-        let has = move |chores: &AtomicU32| chores.load(SeqCst) & chore as u32 != 0;
-        let further = self.used().filter(move |entry| has(&entry.chores));
-        let first = has(&self.first_chores).then_some(0);
-        first
-            .into_iter()
-            .chain(further.map(|entry| entry.oid.load(SeqCst)))
+        self.usable().filter_map(move |(oid, entry)| {
+            (entry.chores.load(SeqCst) & chore as u32 != 0).then_some(oid)
+        })
+    }
+
+    /// Each database with a bit for each collation library that it uses, if that is known.
+    pub fn collations(&self) -> impl Iterator<Item = (u32, Option<u32>)> {
+        self.usable().map(|(oid, entry)| {
+            (
+                oid,
+                Some(entry.collations.load(SeqCst)).filter(|bits| *bits != UNKNOWN),
+            )
+        })
+    }
+
+    /// Sets these bits.
+    pub fn set_collations(&self, oid: u32, bits: Option<u32>) {
+        if let Some(entry) = self.find(oid) {
+            entry.collations.store(bits.unwrap_or(UNKNOWN), SeqCst);
+        }
     }
 }
 
@@ -175,20 +229,30 @@ mod tests {
 
     #[test]
     fn a_database_that_takes_the_place_of_a_dropped_one_inherits_nothing() {
+        let named = |oid, name: &[u8]| database_list::Entry {
+            oid,
+            name: checksum(name),
+            is_invalid: false,
+        };
         let databases = Databases::new();
-        databases.insert(7, Some(b"old"));
-        databases.insert(8, None);
-        databases.want(7, Chore::Indexes);
-        databases.want(0, Chore::Indexes);
-        assert!(databases.wanting(Chore::Indexes).eq([0, 7]));
+        for entry in [named(7, b"old"), named(8, b"other")] {
+            databases.insert(entry);
+            databases.want(entry.oid, Chore::Indexes);
+            databases.set_collations(entry.oid, Some(1));
+        }
+        assert!(databases.wanting(Chore::Indexes).eq([7, 8]));
         databases.remove(7);
-        assert!(!databases.contains(7) && !databases.contains(0));
-        databases.insert(9, Some(b"new"));
-        assert!(databases.all().eq([9, 8]));
+        assert_eq!((databases.get(7), databases.get(0)), (None, None));
+        databases.insert(named(9, b"new"));
+        assert!(databases.collations().eq([(9, None), (8, Some(1))]));
         assert!(databases.has_name(b"new") && !databases.has_name(b"old"));
-        assert!(!databases.take(9, Chore::Indexes) && databases.take(0, Chore::Indexes));
-        databases.reset(1);
-        databases.insert(3, None);
-        assert!(databases.all().eq([3]));
+        assert!(!databases.take(9, Chore::Indexes) && databases.take(8, Chore::Indexes));
+        let list = List {
+            tag: 1,
+            is_whole: true,
+            entries: vec![named(3, b"only")],
+        };
+        databases.reset(&list);
+        assert_eq!(databases.list(), list);
     }
 }

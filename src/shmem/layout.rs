@@ -110,8 +110,6 @@ pub struct Control {
     pub coordinator_slot: AtomicU32,
     /// The group's name. Written at server start and by START.
     pub group_name: Text,
-    /// Name of the replicated database. Written by the startup process and helper 0.
-    pub database_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text<64>,
     /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the
@@ -363,7 +361,6 @@ impl Control {
             runs_subscriptions: AtomicU32::new(0),
             coordinator_slot: AtomicU32::new(0),
             group_name: Text::new(),
-            database_name: Text::new(),
             failure: Text::new(),
             engine_problem: Text::new(),
             join_problem: Text::new(),

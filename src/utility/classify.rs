@@ -203,6 +203,7 @@ fn utility(
                 subscription::before_drop(drop)?;
             }
             let tables = changed_tables(statement)?;
+            fairness::before_strong_locks(&tables)?;
             if !(top_level && fairness::tries_without(&tables, text)?) {
                 fairness::expect(&tables);
             }
@@ -318,10 +319,10 @@ pub fn catalog(rel: Handle) -> Result<()> {
     .hint("Use the statement that makes this change."))
 }
 
-/// Refuses DROP DATABASE for the first database of the group, and on this member alone for others.
+/// Refuses DROP DATABASE of a replicated database on this member alone.
 pub fn database(oid: u32, name: &CStr) -> Result<()> {
     let is_for_all = backend::is_helper() || crate::pg::databases::is_checking();
-    if !databases::is_replicated(oid) || oid != databases::first() && is_for_all {
+    if !databases::is_replicated(oid) || is_for_all {
         return Ok(());
     }
     let name = name.to_string_lossy();

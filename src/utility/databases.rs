@@ -11,11 +11,13 @@ use crate::capture::schema::object_key;
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction as captured;
 use crate::changeset::{Key, LockMode};
-use crate::commands::{add_database, start_stop};
+use crate::commands::start_stop;
 use crate::coordinator::message::feature;
 use crate::ids::Gid;
+use crate::member::collations;
 use crate::member::databases::{self as messages, Change};
-use crate::pg::databases::{self as pg, TEMPLATE0, TEMPLATE1};
+use crate::member::helpers::system_views;
+use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{backend, elog, latch, names, sys, transaction, two_phase};
@@ -57,7 +59,10 @@ impl Statement<'_> {
                 Ok(databases::is_whole_server() && !pg::is_local(name)?)
             }
             Statement::Drop(name, _) | Statement::Rename(name, _) => {
-                Ok(names::plain(sys::DatabaseRelationId, name)?.is_some_and(databases::is_further))
+                // Earlier releases can't do without number 0.
+                let can_go =
+                    |oid| databases::number(oid) != 0 || scope::all_have(feature::EQUAL_DATABASES);
+                Ok(replicated(name)?.is_some_and(can_go))
             }
         }
     }
@@ -71,6 +76,10 @@ impl Statement<'_> {
     }
 }
 
+fn replicated(name: &CStr) -> Result<Option<u32>> {
+    Ok(names::plain(sys::DatabaseRelationId, name)?.filter(|oid| databases::is_replicated(*oid)))
+}
+
 /// Runs a statement on all members. Returns false if it concerns only this server.
 pub fn run(
     statement: Statement<'_>,
@@ -78,11 +87,22 @@ pub fn run(
     text: &CStr,
     top_level: bool,
 ) -> Result<bool> {
-    if databases::first() == 0 || backend::is_helper() {
+    if !databases::has_group() || backend::is_helper() {
         return Ok(false);
     }
     // The marks may not be read yet. PostgreSQL refuses the statement in a read-only transaction.
     databases::load_for_session()?;
+    if let Statement::Create(_, name, _) = statement
+        && !databases::is_whole_server()
+    {
+        let name = name.to_string_lossy();
+        elog::log(
+            sys::NOTICE,
+            &format!(
+                "database \"{name}\" will not be replicated, because the group does not replicate the whole server"
+            ),
+        );
+    }
     if !databases::are_several() || transaction::is_read_only() {
         return Ok(false);
     }
@@ -103,8 +123,16 @@ pub fn run(
         };
         match make(&change, since) {
             Err(error) if error.sqlstate() != "40001" => return Err(error),
-            Ok(()) if !matches!(change, Change::Drop { database, .. } if databases::is_further(database)) =>
+            Ok(()) if !matches!(change, Change::Drop { database, .. } if databases::is_replicated(database)) =>
             {
+                if let Change::Create {
+                    database,
+                    template: TEMPLATE0,
+                    ..
+                } = change
+                {
+                    add_views(database)?;
+                }
                 return Ok(true);
             }
             _ => pause(RETRY_INTERVAL)?,
@@ -112,17 +140,14 @@ pub fn run(
     }
 }
 
-/// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
-pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
-    add_database::add_all(group, gcs)?;
-    if !scope::all_have(feature::WHOLE_SERVER) {
-        return Err(PgError::new("0A000", "cannot replicate new databases yet")
-            .hint("Try again when all members run this release."));
+/// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
+fn add_views(database: u32) -> Result<()> {
+    if scope::all_have(feature::ALL) {
+        backend::without_cancel(|| pg::visit(system_views::FOR_ONE, database))?;
+        fresh::spread(control().visible.passed());
+        backend::forget_cancel();
     }
-    if databases::is_whole_server() {
-        return Ok(());
-    }
-    make(&Change::AddFuture {}, captured::now())
+    Ok(())
 }
 
 fn role_name(oid: u32) -> Result<Vec<u8>> {
@@ -136,7 +161,7 @@ fn role_name(oid: u32) -> Result<Vec<u8>> {
 /// Makes the checks of this server. `None` if there is nothing to do.
 fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Option<Change>> {
     let node = match statement {
-        Statement::Create(create, _, false) if !databases::is_replicated(TEMPLATE1) => {
+        Statement::Create(create, _, false) if replicated(c"template1")?.is_none() => {
             elog::log(
                 sys::NOTICE,
                 "the template is \"template0\", because \"template1\" is not replicated",
@@ -154,6 +179,15 @@ fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Optio
         _ if database == 0 => return Ok(None),
         Statement::Create(_, name, _) => {
             databases::check_room()?;
+            if databases::number(database) == 0 {
+                return Err(PgError::new(
+                    "22023",
+                    format!("database OID {database} is reserved by the replication group"),
+                ));
+            }
+            if template == TEMPLATE0 {
+                collations::before_new_locale()?;
+            }
             if template != TEMPLATE0 && !databases::is_replicated(template) {
                 let name = backend::database_name(template)?.unwrap_or_default();
                 return Err(PgError::new("0A000", format!("cannot create a replicated database from \"{name}\", which is this server's own"))
@@ -240,6 +274,19 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
             forced_by,
         } => vec![row(*database), exists(*database, 0), role(forced_by)],
         Change::Rename { database, name } => vec![row(*database), named(name)],
+        Change::KeepOne {} => {
+            let flags = |oid| {
+                if databases::number(oid) == 0 {
+                    KEY_LOCK_ONLY
+                } else {
+                    0
+                }
+            };
+            let all = databases::all().into_iter();
+            all.flat_map(|oid| [row(oid), exists(oid, flags(oid))])
+                .chain([row(0)])
+                .collect()
+        }
         Change::Add { .. } | Change::AddFuture {} => Vec::new(),
     }
 }
@@ -249,7 +296,7 @@ fn pause(time: Duration) -> Result<()> {
 }
 
 /// Asks the other members, sends the change, and waits until those that are online show it.
-fn make(change: &Change, since: Gid) -> Result<()> {
+pub(super) fn make(change: &Change, since: Gid) -> Result<()> {
     let begun = Instant::now();
     while let Some(error) = ask(change)? {
         if guard::unpack_sqlstate(error.sqlstate) != "55006" || begun.elapsed() > SESSIONS_PATIENCE

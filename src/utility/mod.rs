@@ -2,6 +2,7 @@
 
 pub mod classify;
 pub mod databases;
+pub mod defaults;
 pub mod failover;
 pub mod index_builds;
 mod libraries;

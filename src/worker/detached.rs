@@ -6,7 +6,7 @@ use super::locks;
 use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::certifier::pins::{self, Refusal, Step};
 use crate::changeset::Key;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_SCHEMA, Header};
+use crate::changeset::header::{FLAG_DETACHED, FLAG_FURTHER, FLAG_PINS, FLAG_SCHEMA, Header};
 use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
 use crate::group_state::GroupState;
@@ -105,12 +105,25 @@ pub fn send(
     send_claimed(commit::header(flags, 0), ticket, None, add)
 }
 
-/// Sends a message that a helper of the first database handles, whichever this process has.
-pub fn send_to_first(flags: u16, prefix: &CStr, content: &[u8], keys: &[Key]) -> Result<Sent> {
+/// Sends a message that concerns the whole server. It travels under number 0, whose helpers handle
+/// it even if that database was dropped.
+pub fn send_to_server(flags: u16, prefix: &CStr, content: &[u8], keys: &[Key]) -> Result<Sent> {
+    send_to(0, flags, prefix, content, keys)
+}
+
+/// Sends a message to the helpers of the database with this number, whichever this process has.
+pub fn send_to(
+    number: u32,
+    flags: u16,
+    prefix: &CStr,
+    content: &[u8],
+    keys: &[Key],
+) -> Result<Sent> {
+    let own = commit::header(flags, 0);
     let header = Header {
-        flags,
-        database: Oid(databases::first()),
-        ..commit::header(0, 0)
+        flags: own.flags & !FLAG_FURTHER | if number == 0 { 0 } else { FLAG_FURTHER },
+        database: Oid(databases::oid(number)),
+        ..own
     };
     send_claimed(header, with_ranges(Ranges::ticket), None, |builder, _| {
         keys.iter().try_for_each(|key| builder.key(*key))?;

@@ -108,6 +108,18 @@ pub fn expect(relations: &[u32]) {
     RECORD.set(record);
 }
 
+/// With the group's locks, called before a statement takes strong ones on these relations. Writers
+/// must not wait for what other members have left to do of earlier statements.
+pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
+    let mut record = RECORD.get();
+    if relations.is_empty() || !locks::board().is_on() || record.asked == transaction::local_id() {
+        return Ok(());
+    }
+    record.asked = transaction::local_id();
+    RECORD.set(record);
+    fragments::settle()
+}
+
 /// Whether a statement that changes these tables may try without a reservation, which saves a round
 /// trip. It may if they are small, and no other member has written for a while. If it loses all the
 /// same, it runs again with one. `text` is the client's query.

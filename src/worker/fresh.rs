@@ -10,10 +10,11 @@ use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, latch, sys};
 use crate::process::channel::{self, control};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::process::disks::is_stalled;
 use crate::process::left;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const INVALIDATION_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -22,6 +23,8 @@ thread_local! {
     static IS_WARNED: Cell<bool> = const { Cell::new(false) };
     /// Whether an administrator has begun this session while the member was closed.
     static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
+    /// The GID whose invalidations this helper has announced, or 0.
+    static ANNOUNCED: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Lets this session read what its member has, until that is online.
@@ -83,22 +86,27 @@ pub fn warn_if_left() {
 /// Called by a helper before it commits a GID that may have invalidations. PostgreSQL sends them
 /// only when the commit is visible.
 pub fn announce_invalidations(gid: Gid) -> Result<()> {
+    end_invalidations();
     await_invalidations()?;
+    ANNOUNCED.set(gid.0);
     control().invalidating.store(gid.0, Ordering::SeqCst);
     Ok(())
 }
 
+/// Called by a helper when that transaction has ended, or the process does.
+pub fn end_invalidations() {
+    if let gid @ 1.. = ANNOUNCED.take() {
+        let _ =
+            (control().invalidating).compare_exchange(gid, 0, Ordering::SeqCst, Ordering::SeqCst);
+    }
+}
+
 /// Waits until a helper has told all sessions of the schema change that it has just made visible.
 pub fn await_invalidations() -> Result<()> {
-    let (pending, mut begun) = (&control().invalidating, None);
     loop {
-        let gid = pending.load(Ordering::SeqCst);
-        if gid == 0 || Gid(gid) > control().visible.passed() {
+        let gid = control().invalidating.load(Ordering::SeqCst);
+        if gid == 0 || Gid(gid) > control().visible.passed() || is_stalled() {
             return Ok(());
-        }
-        // The helper may have ended.
-        if begun.get_or_insert_with(Instant::now).elapsed() > GROUP_RECHECK_INTERVAL {
-            let _ = pending.compare_exchange(gid, 0, Ordering::SeqCst, Ordering::SeqCst);
         }
         let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
         latch::sleep_interruptible(Some(INVALIDATION_RECHECK_INTERVAL), event)?;

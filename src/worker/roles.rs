@@ -199,7 +199,7 @@ fn send(
     keys: &[changeset::Key],
 ) -> Result<detached::Sent> {
     let content = [&[kind, flag.into()], &role.to_le_bytes()[..], rest].concat();
-    detached::send_to_first(FLAG_SCHEMA, ROLES, &content, keys)
+    detached::send_to_server(FLAG_SCHEMA, ROLES, &content, keys)
 }
 
 /// Called in a helper for a question or an answer.

@@ -8,7 +8,7 @@ use super::key::{KEY_LOCK_ONLY, KEY_READ, Key, LockMode};
 use crate::ids::Gid;
 
 /// OID of `pg_database`.
-const DATABASES: u32 = 1262;
+pub const DATABASES: u32 = 1262;
 /// The catalogs whose rows any database can change: `pg_tablespace`, `pg_authid`,
 /// `pg_auth_members`, `pg_database`, `pg_shdescription`, `pg_db_role_setting`, `pg_shseclabel`,
 /// `pg_replication_origin` and `pg_parameter_acl`.

@@ -1,6 +1,7 @@
 //! Several members in one thread, over loopback sockets and temporary directories.
 
 use super::server::{HELPERS, Row, Server, Shared};
+use nix::time::{ClockId, clock_gettime};
 use postgres_r::coordinator::message::{Capabilities, feature};
 use postgres_r::coordinator::{GroupParameters, Stats};
 use postgres_r::gcs::egcs::Node;
@@ -32,6 +33,9 @@ pub struct MemoryGroup {
     dir: PathBuf,
     choice: Choice,
     pub members: Vec<Member>,
+    parameters: GroupParameters,
+    /// The most processor time that a member has taken for one turn.
+    pub longest_turn: Duration,
 }
 
 impl Drop for MemoryGroup {
@@ -39,6 +43,12 @@ impl Drop for MemoryGroup {
         self.members.clear();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
+}
+
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
+        .unwrap()
+        .into()
 }
 
 /// An address that nobody listens on.
@@ -52,6 +62,19 @@ fn free_address() -> SocketAddr {
 impl MemoryGroup {
     /// A group of one that is open.
     pub fn new(choice: Choice) -> MemoryGroup {
+        MemoryGroup::with(
+            choice,
+            GroupParameters {
+                queue_bytes: 20_000,
+                checkpoint_messages: 50,
+                checkpoint_bytes: 3_000,
+                digest_gids: 16,
+                ..GroupParameters::default()
+            },
+        )
+    }
+
+    pub fn with(choice: Choice, parameters: GroupParameters) -> MemoryGroup {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = format!("pgr-loop-{}-{number}", std::process::id());
@@ -61,6 +84,8 @@ impl MemoryGroup {
             dir,
             choice,
             members: Vec::new(),
+            parameters,
+            longest_turn: Duration::ZERO,
         };
         let site = group.site();
         bootstrap(&site, GROUP, false).unwrap();
@@ -91,13 +116,7 @@ impl MemoryGroup {
             features: u8::MAX,
             role: Default::default(),
             collations: [true; 2],
-            parameters: GroupParameters {
-                queue_bytes: 20_000,
-                checkpoint_messages: 50,
-                checkpoint_bytes: 3_000,
-                digest_gids: 16,
-                ..GroupParameters::default()
-            },
+            parameters: self.parameters,
         }
     }
 
@@ -219,7 +238,9 @@ impl MemoryGroup {
             if let Some(run) = &mut member.run
                 && member.end.is_none()
             {
+                let begun = processor_time();
                 member.end = run.turn(Duration::from_millis(1));
+                self.longest_turn = self.longest_turn.max(processor_time() - begun);
             }
         }
     }

@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use postgres_r::certifier::pins::{self, Step};
 use postgres_r::changeset::decode::Changeset;
 use postgres_r::changeset::encode::Builder;
-use postgres_r::changeset::header::Header;
+use postgres_r::changeset::header::{FLAG_PINS, Header};
 use postgres_r::changeset::{Key, LockMode};
 use postgres_r::coordinator::{Event, Outcome, Stats};
 use postgres_r::gcs::View;
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use postgres_r::locks::codec::Codec;
 use postgres_r::row::tuple::TupleBytes;
 use postgres_r::runtime::event_loop::Host;
 use postgres_r::runtime::listeners::Listeners;
@@ -21,6 +23,7 @@ use postgres_r::writeset::read_set::Detail;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
@@ -64,6 +67,8 @@ pub struct Server {
     pub stop: bool,
     /// Commits nothing, as if a lock were in the way.
     pub held: bool,
+    /// Reports no horizon, as if a transaction had been open from the beginning.
+    pub keeps_horizon: bool,
     /// Where it is to go.
     pub place: Option<Place>,
     /// Whether its loop could listen there, each time.
@@ -98,6 +103,7 @@ impl Shared {
             notices: Vec::new(),
             stop: false,
             held: false,
+            keeps_horizon: false,
             place: None,
             could_listen: Vec::new(),
             next: 1,
@@ -117,10 +123,15 @@ impl Shared {
 
     /// A transaction that writes under this key.
     pub fn commit_key(&self, hash: u64, payload: usize) {
+        self.send(hash..hash + 1, payload, None);
+    }
+
+    /// A transaction that writes under these keys, and may pin them.
+    pub fn send(&self, keys: Range<u64>, payload: usize, step: Option<Step>) {
         let mut s = self.0.borrow_mut();
         let ticket = s.next;
         s.next += 1;
-        let changeset = s.changeset(ticket, hash, payload).into();
+        let changeset = s.changeset(ticket, keys, payload, step).into();
         let event = Event::Multicast {
             claim: None,
             worker: WORKER,
@@ -150,19 +161,22 @@ impl Server {
         self.waiting.is_empty() && self.events.is_empty()
     }
 
-    fn changeset(&self, xid: u64, hash: u64, payload: usize) -> Vec<u8> {
+    fn changeset(&self, xid: u64, keys: Range<u64>, payload: usize, step: Option<Step>) -> Vec<u8> {
         let mut builder = Builder::new(Vec::new(), Vec::new());
         let committed = self.last_committed();
         let (mode, flags) = (LockMode::Update, KEY_UNIQUE);
-        builder
-            .key(Key {
-                hash,
-                lock_gid: committed,
-                relation: 16384,
-                mode,
-                flags,
-            })
-            .unwrap();
+        // An odd factor scatters the numbers, and keeps them apart.
+        for hash in keys.map(|number| number.wrapping_mul(0xbf58_476d_1ce4_e5b9)) {
+            builder
+                .key(Key {
+                    hash,
+                    lock_gid: committed,
+                    relation: 16384,
+                    mode,
+                    flags,
+                })
+                .unwrap();
+        }
         builder.relation(Oid(16384), 1, 1).unwrap();
         let data = vec![xid as u8; payload];
         builder
@@ -172,8 +186,11 @@ impl Server {
                 data: &data,
             })
             .unwrap();
+        if let Some(step) = &step {
+            builder.message(pins::PREFIX, &step.encoded()).unwrap();
+        }
         let (header, keys, entries) = builder.finish(Header {
-            flags: 0,
+            flags: step.map_or(0, |_| FLAG_PINS),
             group: self.group,
             origin: self.me,
             incarnation: self.incarnation,
@@ -208,7 +225,7 @@ impl Server {
             out.push_front(Event::Progress {
                 last_committed: at,
                 flushed: self.flushed(),
-                horizon: at,
+                horizon: if self.keeps_horizon { Gid::ZERO } else { at },
             });
         }
     }

@@ -47,7 +47,6 @@ pub fn run(command: Command) -> Result<ExitCode> {
             options.group.clone_from(&db);
             options.database = db;
             options.init = init;
-            options.whole_server = true;
             options.pgbench_scale = pgbench_scale;
             options.configuration = config.join("\n");
             let group = LocalGroup::up(&dir.dir, &options, &mut progress())?;
@@ -101,9 +100,11 @@ pub fn run(command: Command) -> Result<ExitCode> {
         } => {
             let timeout = Duration::from_secs(timeout);
             let report = match connection {
-                Some(connection) => {
-                    verify::compare_databases(|name| members::reach(&connection, name), timeout)?
-                }
+                Some(connection) => verify::compare_databases(
+                    |name| members::reach(&connection, name),
+                    &[],
+                    timeout,
+                )?,
                 None => verify::verify(&LocalGroup::open(&dir.unwrap_or_default())?, timeout)?,
             };
             return Ok(print_report(&report));
@@ -152,6 +153,9 @@ pub fn print_report(report: &verify::Report) -> ExitCode {
         "{} members, {} tables, {} rows, {} sequences, as of GID {}",
         report.members, report.tables, report.rows, report.sequences, report.gid
     );
+    for what in &report.local {
+        println!("not replicated: {what}");
+    }
     for what in &report.unchecked {
         println!("not checked: {what}");
     }

@@ -19,13 +19,16 @@ const WAITING_MAX: usize = 64;
 /// A member is in step if it has to apply no more transactions than this.
 const IN_STEP_MAX: i64 = 1000;
 
-/// Whether new sessions of the replicated database are read-only. Settings of this session's own
-/// role or database don't count.
-const IS_READ_ONLY: &str = "coalesce(
-    (SELECT split_part(setting, '=', 2)::bool FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
-     WHERE setrole = 0 AND datname = g.database AND setting ^@ 'default_transaction_read_only='),
-    (SELECT setting::bool AND source IN ('configuration file', 'command line', 'global') FROM pg_settings
-     WHERE name = 'default_transaction_read_only'))";
+/// Whether new sessions of the group's database are read-only. If that is one of initdb, it stands
+/// for all the others. Settings of this session's own role or database don't count.
+const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
+        (SELECT split_part(setting, '=', 2)::bool FROM pg_db_role_setting, unnest(setconfig) setting
+         WHERE setrole = 0 AND setdatabase = d.oid AND setting ^@ 'default_transaction_read_only='),
+        (SELECT setting::bool AND source IN ('configuration file', 'command line', 'global') FROM pg_settings
+         WHERE name = 'default_transaction_read_only')))
+    FROM (SELECT oid FROM pg_database
+          WHERE datname = g.database OR oid IN (SELECT objid FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'g'))
+          ORDER BY datname IN ('postgres', 'template1'), datname <> g.database FETCH FIRST ROW WITH TIES) d)";
 
 const PAGE: &str = "/status";
 

@@ -2,14 +2,20 @@
 
 use super::connect::NO_GROUP;
 use postgres_r::local_group::libpq::{self, Connection, Row};
+use postgres_r::local_group::scope;
 
 /// A member counts as stuck if it is further behind than this.
 const LAG_SECONDS_MAX: f64 = 60.0;
+
+/// Most databases that a summary names.
+const NAMES_MAX: usize = 5;
 
 /// A group, as one member knows it.
 pub struct Report {
     pub group: String,
     pub database: String,
+    /// All that are replicated.
+    pub databases: Vec<String>,
     /// Number of the member that was asked.
     pub member_id: u16,
     pub state: String,
@@ -107,9 +113,14 @@ impl Report {
         };
         let (columns, source) = (Member::COLUMNS, members_source(server)?);
         let members = server.query(&format!("SELECT {columns} FROM {source} ORDER BY 1"))?;
+        let databases = scope::databases(server)?.into_iter();
         Ok(Some(Report {
             group: row.text(0).into(),
             database: row.text(1).into(),
+            databases: databases
+                .filter(|d| d.is_replicated)
+                .map(|d| d.name)
+                .collect(),
             member_id: row.number(2).unwrap_or_default(),
             state: row.text(3).into(),
             failure: row.get(4).map(Into::into),
@@ -145,9 +156,14 @@ impl Report {
         let leader = (self.leader()).map_or("no leader is known".into(), |m| {
             format!("the leader is member {}", m.id)
         });
+        let databases = match self.databases.len() {
+            0 | 1 => format!("database {}", self.database),
+            2..=NAMES_MAX => format!("databases {}", self.databases.join(", ")),
+            many => format!("{many} databases"),
+        };
         format!(
-            "group {}, database {}, as member {} knows it: {leader}",
-            self.group, self.database, self.member_id
+            "group {}, {databases}, as member {} knows it: {leader}",
+            self.group, self.member_id
         )
     }
 

@@ -5,15 +5,16 @@ use super::json::Json;
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use postgres_r::local_group::libpq::Connection;
 use postgres_r::local_group::status::{GroupState, group_state};
-use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server};
+use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server, scope};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 /// Prints the group as one member knows it.
 pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
-    let report = Report::ask(&mut connect_by(connection, Connection::open_at_once)?);
+    let mut member = connect_by(connection, Connection::open_at_once)?;
+    let report = Report::ask(&mut member);
     let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
-    let problems = report.problems();
+    let (problems, local) = (report.problems(), not_replicated(&mut member, &report));
     if json {
         let member = |m: &Member| {
             let fields = [
@@ -29,22 +30,36 @@ pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
         let group = Json::object([
             ("group", Json::string(&*report.group)),
             ("database", Json::string(&*report.database)),
+            ("databases", strings(&report.databases)),
             ("member_id", Json::plain(Some(report.member_id))),
             ("state", Json::string(&*report.state)),
             ("failure", Json::string(report.failure.as_deref())),
             ("leader", Json::plain(report.leader().map(|m| m.id))),
-            (
-                "problems",
-                Json::array(problems.iter().map(|p| Json::string(&**p))),
-            ),
+            ("problems", strings(&problems)),
+            ("not_replicated", strings(&local)),
             ("members", Json::array(report.members.iter().map(member))),
         ]);
         println!("{group}");
     } else {
         println!("{}", report.summary());
         print_table(&report.table(), &problems);
+        local
+            .iter()
+            .for_each(|what| println!("not replicated: {what}"));
     }
     Ok(ExitCode::from(u8::from(!problems.is_empty())))
+}
+
+fn strings(all: &[String]) -> Json {
+    Json::array(all.iter().map(|text| Json::string(&**text)))
+}
+
+/// What a member that is online keeps for itself. That counts as no problem.
+fn not_replicated(member: &mut Connection, report: &Report) -> Vec<String> {
+    if report.state != "online" {
+        return Vec::new();
+    }
+    scope::all_local(member).unwrap_or_else(|e| vec![format!("unknown: {e}")])
 }
 
 fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
@@ -63,6 +78,7 @@ fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
 struct Local<'a> {
     server: &'a Server,
     said: std::result::Result<(Report, GroupState), String>,
+    local: Vec<String>,
 }
 
 impl Local<'_> {
@@ -86,15 +102,22 @@ impl Local<'_> {
     ];
 
     fn ask(server: &Server) -> Local<'_> {
-        let ask = || {
-            let report = Report::ask(&mut server.open("postgres").map_err(|e| e.to_string())?)?;
+        let mut local = Vec::new();
+        let mut ask = || {
+            let mut member = server.open("postgres").map_err(|e| e.to_string())?;
+            let report = Report::ask(&mut member)?;
+            local = not_replicated(&mut member, &report);
             Ok((report, group_state(server).map_err(|e| e.cause)?))
         };
         let said = match server.pid() {
             None => Err("down".into()),
             Some(_) => ask().map_err(|why: String| format!("unknown: {why}")),
         };
-        Local { server, said }
+        Local {
+            server,
+            said,
+            local,
+        }
     }
 
     /// The longest round trip to another member.
@@ -158,6 +181,7 @@ impl Local<'_> {
             fields.push(("group", Json::string(&*g.group)));
             fields.push(("database", Json::string(&*g.database)));
             fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
+            fields.push(("not_replicated", strings(&self.local)));
             fields.push(("failure", Json::string(g.failure.as_deref())));
             fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
             fields.extend(report.own().into_iter().flat_map(health_fields));
@@ -185,6 +209,10 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
         let mut table = vec![Local::HEADINGS.map(String::from).to_vec()];
         table.extend(members.iter().map(Local::cells));
         print_table(&table, &problems);
+        let local = BTreeSet::from_iter(members.iter().flat_map(|member| &member.local));
+        local
+            .iter()
+            .for_each(|what| println!("not replicated: {what}"));
     }
     ExitCode::from(u8::from(!problems.is_empty()))
 }

@@ -1,12 +1,7 @@
 use super::archive::{Packer, Tablespaces, unpack};
 use super::*;
-use crate::ids::{Gid, GroupId};
+use crate::ids::{Gid, GroupId, Oid};
 use std::os::unix::fs::symlink;
-
-const SAME_MEMBER: Terms = Terms {
-    keeps_member: true,
-    keeps_common_tables: true,
-};
 
 /// A server in `own`, with its WAL and a tablespace beside it, and a provider in `other`.
 struct Servers(PathBuf);
@@ -106,10 +101,17 @@ impl Servers {
         )
     }
 
-    fn copy(&self, terms: Terms) {
+    fn copy(&self, successor: Successor) {
         self.unpack(&self.stream("backup_label", Ok(()))).unwrap();
         assert_eq!(adopt(&self.own()).unwrap(), Adoption::NoCopy);
-        complete(&self.own(), terms).unwrap();
+        complete(
+            &self.own(),
+            &Terms {
+                successor,
+                dispensable: [5].into(),
+            },
+        )
+        .unwrap();
     }
 }
 
@@ -124,7 +126,7 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
     for crash in 0.. {
         let servers = Servers::new("adoption");
         let (own, mut steps) = (servers.own(), 0..crash);
-        servers.copy(SAME_MEMBER);
+        servers.copy(Successor::SameMember);
         let done = adopt_by(&own, &mut || {
             steps.next().map(drop).ok_or(io::Error::other("crash"))
         });
@@ -139,6 +141,7 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
         let found = ["new", "mine", "old", "theirs"].map(|text| servers.with(text));
         assert_eq!(found, [new, mine, "", ""], "after {crash} steps");
         assert_eq!(State::read(&own).unwrap().unwrap().gid, Gid(2));
+        assert_eq!(inherited(&own), [5].into());
         assert!(is_fresh(&own) && servers.0.join("wal/2").exists());
         assert_eq!(adopt(&own).unwrap(), Adoption::NoCopy);
         if let Ok(done) = done {
@@ -154,10 +157,10 @@ fn a_copy_replaces_the_data_wherever_a_crash_interrupts_it() {
 }
 
 #[test]
-fn a_named_provider_replaces_the_member_and_common_databases() {
+fn a_new_member_loses_its_identity_and_its_dispensable_databases() {
     let servers = Servers::new("provider");
     servers.write("old", "own/base/5/17000");
-    servers.copy(Terms::default());
+    servers.copy(Successor::NewMember);
     adopt(&servers.own()).unwrap();
     assert!(servers.with("old").is_empty() && !servers.with("mine").contains(DIR));
 }
@@ -167,11 +170,11 @@ fn what_came_during_the_copy_is_kept() {
     for (file, why) in [
         (Some("own/base/17000/1"), "other databases"),
         (Some("disk/PG_18_1/17000/1"), "other databases"),
-        (Some("own/base/5/17000"), "tables"),
+        (Some("own/base/4/17000"), "other databases"),
         (None, "left"),
     ] {
         let servers = Servers::new("obstacle");
-        servers.copy(SAME_MEMBER);
+        servers.copy(Successor::SameMember);
         match file {
             Some(file) => servers.write("old", file),
             None => crate::datadir::group_file::remove(&servers.own()).unwrap(),
@@ -187,6 +190,17 @@ fn what_came_during_the_copy_is_kept() {
             8 + file.iter().len()
         );
     }
+}
+
+#[test]
+fn the_copy_for_an_empty_server_does_not_replace_a_group_that_it_has_begun() {
+    let servers = Servers::new("newcomer");
+    servers.copy(Successor::Newcomer);
+    assert!(matches!(
+        adopt(&servers.own()).unwrap(),
+        Adoption::Refused(_)
+    ));
+    assert_eq!(servers.with("new"), "");
 }
 
 #[test]

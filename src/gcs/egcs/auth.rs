@@ -338,7 +338,9 @@ impl Handshake {
         known: &dyn Fn(MemberId) -> Incarnation,
     ) -> Result<(), AuthError> {
         let me = self.local.member;
-        if hello.group != self.local.group {
+        let takes_any = [(hello.from, hello.group), (me, self.local.group)]
+            .contains(&(MemberId(0), GroupId::ANY));
+        if hello.group != self.local.group && !takes_any {
             return Err(AuthError::Group);
         }
         let addressed = match awaits {

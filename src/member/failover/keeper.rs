@@ -69,10 +69,9 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
 /// Main function of the process.
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
-    let (shared, database) = (failover::shared(), databases::first());
-    if database == 0 {
+    let (shared, Some(database)) = (failover::shared(), databases::any()) else {
         return Ok(());
-    }
+    };
     super::connect(database)?;
     transaction::before_exit(on_exit)?;
     let claim = (shared.keeper).compare_exchange(0, identity(), SeqCst, SeqCst);

@@ -7,18 +7,19 @@ use crate::datadir::new_copy::{self, TABLESPACES};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::healing::{self, RECEIVER, SENDER};
 use crate::pg::{backend, latch, query, shmem, transaction};
-use crate::process::channel::control;
+use crate::process::databases;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 fn failed(error: io::Error) -> PgError {
     PgError::new("58030", error.to_string())
 }
 
 fn connect_to_database() -> Result<()> {
-    backend::start_helper(control().database.load(Ordering::SeqCst))
+    let folders = new_copy::database_folders(Path::new(shmem::DATA_DIR)).map_err(failed)?;
+    let any = databases::any().or_else(|| folders.keys().next().copied());
+    backend::start_helper(any.unwrap_or_default())
 }
 
 /// Finds the names of tablespaces. A link without a name is what a crash has left.

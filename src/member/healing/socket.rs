@@ -4,8 +4,8 @@
 use crate::coordinator::transfer::CHUNK_BYTES;
 use crate::datadir::group_file::DIR;
 use crate::member::host::serve_interrupts;
-use crate::pg::healing::{self, SENDER};
-use crate::pg::shmem;
+use crate::pg::healing::{self, INSPECTOR, SENDER};
+use crate::pg::{databases, shmem};
 use crate::shmem::imsg::wake;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -19,12 +19,13 @@ const START_PATIENCE: Duration = Duration::from_secs(60);
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The path is relative, so it fits into a socket's address.
-fn path(process: u32) -> PathBuf {
-    Path::new(DIR).join(if process == SENDER {
-        "sender"
-    } else {
-        "receiver"
-    })
+fn path(process: u32, argument: u32) -> PathBuf {
+    let kind = match process {
+        SENDER => "sender",
+        INSPECTOR => "inspector",
+        _ => "receiver",
+    };
+    Path::new(DIR).join(format!("{kind}.{argument}"))
 }
 
 /// The coordinator's end.
@@ -33,12 +34,13 @@ pub struct ToProcess {
     listener: UnixListener,
     stream: Option<UnixStream>,
     since: Instant,
+    answer: Vec<u8>,
 }
 
 impl ToProcess {
-    /// Starts a process. No other socket to one of its kind may exist.
-    pub fn start(process: u32) -> Result<ToProcess, String> {
-        let path = path(process);
+    /// Starts a process. No other socket to one of its kind, with this argument, may exist.
+    pub fn start(process: u32, argument: u32) -> Result<ToProcess, String> {
+        let path = path(process, argument);
         // A crash leaves the file behind.
         let _ = std::fs::remove_file(&path);
         let listener = UnixListener::bind(&path)
@@ -49,10 +51,23 @@ impl ToProcess {
             listener,
             stream: None,
             since: Instant::now(),
+            answer: Vec::new(),
         };
-        match healing::start_process(process).map_err(|e| e.to_string())? {
+        match healing::start_process(process, argument).map_err(|e| e.to_string())? {
             true => Ok(socket),
             false => Err("\"max_worker_processes\" leaves no room for its process".into()),
+        }
+    }
+
+    /// The line with which the process ends its work, once that has come.
+    pub fn answer(&mut self) -> Result<Option<String>, String> {
+        let mut more = Vec::new();
+        let read = self.read_to_end(&mut more);
+        self.answer.append(&mut more);
+        match (self.answer.strip_suffix(b"\n"), read) {
+            (Some(line), _) => Ok(Some(String::from_utf8_lossy(line).into_owned())),
+            (None, Err(e)) if e.kind() == ErrorKind::WouldBlock => Ok(None),
+            (None, _) => Err("its process has ended; see this server's log".into()),
         }
     }
 
@@ -108,7 +123,7 @@ pub struct ToCoordinator(UnixStream);
 impl ToCoordinator {
     /// Connects the process with this number.
     pub fn connect(process: u32) -> io::Result<ToCoordinator> {
-        let stream = UnixStream::connect(path(process))?;
+        let stream = UnixStream::connect(path(process, databases::of_worker()))?;
         stream.set_read_timeout(Some(INTERRUPT_INTERVAL))?;
         stream.set_write_timeout(Some(INTERRUPT_INTERVAL))?;
         Ok(ToCoordinator(stream))

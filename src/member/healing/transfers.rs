@@ -2,16 +2,38 @@
 
 use super::socket::ToProcess;
 use crate::coordinator::transfer::{Frame, Receiving, Sending};
-use crate::ids::{Gid, MemberId};
+use crate::datadir::group_file::State;
+use crate::group_state::GroupState;
+use crate::ids::{Gid, GroupId, MemberId, Oid};
+use crate::limits::COPIES_MAX;
 use crate::pg::healing::{RECEIVER, SENDER};
 use crate::pg::{backend, elog, sys};
 use crate::process::channel::control;
 use crate::worker::commit;
 use bytes::Bytes;
-use std::io::{ErrorKind, Read};
+use std::fmt;
+use std::sync::atomic::Ordering::SeqCst;
 
-/// The other member, and the number of the transfer.
-type Peer = (MemberId, u64);
+/// The other end of a transfer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// Both servers are members.
+    Member(MemberId),
+    /// One of them is a guest of the other, on the connection with this number.
+    Guest(u64),
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            End::Member(member) => write!(f, "member {member}"),
+            End::Guest(_) => f.write_str("a server that joins"),
+        }
+    }
+}
+
+/// That end, and the number of the transfer.
+type Peer = (End, u64);
 
 struct Giving {
     peer: Peer,
@@ -23,7 +45,6 @@ struct Taking {
     peer: Peer,
     process: ToProcess,
     window: Receiving,
-    answer: Vec<u8>,
 }
 
 impl Taking {
@@ -33,42 +54,58 @@ impl Taking {
         if self.window.is_done() {
             self.process.end_input();
         }
-        let read = self.process.read_to_end(&mut self.answer);
-        match (self.answer.strip_suffix(b"\n"), read) {
-            (Some([]), _) => Ok(true),
-            (Some(reason), _) => Err(String::from_utf8_lossy(reason).into_owned()),
-            (None, Err(e)) if e.kind() == ErrorKind::WouldBlock => {
+        match self.process.answer()? {
+            Some(reason) if reason.is_empty() => Ok(true),
+            Some(reason) => Err(reason),
+            None => {
                 out.extend(passed_on?);
                 Ok(false)
             }
-            (None, _) => Err("its process has ended; see this server's log".into()),
         }
     }
 }
 
-/// At most one copy in each direction.
+/// What this server tells a guest, if it can give a copy.
+fn state() -> Result<State, String> {
+    let control = control();
+    match commit::state().unwrap_or_default() {
+        GroupState::Online => Ok(State {
+            group: GroupId(control.group_id.load(SeqCst)),
+            name: control.group_name.get(),
+            database: Oid(control.database.load(SeqCst)),
+            gid: control.visible.passed(),
+            features: control.features.load(SeqCst),
+        }),
+        other => Err(format!("its state is {}", other.name())),
+    }
+}
+
+/// The copies that this server gives, and the one that it takes.
 #[derive(Default)]
 pub struct Transfers {
-    giving: Option<Giving>,
+    giving: [Option<Giving>; COPIES_MAX],
     taking: Option<Taking>,
     /// How the last copy that this member took has ended.
     outcome: Option<Result<(), String>>,
     frames: Vec<(MemberId, Bytes)>,
+    guest_frames: Vec<(u64, Bytes)>,
 }
 
 impl Transfers {
     fn send(&mut self, (to, transfer): Peer, frame: &Frame) {
-        self.frames.push((to, frame.encode(transfer)));
+        match to {
+            End::Member(to) => self.frames.push((to, frame.encode(transfer))),
+            End::Guest(to) => self.guest_frames.push((to, frame.encode(transfer))),
+        }
     }
 
     /// Begins to take a copy that has `gid`.
-    pub fn take(&mut self, provider: MemberId, gid: Gid) -> Result<(), String> {
+    pub fn take(&mut self, provider: End, gid: Gid) -> Result<(), String> {
         let peer = (provider, backend::now().cast_unsigned());
         self.taking = Some(Taking {
             peer,
-            process: ToProcess::start(RECEIVER)?,
+            process: ToProcess::start(RECEIVER, 0)?,
             window: Receiving::default(),
-            answer: Vec::new(),
         });
         self.send(peer, &Frame::Request(gid));
         Ok(())
@@ -86,9 +123,12 @@ impl Transfers {
         }
     }
 
-    /// Bytes of the copy that this member takes; `None` if it takes none.
-    pub fn taken_bytes(&self) -> Option<u64> {
-        self.taking.as_ref().map(|taking| taking.window.bytes())
+    /// How far the copy is that this server takes; `None` if it takes none.
+    pub fn progress(&self) -> Option<String> {
+        Some(format!(
+            "{} MB of a new copy are here",
+            self.taking.as_ref()?.window.bytes() >> 20
+        ))
     }
 
     /// Takes out how that copy has ended.
@@ -100,24 +140,44 @@ impl Transfers {
         if commit::has_left_group() || control().visible.passed() < gid {
             return Err(format!("the other member has failed, or lacks GID {gid}"));
         }
-        // Witnesses take turns, so an earlier one has given up.
-        self.end_giving("another request has come".into());
-        self.giving = Some(Giving {
+        match peer.0 {
+            // Members take turns, so an earlier one has given up.
+            End::Member(_) => self.end_givings(
+                |end| matches!(end, End::Member(_)),
+                "another request has come",
+            ),
+            End::Guest(_) => drop(state()?),
+        }
+        let place = self.giving.iter().position(Option::is_none);
+        let place =
+            place.ok_or_else(|| format!("the other member gives {COPIES_MAX} copies already"))?;
+        self.giving[place] = Some(Giving {
             peer,
-            process: ToProcess::start(SENDER)?,
+            process: ToProcess::start(SENDER, place as u32)?,
             window: Sending::default(),
         });
         elog::log(
             sys::LOG,
-            &format!("replication group: sending the data to member {}", peer.0),
+            &format!("replication group: sending the data to {}", peer.0),
         );
         Ok(())
     }
 
-    fn end_giving(&mut self, reason: String) {
-        if let Some(Giving { peer, .. }) = self.giving.take() {
+    fn end_givings(&mut self, is_meant: impl Fn(End) -> bool, reason: &str) {
+        for place in 0..COPIES_MAX {
+            if self.giving[place]
+                .as_ref()
+                .is_some_and(|giving| is_meant(giving.peer.0))
+            {
+                self.end_giving(place, reason.into());
+            }
+        }
+    }
+
+    fn end_giving(&mut self, place: usize, reason: String) {
+        if let Some(Giving { peer, .. }) = self.giving[place].take() {
             let news = format!(
-                "replication group: the copy for member {} has ended: {reason}",
+                "replication group: the copy for {} has ended: {reason}",
                 peer.0
             );
             elog::log(sys::LOG, &news);
@@ -127,15 +187,16 @@ impl Transfers {
 
     fn with_giving(
         &mut self,
+        place: usize,
         work: impl FnOnce(&mut Giving, &mut Vec<Frame>) -> Result<(), String>,
     ) {
-        let Some(giving) = &mut self.giving else {
+        let Some(giving) = &mut self.giving[place] else {
             return;
         };
         let (peer, mut frames) = (giving.peer, Vec::new());
         match work(giving, &mut frames) {
             Ok(()) => frames.iter().for_each(|frame| self.send(peer, frame)),
-            Err(reason) => self.end_giving(reason),
+            Err(reason) => self.end_giving(place, reason),
         }
     }
 
@@ -155,19 +216,27 @@ impl Transfers {
     }
 
     /// Handles a frame. A server that was removed from the group gets no answer.
-    pub fn frame(&mut self, from: MemberId, bytes: Bytes) {
+    pub fn frame(&mut self, from: End, bytes: Bytes) {
         let Some((transfer, frame)) = Frame::decode(bytes) else {
             return;
         };
         let peer = (from, transfer);
-        if self.giving.as_ref().is_some_and(|g| g.peer == peer) {
-            return self.with_giving(|giving, _| giving.window.take(frame));
+        if let Some(place) = self
+            .giving
+            .iter()
+            .position(|g| g.as_ref().is_some_and(|g| g.peer == peer))
+        {
+            return self.with_giving(place, |giving, _| giving.window.take(frame));
         }
         if self.taking.as_ref().is_some_and(|t| t.peer == peer) {
             return self.with_taking(|taking, _| taking.window.take(frame).map(|()| false));
         }
         let answer = match frame {
-            _ if control().members.get().iter().all(|m| m.id != from) => Ok(()),
+            _ if matches!(from, End::Member(id) if control().members.get().iter().all(|m| m.id != id)) => {
+                Ok(())
+            }
+            Frame::Describe => state()
+                .map(|state| self.send(peer, &Frame::Data(0, state.encode().to_vec().into()))),
             Frame::Request(gid) => self.give(peer, gid),
             Frame::Close(_) => Ok(()),
             _ => Err("the other member does not know of it any more".into()),
@@ -179,16 +248,33 @@ impl Transfers {
 
     /// Counts a tick.
     pub fn tick(&mut self) {
-        self.with_giving(|giving, out| giving.window.tick().map(|frame| out.push(frame)));
+        for place in 0..COPIES_MAX {
+            self.with_giving(place, |giving, out| {
+                giving.window.tick().map(|frame| out.push(frame))
+            });
+        }
         self.with_taking(|taking, out| {
             out.push(taking.window.tick()?);
             Ok(false)
         });
     }
 
+    /// Takes out the frames for connections of guests, and ends the copies of those that are gone.
+    pub fn guest_frames(&mut self, is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
+        self.end_givings(
+            |end| matches!(end, End::Guest(id) if !is_connected(id)),
+            "the connection was lost",
+        );
+        std::mem::take(&mut self.guest_frames)
+    }
+
     /// Moves what can be moved, and returns the frames for other members.
     pub fn pump(&mut self) -> Vec<(MemberId, Bytes)> {
-        self.with_giving(|giving, out| giving.window.pump(&mut giving.process, out));
+        for place in 0..COPIES_MAX {
+            self.with_giving(place, |giving, out| {
+                giving.window.pump(&mut giving.process, out)
+            });
+        }
         self.with_taking(Taking::pump);
         std::mem::take(&mut self.frames)
     }

@@ -7,20 +7,18 @@
 use crate::capture::message;
 use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
-use crate::pg::databases::POSTGRES;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
-use crate::pg::{elog, query, rebuild, shmem, sys, transaction};
+use crate::pg::{self, elog, names, query, rebuild, shmem, sys, transaction};
 use crate::process::channel::control;
 use crate::process::databases;
 use std::ffi::{CStr, CString, c_int};
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// Argument of a helper's main function that starts this process instead.
 pub const NUMBER: u32 = u32::MAX - 1;
-/// The same for the process of [`serve_postgres`].
-pub const FOR_POSTGRES: u32 = u32::MAX - 6;
+/// The same for the process of [`main_for_one`].
+pub const FOR_ONE: u32 = u32::MAX - 6;
 
 /// Ticks before the process is started again, because it may have failed. They double each time.
 const PAUSE_TICKS: u32 = 50;
@@ -165,11 +163,6 @@ fn missing_functions(features: u8) -> Result<Vec<&'static Function>> {
     Ok(missing)
 }
 
-/// Creates the functions that the database of this session lacks.
-pub fn create_functions() -> Result<()> {
-    add_functions(feature::ALL)
-}
-
 fn add_functions(features: u8) -> Result<()> {
     for Function {
         name,
@@ -218,11 +211,14 @@ fn tell_index_oids() -> Result<()> {
     }
 }
 
-/// Statements for START REPLICATION.
-pub fn statements() -> impl Iterator<Item = CString> {
-    (VIEWS.iter())
-        .flat_map(|view| [view.create.to_owned(), view.grant()])
-        .chain([record_privileges()])
+/// Gives the database of this process all functions and views.
+pub fn create_all() -> Result<()> {
+    add_functions(feature::ALL)?;
+    for view in &VIEWS {
+        query::system(view.create)?;
+        query::system(&view.grant())?;
+    }
+    query::system(&record_privileges())
 }
 
 /// Selects the rows of `pg_init_privs` that the views lack. Without them pg_dump writes a GRANT for
@@ -347,7 +343,7 @@ impl Maker {
         if self.wait > 0 || !is_due() {
             return;
         }
-        match start(NUMBER) {
+        match start(NUMBER, 0) {
             Ok(true) => {
                 self.pause = (self.pause * 2).clamp(PAUSE_TICKS, PAUSE_TICKS_MAX);
                 self.wait = self.pause;
@@ -364,32 +360,34 @@ impl Maker {
 }
 
 /// Starts a process. Returns false if no slot is free.
-fn start(number: u32) -> Result<bool> {
+fn start(number: u32, database: u32) -> Result<bool> {
     // SAFETY: the coordinator may register workers.
     guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_view_maker(number, out, e)
+        sys::pgr_shim_start_view_maker(number, database, out, e)
     })
 }
 
 /// Gives database `postgres` the functions, in the background. Administrators ask there while the
 /// replicated one is closed. A server that initdb of this release has made has them.
+/// Called in a transaction.
 pub fn serve_postgres() -> Result<()> {
-    let folder = Path::new(shmem::DATA_DIR).join(format!("base/{POSTGRES}"));
-    if control().database.load(Ordering::SeqCst) != POSTGRES && folder.exists() {
-        start(FOR_POSTGRES)?;
+    let postgres = names::plain(sys::DatabaseRelationId, c"postgres")?;
+    if let Some(oid) = postgres.filter(|oid| !databases::is_replicated(*oid)) {
+        start(FOR_ONE, oid)?;
     }
     Ok(())
 }
 
-/// Main function of that process.
-pub fn main_for_postgres() -> Result<()> {
+/// Main function of the process that does so, or gives the views to a new copy of `template0`.
+pub fn main_for_one() -> Result<()> {
     guard::install_panic_hook();
-    rebuild::connect(POSTGRES)?;
-    if databases::is_replicated(POSTGRES) {
-        return Ok(());
-    }
+    let database = pg::databases::of_worker();
+    rebuild::connect(database)?;
     transaction::begin()?;
-    create_functions()?;
+    match databases::is_replicated(database) {
+        true => create_all()?,
+        false => add_functions(feature::ALL)?,
+    }
     transaction::commit()
 }
 
@@ -411,10 +409,9 @@ fn common_features() -> u8 {
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
     rebuild::start()?;
-    let database = control().database.load(Ordering::SeqCst);
-    if database == 0 {
+    let Some(database) = databases::any() else {
         return Ok(());
-    }
+    };
     rebuild::connect(database)?;
     scope::complete_upgrade();
     let features = common_features();

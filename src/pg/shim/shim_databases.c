@@ -10,6 +10,7 @@
 #include "access/xlog.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_database.h"
 #include "catalog/pg_shdepend.h"
 #include "catalog/pg_subscription.h"
 #include "commands/dbcommands.h"
@@ -446,4 +447,10 @@ pgr_shim_dies_on_sigterm(bool dies)
 		sigprocmask(SIG_SETMASK, &own_mask, NULL);
 		sigaction(SIGTERM, &own_action, NULL);
 	}
+}
+
+bool
+pgr_shim_has_locked_databases(void)
+{
+	return CheckRelationOidLockedByMe(DatabaseRelationId, RowExclusiveLock, true);
 }

@@ -10,6 +10,7 @@
 #include "replication/slot.h"
 #include "storage/proc.h"
 #include "tcop/tcopprot.h"
+#include "utils/builtins.h"
 #include "utils/guc_tables.h"
 
 static BackupState backup;
@@ -42,14 +43,15 @@ pgr_shim_is_provider_set(void)
 
 /* Like TerminateOtherDBBackends, which needs a user and refuses prepared transactions. */
 void
-pgr_shim_terminate_sessions(Oid database)
+pgr_shim_terminate_sessions(const Oid *databases, size_t count)
 {
 	for (int i = 0; i < MaxBackends; i++)
 	{
 		volatile PGPROC *proc = GetPGProcByNumber(i);
 		int			pid = proc->pid;
+		Oid			database = proc->databaseId;
 
-		if (pid != 0 && proc->databaseId == database)
+		if (pid != 0 && bsearch(&database, databases, count, sizeof(Oid), oid_cmp) != NULL)
 			(void) kill(pid, SIGTERM);
 	}
 }

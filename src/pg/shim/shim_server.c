@@ -169,50 +169,51 @@ pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **ed
  * coordinator's helpers.
  */
 static int
-start_other(const char *type, uint32 number, bool *started, ErrorData **edata)
+start_other(const char *type, uint32 number, Oid database, bool *started, ErrorData **edata)
 {
 	BackgroundWorker worker;
 
 	init_worker(&worker, type, "PgrHelperMain");
 	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
 	worker.bgw_main_arg = UInt32GetDatum(number);
+	memcpy(worker.bgw_extra, &database, sizeof(Oid));
 	return start_worker(&worker, NULL, started, edata);
 }
 
 int
 pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata)
 {
-	return start_other("replication index rebuild", number, started, edata);
+	return start_other("replication index rebuild", number, InvalidOid, started, edata);
 }
 
 int
-pgr_shim_start_view_maker(uint32 number, bool *started, ErrorData **edata)
+pgr_shim_start_view_maker(uint32 number, Oid database, bool *started, ErrorData **edata)
 {
-	return start_other("replication view creation", number, started, edata);
+	return start_other("replication view creation", number, database, started, edata);
 }
 
 int
-pgr_shim_start_survey(uint32 number, bool *started, ErrorData **edata)
+pgr_shim_start_survey(uint32 number, Oid database, bool *started, ErrorData **edata)
 {
-	return start_other("replication collation survey", number, started, edata);
+	return start_other("replication collation survey", number, database, started, edata);
 }
 
 int
 pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata)
 {
-	return start_other("replication comparison", number, started, edata);
+	return start_other("replication comparison", number, InvalidOid, started, edata);
 }
 
 int
-pgr_shim_start_copier(uint32 number, bool *started, ErrorData **edata)
+pgr_shim_start_copier(uint32 number, Oid database, bool *started, ErrorData **edata)
 {
-	return start_other("replication copy", number, started, edata);
+	return start_other("replication copy", number, database, started, edata);
 }
 
 int
 pgr_shim_start_slot_keeper(uint32 number, bool *started, ErrorData **edata)
 {
-	return start_other("replication slot keeper", number, started, edata);
+	return start_other("replication slot keeper", number, InvalidOid, started, edata);
 }
 
 /* The last process that the keeper has started to copy a slot. */

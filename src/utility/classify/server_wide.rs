@@ -10,12 +10,11 @@ use super::nodes::{node, nodes};
 use super::targets::names_other_database;
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, elog, names, query, roles, shmem, sys, transaction};
+use crate::pg::{backend, elog, names, query, roles, sys, transaction};
 use crate::process::{channel, databases, membership};
 use crate::worker::commit;
 use std::cell::Cell;
 use std::ffi::CStr;
-use std::sync::atomic::Ordering;
 
 thread_local! {
     /// Local id of the last transaction that had a statement of [`Subject::LocalProperty`].
@@ -36,13 +35,9 @@ enum Subject {
     Dropped(*mut sys::List),
 }
 
-/// The replicated database, unless this process applies its changes.
+/// A replicated database, unless this process applies changes.
 fn replicated_database() -> Option<u32> {
-    let database = shmem::try_shared()?
-        .control()
-        .database
-        .load(Ordering::SeqCst);
-    (database != 0 && !backend::is_helper()).then_some(database)
+    databases::any().filter(|_| !backend::is_helper())
 }
 
 /// Called before a statement in a database that is not replicated.
@@ -86,12 +81,24 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
 /// Called before a transaction is committed or prepared that was not captured. Finds what no
 /// utility statement has done, such as an UPDATE of `pg_database`.
 pub fn before_commit() -> Result<()> {
-    if transaction::has_xid()
-        && let Some(group) = replicated_database().filter(|group| *group != backend::database())
-        && CHANGES_LOCAL_PROPERTY.get() != transaction::local_id()
-        && roles::is_database_written(group)?
+    if !transaction::has_xid()
+        || !databases::has_group()
+        || backend::is_helper()
+        || membership::is_member()
+        || CHANGES_LOCAL_PROPERTY.get() == transaction::local_id()
     {
-        return Err(refused().hint("Use ALTER DATABASE, or connect to the replicated database."));
+        return Ok(());
+    }
+    // Thousands of databases must not slow down each commit. An UPDATE keeps its lock.
+    if databases::are_several() && !roles::has_locked_databases() {
+        return Ok(());
+    }
+    for oid in databases::all() {
+        if roles::is_database_written(oid)? {
+            return Err(
+                refused().hint("Use ALTER DATABASE, or connect to the replicated database.")
+            );
+        }
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use super::targets::{
 };
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::transaction;
-use crate::pg::guard::Result;
+use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
 use crate::worker::{consistency, fairness};
 use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
@@ -109,7 +109,15 @@ pub(super) fn verdict(
                 }
                 Allowed
             }
-            sys::T_CreateStmt => on_new(node::<sys::CreateStmt>(statement).relation)?,
+            sys::T_CreateStmt => {
+                let create = node::<sys::CreateStmt>(statement);
+                // PostgreSQL checks this only after a shared unlogged table has become permanent.
+                let is_unlogged = (*create.relation).relpersistence as u8 == b'u';
+                if is_unlogged && !create.partspec.is_null() && !create.if_not_exists {
+                    return Err(PgError::new("0A000", "partitioned tables cannot be unlogged"));
+                }
+                on_new(create.relation)?
+            }
             sys::T_CreateSeqStmt => on_new(node::<sys::CreateSeqStmt>(statement).sequence)?,
             sys::T_ViewStmt => on_new(node::<sys::ViewStmt>(statement).view)?,
             sys::T_CreateTableAsStmt => {

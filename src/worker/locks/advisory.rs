@@ -45,7 +45,7 @@ pub(super) fn acquire(lock: Lock, patience: Patience) -> Result<bool> {
 fn is_lost() -> bool {
     let tenure = TENURE.load(Ordering::Relaxed);
     // A server that has left one group may be in another one, with another database.
-    let has_left = left::database() != 0 && databases::first() == 0;
+    let has_left = left::database() != 0 && !databases::has_group();
     tenure != 0 && (has_left || !board().keeps_advisory(tenure, since_boot()))
 }
 

@@ -1,11 +1,12 @@
 //! Finds out, before anything is copied, whether a new server can run as the user has asked.
 
 use super::configuration::Setting;
+use super::folder::Folder;
 use super::source::Source;
 use super::{Request, during};
 use postgres_r::gcs::options::Address;
 use postgres_r::local_group::{Account, LocalGroupError, Result};
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 /// The place of a new server, after all checks.
 pub struct Plan {
     pub data: PathBuf,
+    pub folder: Folder,
     pub log: PathBuf,
     pub port: u16,
     /// The entries of `listen_addresses`.
@@ -81,7 +83,8 @@ impl Plan {
         let advertise =
             advertise.map_or_else(String::new, |address| format!(";advertise={address}"));
         let plan = Plan {
-            log: check_folder(&data)?,
+            folder: Folder::take(&data)?,
+            log: make_log(&data)?,
             data,
             port,
             client_hosts,
@@ -149,16 +152,8 @@ fn client_hosts(of_source: &str, own: &str) -> Vec<String> {
     hosts.into_iter().map(String::from).collect()
 }
 
-/// Checks that the data directory is empty or new, and makes the log file beside it.
-fn check_folder(data: &Path) -> Result<PathBuf> {
-    let step = format!("checking {}", data.display());
-    match fs::read_dir(data).map(|mut entries| entries.next()) {
-        Ok(Some(_)) => return Err(LocalGroupError::new(step, "it is not empty")),
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            return Err(LocalGroupError::new(step, error));
-        }
-        _ => fs::create_dir_all(data.parent().unwrap_or(data)).map_err(during(&step))?,
-    }
+/// Makes the log file beside the data directory.
+fn make_log(data: &Path) -> Result<PathBuf> {
     let log = data.with_added_extension("log");
     let made = OpenOptions::new()
         .append(true)

@@ -3,11 +3,13 @@
 use super::during;
 use super::source::Source;
 use postgres_r::local_group::{LocalGroupError, Result};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::{fmt, fs, io};
 
 pub const MAIN: &str = "postgresql.conf";
-pub const AUTO: &str = "postgresql.auto.conf";
+const AUTO: &str = "postgresql.auto.conf";
 
 /// The files that a data directory needs, each with the setting that can move it elsewhere.
 const FILES: [(&str, &str); 3] = [
@@ -93,7 +95,16 @@ fn content(source: &mut Source, setting: &str) -> Result<String> {
 
 pub fn write(data: &Path, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
     let path = data.join(name);
-    let written = fs::write(&path, content).and_then(|()| fs::File::open(&path)?.sync_all());
+    let written = fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&path)
+        .and_then(|mut file| {
+            file.write_all(content.as_ref())?;
+            file.sync_all()
+        });
     written.map_err(during(&format!("writing {}", path.display())))
 }
 

@@ -2,12 +2,15 @@
 
 use super::checks::Plan;
 use super::configuration::{self, Setting};
+use super::folder::is_free;
+use super::source::Source;
 use super::{Request, during, server};
 use crate::commands::progress;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use postgres_r::local_group::Result;
 use postgres_r::local_group::libpq::Conninfo;
-use std::fs::File;
+use postgres_r::local_group::scope::FOR_MAINTENANCE;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
@@ -15,15 +18,21 @@ use std::path::Path;
 /// Settings that say what one member is to its group, with their defaults.
 const OWN_SETTINGS: &str = "SELECT name, boot_val FROM pg_settings WHERE name IN ('replication_member_role', 'replication_leader_priority')";
 
-/// The source may be of a release without `pg_stat_replication_databases`.
-const OTHER_DATABASES: &str = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database, pg_stat_get_replication_group()
-    WHERE NOT datistemplate AND datname NOT IN ('postgres', database)
-    AND NOT EXISTS (SELECT FROM pg_shdepend WHERE (classid, objid, deptype) = (pg_database.tableoid, pg_database.oid, 'g'))";
+/// The source's tablespaces outside of its data directory.
+const LOCATIONS: &str =
+    "SELECT oid, l FROM pg_tablespace, pg_tablespace_location(oid) l WHERE l ^@ '/'";
+
+/// The checkpoint of another backup can remove WAL before pg_basebackup has made its slot. This
+/// one keeps it as long as the session lasts. It leaves a slot for each backup that has begun.
+const KEEP_WAL: &str = "SELECT pg_create_physical_replication_slot('pgr_join_' || pg_backend_pid(), true, true)
+    WHERE 2 * (SELECT count(*) + 1 FROM pg_replication_slots) <= current_setting('max_replication_slots')::int4";
+const FREE_WAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE active_pid = pg_backend_pid()";
 
 /// Copies a member, configures and starts the copy, and waits until it is in step.
 pub fn join(request: &Request, votes: bool) -> Result<()> {
     let (plan, mut source) = Plan::make(request)?;
     let mut say = progress();
+    let database = source.application_database()?;
     let outside_files = configuration::outside_files(&mut source)?;
     let mut settings = plan.settings();
     let defaults = source.query(OWN_SETTINGS)?;
@@ -35,7 +44,11 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
     if !votes {
         settings.push(Setting::new("replication_member_role", "non_voter"));
     }
-    let others = source.value(OTHER_DATABASES)?;
+    let local = source
+        .databases()?
+        .into_iter()
+        .filter(|d| d.is_local() && !FOR_MAINTENANCE.contains(&&*d.name));
+    let others = Vec::from_iter(local.map(|database| database.name)).join(", ");
     if !others.is_empty() {
         say(&format!(
             "these databases are copied, but not replicated, so they will drift apart: {others}"
@@ -43,7 +56,11 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
     }
 
     say("copying the data");
-    copy(&source.conninfo, &plan.data)?;
+    let mappings = map_tablespaces(&mut source, &plan, &mut say)?;
+    source.query(KEEP_WAL)?;
+    copy(&source.conninfo, &plan.data, &mappings)?;
+    // If the session has ended meanwhile, so has the slot.
+    let _ = source.query(FREE_WAL);
     for (name, content) in outside_files {
         say(&format!(
             "the source has {name} elsewhere; the copy has it in its data directory"
@@ -56,15 +73,9 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
         plan.client_hosts.join(","),
         plan.port
     ));
-    server::control(&plan, "start")?;
+    server::start(&plan)?;
     say("joining the group");
-    server::await_state(
-        &plan,
-        &source.conninfo,
-        &source.report.database,
-        "online",
-        &mut say,
-    )?;
+    server::await_state(&plan, &source.conninfo, &database, "online", &mut say)?;
     say(&format!(
         "the new member is in step; its log is {}",
         plan.log.display()
@@ -72,9 +83,37 @@ pub fn join(request: &Request, votes: bool) -> Result<()> {
     Ok(())
 }
 
+/// Options of pg_basebackup for the tablespaces whose locations this machine can't give them.
+fn map_tablespaces(
+    source: &mut Source,
+    plan: &Plan,
+    say: &mut dyn FnMut(&str),
+) -> Result<Vec<String>> {
+    let mut options = Vec::new();
+    for row in source.query(LOCATIONS)? {
+        let from = row.text(1);
+        if fs::create_dir_all(from)
+            .and_then(|()| is_free(Path::new(from)))
+            .unwrap_or(false)
+        {
+            continue;
+        }
+        let to = plan.folder.spare().join(row.text(0)).display().to_string();
+        say(&format!(
+            "{from} is not free here, so its tablespace goes to {to}"
+        ));
+        options.push(format!(
+            "-T{}={}",
+            from.replace('=', "\\="),
+            to.replace('=', "\\=")
+        ));
+    }
+    Ok(options)
+}
+
 /// Takes a base backup. Everybody can read a command line, so secrets go through a service file in
 /// memory.
-fn copy(source: &Conninfo, data: &Path) -> Result<()> {
+fn copy(source: &Conninfo, data: &Path, options: &[String]) -> Result<()> {
     let step = "running pg_basebackup";
     let (public, secrets) = source.split_secrets();
     let mut command = server::program("pg_basebackup")?;
@@ -97,6 +136,7 @@ fn copy(source: &Conninfo, data: &Path) -> Result<()> {
         )
         .env("PGSERVICE", "pgr")
         .args(["--progress", "-c", "fast", "-d", &public.to_text(), "-D"])
-        .arg(data);
+        .arg(data)
+        .args(options);
     server::run(step, &mut command)
 }

@@ -2,6 +2,7 @@
 
 mod checks;
 mod configuration;
+mod folder;
 mod join;
 mod server;
 mod source;

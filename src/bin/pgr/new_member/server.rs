@@ -4,6 +4,7 @@ use super::checks::{Plan, is_wildcard};
 use super::during;
 use crate::commands::programs;
 use postgres_r::local_group::libpq::{Connection, Conninfo, Ping};
+use postgres_r::local_group::scope::FOR_MAINTENANCE;
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::fs;
 use std::process::{Command, Stdio};
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 /// How long a new member may make no progress.
 const PATIENCE: Duration = Duration::from_secs(600);
+const SEEDS_PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between two lines about progress.
 const SAY_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,12 +37,12 @@ pub fn run(step: &str, command: &mut Command) -> Result<()> {
         .ok_or_else(|| LocalGroupError::new(step, status))
 }
 
-/// Runs pg_ctl. The server keeps its output open, so a pipe would never end.
-pub fn control(plan: &Plan, action: &str) -> Result<()> {
+/// Starts the server. It keeps its output open, so a pipe would never end.
+pub fn start(plan: &Plan) -> Result<()> {
     let known = fs::metadata(&plan.log).map_or(0, |log| log.len() as usize);
     let mut command = program("pg_ctl")?;
     command
-        .args([action, "-w", "-t", "86400", "-D"])
+        .args(["start", "-w", "-t", "86400", "-D"])
         .arg(&plan.data)
         .arg("-l")
         .arg(&plan.log);
@@ -50,8 +52,8 @@ pub fn control(plan: &Plan, action: &str) -> Result<()> {
         .current_dir("/")
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    run(&format!("running pg_ctl {action}"), &mut command)
-        .map_err(|error| with_log(error, plan, known))
+    run("running pg_ctl start", &mut command).map_err(|error| with_log(error, plan, known))?;
+    plan.folder.keep()
 }
 
 /// Adds the end of the log, from a byte on.
@@ -64,7 +66,7 @@ fn with_log(error: LocalGroupError, plan: &Plan, from: usize) -> LocalGroupError
 }
 
 /// The ways to a running server as this user: its socket, then its addresses.
-pub fn entrances(plan: &Plan, user: &Conninfo) -> Result<Vec<Conninfo>> {
+fn entrances(plan: &Plan, user: &Conninfo) -> Result<Vec<Conninfo>> {
     let running = fs::read_to_string(plan.data.join("postmaster.pid"));
     let running = running
         .map_err(|e| with_log(LocalGroupError::new("looking for the server", e), plan, 0))?;
@@ -80,15 +82,6 @@ pub fn entrances(plan: &Plan, user: &Conninfo) -> Result<Vec<Conninfo>> {
     Ok(hosts.iter().map(|host| user.at_own(host, port)).collect())
 }
 
-/// A database that is open while the replicated one is not.
-pub fn other_database(replicated: &str) -> &'static str {
-    if replicated == "postgres" {
-        "template1"
-    } else {
-        "postgres"
-    }
-}
-
 /// Waits until the server is online. An error has the server's reason.
 pub fn await_state(
     plan: &Plan,
@@ -99,9 +92,11 @@ pub fn await_state(
 ) -> Result<()> {
     let entrances = entrances(plan, user)?;
     let open = |entrance: &Conninfo| {
-        let mut session =
-            Connection::open(&entrance.clone().with("dbname", other_database(database))).ok()?;
-        session.execute(STATE).ok().map(|()| session)
+        FOR_MAINTENANCE.into_iter().find_map(|name| {
+            let mut session =
+                Connection::open_at_once(&entrance.clone().with("dbname", name)).ok()?;
+            session.execute(STATE).ok().map(|()| session)
+        })
     };
     let outcome = match (entrances.iter().find_map(open), entrances.first()) {
         (Some(mut session), _) => watch(&mut session, wanted, say),
@@ -127,7 +122,14 @@ fn watch(
     let (mut said, mut said_at) = (String::new(), Instant::now());
     loop {
         let row = session.query_opt(STATE).map_err(|e| e.to_string())?;
-        let row = row.ok_or("the server belongs to no group")?;
+        let Some(row) = row else {
+            // A witness first asks its seeds for the group.
+            if said_at.elapsed() > SEEDS_PATIENCE {
+                return Err("the server has found no group at its seeds".into());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+            continue;
+        };
         let failure = row
             .get(1)
             .map_or_else(String::new, |failure| format!(": {failure}"));

@@ -5,6 +5,8 @@ use crate::connect::connect;
 use crate::report::Report;
 use postgres_r::gcs::options::{self, Network};
 use postgres_r::local_group::libpq::{Connection, Conninfo, Row};
+use postgres_r::local_group::scope::FOR_MAINTENANCE;
+use postgres_r::local_group::scope::{self, Database};
 use postgres_r::local_group::{LocalGroupError, Result};
 
 const STEP: &str = "asking the source";
@@ -50,10 +52,31 @@ impl Source {
         self.connection.query(sql).map_err(during(STEP))
     }
 
+    /// A replicated database that is closed until a member is online, if there is one.
+    pub fn application_database(&mut self) -> Result<String> {
+        let all = self.databases()?.into_iter();
+        let best = all
+            .filter(|d| d.is_replicated && d.takes_connections)
+            .min_by_key(|d| {
+                let is_initial = FOR_MAINTENANCE.contains(&&*d.name);
+                (
+                    is_initial,
+                    d.name == "postgres",
+                    d.name != self.report.database,
+                    !d.is_current,
+                )
+            });
+        Ok(best.map_or_else(|| self.report.database.clone(), |d| d.name))
+    }
+
     /// The first value that a query returns. Without one it is empty.
     pub fn value(&mut self, sql: &str) -> Result<String> {
         let rows = self.query(sql)?;
         Ok(rows.first().map_or("", |row| row.text(0)).to_owned())
+    }
+
+    pub fn databases(&mut self) -> Result<Vec<Database>> {
+        scope::databases(&mut self.connection).map_err(during(STEP))
     }
 
     pub fn setting(&mut self, name: &str) -> Result<String> {

@@ -1,12 +1,14 @@
 //! A new member that votes and keeps the log, but has no data.
 
 use super::checks::Plan;
-use super::configuration::{self, AUTO, Setting};
+use super::configuration::{self, Setting};
 use super::{Request, during, server};
 use crate::commands::progress;
+use postgres_r::datadir::group_file::INVITATION;
 use postgres_r::local_group::group::quote;
-use postgres_r::local_group::libpq::{Connection, Conninfo};
-use postgres_r::local_group::{Account, LocalGroupError, Result};
+use postgres_r::local_group::scope::FOR_MAINTENANCE;
+use postgres_r::local_group::{Account, Result};
+use std::io::Write as _;
 use std::process::Stdio;
 
 const SETTINGS: [(&str, &str); 5] = [
@@ -21,16 +23,6 @@ const SETTINGS: [(&str, &str); 5] = [
 const INHERITED: &str = "SELECT name, current_setting(name) FROM pg_settings
     WHERE (name ^@ 'replication_ssl_' OR name = 'replication_log_keep_size') AND source <> 'default'";
 
-/// Options of a connection string that name files. The server has another working directory.
-const FILE_OPTIONS: [&str; 6] = [
-    "passfile",
-    "sslcert",
-    "sslkey",
-    "sslrootcert",
-    "sslcrl",
-    "sslcrldir",
-];
-
 /// The server has the group's secret, so it trusts nobody. Its account and root come in by the
 /// socket.
 const HBA: &str = "local all all peer map=owner\nhost all all all scram-sha-256\n";
@@ -39,8 +31,9 @@ const HBA: &str = "local all all peer map=owner\nhost all all all scram-sha-256\
 pub fn witness(request: &Request) -> Result<()> {
     let (plan, mut source) = Plan::make(request)?;
     let mut say = progress();
+    let database = source.application_database()?;
     let superuser = source.value("SELECT rolname FROM pg_roles WHERE oid = 10")?;
-    let provider = with_absolute_paths(source.conninfo.clone());
+    let invitation = source.value("SELECT invitation FROM pg_replication_copy_start()")?;
     let mut settings = plan.settings();
     settings.extend(SETTINGS.map(|(name, value)| Setting::new(name, value)));
     let inherited = source.query(INHERITED)?;
@@ -69,32 +62,19 @@ pub fn witness(request: &Request) -> Result<()> {
     let map = owners.map(|owner| format!("owner {} {}\n", quote(owner), quote(&superuser)));
     configuration::write(&plan.data, "pg_hba.conf", HBA)?;
     configuration::write(&plan.data, "pg_ident.conf", map.concat())?;
-    configuration::configure(&plan.data, &settings, &request.config)?;
-
-    // The provider's password stays on disk only as long as the statement needs it.
-    let provider_line = Setting::new("replication_provider", provider.to_text());
-    configuration::write(&plan.data, AUTO, provider_line.to_string())?;
-    let (owner, report) = (
-        provider.split_secrets().0.with("user", superuser),
-        &source.report,
+    let (owner, database) = (
+        source.conninfo.split_secrets().0.with("user", superuser),
+        &database,
     );
-    let accepted = server::control(&plan, "start").and_then(|()| {
-        say("joining the group");
-        accept(&plan, &owner, &report.database, &report.group)
-    });
-    configuration::write(&plan.data, AUTO, "")?;
-    if let Err(error) = accepted {
-        // It may never have started.
-        let _ = server::control(&plan, "stop");
-        let cause = format!(
-            "{}\nThe server is stopped. Remove {} before you try again.",
-            error.cause,
-            plan.data.display()
-        );
-        return Err(LocalGroupError { cause, ..error });
+    // Statements about the group name one of its databases. Once it has joined, it can create none.
+    if !FOR_MAINTENANCE.contains(&&**database) {
+        create_database(&plan, database)?;
     }
-    server::control(&plan, "reload")?;
-    server::await_state(&plan, &owner, &report.database, "witness", &mut say)?;
+    configuration::configure(&plan.data, &settings, &request.config)?;
+    configuration::write(&plan.data, INVITATION, invitation)?;
+    server::start(&plan)?;
+    say("joining the group");
+    server::await_state(&plan, &owner, database, "witness", &mut say)?;
     say(&format!(
         "the witness votes; its log is {}",
         plan.log.display()
@@ -102,36 +82,32 @@ pub fn witness(request: &Request) -> Result<()> {
     Ok(())
 }
 
-fn with_absolute_paths(conninfo: Conninfo) -> Conninfo {
-    FILE_OPTIONS.iter().fold(conninfo, |conninfo, keyword| {
-        let path = conninfo.get(keyword).filter(|path| *path != "system");
-        match path.and_then(|path| std::path::absolute(path).ok()) {
-            Some(path) => conninfo.with(keyword, path.display()),
-            None => conninfo,
-        }
-    })
-}
-
-fn accept(plan: &Plan, owner: &Conninfo, database: &str, group: &str) -> Result<()> {
-    let step = "joining the group";
-    let entrance = server::entrances(plan, owner)?.into_iter().next();
-    let entrance =
-        entrance.ok_or_else(|| LocalGroupError::new(step, "the server has no socket"))?;
-    let run = |database: &str, sql: &str| {
-        let session = Connection::open(&entrance.clone().with("dbname", database));
-        session
-            .and_then(|mut session| session.execute(sql))
-            .map_err(during(step))
-    };
-    let (name, group) = (quote(database), quote(group));
-    if database != "postgres" {
-        run(
-            "postgres",
-            &format!("CREATE DATABASE {name} TEMPLATE template0"),
-        )?;
-    }
-    run(
-        database,
-        &format!("ALTER DATABASE {name} ACCEPT REPLICATION FROM GROUP {group}"),
+fn create_database(plan: &Plan, name: &str) -> Result<()> {
+    let step = "creating the empty database";
+    let (statements, mut writer) = std::io::pipe().map_err(during(step))?;
+    // Each character is an escape, because a line's end would end the statement.
+    let name: String = name
+        .chars()
+        .map(|c| format!("\\+{:06X}", u32::from(c)))
+        .collect();
+    writeln!(writer, "CREATE DATABASE U&\"{name}\"").map_err(during(step))?;
+    drop(writer);
+    let mut alone = server::program("postgres")?;
+    alone
+        .args([
+            "--single",
+            "-c",
+            "exit_on_error=on",
+            "-c",
+            "log_checkpoints=off",
+            "-D",
+        ])
+        .arg(&plan.data);
+    server::run(
+        step,
+        alone
+            .arg("postgres")
+            .stdin(statements)
+            .stdout(Stdio::null()),
     )
 }

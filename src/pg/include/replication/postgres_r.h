@@ -1120,7 +1120,10 @@ pgr_before_foreign_commit(void)
 
 /* ---------------- all databases ---------------- */
 
-/* ALTER SYSTEM START REPLICATION: the group, and the value of USING or NULL. */
+/*
+ * ALTER SYSTEM START REPLICATION: the group, and the value of USING or NULL.
+ * ALTER SYSTEM UPDATE REPLICATION has no arguments.
+ */
 extern void pgr_start_server_replication(List *args);
 
 /* A statement about a database is run only for its checks, and rolled back. */

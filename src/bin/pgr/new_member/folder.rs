@@ -1,0 +1,100 @@
+//! The data directory of a new server. An attempt that has ended before the server ran can be
+//! repeated.
+
+use super::during;
+use postgres_r::local_group::{LocalGroupError, Result};
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// A folder that this command fills. A file beside it says so, because initdb and pg_basebackup
+/// accept none inside.
+pub struct Folder {
+    data: PathBuf,
+    _lock: File,
+}
+
+fn mark_of(data: &Path) -> PathBuf {
+    data.with_added_extension("unfinished")
+}
+
+/// Whether a folder is empty or missing.
+pub fn is_free(folder: &Path) -> io::Result<bool> {
+    match fs::read_dir(folder) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(true),
+        entries => Ok(entries?.next().is_none()),
+    }
+}
+
+impl Folder {
+    /// Takes a folder that is new or empty, or has what an earlier attempt has left.
+    pub fn take(data: &Path) -> Result<Folder> {
+        let step = format!("checking {}", data.display());
+        // No copy has these, unless somebody has started a server on it.
+        let has_run = ["postmaster.pid", "postmaster.opts"]
+            .iter()
+            .any(|file| data.join(file).exists());
+        if has_run || !is_free(data).map_err(during(&step))? && !mark_of(data).exists() {
+            let advice = if has_run {
+                ": a server has run there"
+            } else {
+                ""
+            };
+            return Err(LocalGroupError::new(
+                step,
+                format!("it is not empty{advice}"),
+            ));
+        }
+        let spare = data.with_added_extension("tablespaces");
+        if !is_free(&spare).map_err(during(&step))? && !mark_of(data).exists() {
+            return Err(LocalGroupError::new(
+                step,
+                format!("{} is not empty", spare.display()),
+            ));
+        }
+        let take = || {
+            fs::create_dir_all(data)?;
+            fs::set_permissions(data, Permissions::from_mode(0o700))?;
+            let mark = File::options()
+                .append(true)
+                .create(true)
+                .open(mark_of(data))?;
+            mark.try_lock()
+                .map_err(|_| io::Error::other("another pgr fills it"))?;
+            let folder = Folder {
+                data: data.to_owned(),
+                _lock: mark,
+            };
+            folder.empty().map(|()| folder)
+        };
+        take().map_err(during(&step))
+    }
+
+    /// The place for tablespaces that can't lie where the source has them.
+    pub fn spare(&self) -> PathBuf {
+        self.data.with_added_extension("tablespaces")
+    }
+
+    /// Removes what was written so far.
+    fn empty(&self) -> io::Result<()> {
+        for folder in [&self.data, &self.spare()]
+            .into_iter()
+            .filter(|folder| folder.exists())
+        {
+            for entry in fs::read_dir(folder)? {
+                let entry = entry?;
+                match entry.file_type()?.is_dir() {
+                    true => fs::remove_dir_all(entry.path())?,
+                    false => fs::remove_file(entry.path())?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Called when the server runs. Its data stays from now on.
+    pub fn keep(&self) -> Result<()> {
+        fs::remove_file(mark_of(&self.data)).map_err(during("finishing the data directory"))
+    }
+}

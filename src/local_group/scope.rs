@@ -1,0 +1,82 @@
+//! What a member replicates, and what it keeps for itself.
+
+use super::libpq::{Connection, Result};
+
+/// Earlier releases, and databases that are not replicated, lack `pg_stat_replication_databases`.
+const DATABASES: &str =
+    "SELECT datname, datallowconn, datname = current_database(), datname = g.database OR EXISTS (
+        SELECT FROM pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))
+    FROM pg_database d, pg_stat_get_replication_group() g ORDER BY 1";
+
+const UNLOGGED: &str =
+    "SELECT format('unlogged table %s in database %I', oid::regclass, current_database())
+    FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1";
+
+/// Databases that let administrators in while their member is closed.
+pub const FOR_MAINTENANCE: [&str; 2] = ["postgres", "template1"];
+
+/// Most databases that a quick look enters.
+const ENTERED_MAX: usize = 100;
+
+/// A database of a member.
+pub struct Database {
+    /// Its name.
+    pub name: String,
+    /// Whether it allows connections.
+    pub takes_connections: bool,
+    /// Whether the connection that has asked is in it.
+    pub is_current: bool,
+    /// Whether it belongs to the group.
+    pub is_replicated: bool,
+}
+
+impl Database {
+    /// Whether it may differ between members. Nobody changes `template0`.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        !self.is_replicated && (self.takes_connections || self.name != "template0")
+    }
+}
+
+/// All databases of a member.
+pub fn databases(member: &mut Connection) -> Result<Vec<Database>> {
+    let rows = member.query(DATABASES)?;
+    let all = rows.iter().map(|row| Database {
+        name: row.text(0).to_owned(),
+        takes_connections: row.is_true(1),
+        is_current: row.is_true(2),
+        is_replicated: row.is_true(3),
+    });
+    Ok(all.collect())
+}
+
+/// Describes the tables of a replicated database that have other rows on each member.
+pub fn local_tables(database: &mut Connection) -> Result<Vec<String>> {
+    Ok(database
+        .query(UNLOGGED)?
+        .iter()
+        .map(|row| row.text(0).to_owned())
+        .collect())
+}
+
+/// Describes the databases and tables that a member does not replicate. It looks for tables only in
+/// databases that let this user in, and in no others if there are very many.
+pub fn all_local(member: &mut Connection) -> Result<Vec<String>> {
+    let mut local = Vec::new();
+    let all = databases(member)?;
+    let enters = all.len() <= ENTERED_MAX;
+    for database in all {
+        if database.is_local() {
+            local.push(format!("database {}", super::group::quote(&database.name)));
+        } else if database.is_current {
+            local.extend(local_tables(member)?);
+        } else if enters
+            && database.takes_connections
+            && let Ok(mut other) =
+                Connection::open_at_once(&member.same_server().with("dbname", database.name))
+        {
+            local.extend(local_tables(&mut other)?);
+        }
+    }
+    Ok(local)
+}

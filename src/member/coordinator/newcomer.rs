@@ -1,0 +1,235 @@
+//! How a server without usable data gets into its group.
+
+use super::{all_seeds, configured, ending, enter, requests, site, site_of};
+use crate::coordinator::message::feature;
+use crate::datadir::database_list::{Entry, List};
+use crate::datadir::group_file::{DIR, INVITATION, State};
+use crate::datadir::new_copy::{self, Successor};
+use crate::gcs::options::{Network, Options};
+use crate::group_state::MemberRole;
+use crate::ids::{GroupId, Oid};
+use crate::member::healing::guest::{self, GoOn};
+use crate::member::healing::own_data::Search;
+use crate::member::{backup, healing, host, no_data};
+use crate::pg::guard::Result;
+use crate::pg::{self, backend, elog, guc, shmem, sys};
+use crate::process::{databases, left};
+use crate::runtime::{join, start};
+use crate::shmem::{Control, SlotNo};
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+/// Pause of an empty server between two rounds over its seeds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Pause after it has found data of its own, or a copy has failed.
+const LONG_PAUSE: Duration = Duration::from_secs(10);
+/// Shortest time between two lines about the progress of a copy.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+type Attempt = std::result::Result<(), String>;
+
+/// The attempts of one server.
+pub(super) struct Newcomer {
+    next: Option<Instant>,
+    /// Why the last one has failed.
+    problem: String,
+    /// A session that has asked for START REPLICATION meanwhile.
+    pub start: Option<SlotNo>,
+}
+
+impl Newcomer {
+    pub fn new() -> Newcomer {
+        Newcomer {
+            next: Some(Instant::now()),
+            problem: String::new(),
+            start: None,
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.next.is_some_and(|next| next <= Instant::now())
+    }
+
+    /// Lets a server that has never been in a group join that of its seeds, if it is meant to.
+    pub fn join_if_empty(&mut self, control: &Control) -> Result<()> {
+        if self.is_due() {
+            let mut pause = PAUSE;
+            if let Some(options) = configured().ok().filter(is_meant_to_join) {
+                self.attempt(control, None, |go_on| {
+                    join_empty(&options, &mut pause, go_on)
+                })?;
+            }
+            self.next = Some(Instant::now() + pause);
+        }
+        Ok(())
+    }
+
+    /// Replaces the data of a member that has ended for this reason, if it is time to try.
+    pub fn replace_data(&mut self, control: &Control, reason: &str) -> Result<()> {
+        if let Some(why) = healing::forbidden().filter(|_| guc::provider().is_none()) {
+            control.failure.set(&format!(
+                "{reason}; this server keeps its data, because {why}"
+            ));
+        } else if self.is_due() {
+            let group = GroupId(control.group_id.load(SeqCst));
+            self.attempt(control, Some(reason), |go_on| join_again(group, go_on))?;
+            self.next = super::rejoin::pause().map(|pause| Instant::now() + pause);
+        }
+        Ok(())
+    }
+
+    /// Serves the server during an attempt, and shows how that goes. `reason` is the failure of a
+    /// member.
+    fn attempt(
+        &mut self,
+        control: &Control,
+        reason: Option<&str>,
+        work: impl FnOnce(GoOn<'_>) -> Attempt,
+    ) -> Result<()> {
+        let show = |news: &str| {
+            reason
+                .iter()
+                .for_each(|reason| control.failure.set(&format!("{reason}; {news}")))
+        };
+        let (mut broken, mut logged, mut goes_on) = (None, None::<Instant>, true);
+        let outcome = work(&mut |news| {
+            if let Some(news) = news {
+                show(news);
+                if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                    logged = Some(Instant::now());
+                    elog::log(sys::LOG, &format!("replication group: {news}"));
+                }
+            }
+            if goes_on {
+                self.start = requests(control);
+                broken = host::serve_interrupts().err();
+                let is_same = databases::has_group() == reason.is_some()
+                    && (reason.is_some() || !has_command());
+                goes_on = is_same && self.start.is_none() && broken.is_none() && !ending();
+            }
+            goes_on
+        });
+        if let Err(why) = outcome {
+            healing::discard();
+            let what = if reason.is_some() {
+                "take a new copy of the data"
+            } else {
+                "join yet"
+            };
+            let problem = format!("could not {what}: {why}");
+            if goes_on {
+                show(&problem);
+            }
+            if goes_on && problem != self.problem {
+                elog::log(sys::WARNING, &format!("replication group: {problem}"));
+                self.problem = problem;
+            }
+        }
+        broken.map_or(Ok(()), Err)
+    }
+}
+
+/// Whether a session starts or accepts replication.
+fn has_command() -> bool {
+    shmem::server().command_pid.load(SeqCst) != 0
+}
+
+/// A server that names a provider waits for ACCEPT REPLICATION.
+fn is_meant_to_join(options: &Options) -> bool {
+    matches!(&options.network, Network::Tcp { seeds, .. } if !seeds.is_empty())
+        && [&options.secret, INVITATION]
+            .iter()
+            .any(|file| Path::new(file).exists())
+        && !pg::healing::is_provider_set()
+        && left::database() == 0
+        && !start::has_had_log(&Path::new(shmem::DATA_DIR).join(DIR))
+}
+
+/// The seeds from a changing one on, so that a member whose copies fail is not asked each time.
+fn rotated_seeds(options: &Options) -> Vec<String> {
+    let mut seeds = all_seeds(options);
+    let first = backend::now().unsigned_abs() as usize % seeds.len().max(1);
+    seeds.rotate_left(first);
+    seeds
+}
+
+fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attempt {
+    let seeds = rotated_seeds(options);
+    if let Some((trust, until)) = backup::invited(&options.secret)? {
+        let secrets = join::secrets(
+            &site_of(options, trust)?,
+            &|| seeds.clone(),
+            GroupId::ANY,
+            until,
+            go_on,
+        );
+        backup::keep(&options.secret, &secrets.map_err(|e| e.to_string())?)?;
+    }
+    let site = site(false)?;
+    let (seed, state) = guest::find(&site, &seeds, GroupId::ANY, go_on)?;
+    *pause = LONG_PAUSE;
+    site.disk().map_err(|e| e.to_string())?;
+    guest::await_verdict(&mut Search::default(), go_on)?;
+    if site.role != MemberRole::Witness {
+        return Err(guest::replace_data(
+            &site,
+            &seed,
+            state.group,
+            Successor::Newcomer,
+            go_on,
+        ));
+    }
+    let own = new_copy::unlisted(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
+    let newest = *own.last().ok_or("it has no database")?;
+    let entries = own
+        .into_iter()
+        .map(|oid| Entry {
+            oid,
+            name: 0,
+            is_invalid: false,
+        })
+        .collect();
+    let list = List {
+        is_whole: true,
+        entries,
+        ..List::of_one(state.group, newest)
+    };
+    become_witness(state, newest, &list)
+}
+
+fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
+    let site = site(false)?;
+    if site.role != MemberRole::Witness {
+        guest::await_verdict(&mut Search::default(), go_on)?;
+    }
+    let (seed, state) = guest::find(&site, &rotated_seeds(&configured()?), group, go_on)?;
+    match site.role {
+        MemberRole::Witness => become_witness(
+            state,
+            databases::oid(0),
+            &shmem::shared().control().databases.list(),
+        ),
+        _ => Err(guest::replace_data(
+            &site,
+            &seed,
+            group,
+            Successor::NewMember,
+            go_on,
+        )),
+    }
+}
+
+/// Takes the position of another member without its data. The databases of `list` close.
+fn become_witness(of_member: State, database: u32, list: &List) -> Attempt {
+    if of_member.features < feature::HEALTH.into() {
+        return Err("members of an earlier release can't work with a witness".into());
+    }
+    let state = State {
+        database: Oid(database),
+        ..of_member
+    };
+    no_data::set(true)
+        .and_then(|()| enter(&state, list, None))
+        .map_err(|e| e.message())
+}

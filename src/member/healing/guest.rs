@@ -1,0 +1,135 @@
+//! A copy for a server that has no place in the group: it is empty, outdated or diverged.
+//!
+//! Such a server connects as a guest, for which it needs only the secret. It has no other work, so
+//! this code waits. The copy takes the same way as that of a member that still votes.
+
+use super::own_data::{Search, Verdict};
+use super::transfers::{End, Transfers};
+use crate::coordinator::transfer::Frame;
+use crate::datadir::group_file::State;
+use crate::datadir::new_copy::{self, Successor, Terms};
+use crate::gcs::TICK_MS;
+use crate::ids::{Gid, GroupId};
+use crate::pg::{latch, shmem, sys};
+use crate::runtime::join::Guest;
+use crate::runtime::start::Site;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const TICK: Duration = Duration::from_millis(TICK_MS);
+/// How long a member may take to describe its group.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Is called again and again, at times with the progress. Returns false to end the attempt.
+pub type GoOn<'a> = &'a mut dyn FnMut(Option<&str>) -> bool;
+
+fn check(go_on: GoOn<'_>, news: Option<&str>) -> Result<(), String> {
+    go_on(news)
+        .then_some(())
+        .ok_or_else(|| "it was interrupted".into())
+}
+
+/// Finds the first seed that can give a copy. Returns it, and what it says of its group.
+pub fn find(
+    site: &Site,
+    seeds: &[String],
+    group: GroupId,
+    go_on: GoOn<'_>,
+) -> Result<(String, State), String> {
+    let mut problems = Vec::new();
+    for seed in seeds.iter().filter(|seed| **seed != site.address) {
+        match describe(site, seed, group, go_on) {
+            Ok(state) => return Ok((seed.clone(), state)),
+            Err(why) => problems.push(format!("{seed}: {why}")),
+        }
+    }
+    problems.sort();
+    Err(if problems.is_empty() {
+        "it knows no member to ask".into()
+    } else {
+        problems.join("; ")
+    })
+}
+
+fn describe(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<State, String> {
+    let mut guest = Guest::connect(site, seed, group, go_on).map_err(|e| e.to_string())?;
+    guest
+        .send(&Frame::Describe.encode(0))
+        .map_err(|e| e.to_string())?;
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE {
+        check(go_on, None)?;
+        if let Some(bytes) = guest.receive().map_err(|e| e.to_string())? {
+            return match Frame::decode(bytes) {
+                Some((_, Frame::Data(_, state))) => {
+                    State::decode(&state).map_err(|e| e.to_string())
+                }
+                Some((_, Frame::Close(why))) => Err(why),
+                _ => Err("it runs an earlier release, which can't give a copy".into()),
+            };
+        }
+    }
+    Err("it does not answer".into())
+}
+
+/// Waits until it is known that this server has nothing to lose.
+pub fn await_verdict(search: &mut Search, go_on: GoOn<'_>) -> Result<(), String> {
+    loop {
+        check(go_on, None)?;
+        match search.poll() {
+            Verdict::Pending => {
+                latch::sleep(Some(TICK), sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)
+            }
+            Verdict::Replaceable => return Ok(()),
+            Verdict::Kept(why) => return Err(format!("this server keeps its data, because {why}")),
+        }
+    }
+}
+
+/// Copies the member at `seed`, and restarts the server with the copy. Returns only with the reason
+/// why it has not.
+pub fn replace_data(
+    site: &Site,
+    seed: &str,
+    group: GroupId,
+    successor: Successor,
+    go_on: GoOn<'_>,
+) -> String {
+    let mut search = Search::default();
+    let taken = receive(site, seed, group, go_on).and_then(|()| {
+        search.seal();
+        await_verdict(&mut search, go_on)?;
+        let terms = Terms {
+            successor,
+            dispensable: search.dispensable(),
+        };
+        new_copy::complete(Path::new(shmem::DATA_DIR), &terms).map_err(|e| e.to_string())
+    });
+    match taken {
+        Ok(()) => super::restart_server(),
+        Err(why) => why,
+    }
+}
+
+fn receive(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<(), String> {
+    let lost = |e: std::io::Error| format!("{seed}: {e}");
+    let mut guest = Guest::connect(site, seed, group, go_on).map_err(lost)?;
+    let (mut transfers, mut ticked) = (Transfers::default(), Instant::now());
+    transfers.take(End::Guest(0), Gid::ZERO)?;
+    loop {
+        if ticked.elapsed() >= TICK {
+            ticked = Instant::now();
+            transfers.tick();
+            check(go_on, transfers.progress().as_deref())?;
+        }
+        transfers.pump();
+        let frames = transfers.guest_frames(&|_| true);
+        let sent = frames.iter().try_for_each(|(_, frame)| guest.send(frame));
+        if let Some(outcome) = transfers.take_outcome() {
+            return outcome;
+        }
+        if let Some(frame) = sent.and_then(|()| guest.receive()).map_err(lost)? {
+            transfers.frame(End::Guest(0), frame);
+        }
+    }
+}

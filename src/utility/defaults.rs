@@ -1,0 +1,93 @@
+//! Statements that change what a group replicates, and how.
+
+use super::databases::make;
+use crate::capture::scope;
+use crate::capture::transaction as captured;
+use crate::commands::{add_database, local_objects, set_locks, start_stop};
+use crate::coordinator::message::feature;
+use crate::member::databases::Change;
+use crate::pg::backend;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::heap::c_string;
+use crate::process::channel::control;
+use crate::process::{databases, failover};
+use crate::worker::commit;
+use std::ffi::CStr;
+
+/// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
+pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
+    add_database::add_all(group, gcs)?;
+    if !scope::all_have(feature::WHOLE_SERVER) {
+        return Err(not_yet("replicate new databases"));
+    }
+    if !databases::is_whole_server() {
+        captured::announce()?;
+        make(&Change::AddFuture {}, captured::now())?;
+    }
+    local_objects::warn()
+}
+
+/// ALTER SYSTEM UPDATE REPLICATION: gives the group all that a new one has. Each step can be
+/// repeated. A new default that changes behaviour gets its step here.
+pub fn update() -> Result<()> {
+    start_stop::privileged("update")?;
+    if !databases::has_group() {
+        return Err(
+            PgError::new("55000", "this server is no member of a replication group")
+                .hint("ALTER SYSTEM START REPLICATION begins one."),
+        );
+    }
+    if !commit::is_open() {
+        return Err(commit::closed(commit::state()));
+    }
+    if !scope::all_have(feature::ALL) {
+        return Err(not_yet("update the replication group"));
+    }
+    start_server(&c_string(control().group_name.get().as_bytes())?, None)?;
+    set_locks::switch(true)
+}
+
+fn not_yet(what: &str) -> PgError {
+    PgError::new("0A000", format!("cannot {what} yet"))
+        .hint("Try again when all members run this release.")
+}
+
+/// Lets the group replicate only the database of this session, which another server is about to
+/// accept. That must give up nothing but empty databases of initdb.
+pub fn keep_one_database() -> Result<()> {
+    start_stop::privileged("accept")?;
+    let own = backend::database();
+    if !databases::is_replicated(own) || databases::number(own) == 0 && !databases::are_several() {
+        return Ok(());
+    }
+    captured::announce()?;
+    let since = captured::now();
+    let refused = |why: String| {
+        PgError::new(
+            "0A000",
+            "cannot copy one database of a replication group that has several",
+        )
+        .detail(why)
+        .hint("Add the member with pgr join, or from a base backup.")
+    };
+    if databases::number(own) != 0 {
+        return Err(refused("The group has begun in another database.".into()));
+    }
+    if !failover::shared().is_empty() {
+        return Err(refused("The group has failover slots.".into()));
+    }
+    if !scope::all_have(feature::EQUAL_DATABASES) {
+        return Err(not_yet("copy one database of this replication group"));
+    }
+    for oid in databases::all().into_iter().filter(|oid| *oid != own) {
+        let name = backend::database_name(oid)?.unwrap_or_default();
+        if !databases::is_for_maintenance(name.as_bytes()) {
+            return Err(refused(format!("The group also has database \"{name}\".")));
+        }
+        let content = add_database::visit(add_database::INSPECTS, oid)?;
+        if !content.is_empty() {
+            return Err(refused(format!("Database \"{name}\" has {content}.")));
+        }
+    }
+    make(&Change::KeepOne {}, since)
+}
