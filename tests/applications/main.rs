@@ -12,7 +12,7 @@ use haproxy::HaProxy;
 use installed::Installed;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use support::{TestGroup, group_with, locking};
+use support::{TestGroup, group_with, options};
 
 /// Where jobs and leaders leave their marks. The port tells the member.
 const MARKS: &str =
@@ -33,8 +33,7 @@ impl Deployment {
             eprintln!("skipped: {package} or HAProxy is not installed");
             return None;
         }
-        let mut options = locking(3);
-        options.whole_server = true;
+        let options = options(3);
         let group = group_with(package, options, MARKS);
         let balancer = HaProxy::before(&group);
         Some(Deployment {

@@ -31,6 +31,7 @@ new_copy() {
 
 check "a group archives its WAL" follow Backups
 [ "$failures" -eq 0 ] || exit
+check "it has three databases" run 'createdb shop; createdb crm'
 check "a backup is restored to a point in time" follow "Restore to a point in time"
 check "the dropped table is back" prints saved "psql -p 5603 -Atc 'TABLE items'"
 

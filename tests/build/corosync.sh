@@ -60,7 +60,7 @@ echo "replication_gcs = 'corosync:group=app'" >>data/postgresql.conf
 pg_ctl -D data -l log -w start
 createdb -h localhost -U postgres app
 psql -h localhost -U postgres app -c 'CREATE TABLE items (id int8 PRIMARY KEY)'
-psql -h localhost -U postgres app -c 'ALTER DATABASE app START REPLICATION IN GROUP app'
+psql -h localhost -U postgres app -c 'ALTER SYSTEM START REPLICATION IN GROUP app'
 SH
 echo 'pg_basebackup -h 10.0.0.1 -U postgres -D data -c fast' >"$homes/copy"
 cat >"$homes/start" <<'SH'

@@ -9,14 +9,15 @@ debian=/usr/lib/postgresql/15/bin
 export OLD=${OLD:-$debian} NEW=${NEW:-$bin}
 echo "# from $("$OLD/postgres" --version) to $("$NEW/postgres" --version)"
 
-has_row() { prints '1|<old/>' "PGOPTIONS='${2:-}' psql -p $1 app -Atc 'TABLE items'"; }
+has_row() { prints '1|<old/>' "psql -p $1 app -Atc 'TABLE items'"; }
 
 check "there is an old server" follow "Move in"
 [ "$failures" -eq 0 ] || exit
 check "its dump restores into a group" follow "By a dump"
-check "another member has the row" has_row 5613 -creplication_consistency=before
+check "another member has the row" has_row 5613
 check "pg_upgrade leads to a group" follow "By pg_upgrade"
 check "it has the row" has_row 5611
+check "it replicates all databases" prints 5 "psql crm -Atc 'SELECT count(*) FROM pg_stat_replication_databases'"
 check "a member's dump restores without replication" follow "By a dump of a member"
 check "that server has the row" has_row 5614
 check "pg_upgrade takes the last member out" follow "By pg_upgrade of the last member"

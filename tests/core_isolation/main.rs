@@ -2,7 +2,6 @@
 //! is replicated, or with `PGR_APART` on three. Speaks TAP. See `README.md`.
 
 mod balancer;
-mod head;
 #[path = "../group/support.rs"]
 #[allow(dead_code)]
 mod support;
@@ -10,7 +9,6 @@ mod support;
 mod wanted;
 
 use balancer::Balancer;
-use head::Head;
 use postgres::Client;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -38,7 +36,7 @@ fn main() {
         |name: &str| !is_apart || !different.keys().any(|n| n.trim_end_matches('!') == name);
     let all: Vec<String> = all.into_iter().filter(|name| is_compared(name)).collect();
     let names: Vec<&String> = all.iter().filter(|n| is_wanted(n)).collect();
-    let mut options = support::locking(if is_apart { 3 } else { 1 });
+    let mut options = support::options(if is_apart { 3 } else { 1 });
     options
         .configuration
         .push_str("lc_messages = 'C'\nautovacuum = off\nmax_prepared_transactions = 20\n");
@@ -51,8 +49,6 @@ fn main() {
         is_apart.then(|| Balancer::start(group.servers.iter().map(|s| s.port).collect()));
     if is_apart {
         different = listed(include_str!("apart.txt"));
-    } else {
-        group.execute(1, "ALTER DATABASE app STOP REPLICATION");
     }
     let mut server = connect(&group, "postgres");
     let mut failed = 0;
@@ -169,39 +165,17 @@ impl Suite {
     /// Runs a specification in a database of its own; how many transactions committed through the
     /// group, or how its output differs from what is expected.
     fn run(&self, name: &str, group: &TestGroup, server: &mut Client) -> Result<u64, String> {
-        let head = Head::parse(&self.text(name)?);
         // If the database can't be made or dropped, that is no listed difference, and all later
         // specifications would fail for it.
         (server.batch_execute("CREATE DATABASE spec TEMPLATE template0"))
             .unwrap_or_else(|e| panic!("{name}: {e:?}"));
-        let before = self.committed.get();
-        let ended = self.try_run(name, &head, group);
-        // Nothing while the database is not replicated.
-        self.committed.set(commits(server).max(before));
-        let through = self.committed.get() - before;
-        // Refused where it is not replicated any more, for the specification failed.
-        let stopped = server.batch_execute("ALTER DATABASE spec STOP REPLICATION");
+        let (before, port) = (commits(server), group.servers[0].port);
+        let ended = self.test(name, &self.text(name)?, group, (port, "spec"));
+        let ended = ended.and_then(|output| self.compare(name, &output));
+        self.committed.set(commits(server));
         (server.batch_execute("DROP DATABASE spec WITH (FORCE)"))
-            .unwrap_or_else(|e| panic!("{name}: {e:?}, after {stopped:?} and {ended:?}"));
-        ended.map(|()| through)
-    }
-
-    fn try_run(&self, name: &str, head: &Head, group: &TestGroup) -> Result<(), String> {
-        let mut client = connect(group, "spec");
-        for setup in &head.setups {
-            client
-                .batch_execute(setup)
-                .map_err(|e| format!("setup: {e:?}"))?;
-        }
-        client
-            .batch_execute(&head.start())
-            .map_err(|e| format!("START REPLICATION: {e:?}"))?;
-        drop(client);
-        let port = group.member(1).expect("member").port;
-        self.compare(
-            name,
-            &self.test(name, &head.replicated(), group, (port, "spec"))?,
-        )
+            .unwrap_or_else(|e| panic!("{name}: {e:?}, after {ended:?}"));
+        ended.map(|()| self.committed.get() - before)
     }
 
     fn compare(&self, name: &str, output: &str) -> Result<(), String> {

@@ -17,7 +17,7 @@ mod support;
 mod wanted;
 
 use differences::Differences;
-use members::{accept, checks};
+use members::checks;
 use others::Others;
 use postgres_r::local_group::Server;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ fn main() {
     suite.keep(&is_wanted);
     let is_whole = suite.groups == all;
 
-    let mut options = support::options(2);
+    let mut options = support::options(3);
     options.database = "regression".to_owned();
     options
         .configuration
@@ -57,8 +57,7 @@ fn main() {
     if name == "postgres_fdw" {
         (options.configuration).push_str("unix_socket_directories = '/tmp'\n");
     }
-    let mut group = support::group_with("core-regress", options.clone(), SETTINGS);
-    accept::add_member(&mut group, &options.configuration, &[]).unwrap_or_else(|e| panic!("{e}"));
+    let group = support::group_with("core-regress", options, SETTINGS);
     let seed = std::env::var("SEED").map_or(1, |s| s.parse().expect("SEED is a number"));
     let mut others = Others::new(&group, member, seed);
     let mut run = Run::new(&suite, &group);

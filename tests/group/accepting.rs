@@ -1,6 +1,7 @@
 //! A server with databases of its own takes the database of a group.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group};
+use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group_with};
+use postgres::error::SqlState;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::server::StopMode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -81,7 +82,7 @@ fn value(server: &Server, database: &str, sql: &str) -> String {
 
 #[test]
 fn a_server_with_other_databases_takes_that_of_a_group() {
-    let mut group = group("accepting", 2, SCHEMA);
+    let mut group = group_with("accepting", filled_first(2), SCHEMA);
     let server = other_server(&group);
     let accept = "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app";
     let stop = AtomicBool::new(false);
@@ -115,6 +116,14 @@ fn a_server_with_other_databases_takes_that_of_a_group() {
     copying
         .batch_execute("BEGIN; SELECT * FROM pg_replication_copy_start()")
         .expect("a copy begins");
+    let waited = group
+        .client_with(2, "lock_timeout", "100")
+        .batch_execute("TRUNCATE bare");
+    assert_eq!(
+        waited.expect_err("it waits").code(),
+        Some(&SqlState::LOCK_NOT_AVAILABLE)
+    );
+    group.use_local_locks();
     group.execute(2, "TRUNCATE bare");
     group.wait_in_step(PATIENCE).expect("in step");
     copying
@@ -166,9 +175,9 @@ fn a_server_with_other_databases_takes_that_of_a_group() {
 
 #[test]
 fn what_can_not_be_accepted_is_refused_and_changes_nothing() {
-    let group = group(
+    let group = group_with(
         "accepting-refused",
-        1,
+        filled_first(1),
         "CREATE TABLE t (id int4 PRIMARY KEY)",
     );
     let server = other_server(&group);

@@ -9,7 +9,7 @@ const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, n int4, k int4 UNIQUE);
 CREATE TABLE keyless (v int4); ALTER TABLE keyless REPLICA IDENTITY FULL;
 CREATE TABLE watched (id int4 PRIMARY KEY, n int4);
-CREATE UNLOGGED TABLE seen (id int4, n int4, others int8);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE seen (id int4, n int4, others int8);
 CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   INSERT INTO public.seen VALUES (NEW.id, NEW.n, (SELECT count(*) FROM public.watched)); RETURN NULL; END $$;
 CREATE TRIGGER see AFTER INSERT OR UPDATE ON watched FOR EACH ROW EXECUTE FUNCTION see();

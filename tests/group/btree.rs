@@ -189,7 +189,7 @@ fn triggers_and_schema_changes_find_the_entries_of_rows_before_them() {
     let tables = "CREATE EXTENSION amcheck;
         CREATE TABLE t (id int4 PRIMARY KEY, a int4, b int4); CREATE INDEX ON t (a); CREATE INDEX goes ON t (b);
         CREATE TABLE keyless (a int4, b int4); CREATE INDEX ON keyless (a); CREATE INDEX ON keyless (b);
-        CREATE TABLE fires (id int4 PRIMARY KEY); CREATE UNLOGGED TABLE found (n int8);
+        CREATE TABLE fires (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE found (n int8);
         CREATE FUNCTION search() RETURNS trigger LANGUAGE plpgsql SET enable_seqscan = off AS
             'BEGIN INSERT INTO public.found SELECT count(*) FROM public.t WHERE a = 7; RETURN NULL; END';
         CREATE TRIGGER search AFTER INSERT ON fires FOR EACH ROW EXECUTE FUNCTION search();
@@ -331,7 +331,7 @@ fn an_open_transaction_that_holds_a_deleted_key_gives_way() {
         group.execute(1, &again.repeat(versions));
         group.wait_in_step(PATIENCE).expect("in step");
 
-        let mut local = group.client(2);
+        let mut local = group.optimist(2);
         let insert = format!("BEGIN; INSERT INTO t VALUES ({id}, 2)");
         local.batch_execute(&insert).expect("the key is free");
         group.execute(1, &format!("INSERT INTO t VALUES ({id}, 1)"));

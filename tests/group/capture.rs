@@ -18,17 +18,18 @@ fn a_local_effect_marks_its_own_transaction_only() {
     let group = group(
         "local-effects",
         1,
-        "CREATE TABLE t (id int4 PRIMARY KEY); CREATE UNLOGGED TABLE u (id int4);",
+        "CREATE TABLE t (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (id int4);",
     );
+    let (marked, all) = local_effects(&group, 1);
     let mut client = group.client(1);
     let mut run = |sql: &str| client.batch_execute(sql).expect(sql);
     run("INSERT INTO u VALUES (1)");
     run("INSERT INTO t VALUES (1)");
-    assert_eq!(local_effects(&group, 1), (0, 1));
+    assert_eq!(local_effects(&group, 1), (marked, all + 1));
     run("BEGIN; INSERT INTO u VALUES (2); INSERT INTO t VALUES (2); COMMIT");
     run("BEGIN; INSERT INTO u VALUES (3); ROLLBACK");
     run("INSERT INTO t VALUES (3)");
-    assert_eq!(local_effects(&group, 1), (1, 3));
+    assert_eq!(local_effects(&group, 1), (marked + 1, all + 3));
 }
 
 #[test]

@@ -43,8 +43,8 @@ fn rows_of_catalogs_are_changed_everywhere() {
 #[test]
 fn a_grant_on_two_databases_is_replicated_for_one() {
     let group = group("catalogs-grant", 2, "CREATE TABLE t (id int4 PRIMARY KEY);");
-    group.execute(1, "CREATE DATABASE mine");
-    group.execute(1, "GRANT CREATE ON DATABASE app, mine TO pg_monitor");
+    group.local_database(1);
+    group.execute(1, "GRANT CREATE ON DATABASE app, own TO pg_monitor");
     let granted = "SELECT count(*) FROM pg_database WHERE has_database_privilege('pg_monitor', datname, 'CREATE')";
     let seen = |member| {
         group

@@ -49,7 +49,7 @@ fn all_tables_are_compared_while_they_are_written() {
         }
         let logs = group.running().map(log);
         let done = logs
-            .filter(|log| log.contains("members have compared their tables"))
+            .filter(|log| log.contains("tables: 4 are equal"))
             .count();
         (done > 0).then_some(())
     });
@@ -145,15 +145,12 @@ fn a_member_with_other_rows_takes_a_new_copy_by_itself() {
         .configure("work_mem = '5MB'\n")
         .expect("a setting of its own");
     // Another database would be lost.
-    third
-        .execute("postgres", "a database", "CREATE DATABASE other")
-        .expect("create");
-    group.name_providers();
+    group.local_database(3);
     plant_bit_flip(&group);
-    let waits = "other databases, which would be lost";
+    let waits = "other databases, such as \"own\", which would be lost";
     wait_for(PATIENCE, || log(third).contains(waits).then_some(())).expect("it waits");
     third
-        .execute("postgres", "a database", "DROP DATABASE other")
+        .execute("postgres", "a database", "DROP DATABASE own")
         .expect("drop");
 
     group.await_new_copy(third, 4);

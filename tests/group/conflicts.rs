@@ -1,7 +1,9 @@
 //! What several members do to the same keys at the same time.
 
 use crate::storms::{self, Length, Storm};
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure, scale};
+use crate::support::{
+    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure, scale,
+};
 use postgres::error::SqlState;
 use std::time::Duration;
 
@@ -48,7 +50,7 @@ fn a_loser_hears_which_relation_and_which_member_won() {
         3,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0), (2, 0);",
     );
-    let mut one = group.client(1);
+    let mut one = group.optimist(1);
     let mut open = one.transaction().expect("begin");
     open.execute("UPDATE t SET v = 1 WHERE id = 1", &[])
         .expect("update");
@@ -93,7 +95,7 @@ fn a_loser_hears_which_relation_and_which_member_won() {
 
 #[test]
 fn every_kind_of_victim_gives_way_while_its_client_is_silent() {
-    let group = group(
+    let group = group_with_local_locks(
         "victims",
         3,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; CREATE TABLE c (id int4 PRIMARY KEY);",

@@ -1,12 +1,11 @@
 //! `replication_consistency`: what a session sees of the others, and they of it.
 
-use crate::support::{PATIENCE, TestGroup, group};
+use crate::held::{Held, await_waiting};
+use crate::support::{TestGroup, group, group_with_local_locks};
 use crate::wire::Answer::Ready;
 use crate::wire::{Session, complete};
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
 
 const TABLE: &str =
     "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY, v int4);";
@@ -14,7 +13,10 @@ const TABLE: &str =
 const LAST_GID: &str = "replication_last_gid";
 
 fn client(group: &TestGroup, number: usize, consistency: &str) -> Client {
-    group.client_with(number, "replication_consistency", consistency)
+    let mut client = group.watcher(number);
+    let set = format!("SET replication_consistency = {consistency}");
+    client.batch_execute(&set).expect(&set);
+    client
 }
 
 fn rows(client: &mut Client) -> i64 {
@@ -22,43 +24,12 @@ fn rows(client: &mut Client) -> i64 {
     row.expect("count").get(0)
 }
 
-/// Commits on a member are durable, but do not become visible there, until this is dropped.
-struct Held<'a>(&'a TestGroup, usize);
-
-impl<'a> Held<'a> {
-    fn on(group: &'a TestGroup, number: usize) -> Held<'a> {
-        let sql = "SELECT injection_points_attach('replication-commit-visible', 'wait')";
-        group.execute(number, sql);
-        Held(group, number)
-    }
-}
-
-impl Drop for Held<'_> {
-    fn drop(&mut self) {
-        let Held(group, number) = *self;
-        await_waiting(group, number, "replication-commit-visible");
-        group.execute(
-            number,
-            "SELECT injection_points_detach('replication-commit-visible');
-             SELECT injection_points_wakeup('replication-commit-visible')",
-        );
-    }
-}
-
-/// Waits until somebody waits for this on a member; his process.
-fn await_waiting(group: &TestGroup, number: usize, event: &str) -> i32 {
-    let sql = format!("SELECT pid FROM pg_stat_activity WHERE wait_event = '{event}'");
-    let server = group.member(number).expect("member");
-    wait_for(PATIENCE, || query_one(server, "postgres", &sql).ok())
-        .unwrap_or_else(|| panic!("nobody waits in {event} on member {number}"))
-}
-
 #[test]
 fn statements_without_a_snapshot_wait_too() {
     let group = group("before-lock", 3, TABLE);
     // Member 2 is stopped at the first commit, so it has not begun with the second one.
     let after = |second: &str, setting: &str, transaction: &str| {
-        let held = Held::on(&group, 2);
+        let held = Held::commits(&group, 2);
         group.execute(1, "INSERT INTO t SELECT count(*), 0 FROM t");
         let mut writer = client(&group, 1, "eventual");
         writer.batch_execute(second).expect(second);
@@ -98,7 +69,7 @@ fn statements_without_a_snapshot_wait_too() {
 #[test]
 fn a_reader_waits_for_what_was_acknowledged_before_it_began() {
     let group = group("before", 3, TABLE);
-    let held = Held::on(&group, 2);
+    let held = Held::commits(&group, 2);
     group.execute(1, "INSERT INTO t VALUES (1, 1)");
     let mut eventual = client(&group, 2, "eventual");
     assert_eq!(rows(&mut eventual), 0, "member 2 does not show it yet");
@@ -130,14 +101,16 @@ fn a_reader_waits_for_what_was_acknowledged_before_it_began() {
     assert_eq!(rows(&mut before), 2);
 
     // A wait can be cancelled, and leaves nothing behind.
-    let held = Held::on(&group, 2);
+    let held = Held::commits(&group, 2);
     group.execute(1, "INSERT INTO t VALUES (3, 1)");
     let reader = std::thread::spawn(move || {
         let error = before.query_one("SELECT count(*) FROM t", &[]).err();
         (before, error.and_then(|e| e.code().cloned()))
     });
     let pid = await_waiting(&group, 2, "ReplicationConsistency");
-    group.execute(2, &format!("SELECT pg_cancel_backend({pid})"));
+    eventual
+        .execute("SELECT pg_cancel_backend($1)", &[&pid])
+        .expect("cancel");
     let (mut before, code) = reader.join().expect("the reader");
     assert_eq!(code, Some(postgres::error::SqlState::QUERY_CANCELED));
     drop(held);
@@ -155,7 +128,7 @@ fn a_commit_waits_until_all_members_show_it() {
         })
     };
     let mut here = client(&group, 1, "eventual");
-    let held = Held::on(&group, 2);
+    let held = Held::commits(&group, 2);
     let writer = insert(client(&group, 1, "after"), 1);
     await_waiting(&group, 1, "ReplicationConsistency");
     assert_eq!(rows(&mut here), 1, "it is committed");
@@ -166,7 +139,7 @@ fn a_commit_waits_until_all_members_show_it() {
     let after = writer.join().expect("the writer");
 
     // A cancel ends the wait and not the transaction.
-    let held = Held::on(&group, 2);
+    let held = Held::commits(&group, 2);
     let writer = insert(after, 2);
     let pid = await_waiting(&group, 1, "ReplicationConsistency");
     group.execute(1, &format!("SELECT pg_cancel_backend({pid})"));
@@ -176,7 +149,7 @@ fn a_commit_waits_until_all_members_show_it() {
     drop(held);
 
     // A termination ends the session and not the server, of which other sessions would know.
-    let held = Held::on(&group, 2);
+    let held = Held::commits(&group, 2);
     let writer =
         std::thread::spawn(move || after.execute("INSERT INTO t VALUES (3, 1)", &[]).err());
     let pid = await_waiting(&group, 1, "ReplicationConsistency");
@@ -272,10 +245,11 @@ fn every_statement_sees_acknowledged_rows_and_functions() {
         ("BEGIN", "SELECT least(f(), count(*)) FROM t"),
     ] {
         for setting in [
+            "replication_consistency = auto",
             "replication_consistency = before",
             "replication_read_after = '{gid}'",
         ] {
-            let mut reader = group.client(2);
+            let mut reader = client(&group, 2, "eventual");
             reader
                 .batch_execute(&format!("{begin}; {query}"))
                 .expect(query);
@@ -284,10 +258,7 @@ fn every_statement_sees_acknowledged_rows_and_functions() {
                 version += 1;
                 // The helper stops with its commit visible, and its invalidations not sent.
                 let point = "transaction-end-process-inval";
-                group.execute(
-                    2,
-                    &format!("SELECT injection_points_attach('{point}', 'wait')"),
-                );
+                let held = Held::at(&group, 2, point);
                 let change = format!("INSERT INTO t VALUES ({version}); {}", function(version));
                 writer.batch_execute(&change).expect("a change");
                 await_waiting(&group, 2, point);
@@ -308,8 +279,9 @@ fn every_statement_sees_acknowledged_rows_and_functions() {
                             other => panic!("{other:?}"),
                         }
                     });
+
                     await_waiting(&group, 2, "ReplicationConsistency");
-                    group.execute(2, &format!("SELECT injection_points_detach('{point}'), injection_points_wakeup('{point}')"));
+                    drop(held);
                     reading.join().expect("the reader")
                 });
                 assert_eq!(seen, version, "{begin} {setting} {is_extended}");
@@ -323,7 +295,7 @@ fn a_later_statement_gives_way_to_what_it_waits_for() {
     let init = format!(
         "{TABLE} INSERT INTO t VALUES (1, 0); CREATE TABLE child (id int4 REFERENCES t INITIALLY DEFERRED)"
     );
-    let group = group("before-blocks", 2, &init);
+    let group = group_with_local_locks("before-blocks", 2, &init);
     for (i, last) in ["SELECT", "COMMIT"].into_iter().enumerate() {
         let mut session = client(&group, 2, "before");
         session
@@ -331,7 +303,7 @@ fn a_later_statement_gives_way_to_what_it_waits_for() {
             .expect("a locked row");
         // Nothing is applied beside a schema change, so the conflict comes when the session waits
         // already.
-        let held = Held::on(&group, 2);
+        let held = Held::commits(&group, 2);
         group.execute(1, &format!("CREATE TABLE u{i} ()"));
         group.execute(1, "UPDATE t SET v = v + 2");
         let waiting = std::thread::spawn(move || session.batch_execute(last));

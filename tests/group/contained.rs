@@ -9,7 +9,7 @@ const TRIGGERS: &str = "
 CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other VALUES (1, 'x');
 CREATE ROLE bob; CREATE SCHEMA bob AUTHORIZATION bob;
 CREATE FUNCTION run() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE NEW.s; RETURN NULL; END $$;
-CREATE UNLOGGED TABLE fired (s text); GRANT ALL ON fired TO bob;
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE fired (s text); GRANT ALL ON fired TO bob;
 CREATE FUNCTION say() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.fired VALUES (NEW.s); RETURN NULL; END $$;
 CREATE TABLE bob.t (s text); CREATE TABLE t (s text); ALTER TABLE bob.t OWNER TO bob;
 CREATE TRIGGER run AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION run(); ALTER TABLE t ENABLE REPLICA TRIGGER run;
@@ -69,15 +69,22 @@ fn a_trigger_can_neither_end_nor_hold_up_a_member() {
 fn a_lack_of_lock_memory_passes() {
     let group = group("lack", 2, TRIGGERS);
     let second = group.member(2).expect("member");
-    let mut taker = second.connect("postgres").unwrap_or_else(|e| panic!("{e}"));
+    let mut taker = group.local_database(2);
+    // A helper runs already, unless it is idle for too long. A new one could not even start.
+    group.execute(1, "UPDATE other SET v = v");
+    group.wait_in_step(PATIENCE).expect("in step");
     // Until there is no room; what it has taken it keeps.
     let all = "SELECT count(pg_advisory_lock(g)) FROM generate_series(1, 10000000) g";
     let full = taker.batch_execute(all).expect_err("out of shared memory");
     assert_eq!(full.code().map(|c| c.code()), Some("53200"), "{full:?}");
-    group.execute(1, "UPDATE other SET v = 'y' WHERE id = 1; INSERT INTO other SELECT i, 'z' FROM generate_series(2, 9) i");
+    // It needs more locks than other processes may have given back since.
+    group.execute(1, "DO $$ BEGIN FOR i IN 1..50 LOOP EXECUTE format('CREATE TABLE t%s (v text)', i); END LOOP; END $$;
+        UPDATE other SET v = 'y' WHERE id = 1; INSERT INTO other SELECT i, 'z' FROM generate_series(2, 9) i");
     wait_for(PATIENCE, || {
         let log = second.log_tail(1000);
-        (log.matches("could not apply transaction").count() >= 3).then_some(())
+        let attempts =
+            ["could not apply transaction", "helper\" (PID"].map(|w| log.matches(w).count());
+        (attempts.iter().sum::<usize>() >= 3).then_some(())
     })
     .expect("helpers try");
     taker
@@ -91,7 +98,7 @@ fn a_lack_of_lock_memory_passes() {
 /// A type whose indexes call a function that fails while there is a row in an unlogged table; so it
 /// can on one member.
 const BROKEN: &str = "
-CREATE UNLOGGED TABLE broken (why text);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE broken (why text);
 CREATE FUNCTION diff(a float8, b float8) RETURNS float8 LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
   IF EXISTS (SELECT FROM public.broken) THEN RAISE EXCEPTION 'broken' USING ERRCODE = (SELECT why FROM public.broken); END IF;
   RETURN a - b; END $$;

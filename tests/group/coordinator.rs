@@ -1,11 +1,11 @@
 //! The end of a member's coordinator while sessions wait in COMMIT.
 
 use crate::processes::{Stopped, processes, signal};
-use crate::support::{PATIENCE, TestGroup, group};
+use crate::support::{PATIENCE, TestGroup, group_with, local_locks, options, watch};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
+use postgres_r::local_group::UpOptions;
 use postgres_r::local_group::server::wait_for;
 use std::thread::JoinHandle;
 
@@ -24,10 +24,10 @@ struct Halted {
 }
 
 impl Halted {
-    fn new(name: &str) -> Halted {
+    fn new(name: &str, options: UpOptions) -> Halted {
         let table = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0);";
-        let group = group(name, 3, table);
-        let mut client = group.client(1);
+        let group = group_with(name, options, table);
+        let mut client = group.optimist(1);
         let row = client.query_one("SELECT pg_backend_pid()", &[]);
         let pid: i32 = row.expect("pid").get(0);
         client
@@ -51,7 +51,10 @@ impl Halted {
     }
 
     fn await_true(&self, sql: &str) {
-        let is_true = || query_one::<bool>(self.server(), "postgres", sql).ok();
+        let is_true = || {
+            let row = watch(self.server(), "postgres").ok()?.query_one(sql, &[]);
+            Some(row.ok()?.get::<_, bool>(0))
+        };
         wait_for(PATIENCE, || is_true().filter(|is| *is)).expect(sql);
     }
 
@@ -77,7 +80,7 @@ impl Halted {
             ),
         ];
         let begin = |(id, (act, kept))| {
-            let mut client = self.group.client(1);
+            let mut client = self.group.watcher(1);
             client
                 .batch_execute("CREATE TEMP TABLE mine (v int4)")
                 .expect("temporary table");
@@ -106,13 +109,31 @@ impl Halted {
 
 #[test]
 fn a_session_keeps_its_own_state_when_its_coordinator_ends_during_commit() {
-    let halted = Halted::new("kept-state");
+    keep_state(Halted::new("kept-state", options(3)), false);
+}
+
+#[test]
+fn with_local_locks_it_keeps_its_advisory_locks_too() {
+    keep_state(Halted::new("kept-locks", local_locks(3)), true);
+}
+
+/// The group gives the advisory locks of a lost coordinator to others, so their sessions end.
+fn assert_ended(mut client: postgres::Client) {
+    let is_ended = || client.batch_execute("SELECT").err();
+    wait_for(PATIENCE, is_ended).expect("the session ends");
+}
+
+fn keep_state(halted: Halted, keeps_locks: bool) {
     let sessions = halted.committing();
     halted.end_coordinator();
     let Halted { group, holder, .. } = halted;
     drop(holder);
     for (session, kept) in sessions {
         let (mut client, outcome) = session.join().expect("session");
+        if kept.contains("advisory") && !keeps_locks {
+            assert_ended(client);
+            continue;
+        }
         outcome.expect(kept);
         let is_kept: bool = client.query_one(kept, &[]).expect(kept).get(0);
         assert!(is_kept, "{kept}");
@@ -129,11 +150,13 @@ fn a_session_keeps_its_own_state_when_its_coordinator_ends_during_commit() {
 
 #[test]
 fn a_session_whose_member_fails_during_commit_is_told_what_it_lost() {
-    let halted = Halted::new("lost-state");
-    halted
-        .group
-        .execute(1, "ALTER SYSTEM SET replication_rejoin_interval = 0");
-    halted.group.execute(1, "SELECT pg_reload_conf()");
+    let halted = Halted::new("lost-state", options(3));
+    for sql in [
+        "ALTER SYSTEM SET replication_rejoin_interval = 0",
+        "SELECT pg_reload_conf()",
+    ] {
+        halted.group.watcher(1).batch_execute(sql).expect(sql);
+    }
     let sessions = halted.committing();
     // The next coordinator does not find what the group has ordered, and does not join again.
     let log = halted.server().data.join("pg_group/log");
@@ -141,6 +164,10 @@ fn a_session_whose_member_fails_during_commit_is_told_what_it_lost() {
     halted.end_coordinator();
     for (session, kept) in sessions {
         let (mut client, outcome) = session.join().expect("session");
+        if kept.contains("advisory") {
+            assert_ended(client);
+            continue;
+        }
         // The rollback takes only these two away.
         let is_lost = kept.contains("mine") || kept.contains("my.tenant");
         let code = outcome.err().and_then(|e| e.code().cloned());

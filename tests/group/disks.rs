@@ -1,7 +1,7 @@
 //! A member whose disk is full or stands still says so, ends its commits, and goes on afterwards.
 
 use crate::health::Health;
-use crate::support::{TestGroup, await_state, group, group_with, locking};
+use crate::support::{TestGroup, await_state, group, group_with, options};
 use postgres::error::SqlState;
 use postgres_r::local_group::server::StopMode;
 use std::process::Command;
@@ -108,14 +108,13 @@ fn a_disk_that_stands_still() {
 
 #[test]
 fn fresh_statements_do_not_wait_for_a_disk_that_stands_still() {
-    let group = group_with("frozen-disk-locks", locking(3), TABLES);
+    let group = group_with("frozen-disk-locks", options(3), TABLES);
     assert_is_survived(&group, "fsfreeze -f disk", "fsfreeze -u disk");
 }
 
 #[test]
 fn the_consumer_of_a_failover_slot_leaves_a_member_whose_disk_stands_still() {
-    let mut options = locking(3);
-    options.whole_server = true;
+    let mut options = options(3);
     options.configuration += "wal_level = logical\n";
     let group = group_with("disk-slot", options, TABLES);
     let Some(disk) = Disk::mount(&group) else {

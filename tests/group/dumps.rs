@@ -1,6 +1,6 @@
 //! A replicated database moves out by pg_dump and pg_upgrade.
 
-use crate::support::{TestGroup, group};
+use crate::support::{TestGroup, group, group_with, one_database};
 use postgres_r::local_group::Server;
 use postgres_r::local_group::server::StopMode;
 
@@ -28,7 +28,7 @@ fn assert_restores(group: &TestGroup, member: usize, database: &str) {
 
 #[test]
 fn a_dump_restores_also_if_an_earlier_release_made_the_views() {
-    let group = group("dump", 2, INIT);
+    let group = group_with("dump", one_database(2), INIT);
     assert_restores(&group, 2, "first");
     let of_views = "FROM pg_init_privs WHERE objoid >= 16384";
     group.execute(1, &format!("DELETE {of_views}"));

@@ -245,7 +245,7 @@ fn nothing_changes_if_a_member_can_not_and_the_statement_says_why() {
     refused("BEGIN", &right, "25001", "transaction block");
     refused(
         "",
-        &right.replacen("\"app\"", "postgres", 1),
+        &right.replacen("\"app\"", "template0", 1),
         "55000",
         "not replicated",
     );

@@ -1,7 +1,7 @@
 //! A long transaction against a stream of short ones of another member, which change the same rows
 //! and are always ordered before it.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group, is_serialization_failure};
+use crate::support::{PATIENCE, Stop, TestGroup, group_with_local_locks, is_serialization_failure};
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use postgres_r::limits::LOSSES_BEFORE_RESERVATION;
@@ -86,7 +86,7 @@ fn losses(
 
 #[test]
 fn a_long_writer_gets_through_after_a_bounded_number_of_losses() {
-    let group = group("fairness", 2, SCHEMA);
+    let group = group_with_local_locks("fairness", 2, SCHEMA);
     let mut client = group.client(1);
     beside_a_stream(&group, |stream| {
         // Rows that were read must not change before they are written.
@@ -127,7 +127,7 @@ fn a_long_writer_gets_through_after_a_bounded_number_of_losses() {
 
 #[test]
 fn a_schema_change_after_other_work_gets_through_at_once() {
-    let group = group("late_ddl", 2, SCHEMA);
+    let group = group_with_local_locks("late_ddl", 2, SCHEMA);
     let mut client = group.client(1);
     beside_a_stream(&group, |stream| {
         let losses = losses(&mut client, "a migration", |client| {
@@ -147,7 +147,7 @@ fn a_schema_change_after_other_work_gets_through_at_once() {
 
 #[test]
 fn a_member_that_lags_catches_up_before_it_reserves() {
-    let group = group(
+    let group = group_with_local_locks(
         "lagging",
         2,
         &format!("{SCHEMA} CREATE EXTENSION injection_points"),
@@ -208,7 +208,7 @@ fn reserve(group: &TestGroup, stream: &Stream) -> Client {
 
 #[test]
 fn a_refused_statement_is_retried_when_the_reservation_is_over() {
-    let group = group("refused", 2, SCHEMA);
+    let group = group_with_local_locks("refused", 2, SCHEMA);
     let second = group.member(2).expect("member");
     let mut cancel = group.client(2);
     let update = "UPDATE hot SET v = v + 1 WHERE id = 1";
@@ -248,7 +248,7 @@ fn a_refused_statement_is_retried_when_the_reservation_is_over() {
 
 #[test]
 fn a_reservation_ends_with_what_it_was_for_however_that_ends() {
-    let group = group("reservation", 3, SCHEMA);
+    let group = group_with_local_locks("reservation", 3, SCHEMA);
     beside_a_stream(&group, |stream| {
         let mut client = reserve(&group, stream);
         client.batch_execute("ROLLBACK").expect("rollback");
@@ -279,7 +279,7 @@ fn a_schema_change_that_writers_may_go_on_beside_reserves_nothing() {
         "{SCHEMA} INSERT INTO cold SELECT generate_series(0, 50);
          ALTER TABLE hot ADD CONSTRAINT known FOREIGN KEY (v) REFERENCES cold NOT VALID;"
     );
-    let group = group("no-reservation", 2, &schema);
+    let group = group_with_local_locks("no-reservation", 2, &schema);
     let mut change = group.client(1);
     for statement in [
         "ALTER TABLE hot VALIDATE CONSTRAINT known",
@@ -302,10 +302,10 @@ fn a_schema_change_that_writers_may_go_on_beside_reserves_nothing() {
 
 #[test]
 fn a_schema_change_on_a_quiet_group_tries_without_a_reservation_and_runs_again_if_it_loses() {
-    let init = "CREATE TABLE quiet (id int4 PRIMARY KEY); CREATE UNLOGGED SEQUENCE runs;
+    let init = "CREATE TABLE quiet (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED SEQUENCE runs;
         CREATE FUNCTION hold() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
             RAISE NOTICE 'runs'; IF nextval('runs') = 1 THEN PERFORM pg_advisory_xact_lock(1); END IF; END $$";
-    let group = crate::support::group("fairness-quiet", 3, init);
+    let group = group_with_local_locks("fairness-quiet", 3, init);
     let first = group.member(1).expect("member");
     group.execute(
         1,

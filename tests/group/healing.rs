@@ -1,6 +1,7 @@
 //! Members that can't apply a changeset go on voting, and take a new copy by themselves.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group};
+use crate::manual::{MORE_DATABASES, assert_replicates, psql, recipe};
+use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group, group_with};
 use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::{StopMode, wait_for};
 use postgres_r::local_group::{Server, status};
@@ -155,11 +156,11 @@ fn all_members_but_the_origin_fail_or_crash_under_load_and_come_back() {
 
 #[test]
 fn members_that_keep_their_data_vote_and_hold_nobody_back() {
-    let group = group("witnesses", 3, TABLES);
+    let group = group_with("witnesses", filled_first(3), TABLES);
     let [first, second, third] = &group.servers[..] else {
         unreachable!()
     };
-    admin(second, "CREATE DATABASE own");
+    group.local_database(2);
     set(third, "SET replication_provider = ''");
     group.execute(1, CRASH);
     await_failure(second, "other databases");
@@ -198,7 +199,7 @@ fn members_that_keep_their_data_vote_and_hold_nobody_back() {
     group.start_quietly(3);
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'replication-copy-send'";
     group.await_value(first, waits, 1);
-    admin(second, "CREATE DATABASE own");
+    group.local_database(2);
     group.execute(1, "SELECT injection_points_detach(p), injection_points_wakeup(p) FROM text('replication-copy-send') p");
     await_failure(second, "other databases");
 
@@ -245,10 +246,8 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
     let [first, second] = &group.servers[..] else {
         unreachable!()
     };
-    admin(
-        first,
-        "CREATE EXTENSION injection_points; CREATE TABLE own AS SELECT 1",
-    );
+    admin(first, "CREATE EXTENSION injection_points");
+    group.local_database(1);
     let mut reader = group.client(1);
     group.execute(1, FAIL);
     let mut writer = group.client_with(2, "replication_consistency", "after");
@@ -258,7 +257,7 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
     reader
         .batch_execute("TABLE t")
         .expect_err("it would miss the row");
-    await_failure(first, "tables in \"postgres\"");
+    await_failure(first, "such as \"own\"");
     set(first, "SET replication_rejoin_interval = 0");
     group.execute(
         2,
@@ -278,7 +277,7 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
     assert!(!log(first).contains(REPLACED));
 
     // A group of two heals, too.
-    admin(first, "DROP TABLE own");
+    admin(first, "DROP DATABASE own");
     group.execute(2, CRASH);
     await_copies(&group, first, 1);
     group.assert_identical();
@@ -286,7 +285,7 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
 
 #[test]
 fn if_no_member_has_the_transaction_one_goes_on_without_it() {
-    let mut group = group("nobody-has-it", 3, TABLES);
+    let mut group = group("nobody-has-it", 3, &format!("{TABLES}{MORE_DATABASES}"));
     group.execute(1, "INSERT INTO t VALUES (1)");
     // The origin crashes after the group has ordered the transaction, and before its WAL has it.
     let crashes = "SELECT injection_points_set_local(), injection_points_attach('replication-commit-turn', 'error')";
@@ -300,13 +299,16 @@ fn if_no_member_has_the_transaction_one_goes_on_without_it() {
     for server in &group.servers[1..] {
         server.stop(StopMode::Fast).expect("stop");
     }
-    admin(&group.servers[0], "ALTER DATABASE app STOP REPLICATION");
-    admin(&group.servers[0], "ALTER DATABASE app ALLOW WRITES");
-    group.execute(1, "ALTER DATABASE app START REPLICATION IN GROUP app2");
+    psql(
+        &group.servers[0],
+        "postgres",
+        &recipe("operations: No member has the transaction"),
+    );
     let new = group.join(&mut |_| {}).expect("a new member");
     // The GIDs of the new group have nothing to do with the crashes.
     for id in [10, 20, 30] {
         group.execute(new.number, &format!("INSERT INTO t VALUES ({id})"));
     }
     group.await_value(&group.servers[0], "SELECT sum(id)::int8 FROM t", 61);
+    assert_replicates(&new, &group.servers[0]);
 }

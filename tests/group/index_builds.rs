@@ -23,22 +23,22 @@ fn await_valid(group: &TestGroup, index: &str, wanted: i64) {
     }
 }
 
-/// An index on it can't be built where a session has the advisory lock.
+/// An index on it can't be built where a session has the advisory lock of that member's port.
 const HELD: &str = "CREATE FUNCTION held(int4) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
-    PERFORM pg_advisory_lock_shared(1); PERFORM pg_advisory_unlock_shared(1); RETURN $1; END $$;";
+    PERFORM pg_advisory_lock_shared(p), pg_advisory_unlock_shared(p) FROM CAST(current_setting('port') AS int8) p; RETURN $1; END $$;";
 
 /// Holds up builds on a member until [`release`].
 fn hold(group: &TestGroup, member: usize) -> Client {
     let mut client = group.client(member);
     client
-        .batch_execute("SELECT pg_advisory_lock(1)")
+        .batch_execute("SELECT pg_advisory_lock(inet_server_port())")
         .expect("hold");
     client
 }
 
 fn release(holder: &mut Client) {
     holder
-        .batch_execute("SELECT pg_advisory_unlock(1)")
+        .batch_execute("SELECT pg_advisory_unlock_all()")
         .expect("release");
 }
 
@@ -146,9 +146,8 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
 
     // Two members have the role. The third one can't compute the entries.
     for number in [1, 3] {
-        let server = group.member(number).expect("member");
-        let mut elsewhere = server.connect("postgres").unwrap_or_else(|e| panic!("{e}"));
-        elsewhere
+        group
+            .local_database(number)
             .batch_execute("BEGIN; CREATE ROLE builder; COMMIT")
             .expect("role");
     }
@@ -167,8 +166,8 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
     let told = error.as_db_error().expect("an error of the server");
     assert_eq!(told.message(), "member 2 could not build index \"t_here\"");
     await_valid(&group, "t_here", 0);
-    let mut elsewhere = (group.member(2).and_then(|m| m.connect("postgres"))).expect("connect");
-    elsewhere
+    group
+        .local_database(2)
         .batch_execute("BEGIN; CREATE ROLE builder; COMMIT")
         .expect("role");
     let in_block = "BEGIN; REINDEX INDEX t_here; COMMIT";
@@ -283,7 +282,9 @@ fn a_large_index_does_not_hold_up_the_changes_of_others() {
     release(&mut holder);
     await_valid(&group, "t_held", 1);
 
-    // Until it has a unique index, a member can't tell whether a row is a duplicate.
+    // Until it has a unique index, a member can't tell whether a row is a duplicate. So only
+    // groups with local locks build one in the background.
+    group.use_local_locks();
     let mut holder = hold(&group, 2);
     group.execute(1, "CREATE UNIQUE INDEX t_once ON t (held(id))");
     group.wait_in_step(PATIENCE).expect("in step");
@@ -327,6 +328,13 @@ fn an_index_may_come_while_the_builder_of_another_ends() {
     let compares =
         "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication comparison'";
     group.await_value(second, compares, 1);
+    // After a start, builders visit each database. They take turns, so these indexes come last.
+    for _ in 0..3 {
+        group.execute(1, "CREATE INDEX CONCURRENTLY ON t (id)");
+    }
+    let builders =
+        "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'replication index rebuild'";
+    group.await_value(second, builders, 0);
     let mut control = group.client(2);
     let attach = format!("SELECT injection_points_attach('{point}', 'wait')");
     control.batch_execute(&attach).expect("attach");

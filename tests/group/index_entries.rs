@@ -112,13 +112,13 @@ INSERT INTO bob.g SELECT i, bob.r(i, i + 1) FROM generate_series(1, 300) i;";
 fn what_a_member_computes_of_a_table_it_computes_as_its_owner() {
     let group = group("owner", 2, WHO);
     let member = group.member(2).expect("member");
-    // Settings that are made in a block of another database are each server's own. None is for who
+    // Settings that are made in a block of a local database are each server's own. None is for who
     // applies changes.
     let settings = "ALTER DATABASE app SET role = 'bob'; ALTER DATABASE app SET exit_on_error = on; ALTER DATABASE app SET search_path = 'bob';
         ALTER ROLE postgres SET application_name = 'set by the role'; ALTER ROLE postgres IN DATABASE app SET default_transaction_read_only = on";
     let on_this_server = |sql: &str| {
         let sql = format!("BEGIN; {sql}; COMMIT");
-        member.execute("postgres", "settings", &sql).expect("set");
+        group.local_database(2).batch_execute(&sql).expect("set");
     };
     on_this_server(settings);
     member.stop(StopMode::Fast).expect("stop");

@@ -66,7 +66,11 @@ fn a_join_ends_with_the_cause() {
 
 #[test]
 fn a_source_may_keep_its_configuration_elsewhere() {
-    let mut group = group("join-layout", 1, "CREATE DATABASE other");
+    let mut group = group(
+        "join-layout",
+        1,
+        "SET replication_local_databases = other; CREATE DATABASE other",
+    );
     let (source, dir) = (group.servers[0].clone(), group.dir.display().to_string());
     group.execute(1, &format!("ALTER SYSTEM SET port = {}", source.port));
     source.stop(StopMode::Fast).expect("stop");

@@ -241,7 +241,7 @@ fn what_does_not_commit_leaves_nothing() {
     let mut loser = large(&group, 2);
     loser
         .batch_execute(&format!(
-            "BEGIN; UPDATE big SET v = 'lost' WHERE id = 1; {}",
+            "SET replication_row_locks = commit; BEGIN; UPDATE big SET v = 'lost' WHERE id = 1; {}",
             insert(40_001, 60_000)
         ))
         .expect("rows");

@@ -119,10 +119,10 @@ fn owned(group: &TestGroup, clients: &mut [Client]) {
         (1, "BEGIN; CREATE ROLE late; COMMIT"),
         (2, "CREATE ROLE more; CREATE ROLE late"),
     ] {
-        let server = group.member(number).expect("member");
-        server
-            .execute("postgres", "making roles", roles)
-            .unwrap_or_else(|e| panic!("{e}"));
+        group
+            .local_database(number)
+            .batch_execute(roles)
+            .expect(roles);
     }
     group.execute(
         2,
@@ -162,7 +162,9 @@ fn of_two_writers_one_fails(group: &TestGroup, clients: &mut [Client]) {
     group.execute(1, "SELECT lo_from_bytea(7001, 'one page')");
     group.wait_in_step(PATIENCE).expect("in step");
     clients[1]
-        .batch_execute("BEGIN; SELECT lo_put(7001, 0, 'two')")
+        .batch_execute(
+            "BEGIN; SET LOCAL replication_row_locks = commit; SELECT lo_put(7001, 0, 'two')",
+        )
         .expect("its own page");
     group.execute(1, "SELECT lo_put(7001, 4, 'side')");
     let lost = clients[1]

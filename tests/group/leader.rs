@@ -1,6 +1,6 @@
 //! The leader is visible, can be moved, and hands over before it stops.
 
-use crate::support::{PATIENCE, TestGroup, group, group_with, locking};
+use crate::support::{PATIENCE, TestGroup, group, group_with, options};
 use postgres::Client;
 use postgres::error::SqlState;
 use postgres_r::local_group::server::{StopMode, wait_for};
@@ -90,7 +90,7 @@ fn a_leader_that_stops_has_seen_its_successor() {
 
 #[test]
 fn the_leader_moves_to_a_lone_writer_unless_it_was_chosen() {
-    let group = group_with("leader-writer", locking(3), TABLE);
+    let group = group_with("leader-writer", options(3), TABLE);
     let leader =
         "SELECT coalesce(min(member_id), 0)::int8 FROM pg_stat_replication_health WHERE is_leader";
     let mut rows = 0;

@@ -11,7 +11,7 @@ use postgres_r::local_group::server::StopMode;
 
 pub const TABLES: &str =
     "CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'x');
-    CREATE SEQUENCE s; CREATE UNLOGGED TABLE mine (v int4);";
+    CREATE SEQUENCE s; SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE mine (v int4);";
 
 fn failure(client: &mut Client, sql: &str) -> DbError {
     let error = client.batch_execute(sql).expect_err(sql);
@@ -46,7 +46,7 @@ pub fn takes_no_writes(group: &TestGroup, member: usize) {
         let hint = refused(&mut client, sql);
         assert!(hint.contains("ALLOW WRITES"), "{hint}");
     }
-    let others = "CREATE TEMP TABLE here AS SELECT * FROM t; INSERT INTO mine VALUES (1); VACUUM t; SELECT * FROM t FOR UPDATE";
+    let others = "CREATE TEMP TABLE here AS SELECT * FROM t; INSERT INTO mine VALUES (1); VACUUM t";
     for sql in others.split("; ") {
         client.batch_execute(sql).expect(sql);
     }
@@ -62,12 +62,13 @@ fn a_former_member_takes_no_writes_until_it_is_told_to() {
     group.execute(3, "ALTER DATABASE app STOP REPLICATION");
     refused(&mut open, "COMMIT");
     takes_no_writes(&group, 3);
+    refused(&mut group.client(3), "SELECT * FROM t FOR UPDATE");
     let log = std::fs::read_to_string(&group.member(3).expect("member").log).expect("a log");
     assert!(!log.contains("FATAL"), "{log}");
     group.execute(1, "INSERT INTO t VALUES (4, 'on')");
 
     // It is no way back into the group.
-    let start = "ALTER DATABASE app START REPLICATION IN GROUP app";
+    let start = "ALTER SYSTEM START REPLICATION IN GROUP app";
     let error = group
         .client(3)
         .batch_execute(start)
@@ -81,6 +82,7 @@ fn a_former_member_takes_no_writes_until_it_is_told_to() {
     third.stop(StopMode::Immediate).expect("stop");
     third.start(PATIENCE).expect("start");
     takes_no_writes(&group, 3);
+    refused(&mut group.client(3), "SELECT * FROM t FOR UPDATE");
 
     group.execute(3, "ALTER DATABASE app ALLOW WRITES");
     group.execute(3, "CREATE TABLE own (); INSERT INTO t VALUES (5, 'own')");
@@ -94,7 +96,7 @@ fn a_former_member_takes_no_writes_until_it_is_told_to() {
     };
     assert_eq!((rows(1), rows(3)), (2, 2));
     // Under another name it is a group of its own.
-    group.execute(3, "ALTER DATABASE app START REPLICATION IN GROUP other");
+    group.execute(3, "ALTER SYSTEM START REPLICATION IN GROUP other");
     // The last one keeps its database.
     group.execute(2, "ALTER DATABASE app STOP REPLICATION");
     group.execute(1, "ALTER DATABASE app STOP REPLICATION");
@@ -151,7 +153,7 @@ fn a_dead_member_can_be_removed_and_its_vote_no_longer_counts() {
     assert_eq!(running.message(), "member 3 is running");
     let unknown = failure(&mut client, "ALTER DATABASE app REMOVE MEMBER NUMBER 7");
     assert_eq!(unknown.message(), "the replication group has no member 7");
-    let elsewhere = "ALTER DATABASE postgres REMOVE MEMBER NUMBER 3";
+    let elsewhere = "ALTER DATABASE template0 REMOVE MEMBER NUMBER 3";
     assert_eq!(failure(&mut client, elsewhere).code().code(), "55000");
 
     let third = group.member(3).expect("member");
@@ -197,8 +199,7 @@ fn a_member_goes_on_alone_when_the_majority_is_lost() {
     assert!(hint(&mut beside, stop).contains("ABANDON REPLICATION"));
     beside.batch_execute(abandon).expect(abandon);
     takes_no_writes(&group, 1);
-    let new =
-        "ALTER DATABASE app ALLOW WRITES; ALTER DATABASE app START REPLICATION IN GROUP fresh";
+    let new = "ALTER DATABASE app ALLOW WRITES; ALTER SYSTEM START REPLICATION IN GROUP fresh";
     let mut client = group.client(1);
     for sql in new.split("; ") {
         client.batch_execute(sql).expect(sql);

@@ -1,6 +1,9 @@
 //! LOCK TABLE as a mutual exclusion over all members.
 
-use crate::support::{PATIENCE, TestGroup, group, scale, until_committed};
+use crate::support::{
+    PATIENCE, TestGroup, group_with, group_with_local_locks, local_locks, options, scale,
+    until_committed,
+};
 use postgres::{Error, Transaction};
 
 /// Of each of two sessions a member.
@@ -33,9 +36,21 @@ fn compete(
 /// Nothing but the locks keeps a number from being given twice: the key holds the session.
 #[test]
 fn numbers_given_under_a_lock_of_the_table_are_given_once_and_leave_no_gap() {
-    let group = group(
-        "lock-table",
-        3,
+    give_numbers(false);
+}
+
+#[test]
+fn with_local_locks_the_second_holder_of_a_table_tries_again() {
+    give_numbers(true);
+}
+
+fn give_numbers(has_local_locks: bool) {
+    let options = if has_local_locks {
+        local_locks(3)
+    } else {
+        options(3)
+    };
+    let group = group_with(&format!("lock-table-{has_local_locks}"), options,
         "CREATE TABLE ticket (n int4 NOT NULL, session int4, turn int4, PRIMARY KEY (session, turn)); INSERT INTO ticket VALUES (0, -1, -1);
          CREATE TABLE mutex (); CREATE TABLE guarded (n int4 NOT NULL, session int4, turn int4, PRIMARY KEY (session, turn)); INSERT INTO guarded VALUES (0, -1, -1);",
     );
@@ -45,7 +60,7 @@ fn numbers_given_under_a_lock_of_the_table_are_given_once_and_leave_no_gap() {
             let sql = format!("INSERT INTO {table} SELECT max(n) + 1, $1, $2 FROM {table}");
             t.execute(&sql, &[&session, &turn]).map(drop)
         });
-        assert!(tries > 0, "{lock}: the sessions did not compete");
+        assert_eq!(tries > 0, has_local_locks, "{lock}: {tries} retries");
         let wanted = i64::from(6 * TURNS * scale() as i32);
         for member in 1..=3 {
             let server = group.member(member).expect("member");
@@ -65,10 +80,10 @@ fn numbers_given_under_a_lock_of_the_table_are_given_once_and_leave_no_gap() {
 /// A lock is refused by no table of the session's own, and is none of the group's there.
 #[test]
 fn locks_of_temporary_and_unlogged_tables_are_of_one_session_and_one_member() {
-    let group = group(
+    let group = group_with_local_locks(
         "lock-local",
         2,
-        "CREATE TABLE t (id int4 PRIMARY KEY); CREATE UNLOGGED TABLE u (a int4);",
+        "CREATE TABLE t (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (a int4);",
     );
     let lock = |member: usize, id: i32| {
         let mut client = group.client(member);

@@ -1,7 +1,9 @@
 //! REINDEX and CLUSTER in a transaction that does more, and locks that they keep until its end.
 
-use crate::processes::{Stopped, processes};
-use crate::support::{group, group_with, is_serialization_failure, options};
+use crate::held::Held;
+use crate::support::{
+    group, group_with, group_with_local_locks, is_serialization_failure, options,
+};
 
 const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE INDEX t_v ON t (v); CREATE TABLE done (what text);
     INSERT INTO t SELECT i, -i FROM generate_series(1, 100) i;";
@@ -50,12 +52,18 @@ fn a_lock_of_maintenance_is_judged_with_its_transaction() {
 
 #[test]
 fn a_lock_of_maintenance_in_a_function_is_judged_too() {
-    let group = group("maintenance-function", 2, TABLES);
+    let group = group_with_local_locks(
+        "maintenance-function",
+        2,
+        &format!("CREATE EXTENSION injection_points; {TABLES}"),
+    );
     let second = group.member(2).expect("member");
-    let starting = "SELECT current_setting('replication_helpers')::int8 + 1 - count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationHelperMain'";
-    group.await_value(second, starting, 0);
-    let helpers = processes(second, "replication helper");
-    let stopped: Vec<_> = helpers.into_iter().map(Stopped::new).collect();
+    // Nothing is applied beside a schema change.
+    let stopped = Held::helpers(&group, 2);
+    let mut writer = group.client_with(1, "replication_consistency", "eventual");
+    writer
+        .batch_execute("CREATE SCHEMA first")
+        .expect("created");
     group.execute(1, "UPDATE t SET v = 0 WHERE id = 1");
     let mut client = group.client(2);
     let sql = "DO $$ BEGIN REINDEX INDEX t_v; INSERT INTO done VALUES ('never'); END $$";

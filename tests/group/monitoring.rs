@@ -75,7 +75,7 @@ fn a_browser_shows_names_as_text() {
     let heading = "<h1>Postgres-R: &lt;img src=x onerror=document.write(1)&gt;&amp;amp;\"&lt;/title&gt;&lt;b&gt;</h1>";
     for part in [
         heading,
-        "database &lt;i&gt;app",
+        "databases &lt;i&gt;app",
         "<td>online</td>",
         "<td>127.0.0.2:",
     ] {

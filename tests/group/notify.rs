@@ -150,8 +150,8 @@ fn another_database_holds_the_lock(group: &TestGroup, listeners: &mut [Client]) 
             client.batch_execute(sql).expect(sql);
         }
     };
+    let mut holder = group.local_database(1);
     configure("nobody");
-    let mut holder = server.connect("postgres").expect("connect");
     let over = Arc::new(AtomicBool::new(false));
     let is_over = Arc::clone(&over);
     // Until one waits: processes read their configuration in their own time.

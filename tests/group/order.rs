@@ -1,8 +1,8 @@
 //! Commits become visible in one order on every member.
 
+use crate::held::await_waiting;
 use crate::support::{PATIENCE, group};
 use nix::sys::signal::Signal;
-use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::wait_for;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,19 +16,9 @@ fn readers_on_all_members_see_commits_in_one_order() {
     );
     let seen = |number: usize| -> Vec<i32> {
         let rows = group
-            .client(number)
+            .watcher(number)
             .query("SELECT id FROM t ORDER BY id", &[]);
         rows.expect("read").iter().map(|r| r.get(0)).collect()
-    };
-    let waiting = |event: &str| {
-        let sql = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{event}'");
-        let server = group.member(1).expect("member");
-        wait_for(PATIENCE, || {
-            postgres_r::local_group::group::query_one::<i64>(server, "postgres", &sql)
-                .ok()
-                .filter(|n| *n > 0)
-        })
-        .unwrap_or_else(|| panic!("nobody waits in {event}"));
     };
     // On member 1 the first commit is durable, and held before it becomes visible.
     let mut first = group.client(1);
@@ -44,11 +34,11 @@ fn readers_on_all_members_see_commits_in_one_order() {
             .expect("insert");
         first
     });
-    waiting("replication-commit-visible");
+    await_waiting(&group, 1, "replication-commit-visible");
     // Everywhere else both are there, in their order, while member 1 shows neither: the second is
     // behind the first.
     group.execute(2, "INSERT INTO t VALUES (2)");
-    waiting("ReplicationCommitTurn");
+    await_waiting(&group, 1, "ReplicationCommitTurn");
     for number in [2, 3] {
         let mut states = Vec::new();
         wait_for(PATIENCE, || {
@@ -70,10 +60,8 @@ fn readers_on_all_members_see_commits_in_one_order() {
             "the first is not visible, so the second is not either"
         );
     }
-    group.execute(
-        1,
-        "SELECT injection_points_wakeup('replication-commit-visible')",
-    );
+    let wake = "SELECT injection_points_wakeup('replication-commit-visible')";
+    group.watcher(1).batch_execute(wake).expect(wake);
     drop(held.join().expect("the first session"));
     wait_for(PATIENCE, || {
         let now = seen(1);
@@ -116,32 +104,24 @@ fn a_missing_synchronous_standby_does_not_stop_the_group() {
 #[test]
 fn a_commit_that_waits_for_a_majority_does_not_stop_the_rest_of_the_server() {
     let group = group("barrier", 2, "CREATE TABLE t (id int4 PRIMARY KEY);");
-    let first = group.member(1).expect("member");
-    first
-        .execute(
-            "postgres",
-            "making another database",
-            "CREATE DATABASE other",
-        )
-        .unwrap_or_else(|e| panic!("{e}"));
+    let mut own = group.local_database(1);
+    for sql in [
+        "SET replication_local_databases = other; SET statement_timeout = '120s'",
+        "CREATE DATABASE other",
+    ] {
+        own.batch_execute(sql).expect(sql);
+    }
+    let mut client = group.client(1);
+    client
+        .batch_execute("BEGIN; INSERT INTO t VALUES (1)")
+        .expect("insert");
     let second = group.member(2).expect("member");
     second.signal_all(Signal::SIGSTOP).expect("pause");
-    let mut client = group.client(1);
-    let commit = std::thread::spawn(move || client.batch_execute("INSERT INTO t VALUES (1)"));
-    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationVerdict'";
-    wait_for(PATIENCE, || {
-        query_one::<i64>(first, "postgres", waiting)
-            .ok()
-            .filter(|n| *n == 1)
-    })
-    .expect("the commit waits");
-    let dropped = first.connect("postgres").and_then(|mut c| {
-        c.batch_execute("SET statement_timeout = '120s'")
-            .and_then(|()| c.batch_execute("DROP DATABASE other"))
-            .map_err(|e| postgres_r::local_group::LocalGroupError::new("dropping", e))
-    });
+    let commit = std::thread::spawn(move || client.batch_execute("COMMIT"));
+    await_waiting(&group, 1, "ReplicationVerdict");
+    let dropped = own.batch_execute("DROP DATABASE other");
     second.signal_all(Signal::SIGCONT).expect("go on");
-    dropped.unwrap_or_else(|e| panic!("{e}"));
+    dropped.expect("dropped");
     commit.join().expect("session").expect("commit");
     group.assert_identical();
 }

@@ -1,4 +1,4 @@
-//! The replicated database is changed by sessions of another one.
+//! A replicated database is changed by sessions of a local one.
 
 use crate::support::{PATIENCE, assert_refused, group};
 use postgres_r::local_group::group::query_one;
@@ -14,13 +14,7 @@ fn changes_of_the_database_hold_on_all_members_or_are_refused() {
         2,
         "CREATE ROLE keeper; CREATE ROLE guest; CREATE ROLE tuner;",
     );
-    let connect = |number| {
-        group
-            .member(number)
-            .expect("member")
-            .connect("postgres")
-            .expect("connect")
-    };
+    let connect = |number| group.local_database(number);
     let facts = || {
         group.wait_in_step(PATIENCE).expect("in step");
         let all: Vec<String> = group
@@ -32,7 +26,7 @@ fn changes_of_the_database_hold_on_all_members_or_are_refused() {
     };
     let changes = [
         "REVOKE CONNECT ON DATABASE app FROM PUBLIC",
-        "GRANT CREATE ON DATABASE postgres, app TO guest",
+        "GRANT CREATE ON DATABASE own, app TO guest",
         "ALTER DATABASE app OWNER TO keeper",
         "ALTER DATABASE app CONNECTION LIMIT 30",
         "ALTER DATABASE app ALLOW_CONNECTIONS false",
@@ -60,8 +54,7 @@ fn changes_of_the_database_hold_on_all_members_or_are_refused() {
     // The hint works, and other databases stay this server's business.
     let owned = "REASSIGN OWNED BY keeper TO postgres; DROP OWNED BY guest, tuner";
     group.execute(2, owned);
-    let own =
-        "GRANT CREATE ON DATABASE postgres TO guest; ALTER DATABASE postgres CONNECTION LIMIT 40";
+    let own = "GRANT CREATE ON DATABASE own TO guest; ALTER DATABASE own CONNECTION LIMIT 40";
     connect(2)
         .batch_execute(&format!("{owned}; {own}"))
         .expect(own);

@@ -157,3 +157,18 @@ fn a_log_that_ends_before_its_data_is_noticed() {
         );
     }
 }
+
+#[test]
+fn an_init_file_means_what_it_means_to_psql() {
+    let part = format!("pgr-test-part-{}.sql", std::process::id());
+    let path = std::env::temp_dir().join(&part);
+    let latin1 = b"SET client_encoding = LATIN1;\nCOPY t FROM stdin;\n\xe4\n\\.\n";
+    std::fs::write(&path, latin1).expect("write");
+    let group = group(
+        "pgr-init",
+        1,
+        &format!("\u{feff}CREATE TABLE t (v text);\r\n\\ir ../{part}\r\n"),
+    );
+    std::fs::remove_file(path).expect("remove");
+    group.await_value(&group.servers[0], "SELECT count(*) FROM t WHERE v = 'ä'", 1);
+}

@@ -1,14 +1,14 @@
 //! Victims whose clients speak the extended protocol, message by message: what they hear, and in
 //! which state their sessions are.
 
-use crate::support::{PATIENCE, TestGroup, group};
+use crate::support::{PATIENCE, TestGroup, group_with_local_locks};
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready};
 use crate::wire::{Answer, Session, complete, lost};
 use std::time::Duration;
 
 /// Three members with a table of ten rows.
 pub fn ten_rows(name: &str) -> TestGroup {
-    group(
+    group_with_local_locks(
         name,
         3,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;",

@@ -1,9 +1,9 @@
 //! Processes of a member: which there are, and some that stand still.
 
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, watch};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use postgres_r::local_group::group::query_one;
+
 use postgres_r::local_group::server::{Server, wait_for};
 
 /// The processes of a kind that a member has, once it has one.
@@ -12,7 +12,8 @@ pub fn processes(server: &Server, kind: &str) -> Vec<Pid> {
         "SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = '{kind}'"
     );
     let pids = wait_for(PATIENCE, || {
-        query_one::<String>(server, "postgres", &sql).ok()
+        let row = watch(server, "postgres").ok()?.query_one(&sql, &[]);
+        row.ok()?.get::<_, Option<String>>(0)
     })
     .expect(kind);
     let pid = |p: &str| Pid::from_raw(p.parse().expect("a number"));

@@ -3,12 +3,14 @@
 
 use crate::large::{SCHEMA, check, insert, large};
 use crate::streaming::{at_work, await_given_up};
-use crate::support::{TestGroup, group, is_serialization_failure};
+use crate::support::{TestGroup, group, group_with_local_locks, is_serialization_failure};
 use postgres::Client;
+use postgres::error::SqlState;
 
-/// Helpers that have truncated `big`: nobody else locks it like that.
+/// Helpers that have truncated `big`.
 const TRUNCATED: &str = "SELECT count(DISTINCT pid) FROM pg_locks
-     WHERE relation = 'big'::regclass AND mode = 'AccessExclusiveLock' AND granted";
+     WHERE relation = 'big'::regclass AND mode = 'AccessExclusiveLock' AND granted
+     AND pid IN (SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication helper')";
 
 /// Who waits for `big`.
 const WAITING: &str =
@@ -40,8 +42,8 @@ fn reloading(group: &TestGroup, sql: &str, members: &[usize]) -> Client {
         .unwrap_or_else(|e| panic!("{sql}: {e}"));
     for (number, before) in members.iter().zip(before) {
         let server = group.member(*number).expect("member");
-        group.await_value(server, TRUNCATED, 1);
-        group.await_value(server, &has_bytes(before + (1 << 20)), 1);
+        group.await_own(server, TRUNCATED, 1);
+        group.await_own(server, &has_bytes(before + (1 << 20)), 1);
     }
     client
 }
@@ -100,18 +102,18 @@ fn what_is_truncated_in_a_stream_is_what_is_committed() {
     let mut client = reloading(&group, &reload(30_000), &[2, 3]);
     client.batch_execute("ROLLBACK").expect("rollback");
     for number in [2, 3] {
-        group.await_value(group.member(number).expect("member"), TRUNCATED, 0);
+        group.await_own(group.member(number).expect("member"), TRUNCATED, 0);
     }
     check(&group, 48_000);
 }
 
 #[test]
 fn a_reload_keeps_no_reader_waiting() {
-    let group = group("reload-readers", 3, SCHEMA);
+    let group = group_with_local_locks("reload-readers", 3, SCHEMA);
     let mut client = reloading(&group, &reload(30_000), &[2, 3]);
     assert_eq!(count(&mut impatient(&group, 2)), 1000);
-    group.await_value(group.member(2).expect("member"), TRUNCATED, 0);
-    group.await_value(group.member(3).expect("member"), TRUNCATED, 1);
+    group.await_own(group.member(2).expect("member"), TRUNCATED, 0);
+    group.await_own(group.member(3).expect("member"), TRUNCATED, 1);
     client.batch_execute("COMMIT").expect("commit");
     check(&group, 30_000);
 
@@ -125,21 +127,21 @@ fn a_reload_keeps_no_reader_waiting() {
     let mut other = impatient(&group, 2);
     for _ in 0..10 {
         assert_eq!(count(&mut other), 30_000);
-        group.await_value(here, WAITING, 0);
+        group.await_own(here, WAITING, 0);
     }
     client
         .batch_execute(&insert(20_001, 40_000))
         .expect("nobody waits for the member that can't go on");
-    group.await_value(here, TRUNCATED, 0);
+    group.await_own(here, TRUNCATED, 0);
     reader.batch_execute("COMMIT").expect("it has read");
-    group.await_value(here, TRUNCATED, 1);
+    group.await_own(here, TRUNCATED, 1);
     client.batch_execute("COMMIT").expect("commit");
     check(&group, 40_000);
 }
 
 #[test]
 fn who_writes_a_table_that_is_being_reloaded_wins() {
-    let group = group("reload-writers", 3, SCHEMA);
+    let group = group_with_local_locks("reload-writers", 3, SCHEMA);
     let mut client = reloading(&group, &reload(30_000), &[2, 3]);
     impatient(&group, 2)
         .batch_execute("INSERT INTO big VALUES (1, 'won')")
@@ -159,7 +161,13 @@ fn a_member_may_die_while_it_reloads() {
     let mut client = reloading(&group, &reload(60_000), &[2, 3]);
     group.member(3).expect("member").kill().expect("kill");
     group.start(3);
-    assert_eq!(count(&mut impatient(&group, 3)), 1000);
+    let waited = group
+        .client_with(3, "lock_timeout", "100")
+        .batch_execute("TABLE big");
+    assert_eq!(
+        waited.expect_err("it waits").code(),
+        Some(&SqlState::LOCK_NOT_AVAILABLE)
+    );
     client.batch_execute("COMMIT").expect("commit");
     check(&group, 60_000);
 
@@ -168,7 +176,7 @@ fn a_member_may_die_while_it_reloads() {
     group.member(1).expect("member").kill().expect("kill");
     group.start(1);
     for number in [2, 3] {
-        group.await_value(group.member(number).expect("member"), TRUNCATED, 0);
+        group.await_own(group.member(number).expect("member"), TRUNCATED, 0);
     }
     check(&group, 60_000);
 }

@@ -30,6 +30,7 @@ fn is_apart(group: &TestGroup, server: &Server) {
         group.await_value(server, "SELECT pg_is_in_recovery()::int4::int8", 0);
         group.await_value(server, ROWS, 1);
         takes_no_writes(group, server.number);
+        group.execute(server.number, "SELECT * FROM t FOR UPDATE");
         server.stop(StopMode::Immediate).expect("stop");
         server.start(PATIENCE).expect("start");
     }

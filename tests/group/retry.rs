@@ -1,6 +1,6 @@
 //! `replication_retry`: single statements that lost are run again, and nobody hears of it.
 
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use crate::support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
 use postgres::error::SqlState;
 use postgres::{Client, Error, SimpleQueryMessage};
 use postgres_r::local_group::server::wait_for;
@@ -67,7 +67,7 @@ fn count_up(group: &TestGroup, retry: u32, enough: impl Fn(i64, i64) -> bool + S
 
 #[test]
 fn a_counter_from_all_members_is_right_without_an_error() {
-    let group = group("retry", 3, TABLES);
+    let group = group_with_local_locks("retry", 3, TABLES);
     let value = || -> i64 {
         group.assert_identical();
         let row = group.client(2).query_one("SELECT n FROM n", &[]);
@@ -178,7 +178,7 @@ impl Gate<'_> {
 
 #[test]
 fn what_a_client_may_have_seen_is_not_retried() {
-    let group = group("retried", 3, TABLES);
+    let group = group_with_local_locks("retried", 3, TABLES);
     let mut gate = Gate {
         group: &group,
         key: group.client(1),

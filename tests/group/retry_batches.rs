@@ -1,7 +1,7 @@
 //! `replication_retry` for batches of the extended query protocol, message by message.
 
 use crate::retry::{TABLES, change_elsewhere, retries};
-use crate::support::{TestGroup, group};
+use crate::support::{TestGroup, group_with_local_locks};
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready, Suspended};
 use crate::wire::{Answer, Session, complete, lost};
 use postgres::Client;
@@ -15,7 +15,7 @@ struct Scene {
 }
 
 fn scene(name: &str) -> Scene {
-    let group = group(name, 2, TABLES);
+    let group = group_with_local_locks(name, 2, TABLES);
     let mut session = Session::connect(&group, 1);
     session
         .query("SET replication_retry = 2")

@@ -1,7 +1,7 @@
 //! `regrole` and `aclitem` values mean the same role on every member, or are refused.
 
 use crate::accepting::other_server;
-use crate::support::{assert_refused, group};
+use crate::support::{assert_refused, filled_first, group_with, one_database};
 use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::StopMode;
 
@@ -21,7 +21,7 @@ fn a_copy_keeps_the_oids_of_roles_or_is_refused() {
         "CREATE ROLE early; {SKIP_OIDS} CREATE ROLE reader; CREATE ROLE clerk; {RIGHTS}
          INSERT INTO rights VALUES ('reader', '{{clerk=r/reader}}')"
     );
-    let mut group = group("role-oids-copy", 2, &init);
+    let mut group = group_with("role-oids-copy", filled_first(2), &init);
     let server = other_server(&group);
     group.servers.push(server.clone());
     let detail = assert_refused(&mut group.client(3), ACCEPT);
@@ -49,7 +49,7 @@ fn a_copy_keeps_the_oids_of_roles_or_is_refused() {
 #[test]
 fn a_role_with_another_oid_on_some_member_is_not_stored() {
     let init = format!("{SKIP_OIDS} CREATE ROLE shop; CREATE ROLE reader; CREATE ROLE spare;");
-    let mut group = group("role-oids-later", 2, &init);
+    let mut group = group_with("role-oids-later", one_database(2), &init);
     let server = other_server(&group);
     group.servers.push(server.clone());
     group.execute(3, ACCEPT);

@@ -42,9 +42,10 @@ fn a_loop_of_100000_exception_blocks_takes_no_memory_for_what_it_rolled_back() {
          INSERT INTO u SELECT i, 0 FROM generate_series(1, 200000) i;",
     );
     let mut client = group.client(1);
+    let earlier = changesets(&group, 1).len();
     // All but one are rolled back.
     iterate(&mut client, 100_001, 200_000, "i < 200000");
-    let sent = changesets(&group, 1);
+    let sent = &changesets(&group, 1)[earlier..];
     assert_eq!(sent.len(), 1, "one transaction");
     assert!(sent[0].len() < 500, "{} bytes for two rows", sent[0].len());
     client
@@ -56,7 +57,7 @@ fn a_loop_of_100000_exception_blocks_takes_no_memory_for_what_it_rolled_back() {
     let growth = memory_kb(&mut client) - before;
     client.batch_execute("COMMIT").expect("commit");
     println!("memory grew by {growth} kB");
-    let most = changesets(&group, 1)
+    let most = changesets(&group, 1)[earlier..]
         .iter()
         .map(|bytes| Changeset::parse(bytes).expect("whole").keys().count())
         .max();

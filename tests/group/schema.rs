@@ -1,6 +1,9 @@
 //! Schema changes are transactions, and leave the same catalogs on all members.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group, is_serialization_failure, until_committed};
+use crate::support::{
+    PATIENCE, Stop, TestGroup, group, group_with_local_locks, is_serialization_failure,
+    until_committed,
+};
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,7 +39,7 @@ const CHANGES: &[&str] = &[
     "CREATE SCHEMA s CREATE TABLE inner_one (a int4) CREATE VIEW inner_view AS SELECT a FROM inner_one; ALTER TABLE typed SET SCHEMA s; GRANT SELECT ON ALL TABLES IN SCHEMA s TO PUBLIC",
     "ALTER DEFAULT PRIVILEGES IN SCHEMA s GRANT SELECT ON TABLES TO PUBLIC; CREATE STATISTICS st ON a, b FROM t; ANALYZE t; CREATE PUBLICATION p FOR TABLE t",
     "CREATE SEQUENCE q INCREMENT 5; SELECT nextval('q'); ALTER SEQUENCE q INCREMENT 3 MAXVALUE 1000 OWNED BY t.id",
-    "CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY); INSERT INTO u VALUES (1); ALTER TABLE u SET LOGGED; ALTER TABLE u SET UNLOGGED; ALTER TABLE u SET LOGGED",
+    "SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY); INSERT INTO u VALUES (1); ALTER TABLE u SET LOGGED; ALTER TABLE u SET UNLOGGED; ALTER TABLE u SET LOGGED",
     "CREATE EXTENSION hstore; CREATE TABLE h (h hstore); INSERT INTO h VALUES ('a=>1'); CREATE INDEX ON h USING gin (h)",
     "DO $$ BEGIN FOR i IN 1..3 LOOP EXECUTE format('CREATE TABLE made_%s (a int4); INSERT INTO made_%s VALUES (%s)', i, i, i); END LOOP; END $$",
     "DROP EXTENSION hstore CASCADE; DROP TYPE mood CASCADE; DROP SCHEMA s CASCADE",
@@ -183,7 +186,7 @@ const RACES: &[(&str, &str, Option<[&str; 2]>)] = &[
 
 #[test]
 fn of_two_changes_that_conflict_one_wins() {
-    let group = group(
+    let group = group_with_local_locks(
         "schema-races",
         2,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4, w int4); INSERT INTO t VALUES (1, 1); CREATE TABLE child (t int4); CREATE TABLE parent (id int4 PRIMARY KEY);
@@ -354,8 +357,7 @@ fn roles_and_tablespaces_are_known_by_name() {
         (1, "CREATE ROLE one; CREATE ROLE app"),
         (2, "CREATE ROLE two; CREATE ROLE three; CREATE ROLE app"),
     ] {
-        let server = group.member(number).expect("member");
-        let mut client = server.connect("postgres").unwrap_or_else(|e| panic!("{e}"));
+        let mut client = group.local_database(number);
         for sql in [
             roles,
             "SET allow_in_place_tablespaces = on",
@@ -387,8 +389,7 @@ fn roles_and_tablespaces_are_known_by_name() {
     // What a member has elsewhere, because it lacked the tablespace, stays where it is or moves as
     // a whole.
     let make = |number: usize| {
-        let server = group.member(number).expect("member");
-        let mut client = server.connect("postgres").unwrap_or_else(|e| panic!("{e}"));
+        let mut client = group.local_database(number);
         client
             .batch_execute("SET allow_in_place_tablespaces = on")
             .expect("set");
@@ -444,8 +445,7 @@ fn assert_equal_roles(group: &TestGroup, after: &str) {
 #[test]
 fn roles_are_made_for_all_members() {
     let group = group("schema-shared", 3, "CREATE TABLE t (id int4 PRIMARY KEY);");
-    let second = group.member(2).expect("member");
-    let mut elsewhere = second.connect("postgres").unwrap_or_else(|e| panic!("{e}"));
+    let mut elsewhere = group.local_database(2);
     // One member has a role of the same name, with another OID.
     elsewhere
         .batch_execute("CREATE ROLE boss; CREATE ROLE crew; GRANT crew TO boss")
@@ -468,10 +468,7 @@ fn roles_are_made_for_all_members() {
 #[test]
 fn roles_made_in_another_database_reach_all_members() {
     let group = group("schema-elsewhere", 3, "");
-    let connect = |number: usize| {
-        let server = group.member(number).expect("member");
-        server.connect("postgres").unwrap_or_else(|e| panic!("{e}"))
-    };
+    let connect = |number: usize| group.local_database(number);
     for (n, sql) in [
         "CREATE ROLE boss LOGIN PASSWORD 'x'",
         "CREATE ROLE crew",
@@ -496,7 +493,7 @@ fn roles_made_in_another_database_reach_all_members() {
     }
     // These belong to one server.
     let mut one = connect(1);
-    one.batch_execute("ALTER DATABASE postgres SET work_mem = '7MB'")
+    one.batch_execute("ALTER DATABASE own SET work_mem = '7MB'")
         .expect("a setting of that database");
     one.batch_execute("BEGIN; CREATE ROLE guest; CREATE TABLE t (a int4); DROP TABLE t; COMMIT")
         .expect("a role beside other changes");
@@ -543,7 +540,7 @@ fn an_index_that_a_member_cannot_build_is_built_later() {
     let group = group(
         "schema-unbuilt",
         2,
-        "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, i FROM generate_series(1, 10) i; CREATE UNLOGGED TABLE factor (n int4);
+        "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, i FROM generate_series(1, 10) i; SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE factor (n int4);
          CREATE FUNCTION scaled(int4) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS $$ DECLARE f int4; BEGIN SELECT n INTO STRICT f FROM public.factor; RETURN $1 * f; END $$;",
     );
     group.execute(1, "INSERT INTO factor VALUES (3)");

@@ -3,7 +3,7 @@
 
 use crate::large::{SCHEMA, check, insert};
 use crate::streaming::at_work;
-use crate::support::{group, group_with, is_serialization_failure, options};
+use crate::support::{group, group_with, is_serialization_failure, local_locks};
 use postgres::error::SqlState;
 
 /// An index on it is not built where the stop point is attached.
@@ -14,7 +14,7 @@ const SLOW: &str = "CREATE EXTENSION injection_points;
 #[test]
 fn other_tables_are_written_while_members_build_an_index() {
     // With one apply worker, too.
-    let mut options = options(3);
+    let mut options = local_locks(3);
     options
         .configuration
         .push_str("replication_helpers = 1\nlog_lock_waits = on\n");
@@ -102,8 +102,9 @@ fn a_table_is_written_anew_ahead_of_the_commit() {
         .expect("nobody is in its way");
     let applied = || {
         for number in [2, 3] {
-            let locked = "SELECT count(*) FROM pg_locks WHERE relation = 'big'::regclass AND mode = 'AccessExclusiveLock'";
-            group.await_value(group.member(number).expect("member"), locked, 1);
+            let locked = "SELECT count(*) FROM pg_locks WHERE relation = 'big'::regclass AND mode = 'AccessExclusiveLock'
+                AND pid IN (SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication helper')";
+            group.await_own(group.member(number).expect("member"), locked, 1);
         }
         at_work(&group, "AccessExclusiveLock")
     };
@@ -131,7 +132,7 @@ fn a_table_is_written_anew_ahead_of_the_commit() {
 /// Without a place in the order, the index gives way to whoever has one.
 #[test]
 fn an_index_that_is_built_ahead_gives_way() {
-    let mut options = options(3);
+    let mut options = local_locks(3);
     // For so long, the index waits for the winner.
     options.configuration.push_str("deadlock_timeout = 1min\n");
     let init = format!("{SCHEMA} {}", insert(1, 30_000));

@@ -41,7 +41,8 @@ fn locks_of_a_sequence_do_not_stop_requests_for_values() {
             "SELECT count(*) FROM pg_locks WHERE NOT granted",
             1,
         );
-        group.execute(2, "SELECT nextval('s')");
+        // As on one server, this one waits behind it.
+        scope.spawn(|| group.execute(2, "SELECT nextval('s')"));
         holder
             .batch_execute("SELECT setval('s', 5000), nextval('s'); COMMIT")
             .expect("values in spite of the waiter");

@@ -1,7 +1,11 @@
 //! What PostgreSQL promises a session: it holds in a group, whatever others do meanwhile.
 
+use crate::held::Held;
 use crate::processes::{Stopped, processes};
-use crate::support::{PATIENCE, TestGroup, group, group_with, is_serialization_failure, options};
+use crate::support::{
+    PATIENCE, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
+    local_locks, options,
+};
 use postgres::Client;
 use postgres_r::local_group::group::query_one;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,12 +23,12 @@ fn run(client: &mut Client, extended: bool, sql: &str) -> Result<(), postgres::E
 fn waits_for_turn(group: &TestGroup, sessions: i64) {
     let sql = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationCommitTurn' AND backend_type = 'client backend'";
     let server = group.member(1).expect("member");
-    group.await_value(server, sql, sessions);
+    group.await_own(server, sql, sessions);
 }
 
 #[test]
 fn after_commit_and_rollback_there_is_no_transaction() {
-    let mut options = options(2);
+    let mut options = local_locks(2);
     // Each message that is logged is a place where an abort is noticed.
     options
         .configuration
@@ -68,24 +72,20 @@ fn after_commit_and_rollback_there_is_no_transaction() {
 
 #[test]
 fn a_cursor_that_a_failed_commit_has_held_is_gone() {
-    let group = group("session-hold", 3, ROWS);
+    let group = group_with_local_locks("session-hold", 3, ROWS);
     let server = group.member(1).expect("member");
     let mut client = group.client(1);
     let block = "BEGIN; DECLARE k CURSOR WITH HOLD FOR SELECT id FROM t; UPDATE t SET v = v + 1 WHERE id = 1";
     client.batch_execute(block).expect("nobody is in the way");
     let deaf = Stopped::new(processes(server, "replication coordinator")[0]);
-    let helpers: Vec<Stopped> = processes(server, "replication helper")
-        .into_iter()
-        .map(Stopped::new)
-        .collect();
     group.execute(2, "UPDATE t SET v = 5 WHERE id = 1");
     let commit = std::thread::spawn(move || {
         let done = client.batch_execute("COMMIT");
         (client, done)
     });
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationVerdict'";
-    group.await_value(server, waits, 1);
-    drop((deaf, helpers));
+    group.await_own(server, waits, 1);
+    drop(deaf);
     let (mut client, done) = commit.join().expect("it ends");
     let error = done.expect_err("the other was first");
     assert!(is_serialization_failure(&error), "{error:?}");
@@ -100,17 +100,21 @@ fn a_cursor_that_a_failed_commit_has_held_is_gone() {
 
 #[test]
 fn what_is_committed_is_not_cancelled() {
-    let group = group("session-cancel", 3, ROWS);
+    let group = group(
+        "session-cancel",
+        3,
+        &format!("CREATE EXTENSION injection_points; {ROWS}"),
+    );
     let server = group.member(1).expect("member");
-    let helpers: Vec<Stopped> = processes(server, "replication helper")
-        .into_iter()
-        .map(Stopped::new)
-        .collect();
+    let helpers = Held::helpers(&group, 1);
     // What comes behind it has its turn when helpers go on.
     group.execute(2, "UPDATE t SET v = 5 WHERE id = 1");
-    let mut cancelled = group.client(1);
+    let mut cancelled = group.watcher(1);
     let cancel = cancelled.cancel_token();
-    let mut timed_out = group.client_with(1, "transaction_timeout", "'500ms'");
+    let mut timed_out = group.watcher(1);
+    timed_out
+        .batch_execute("SET transaction_timeout = '500ms'")
+        .expect("set");
     let sessions = std::thread::spawn(move || {
         let first = std::thread::spawn(move || {
             let done = cancelled.batch_execute("BEGIN; UPDATE t SET v = 7 WHERE id = 2; COMMIT");
@@ -124,7 +128,7 @@ fn what_is_committed_is_not_cancelled() {
     cancel.cancel_query(postgres::NoTls).expect("cancel");
     // The time of the other is over.
     let old = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationCommitTurn' AND backend_type = 'client backend' AND xact_start < now() - interval '1 s'";
-    group.await_value(server, old, 2);
+    group.await_own(server, old, 2);
     drop(helpers);
     let ((committed, next), (also, its_next)) = sessions.join().expect("they end");
     committed.expect("it is committed");

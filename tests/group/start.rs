@@ -1,7 +1,7 @@
 //! START REPLICATION: what it waits for, what it refuses, and that it leaves nothing behind when it
 //! fails.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group, group_with, options, scale};
+use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group_with, options, scale};
 use postgres::error::SqlState;
 use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::wait_for;
@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
 
-const START: &str = "ALTER DATABASE app START REPLICATION IN GROUP app";
+const START: &str = "ALTER SYSTEM START REPLICATION IN GROUP app";
 
 /// A server that could start replication, and whose database holds what `init` makes.
 fn ordinary(name: &str, init: &str) -> TestGroup {
@@ -287,7 +287,7 @@ fn start_waits_for_prepared_transactions_or_names_them() {
     let mut group = configured(
         "start-prepared",
         "max_prepared_transactions = 5\n",
-        "CREATE TABLE t (id int4 PRIMARY KEY); CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY);",
+        "CREATE TABLE t (id int4 PRIMARY KEY); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY);",
     );
     for (row, gid) in [(1, "x"), (2, "it''s")] {
         let sql = format!("BEGIN; INSERT INTO t VALUES ({row}); PREPARE TRANSACTION '{gid}'");
@@ -358,7 +358,7 @@ fn data_of_stock_postgresql_can_be_replicated() {
     let lacks = "SET allow_system_table_mods = on;
         DELETE FROM pg_proc WHERE proname LIKE 'pg\\_stat\\_get\\_replication\\_%' AND oid > 9000;
         CREATE TABLE old (id int4 PRIMARY KEY); INSERT INTO old VALUES (1);";
-    let group = group("stock-data", 2, lacks);
+    let group = group_with("stock-data", filled_first(2), lacks);
     for server in group.running() {
         let members = "SELECT count(*) FROM pg_stat_replication_members";
         group.await_value(server, members, 2);

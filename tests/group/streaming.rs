@@ -1,7 +1,9 @@
 //! Large transactions that other members apply before they commit, and that give way meanwhile.
 
 use crate::large::{SCHEMA, check, insert, large};
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use crate::support::{
+    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure,
+};
 use postgres::Client;
 
 /// Helpers that have begun to apply something on `big`, which no session of their member has
@@ -39,10 +41,10 @@ pub struct AtWork {
 pub fn at_work(group: &TestGroup, mode: &str) -> Vec<AtWork> {
     let sql = format!(
         "SELECT a.backend_xid::text FROM pg_stat_activity a JOIN pg_locks l USING (pid)
-         WHERE l.relation = 'big'::regclass AND l.mode = '{mode}'"
+         WHERE l.relation = 'big'::regclass AND l.mode = '{mode}' AND backend_type = 'replication helper'"
     );
     let helper = |number| {
-        let row = group.client(number).query_one(&sql, &[]);
+        let row = group.watcher(number).query_one(&sql, &[]);
         let xid = row.expect("a helper at work").get(0);
         AtWork { number, xid }
     };
@@ -80,7 +82,7 @@ fn what_is_streamed_is_what_is_committed() {
 
 #[test]
 fn what_is_streamed_gives_way() {
-    let group = group("streaming-way", 3, SCHEMA);
+    let group = group_with_local_locks("streaming-way", 3, SCHEMA);
     // To a transaction of its member that changes the same row, and so wins.
     let sql = format!(
         "UPDATE big SET v = 'lost' WHERE id = -1; {}",
@@ -249,7 +251,7 @@ fn two_that_overlap_end_in_their_order() {
         (&mut second, insert(30_001, 70_000)),
     ] {
         client
-            .batch_execute(&format!("BEGIN; {sql}"))
+            .batch_execute(&format!("SET replication_row_locks = commit; BEGIN; {sql}"))
             .expect("rows");
     }
     second.batch_execute("COMMIT").expect("it is the first");

@@ -58,7 +58,7 @@ fn fed(name: &str, with: &str, contents: &str) -> Fed {
         &format!("CREATE SUBSCRIPTION s CONNECTION '{url}' PUBLICATION p WITH ({with})"),
     );
     // While tables are copied.
-    group.execute(1, "ALTER DATABASE app START REPLICATION IN GROUP app");
+    group.execute(1, "ALTER SYSTEM START REPLICATION IN GROUP app");
     for _ in 2..=3 {
         group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     }
@@ -294,6 +294,7 @@ fn a_subscription_gives_way_and_goes_on() {
     // A conflict is no error that disables it.
     let with = "streaming = off, disable_on_error = true";
     let fed = fed("fed-conflicts", with, HOT);
+    fed.group.use_local_locks();
     let stop = AtomicBool::new(false);
     let written = AtomicI64::new(0);
     std::thread::scope(|scope| {

@@ -11,8 +11,10 @@ use postgres_r::gcs::egcs::disk::{Disk, FileDisk};
 use postgres_r::gcs::egcs::log::{EntryKind, Record};
 use postgres_r::gcs::egcs::segment::{Header, Scan};
 use postgres_r::gcs::egcs::wire::decode_batch;
+use postgres_r::local_group::group::Beginning;
 use postgres_r::local_group::{LocalGroup, Server, UpOptions, status, verify};
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,8 +37,15 @@ struct Template(PathBuf);
 
 impl Drop for Template {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        if kept_template().is_none() {
+            let _ = std::fs::remove_dir_all(&self.0);
+        }
     }
+}
+
+/// The one for all programs of a run, which the runner removes.
+fn kept_template() -> Option<PathBuf> {
+    std::env::var_os("PGR_TEST_TEMPLATE").map(PathBuf::from)
 }
 
 fn template() -> Arc<Template> {
@@ -44,7 +53,9 @@ fn template() -> Arc<Template> {
     let mut last = TEMPLATE.lock().expect("nothing fails while it is locked");
     last.1.upgrade().unwrap_or_else(|| {
         let dir = format!("pgr-test-initdb-{}-{}", std::process::id(), last.0);
-        let next = Arc::new(Template(std::env::temp_dir().join(dir)));
+        let next = Arc::new(Template(
+            kept_template().unwrap_or_else(|| std::env::temp_dir().join(dir)),
+        ));
         *last = (last.0 + 1, Arc::downgrade(&next));
         next
     })
@@ -54,6 +65,8 @@ fn template() -> Arc<Template> {
 pub struct TestGroup {
     group: Option<LocalGroup>,
     template: Arc<Template>,
+    /// Databases that the test does not write to, and that are not compared.
+    pub unused: &'static [&'static str],
 }
 
 /// The changesets in the group log of a member that runs, those of each member in its order.
@@ -132,28 +145,40 @@ pub fn bin_dir() -> PathBuf {
     )
 }
 
-const OPTIMISTIC: &str = "replication_locks = local\n";
+const LOCAL_LOCKS: &str = "replication_locks = local\n";
 
-/// Options of a small group whose sessions don't wait for other members, so that tests reach
-/// certification and apply. With `PGR_TEST_LOCKS`, they do.
+/// Options of a small group with the defaults. Its database is created after it has begun.
 pub fn options(members: usize) -> UpOptions {
     let mut options = UpOptions::new(bin_dir());
     options.members = members;
     options.port = ports::take();
     options.configuration =
         "shared_buffers = 64MB\nmax_wal_size = 1GB\nmax_connections = 60\nfsync = on\nrecovery_init_sync_method = syncfs\nlog_line_prefix = '%m [%p] %q%a '\n".into();
-    if std::env::var_os("PGR_TEST_LOCKS").is_none() {
-        options.configuration.push_str(OPTIMISTIC);
-    }
+    options.beginning = Beginning::EmptyServer;
     options
 }
 
-/// Options of a small group with the defaults of a new one.
-#[allow(dead_code)] // Not every suite uses it.
-pub fn locking(members: usize) -> UpOptions {
+/// The same for a test whose subject is sessions that don't wait for other members.
+pub fn local_locks(members: usize) -> UpOptions {
     let mut options = options(members);
-    options.configuration = options.configuration.replace(OPTIMISTIC, "");
+    options.configuration += LOCAL_LOCKS;
     options
+}
+
+/// The same for a test whose subject is a group that replicates only one database.
+pub fn one_database(members: usize) -> UpOptions {
+    UpOptions {
+        beginning: Beginning::OneDatabase,
+        ..options(members)
+    }
+}
+
+/// The same for a test whose subject is what a database had before its group began.
+pub fn filled_first(members: usize) -> UpOptions {
+    UpOptions {
+        beginning: Beginning::FilledServer,
+        ..options(members)
+    }
 }
 
 /// A group of so many members whose replicated database holds what `init` makes.
@@ -161,8 +186,16 @@ pub fn group(name: &str, members: usize, init: &str) -> TestGroup {
     group_with(name, options(members), init)
 }
 
+/// The same with [`local_locks`].
+pub fn group_with_local_locks(name: &str, members: usize, init: &str) -> TestGroup {
+    group_with(name, local_locks(members), init)
+}
+
 /// The same with other options.
 pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
+    count(
+        options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS),
+    );
     let dir = std::env::temp_dir().join(format!("pgr-test-{name}-{}", std::process::id()));
     if dir.exists() {
         std::fs::remove_dir_all(&dir).expect("remove what an earlier run left");
@@ -182,6 +215,22 @@ pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
     group
 }
 
+/// Tells the runner whether the current test has the defaults. One "no" counts for the whole test.
+fn count(has_defaults: bool) {
+    if let Some(path) = std::env::var_os("PGR_TEST_MODES") {
+        let line = format!(
+            "{has_defaults} {}\n",
+            std::thread::current().name().unwrap_or_default()
+        );
+        let file = std::fs::File::options()
+            .append(true)
+            .create(true)
+            .open(path);
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .expect("PGR_TEST_MODES");
+    }
+}
+
 /// What a member's log says about changesets that it could not apply.
 fn failures_of_helpers(server: &Server) -> String {
     let log = std::fs::read_to_string(&server.log).unwrap_or_default();
@@ -198,11 +247,11 @@ impl TestGroup {
         TestGroup {
             group,
             template: template(),
+            unused: &["postgres", "template1"],
         }
     }
 
     /// The folder for [`Server::initdb_once`].
-    #[allow(dead_code)] // Only other suites use it.
     pub fn initdb_template(&self) -> &std::path::Path {
         &self.template.0
     }
@@ -224,6 +273,38 @@ impl TestGroup {
         client
     }
 
+    /// Switches the running group to [`local_locks`].
+    pub fn use_local_locks(&self) {
+        count(false);
+        self.execute(1, "ALTER DATABASE app SET replication_locks = local");
+    }
+
+    /// A session that asks for its rows only at COMMIT, so that it can lose them.
+    pub fn optimist(&self, number: usize) -> Client {
+        self.client_with(number, "replication_row_locks", "commit")
+    }
+
+    /// A session that sees a member as it is: however far behind, and without other members'
+    /// sessions and locks.
+    pub fn watcher(&self, number: usize) -> Client {
+        watch(self.member(number).expect("member"), &self.database).expect("a session")
+    }
+
+    /// Creates the database `own`, which only this member has, and connects to it.
+    pub fn local_database(&self, number: usize) -> Client {
+        let server = self.member(number).expect("member");
+        server.connect("own").unwrap_or_else(|_| {
+            let mut client = server.connect("postgres").expect("a session");
+            for sql in [
+                "SET replication_local_databases = own",
+                "CREATE DATABASE own",
+            ] {
+                client.batch_execute(sql).expect(sql);
+            }
+            server.connect("own").expect("a session")
+        })
+    }
+
     /// Runs SQL on a member.
     pub fn execute(&self, number: usize, sql: &str) {
         self.client(number)
@@ -242,14 +323,16 @@ impl TestGroup {
     /// Waits until all members are in step and asserts that they hold the same rows, that commit
     /// and apply left no helper error anywhere, and returns how many rows were compared.
     pub fn assert_identical(&self) -> u64 {
-        let report = verify::verify(self, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        let report =
+            verify::verify_except(self, self.unused, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
         assert!(
             report.differences.is_empty(),
             "members differ:\n{}",
             report.differences.join("\n")
         );
-        assert_eq!(report.members, self.running().count());
-        for server in self.running() {
+        let with_data = || self.running().filter(|server| !server.is_witness());
+        assert_eq!(report.members, with_data().count());
+        for server in with_data() {
             let group = status::group_state(server).unwrap_or_else(|e| panic!("{e}"));
             assert_eq!(
                 group.helper_errors,
@@ -287,31 +370,44 @@ impl TestGroup {
 
     /// Waits until a query on a member answers with the wanted value.
     pub fn await_value(&self, server: &Server, sql: &str, wanted: i64) {
-        let (mut last, mut client) = (None, None);
-        let seen = postgres_r::local_group::server::wait_for(PATIENCE, || {
-            let open = match client.take() {
-                Some(open) => Some(open),
-                None => server.connect(&self.database).ok(),
-            };
-            last = None;
-            if let Some(mut open) = open
-                && let Ok(row) = open.query_one(sql, &[])
-            {
-                last = Some(row.get(0));
-                client = Some(open);
-            }
-            (last == Some(wanted)).then_some(())
-        });
-        assert!(
-            seen.is_some(),
-            "member {}: {sql} gave {last:?}, not {wanted}",
-            server.number
-        );
+        await_answer(server, || server.connect(&self.database).ok(), sql, wanted);
+    }
+
+    /// The same for a [`TestGroup::watcher`].
+    pub fn await_own(&self, server: &Server, sql: &str, wanted: i64) {
+        await_answer(server, || watch(server, &self.database).ok(), sql, wanted);
     }
 }
 
+/// See [`TestGroup::watcher`].
+pub fn watch(server: &Server, database: &str) -> Result<Client, Error> {
+    let options = "options='-c replication_consistency=eventual -c replication_activity=member'";
+    Client::connect(
+        &format!("{} {options}", server.url(database)),
+        postgres::NoTls,
+    )
+}
+
+fn await_answer(server: &Server, connect: impl Fn() -> Option<Client>, sql: &str, wanted: i64) {
+    let (mut last, mut client) = (None, None);
+    let seen = postgres_r::local_group::server::wait_for(PATIENCE, || {
+        last = None;
+        if let Some(mut open) = client.take().or_else(&connect)
+            && let Ok(row) = open.query_one(sql, &[])
+        {
+            last = Some(row.get(0));
+            client = Some(open);
+        }
+        (last == Some(wanted)).then_some(())
+    });
+    assert!(
+        seen.is_some(),
+        "member {}: {sql} gave {last:?}, not {wanted}",
+        server.number
+    );
+}
+
 /// Waits until a server has this state.
-#[allow(dead_code)] // Not every suite uses it.
 pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
     let state = postgres_r::local_group::server::wait_for(PATIENCE, || {
         status::group_state(server)
@@ -430,7 +526,6 @@ impl TestGroup {
     }
 
     /// Changes the `replication_gcs` of a server for its next start.
-    #[allow(dead_code)] // Not every suite uses it.
     pub fn edit_gcs(&self, server: &Server, from: &str, to: &str) {
         let text = std::fs::read_to_string(server.data.join("postgresql.conf")).expect("read");
         let line = text

@@ -32,12 +32,15 @@ fn members_share_an_archive_and_their_backups_and_standbys_do_not_mix() {
     for server in &group.servers {
         base_backup(server, &format!("full{}", server.number), &[]).expect("a backup");
         let own = format!("CREATE TABLE own AS SELECT {}::int8", server.number);
-        server.execute("postgres", "writing", &own).expect(&own);
+        group
+            .local_database(server.number)
+            .batch_execute(&own)
+            .expect(&own);
     }
     assert_apart(&group);
     for (number, server) in (1..).zip(&group.servers) {
         let backup = format!("full{number}");
-        let own = restored_value(server, &backup, "", "postgres", "TABLE own");
+        let own = restored_value(server, &backup, "", "own", "TABLE own");
         assert_eq!(own, number);
     }
 

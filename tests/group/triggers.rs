@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// A table of each kind with triggers of each kind, that say in an unlogged table that they have
 /// fired. Their names begin with how they are enabled.
 const SEEN: &str = "
-CREATE UNLOGGED TABLE seen (enabled text, relation text, event text, old text, new text, who text);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE seen (enabled text, relation text, event text, old text, new text, who text);
 CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   INSERT INTO public.seen VALUES (split_part(TG_NAME, '_', 1), TG_TABLE_NAME, concat_ws(' ', TG_WHEN, TG_LEVEL, TG_OP), OLD::text, NEW::text, current_user);
   IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END $$;
@@ -131,7 +131,7 @@ fn each_kind_fires_where_it_should() {
 /// Triggers that do on other members what they may not, or fail; and one that does what it should.
 const BAD: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE TABLE third (v int4); INSERT INTO third VALUES (0); CREATE TABLE other (v int4); CREATE SEQUENCE numbers;
-CREATE UNLOGGED TABLE counted (n int8); CREATE UNLOGGED TABLE spoiled (what text);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE counted (n int8); CREATE UNLOGGED TABLE spoiled (what text);
 CREATE FUNCTION bad() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   INSERT INTO public.spoiled VALUES (TG_NAME);
   EXECUTE TG_ARGV[0];
@@ -171,7 +171,7 @@ fn what_a_trigger_does_elsewhere_changes_nothing_that_is_replicated() {
     let mut holder: Vec<Client> = (1..=3).map(|m| group.client(m)).collect();
     for holder in &mut holder {
         holder
-            .batch_execute("SELECT pg_advisory_lock(1)")
+            .batch_execute("SELECT pg_advisory_lock_shared(1)")
             .expect("lock");
     }
     for (member, sql) in [
@@ -220,7 +220,7 @@ fn what_a_trigger_does_elsewhere_changes_nothing_that_is_replicated() {
 /// A trigger that all transactions meet in, on a table of each member's own.
 const COUNTER: &str = "
 CREATE TABLE t (id serial PRIMARY KEY, v int4);
-CREATE UNLOGGED TABLE counter (n int8);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE counter (n int8);
 CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE public.counter SET n = n + 1; RETURN NULL; END $$;
 CREATE TRIGGER counted AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION tally(); ALTER TABLE t ENABLE ALWAYS TRIGGER counted;
 ";

@@ -10,7 +10,7 @@ CREATE TABLE parts_0 PARTITION OF parts FOR VALUES IN (0);
 CREATE TABLE parts_1 PARTITION OF parts FOR VALUES IN (1) PARTITION BY RANGE (id); CREATE TABLE parts_1a PARTITION OF parts_1 DEFAULT;
 CREATE TABLE parts_child (id int4 PRIMARY KEY, p int4, b int4, FOREIGN KEY (p, b) REFERENCES parts);
 CREATE TABLE base (id int4 PRIMARY KEY); CREATE TABLE derived (PRIMARY KEY (id)) INHERITS (base);
-CREATE TABLE keyless (v int4); CREATE UNLOGGED TABLE u (v int4);
+CREATE TABLE keyless (v int4); SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (v int4);
 CREATE TABLE log (what text, member int4);
 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   INSERT INTO log VALUES (TG_WHEN || ' ' || TG_LEVEL, current_setting('port')::int4); RETURN NULL; END $$;

@@ -10,7 +10,7 @@ const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;
 CREATE TABLE parts (id int4) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts DEFAULT;
 CREATE VIEW seen AS SELECT * FROM t; CREATE SEQUENCE numbers; SELECT nextval('numbers');
-CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY, v int4); CREATE UNLOGGED SEQUENCE own;
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE u (id int4 PRIMARY KEY, v int4); CREATE UNLOGGED SEQUENCE own;
 CREATE UNLOGGED TABLE late (id int4);
 CREATE FUNCTION change() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO t VALUES (NEW.id, 0); RETURN NULL; END $$;
 CREATE CONSTRAINT TRIGGER change AFTER INSERT ON late DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION change();
@@ -216,7 +216,7 @@ fn what_is_not_replicated_is_prepared_as_ever() {
     let mut client = group.client(1);
     let mut other = group.client(2);
     let rows = "SELECT count(*) FROM u";
-    let mut gids = 0;
+    let mut gids = group.state(1).last_committed_gid;
     for (sql, adds) in ALLOWED {
         for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
             if level == "SERIALIZABLE" && sql.contains(" u") {
@@ -314,7 +314,7 @@ fn a_prepared_transaction_outlives_its_server() {
 /// A table with a trigger that needs a row of another, which each member has for itself.
 const COUNTED: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY);
-CREATE UNLOGGED TABLE counter (n int4); INSERT INTO counter VALUES (0);
+SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE counter (n int4); INSERT INTO counter VALUES (0);
 CREATE FUNCTION count_it() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE public.counter SET n = n + 1; RETURN NULL; END $$;
 CREATE TRIGGER counted AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION count_it();
 ALTER TABLE t ENABLE ALWAYS TRIGGER counted;

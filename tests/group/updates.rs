@@ -153,7 +153,7 @@ fn key_share_locks_survive_updates_and_a_writer_loses() {
         "BEGIN; INSERT INTO child SELECT i, i FROM generate_series(1, 3000, 50) i",
     );
     // Who changes one of the rows has lost.
-    let mut losing = group.client(2);
+    let mut losing = group.optimist(2);
     run(
         &mut losing,
         "BEGIN; UPDATE half SET n = 100 WHERE id IN (2000, 2001)",

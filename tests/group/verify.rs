@@ -91,8 +91,7 @@ fn damage_behind_equal_rows_is_found() {
 
 #[test]
 fn what_is_left_out_in_a_further_database_is_named() {
-    let mut options = options(2);
-    options.whole_server = true;
+    let options = options(2);
     let group = group_with("verify-further", options, "");
     group.execute(1, "CREATE DATABASE shop");
     let rename = "ALTER LANGUAGE c RENAME TO other";

@@ -1,7 +1,7 @@
 //! Nobody waits for ever where changes are applied: for what a certified transaction has read, for
 //! autovacuum.
 
-use crate::support::{PATIENCE, TestGroup, group};
+use crate::support::{PATIENCE, TestGroup, group, group_with_local_locks};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use postgres::Client;
@@ -36,7 +36,7 @@ fn behind(group: &TestGroup, session: &str, first: &str) -> (Client, Result<(), 
 
 #[test]
 fn who_has_only_read_is_in_nobodys_way() {
-    let group = group("hang", 3, TABLES);
+    let group = group_with_local_locks("hang", 3, TABLES);
     let sessions = [
         "BEGIN; SET application_name = 'x'; SELECT count(*) FROM t; UPDATE other SET v = 'y' WHERE id = 1",
         "BEGIN; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR SELECT * FROM t; FETCH 3 FROM c; UPDATE other SET v = 'z' WHERE id = 2",

@@ -187,7 +187,7 @@ fn a_parent_with_unique_values_conflicts_with_a_new_child_as_on_one_server() {
             let reset = "TRUNCATE parent, child; INSERT INTO parent VALUES ('a', NULL, 0)";
             group.execute_caught_up(1, reset);
             group.wait_in_step(PATIENCE).expect("in step");
-            let mut clients = [1, other_member].map(|member| group.client(member));
+            let mut clients = [1, other_member].map(|member| group.optimist(member));
             for (client, sql) in clients.iter_mut().zip(order) {
                 client.batch_execute(&format!("BEGIN; {sql}")).expect(sql);
             }

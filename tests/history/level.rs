@@ -120,7 +120,7 @@ impl FromStr for Level {
 /// `HISTORY_LEVELS`, or what the short run has time for.
 pub fn chosen() -> Vec<Level> {
     let text = std::env::var("HISTORY_LEVELS").unwrap_or_else(|_| {
-        "serializable,repeatable-read,read-committed,serializable-before-and-after,read-committed-fresh".into()
+        "serializable-fresh,repeatable-read-fresh,read-committed-fresh,serializable".into()
     });
     let parse = |name: &str| {
         name.trim()

@@ -3,6 +3,7 @@
 use crate::corosync::Corosync;
 use crate::level::Level;
 use crate::{PATIENCE, reload, sequence};
+use postgres_r::local_group::group::Beginning;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions, verify};
 use std::ops::Deref;
@@ -55,6 +56,7 @@ impl Group {
         std::fs::write(&init, schema()).expect("write the init file");
         let mut options = UpOptions::new(programs("PGR_BINDIR", "check"));
         options.port = 5601;
+        options.beginning = Beginning::EmptyServer;
         options.configuration = CONFIGURATION.into();
         options.init = Some(init);
         let made = LocalGroup::up(&dir, &options, &mut |_| {});

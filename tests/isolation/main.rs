@@ -1,5 +1,5 @@
 //! Isolation levels across members: specifications in `specs`, a job queue and a bank, in one group
-//! of three. Speaks TAP. See `README.md`.
+//! of three with local locks. Speaks TAP. See `README.md`.
 
 mod expectation;
 mod members;
@@ -55,7 +55,7 @@ fn main() {
     let is_wanted = wanted::names();
     let specs: Vec<spec::Spec> = specs().into_iter().filter(|s| is_wanted(&s.name)).collect();
 
-    let mut options = support::options(3);
+    let mut options = support::local_locks(3);
     // Plans, and so what a SERIALIZABLE transaction reads, stay those of tables without statistics.
     let settings = "deadlock_timeout = 100ms\nautovacuum = off\n";
     options.configuration.push_str(settings);

@@ -38,6 +38,11 @@ impl Placement {
         parsed.collect()
     }
 
+    /// Whether both have the same sessions together, so that only the members' numbers differ.
+    pub fn is_like(&self, other: &Placement) -> bool {
+        (0..self.0.len()).all(|a| (0..a).all(|b| self.together(a, b) == other.together(a, b)))
+    }
+
     /// Member of a session.
     pub fn member(&self, session: usize) -> usize {
         self.0[session]

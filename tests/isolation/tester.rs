@@ -5,6 +5,7 @@ use crate::members::Members;
 use crate::placement::Placement;
 use crate::run::run;
 use crate::spec::{Level, Permutation, Spec};
+use crate::support::scale;
 use std::fmt::Write;
 
 /// A specification is given up after so many runs that went wrong.
@@ -16,8 +17,18 @@ pub fn test(spec: &Spec, members: &mut Members<'_>) -> Result<usize, String> {
     let (mut runs, mut wrong, mut complaint) = (0, 0, String::new());
     for permutation in &spec.permutations {
         let mut seen = vec![false; permutation.expectations.len()];
-        for &level in &spec.levels {
-            for placement in &spec.placements {
+        let mut order = Vec::new();
+        for (turn, &level) in (permutation.line..).zip(&spec.levels) {
+            order.extend(
+                spec.placements
+                    .iter()
+                    .map(|p| (is_repeat(spec, p, turn), level, p)),
+            );
+        }
+        order.sort_by_key(|(is_repeat, ..)| *is_repeat);
+        for (is_repeat, level, placement) in order {
+            let mut lines = permutation.expectations.iter().zip(&seen);
+            if !is_repeat || scale() > 1 || lines.any(|(line, seen)| line.must_be_seen && !seen) {
                 runs += 1;
                 if let Err(error) = once(spec, permutation, level, placement, members, &mut seen) {
                     let _ = writeln!(complaint, "{error}");
@@ -44,6 +55,13 @@ pub fn test(spec: &Spec, members: &mut Members<'_>) -> Result<usize, String> {
     } else {
         Err(complaint)
     }
+}
+
+/// Placements that are alike take turns. The others are repeats, which a short run leaves out once
+/// it has seen all that it must.
+fn is_repeat(spec: &Spec, placement: &Placement, turn: usize) -> bool {
+    let alike = Vec::from_iter(spec.placements.iter().filter(|p| p.is_like(placement)));
+    alike[turn % alike.len()] != placement
 }
 
 /// One run, and whether it ended as a line says that is about it; `seen` notes which do.

@@ -19,16 +19,6 @@ pub struct Compare {
     told: BTreeSet<String>,
 }
 
-/// A connection to a member that sees all that was acknowledged.
-pub fn connect(group: &TestGroup, member: usize) -> Client {
-    let mut client = group.client(member);
-    let all = "SET replication_consistency = before";
-    client
-        .batch_execute(all)
-        .unwrap_or_else(|e| panic!("{e:?}"));
-    client
-}
-
 /// A connection to the database that is not replicated.
 pub fn connect_alone(group: &TestGroup) -> Client {
     let server = group.member(1).expect("member");
@@ -44,7 +34,7 @@ impl Compare {
     /// Connects.
     pub fn new(group: &TestGroup, apart: BTreeSet<String>) -> Compare {
         Compare {
-            members: (1..=3).map(|n| connect(group, n)).collect(),
+            members: (1..=3).map(|n| group.client(n)).collect(),
             alone: connect_alone(group),
             apart,
             told: BTreeSet::new(),

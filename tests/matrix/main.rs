@@ -14,7 +14,7 @@ mod support;
 mod types;
 
 use cell::{Cell, Outcome};
-use compare::{Compare, connect, connect_alone};
+use compare::{Compare, connect_alone};
 use expect::Expectations;
 use kinds::{Case, Kinds};
 use report::Report;
@@ -117,7 +117,8 @@ fn configured() -> String {
 fn make(types: &[Type], kinds: &Kinds) -> TestGroup {
     // In transactions of a few tables each: what a command costs grows with what its transaction
     // made.
-    let mut init = String::from("SET synchronous_commit = off;\n");
+    let mut init =
+        String::from("SET synchronous_commit = off; SET replication_unlogged_tables = local;\n");
     init.push_str(include_str!("objects.sql"));
     for one in types {
         init.push_str(&one.init());
@@ -130,7 +131,7 @@ fn make(types: &[Type], kinds: &Kinds) -> TestGroup {
         );
     }
     init.push_str(&kinds.init());
-    init.push_str("\\c postgres\nCREATE DATABASE alone TEMPLATE app;\n");
+    init.push_str("\\c postgres\nSET replication_local_databases = alone;\nCREATE DATABASE alone TEMPLATE app;\n");
     let mut options = support::options(3);
     options.configuration.push_str(
         "max_prepared_transactions = 5\nautovacuum = off\nmax_locks_per_transaction = 1000\nstatement_timeout = 90s\n",
@@ -148,7 +149,7 @@ struct Lane {
 impl Lane {
     fn new(group: &TestGroup, kinds: &Kinds) -> Lane {
         let mut lane = Lane {
-            sessions: (1..=3).map(|n| connect(group, n)).collect(),
+            sessions: (1..=3).map(|n| group.client(n)).collect(),
             alone: connect_alone(group),
         };
         for kind in kinds.kinds.iter().filter(|k| k.temporary) {
@@ -205,8 +206,7 @@ impl Lane {
             cell.statement,
             cell.table
         );
-        // DISCARD ALL forgets it.
-        let _ = session.batch_execute("SET replication_consistency = before");
+
         let alone = if expectations.refused(cell).is_none() {
             cell.run(&mut self.alone)
         } else {
@@ -264,7 +264,7 @@ fn indexes(group: &TestGroup, report: &mut Report) {
         let members: Vec<_> = (1..=3)
             .map(|member| {
                 scope.spawn(move || {
-                    let mut client = connect(group, member);
+                    let mut client = group.client(member);
                     let misses = client
                         .query("SELECT matrix.misses()", &[])
                         .map_err(|e| format!("{e:?}"))?;

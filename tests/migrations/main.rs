@@ -20,14 +20,13 @@ use support::{PATIENCE, TestGroup, group_with, options};
 use tools::TOOLS;
 
 /// A database of the first member that is not replicated: there the server is an ordinary one.
-const SINGLE: &str = "single";
+const SINGLE: &str = "own";
 
 fn main() -> ExitCode {
     let mut options = options(3);
     options.configuration += "log_line_prefix = '%m [%p] %e '\n";
     let group = group_with("migrations", options, "");
-    let first = group.member(1).expect("member");
-    execute(first, "postgres", &format!("CREATE DATABASE {SINGLE}")).expect("a new database");
+    group.local_database(1);
 
     let mut report = Report::default();
     let installed = Installed::find();

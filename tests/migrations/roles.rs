@@ -1,14 +1,14 @@
-//! Roles that a deployment has made in a transaction block of another database, so that one member
+//! Roles that a deployment has made in a transaction block of a local database, so that one member
 //! has them alone.
 
 use crate::support::TestGroup;
-use crate::{execute, in_step};
+use crate::{SINGLE, execute, in_step};
 
 /// Such a role can be dropped when others have changed or dropped what was granted to it.
 pub fn of_one_member(group: &TestGroup) -> Result<&'static str, String> {
     let member = |number| group.member(number).expect("member");
     let (first, second, app) = (member(1), member(2), &group.database);
-    execute(first, "postgres", "BEGIN; CREATE ROLE visitor; COMMIT")?;
+    execute(first, SINGLE, "BEGIN; CREATE ROLE visitor; COMMIT")?;
     execute(
         first,
         app,

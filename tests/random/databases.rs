@@ -5,7 +5,7 @@ use crate::members::session::{Outcome, Session};
 use crate::members::{Checked, checks};
 use crate::rng::Rng;
 use crate::stock::stock;
-use crate::support::{TestGroup, group_with, locking};
+use crate::support::{TestGroup, group_with, options};
 use crate::{COMMAND, Tap, comment, number};
 use postgres_r::local_group::Server;
 
@@ -69,8 +69,7 @@ pub fn test(tap: &mut Tap) {
 }
 
 fn run(seed: u64) -> Checked {
-    let mut options = locking(2);
-    options.whole_server = true;
+    let mut options = options(2);
     options.configuration += ROOM;
     let mut group = group_with("random-databases", options, "");
     let reference = stock(&group, ROOM, "");

@@ -182,8 +182,12 @@ fn is_upgraded_under_load(release: &Release) {
         finishes_what_0_3_0_began(&group);
     } else {
         assert_eq!(locks().expect("the setting"), "local");
-        group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
     }
+    group.execute(1, "ALTER SYSTEM UPDATE REPLICATION");
+    group.execute(2, "CREATE DATABASE updated");
+    group.servers[2]
+        .connect("updated")
+        .expect("all members have it");
     assert_eq!(locks().expect("the setting"), "group");
     let mut holder = group.client(2);
     (holder.batch_execute("SELECT pg_advisory_lock(1)")).expect("a free lock");

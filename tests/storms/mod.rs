@@ -8,7 +8,7 @@ mod jobs;
 mod ring;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code)]
-mod rng;
+pub mod rng;
 mod session;
 mod unique;
 

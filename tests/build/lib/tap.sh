@@ -16,10 +16,10 @@ trap finish EXIT
 
 # Is the condition (a command) true? What went wrong is in $work/log.
 check() { # name, command…
-	local name=$1
+	local name=$1 start=$SECONDS
 	shift
 	if "$@"; then
-		echo "ok - $name"
+		echo "ok - $name # $((SECONDS - start)) s"
 	else
 		echo "not ok - $name"
 		failures=$((failures + 1))

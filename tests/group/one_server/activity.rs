@@ -1,7 +1,8 @@
 //! `pg_stat_activity` shows the sessions of all members.
 
 use super::failover_slots::text;
-use super::{TABLE, Waiting, connect, fails, number, run, session, three, whole};
+use super::{TABLE, Waiting, connect, fails, number, run, session, whole};
+use crate::support::{group_with, one_database};
 
 const MINE: &str = "SET application_name = 'mine'";
 const COUNT: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mine'";
@@ -63,7 +64,7 @@ fn the_sessions_that_it_lists_can_be_ended_before_a_database_is_dropped() {
 
 #[test]
 fn a_group_with_one_database_shows_one_member_until_it_is_told() {
-    let group = three("activity-one", "");
+    let group = group_with("activity-one", one_database(3), "");
     let (_other, mut one) = (session(&group, 2, MINE), group.client(1));
     assert_eq!(number(&mut one, COUNT), 0);
     fails(&mut one, "SET replication_activity = everything", "22023");

@@ -193,7 +193,7 @@ fn copies_of_a_template_share_no_locks_rows_or_sequences() {
     );
     run(&mut client, "CREATE INDEX CONCURRENTLY ON t (v)");
     assert_eq!(group.assert_identical(), 1 + 4 * 61 + 50000);
-    let pooled = "SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'replication%' AND datname <> 'app'";
+    let pooled = "SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'replication%' AND datname <> 'postgres'";
     group.await_value(group.member(3).expect("member"), pooled, 0);
 }
 

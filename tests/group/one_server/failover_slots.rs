@@ -1,7 +1,7 @@
 //! The life of logical slots that all members have, and their SQL functions.
 
 use super::{code, connect, crash, fails, number, run, session, stop_at, whole};
-use crate::support::{PATIENCE, TestGroup, group_with, locking};
+use crate::support::{PATIENCE, TestGroup, group_with, one_database};
 use postgres::Client;
 use postgres_r::local_group::server::{StopMode, wait_for};
 
@@ -364,7 +364,7 @@ fn it_follows_its_database() {
 
 #[test]
 fn an_existing_group_keeps_its_slots_apart_until_it_is_told() {
-    let mut options = locking(2);
+    let mut options = one_database(2);
     options.configuration += LOGICAL;
     let group = group_with("slots-later", options, INIT);
     let mut one = group.client(1);

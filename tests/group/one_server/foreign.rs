@@ -2,7 +2,7 @@
 
 use super::{code, fails, number, run, session};
 use crate::stock::{Stock, stock};
-use crate::support::{PATIENCE, TestGroup, group_with, locking, options};
+use crate::support::{PATIENCE, TestGroup, group_with, local_locks, options};
 use postgres_r::local_group::UpOptions;
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
@@ -26,7 +26,7 @@ fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
 
 #[test]
 fn both_sides_commit_or_neither() {
-    let (group, stock) = with_remote("foreign-both", locking(3));
+    let (group, stock) = with_remote("foreign-both", options(3));
     let both = |id| format!("INSERT INTO remote VALUES ({id}); UPDATE t SET v = v + 1");
     let mut client = session(&group, 1, &both(1));
     // The foreign server fails only at its commit.
@@ -52,7 +52,7 @@ fn both_sides_commit_or_neither() {
 
 #[test]
 fn a_lost_conflict_leaves_nothing_on_the_foreign_server() {
-    let (group, stock) = with_remote("foreign-conflicts", options(3));
+    let (group, stock) = with_remote("foreign-conflicts", local_locks(3));
     let outcomes = super::everywhere(&group, 2, |nth, client| {
         let commit = |_| match code(
             &client.batch_execute("INSERT INTO remote VALUES (NULL); UPDATE t SET v = v + 1"),

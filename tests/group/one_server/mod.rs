@@ -4,6 +4,7 @@ mod activity;
 mod advisory;
 mod catalogs;
 mod databases;
+mod equal_databases;
 mod failover_consumers;
 mod failover_slots;
 mod faults;
@@ -24,7 +25,7 @@ mod tables;
 mod two_phase;
 mod whole_server;
 
-use crate::support::{PATIENCE, TestGroup, group_with, locking};
+use crate::support::{PATIENCE, TestGroup, group_with, options};
 use postgres::{Client, Error};
 use postgres_r::local_group::server::wait_for;
 use std::thread::JoinHandle;
@@ -33,15 +34,16 @@ const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int8 NOT NULL DEFAUL
     INSERT INTO t SELECT generate_series(1, 10);";
 
 fn three(name: &str, init: &str) -> TestGroup {
-    group_with(name, locking(3), init)
+    group_with(name, options(3), init)
 }
 
 /// A group that replicates the whole server, with more lines for postgresql.conf.
 fn whole(name: &str, members: usize, configuration: &str, init: &str) -> TestGroup {
-    let mut options = locking(members);
-    options.whole_server = true;
+    let mut options = options(members);
     options.configuration += configuration;
-    group_with(name, options, init)
+    let mut group = group_with(name, options, init);
+    group.unused = &[];
+    group
 }
 
 /// A session of a member in some database.

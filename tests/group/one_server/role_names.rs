@@ -2,7 +2,7 @@
 
 use super::{TABLE, Waiting, code, connect, fails, log_in, number, run, shop, text};
 use crate::accepting::other_server;
-use crate::support::{group_with, locking};
+use crate::support::{group_with, one_database};
 
 /// Statements that name the role `clerk`, and queries for the role that they have meant.
 const USES: [(&str, &str); 7] = [
@@ -163,7 +163,7 @@ fn the_next_role_of_a_name_has_no_rights_on_a_session() {
 #[test]
 fn a_role_with_another_oid_on_one_member_keeps_its_sessions() {
     let init = "SELECT count(lo_unlink(lo_create(0))) FROM generate_series(1, 100); CREATE ROLE clerk LOGIN";
-    let mut group = group_with("role-accepted", locking(2), init);
+    let mut group = group_with("role-accepted", one_database(2), init);
     let server = other_server(&group);
     group.servers.push(server);
     group.execute(3, "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app");

@@ -1,7 +1,7 @@
 //! Rows and keys.
 
 use super::{TABLE, Waiting, code, everywhere, number, run, session, three};
-use crate::support::{group_with, locking};
+use crate::support::{group_with, options};
 
 const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
     CREATE TABLE child (id int4 PRIMARY KEY, parent int4 REFERENCES parent);
@@ -216,7 +216,7 @@ fn disjoint_changes_do_not_conflict() {
 
 #[test]
 fn a_transaction_with_more_rows_than_lock_memory_keeps_other_members_out_of_its_table() {
-    let mut options = locking(3);
+    let mut options = options(3);
     options.configuration += "replication_lock_buffers = 64kB\n";
     let rows =
         "INSERT INTO t SELECT generate_series(11, 10000); CREATE TABLE other (id int4 PRIMARY KEY)";

@@ -1,7 +1,7 @@
 //! A group begins or ceases to lock across members while it runs.
 
 use super::{TABLE, Waiting, code, everywhere, number, run, session};
-use crate::support::{Stop, group_with, locking};
+use crate::support::{Stop, group_with, options};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const INCREMENT: &str = "UPDATE t SET v = v + 1 WHERE id = 1";
@@ -12,7 +12,7 @@ fn switch(value: &str) -> String {
 
 #[test]
 fn one_statement_switches_a_running_group_for_good() {
-    let mut options = locking(3);
+    let mut options = options(3);
     options.configuration += "replication_locks = local\n";
     let group = group_with("switch", options, TABLE);
     let shown = |member| {

@@ -1,14 +1,14 @@
 //! How a group comes to replicate the whole server, and what else that brings.
 
 use super::{connect, crash, fails, number, run, session, whole};
-use crate::support::{PATIENCE, TestGroup, group_with, locking};
+use crate::support::{PATIENCE, TestGroup, filled_first, group_with, one_database};
 use postgres_r::local_group::server::{StopMode, wait_for};
 
 const REPLICATED: &str = "SELECT count(*) FROM pg_stat_replication_databases";
 
 #[test]
 fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
-    let mut group = group_with("whole-add", locking(1), "");
+    let mut group = group_with("whole-add", one_database(1), "");
     let mut admin = group.client(1);
     for name in ["busy", "own", "unfit"] {
         run(&mut admin, &format!("CREATE DATABASE {name}"));
@@ -53,7 +53,7 @@ fn a_group_of_one_adds_its_databases_while_they_are_in_use() {
 
 #[test]
 fn an_existing_group_goes_on_as_it_is_until_it_is_told() {
-    let group = group_with("whole-later", locking(2), "");
+    let group = group_with("whole-later", one_database(2), "");
     let (mut one, mut two) = (group.client(1), group.client(2));
     let count = "SELECT count(*) FROM pg_database WHERE datname IN ('before', 'after')";
     run(&mut one, "CREATE DATABASE before");
@@ -122,10 +122,9 @@ fn administrators_enter_a_closed_member_and_one_that_has_left_takes_no_writes() 
 
 #[test]
 fn unlogged_tables_are_shared_and_survive_a_crash_unless_they_are_local() {
-    let group = whole(
+    let group = group_with(
         "whole-unlogged",
-        3,
-        "",
+        filled_first(3),
         "CREATE UNLOGGED TABLE old (a int4)",
     );
     run(&mut group.client(1), "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY); INSERT INTO cache DEFAULT VALUES;

@@ -1,6 +1,6 @@
 //! Files, their XID horizons, and their locks.
 
-use super::{assert_sound, group, run, value, values};
+use super::{assert_sound, group, run, values};
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v varchar(9), w text); CREATE INDEX t_v ON t (v);
     INSERT INTO t SELECT i, i FROM generate_series(1, 50) i;";
@@ -40,13 +40,15 @@ fn a_moved_file_keeps_its_horizons_and_all_its_entries() {
     for id in 100..120 {
         group.execute(2, &format!("INSERT INTO t VALUES ({id}, 'early')"));
     }
+    // With the group's locks, the insert would wait.
+    group.use_local_locks();
     let mut mover = group.client(1);
     run(
         &mut mover,
         "BEGIN; ALTER INDEX ALL IN TABLESPACE pg_default SET TABLESPACE other",
     );
     group.execute(2, "INSERT INTO t VALUES (200, 'late')");
-    value(&group, 1, "SELECT 1");
+    group.execute_caught_up(1, "SELECT 1");
     let error = mover
         .batch_execute("SELECT; COMMIT")
         .expect_err("the helper needs the index");

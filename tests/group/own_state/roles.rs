@@ -6,13 +6,13 @@ use super::{assert_sound, group, values};
 fn dependencies_settings_and_comments_follow_their_role() {
     let group = group("roles", 2, "");
     for server in group.running() {
-        let mut client = server.connect("postgres").expect("a connection");
+        let mut client = group.local_database(server.number);
         let names = if server.number == 1 {
             ["a", "b"]
         } else {
             ["b", "a"]
         };
-        // In a block of another database, these stay on their server.
+        // In a block of a local database, these stay on their server.
         super::run(
             &mut client,
             &format!(

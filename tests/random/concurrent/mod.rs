@@ -72,7 +72,7 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
     if std::env::var_os("SHOW").is_some() {
         println!("# {}", sql.replace('\n', "\n# "));
     }
-    let range = rng.pick(&[1, 3, 32]);
+    let range = rng.pick(&[0, 0, 1, 3, 32]);
     let mut options = support::options(3);
     options.configuration.push_str(&format!(
         "deadlock_timeout = 100ms\nreplication_sequence_range = {range}\n"

@@ -4,6 +4,7 @@
 use crate::members::session::Session;
 use crate::members::{accept, checks, past};
 use crate::support::{self, PATIENCE, TestGroup};
+use postgres_r::local_group::group::Beginning;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ pub const MEMBERS: usize = 3;
 /// different members often have the same temporary schema.
 const CONFIGURATION: &str = "shared_buffers = 16MB\nmax_connections = 16\nfsync = off\nautovacuum = off
     max_prepared_transactions = 2\nallow_in_place_tablespaces = on\nmin_wal_size = 2MB\nmax_parallel_workers_per_gather = 0
-    replication_consistency = before\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";
+    replication_unlogged_tables = local\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";
 
 fn options(members: usize) -> UpOptions {
     // All servers must run the same programs, even if a link to them moves meanwhile.
@@ -47,15 +48,23 @@ fn must<T>(result: Result<T>) -> T {
 pub struct Servers(pub TestGroup);
 
 impl Servers {
-    /// Member 1 started the group, member 2 is a base backup, and member 3 came by ACCEPT.
+    /// With `ACCEPTED`, the group has one database and local locks, and member 3 came by ACCEPT.
     pub fn group() -> Servers {
-        let options = options(MEMBERS - 1);
+        let accepts = std::env::var_os("ACCEPTED").is_some();
+        let mut options = options(MEMBERS - usize::from(accepts));
+        if accepts {
+            options.beginning = Beginning::OneDatabase;
+            options.configuration +=
+                "replication_locks = local\nreplication_consistency = before\n";
+        }
         let mut group = support::group_with("differential", options.clone(), &fixture());
-        must(accept::add_member(
-            &mut group,
-            &options.configuration,
-            &["r1", "r2", "kept_b"],
-        ));
+        if accepts {
+            must(accept::add_member(
+                &mut group,
+                &options.configuration,
+                &["r1", "r2", "kept_b"],
+            ));
+        }
         must(group.servers[1].configure("wal_level = logical\n"));
         Servers::save(group)
     }

@@ -30,6 +30,7 @@ BEGIN
         UNION ALL SELECT 'pg_seclabel', classoid, objoid FROM pg_seclabel
         UNION ALL SELECT 'pg_shdescription', classoid, objoid FROM pg_shdescription
         UNION ALL SELECT 'pg_shdepend', refclassid, refobjid FROM pg_shdepend
+            WHERE deptype NOT IN ('g', 'w', 'z') -- marks of replicated databases
         UNION ALL SELECT 'pg_shdepend', classid, objid FROM pg_shdepend
             WHERE dbid IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
     ) r(source, class, object) GROUP BY 1, 2 ORDER BY 1, 2 LOOP

@@ -1,0 +1,246 @@
+//! An empty, an outdated and a damaged server take their copies with only seeds and the secret.
+
+use crate::join_command::add;
+use crate::support::{PATIENCE, TestGroup, await_state, group};
+use postgres_r::local_group::Server;
+use postgres_r::local_group::group::query_one;
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::fs;
+
+const TABLES: &str = "CREATE EXTENSION injection_points; CREATE TABLE t AS SELECT 1 AS id;
+    \\c postgres
+    CREATE DATABASE shop TEMPLATE app; CREATE DATABASE crm TEMPLATE app";
+const SENDS: &str = "'replication-copy-send'";
+
+/// Adds a server as initdb makes it, with seeds and the secret. It is not started.
+pub fn empty_server(group: &mut TestGroup, configuration: &str) -> Server {
+    let server = group.server(group.servers.len() + 1);
+    server.initdb_once(group.initdb_template()).expect("initdb");
+    let server = group.prepared(server).expect("its configuration");
+    server.configure(configuration).expect("configure");
+    server
+}
+
+fn log(server: &Server) -> String {
+    fs::read_to_string(&server.log).expect("a log")
+}
+
+/// How many copies have replaced the data of a server.
+pub fn taken(server: &Server) -> usize {
+    log(server).matches("the data was replaced").count()
+}
+
+fn await_log(server: &Server, words: &str) {
+    wait_for(PATIENCE, || log(server).contains(words).then_some(())).expect(words);
+}
+
+fn admin(server: &Server, sql: &str) {
+    server
+        .execute("postgres", sql, sql)
+        .unwrap_or_else(|e| panic!("{e}"));
+}
+
+fn add_tablespace(group: &TestGroup) {
+    let location = group.dir.join("disk").display().to_string();
+    group.execute(
+        1,
+        &format!("COPY (SELECT WHERE false) TO PROGRAM 'mkdir {location}'"),
+    );
+    group.execute(1, &format!("CREATE TABLESPACE disk LOCATION '{location}'"));
+    group.execute(1, "CREATE TABLE far TABLESPACE disk AS SELECT 1 AS id");
+}
+
+/// Lets the copies of member 1 stand still before their end, until so many have come there.
+fn hold_copies(group: &TestGroup, copies: i64, begin: impl FnOnce(), meanwhile: impl FnOnce()) {
+    group.execute(
+        1,
+        &format!("SELECT injection_points_attach({SENDS}, 'wait')"),
+    );
+    begin();
+    let waiting = format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = {SENDS}");
+    group.await_value(&group.servers[0], &waiting, copies);
+    meanwhile();
+    group.execute(1, &format!("SELECT injection_points_detach({SENDS})"));
+    for left in (0..copies).rev() {
+        group.execute(1, &format!("SELECT injection_points_wakeup({SENDS})"));
+        group.await_value(&group.servers[0], &waiting, left);
+    }
+}
+
+#[test]
+fn two_empty_servers_join_at_once_and_one_is_killed_meanwhile() {
+    let mut group = group("copies-empty", 1, TABLES);
+    add_tablespace(&group);
+    let mut own = group.local_database(1);
+    own.batch_execute("CREATE SUBSCRIPTION s CONNECTION 'host=/nonexistent' PUBLICATION p WITH (connect = off); ALTER SUBSCRIPTION s ENABLE")
+        .expect("a subscription");
+    let new = [(); 2].map(|()| empty_server(&mut group, ""));
+    hold_copies(
+        &group,
+        2,
+        || {
+            new.iter()
+                .for_each(|server| group.start_quietly(server.number))
+        },
+        || {
+            await_log(&new[0], "MB of a new copy are here");
+            new[0].kill().expect("kill");
+            group.execute(1, "CREATE DATABASE meanwhile TEMPLATE shop");
+        },
+    );
+    group.start(2);
+    for server in &new {
+        group.await_online(server.number);
+        server
+            .execute("meanwhile", "writing", "INSERT INTO t VALUES (2)")
+            .expect("a write");
+        group.await_value(
+            server,
+            "SELECT count(*) FROM pg_database WHERE datname = 'own'",
+            0,
+        );
+        assert!(!log(server).contains("subscription \"s\" has started"));
+    }
+    assert_eq!(group.assert_identical(), 7);
+}
+
+#[test]
+fn a_server_keeps_what_only_it_has_even_if_that_comes_during_the_copy() {
+    let mut group = group("copies-kept", 1, TABLES);
+    let server = empty_server(&mut group, "");
+    hold_copies(
+        &group,
+        1,
+        || group.start_quietly(2),
+        || admin(&server, "SELECT lo_from_bytea(4711, 'mine')"),
+    );
+    await_log(&server, "it has large object 4711 in database \"postgres\"");
+    for (change, reason) in [
+        (
+            ["CREATE VIEW v AS SELECT", "SELECT lo_unlink(4711)"],
+            "view public.v",
+        ),
+        (["CREATE ROLE mine", "DROP VIEW v"], "role \"mine\""),
+        (
+            ["CREATE DATABASE mine", "DROP ROLE mine"],
+            "such as \"mine\"",
+        ),
+    ] {
+        change.iter().for_each(|sql| admin(&server, sql));
+        server.stop(StopMode::Fast).expect("stop");
+        group.start_quietly(2);
+        await_log(&server, reason);
+    }
+    assert_eq!(taken(&server), 0);
+    admin(&server, "ALTER SYSTEM START REPLICATION IN GROUP apart");
+    assert_eq!(
+        (&*group.state(2).group, group.state(1).members),
+        ("apart", 1)
+    );
+}
+
+#[test]
+fn a_server_with_another_secret_gets_nothing() {
+    let mut group = group("copies-secret", 1, "");
+    let server = empty_server(&mut group, "");
+    let (right, wrong) = (group.dir.join("secret"), group.dir.join("wrong"));
+    fs::copy(&right, &wrong)
+        .and_then(|_| fs::write(&wrong, "0".repeat(64)))
+        .expect("write");
+    server.account.own(&wrong).expect("chown");
+    group.edit_gcs(&server, "/secret", "/wrong");
+    group.start_quietly(2);
+    await_log(&server, "could not join yet");
+    assert!(server.log_tail(5).contains("secret") && !log(&group.servers[0]).contains("sending"));
+    fs::copy(right, wrong).expect("copy");
+    group.await_online(2);
+}
+
+/// It has no seeds, and asks the members that it knows.
+#[test]
+fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespaces() {
+    let group = group("copies-diverged", 3, TABLES);
+    add_tablespace(&group);
+    let first = &group.servers[0];
+    let file: String =
+        query_one(first, "shop", "SELECT pg_relation_filepath('t')").expect("a path");
+    first.stop(StopMode::Fast).expect("stop");
+    fs::write(first.data.join(file), "").expect("damage");
+    group.start(1);
+    group.servers[1]
+        .execute("shop", "writing", "UPDATE t SET id = 2")
+        .expect("a write");
+    wait_for(PATIENCE, || (taken(first) == 1).then_some(())).expect("a copy");
+    group.await_new_copy(first, 1);
+
+    first.stop(StopMode::Fast).expect("stop");
+    fs::write(first.data.join("pg_group/diverged"), "it has other rows").expect("write");
+    group.start_quietly(1);
+    group.await_new_copy(first, 4);
+    assert_eq!((taken(first), group.assert_identical()), (2, 4));
+}
+
+#[test]
+fn a_witness_joins_beside_a_prepared_transaction_and_sends_all_clients_on() {
+    let mut options = crate::support::options(2);
+    options.configuration += "max_prepared_transactions = 2\n";
+    let mut group = crate::support::group_with("copies-witness", options, TABLES);
+    group.execute(1, "BEGIN; UPDATE t SET id = 2; PREPARE TRANSACTION 'p'");
+    let witness = empty_server(&mut group, "replication_member_role = witness\n");
+    for _ in 0..2 {
+        group.start_quietly(3);
+        await_state(&witness, "witness");
+        let hosts = format!(
+            "host=127.0.0.1,127.0.0.1 port={},{} user=postgres dbname=crm",
+            witness.port, group.port
+        );
+        assert_eq!(
+            witness
+                .run("reading", "psql", &["-XAtc", "TABLE t", &hosts])
+                .expect("member 1"),
+            "1\n"
+        );
+        witness
+            .execute("postgres", "writing", "CREATE TABLE lost ()")
+            .expect_err("it takes no writes");
+        witness.kill().expect("kill");
+    }
+    group.execute(2, "COMMIT PREPARED 'p'");
+    assert_eq!(taken(&witness), 0);
+}
+
+#[test]
+fn a_join_takes_a_prepared_folder_and_can_be_repeated() {
+    let mut group = group("copies-join", 1, TABLES);
+    add_tablespace(&group);
+    let folder = group.dir.join("m2");
+    fs::create_dir(&folder).expect("a folder");
+    group.servers[0].account.own(&folder).expect("chown");
+    let (succeeded, text) = add(&mut group, "join", &["-c", "shared_buffers = plenty"]);
+    assert!(!succeeded && text.contains("plenty"), "{text}");
+    group.servers.pop();
+    let (succeeded, text) = add(&mut group, "join", &[]);
+    assert!(succeeded && text.contains("m2.tablespaces"), "{text}");
+    assert_eq!(group.assert_identical(), 4);
+}
+
+#[test]
+fn two_joins_run_at_once() {
+    let mut group = group("copies-joins", 1, "");
+    let new = [2, 3].map(|number| group.server(number));
+    group.servers.extend(new.clone());
+    std::thread::scope(|scope| {
+        for server in &new {
+            scope.spawn(|| {
+                let (from, listen) = (group.servers[0].url("app"), group.group_address(server));
+                let (data, port) = (format!("m{}", server.number), server.port.to_string());
+                let arguments = [
+                    "join", "--from", &from, "--listen", &listen, "-D", &data, "--port", &port,
+                ];
+                let (succeeded, text) = crate::pgr_command::pgr(&group, &arguments, &[]);
+                assert!(succeeded, "{text}");
+            });
+        }
+    });
+    assert_eq!(group.state(1).members, 3);
+}

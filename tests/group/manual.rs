@@ -1,0 +1,359 @@
+//! The recipes of the manual, from the pages' own text, on servers with three databases. Only
+//! addresses, folders and numbers of the examples are replaced.
+
+use crate::accepting::other_server;
+use crate::stock::stock;
+use crate::support::{PATIENCE, TestGroup, await_state, filled_first, group, group_with, options};
+use postgres_r::local_group::Server;
+use postgres_r::local_group::group::query_one;
+use postgres_r::local_group::server::wait_for;
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Ends an init file that has created table `t`.
+pub const MORE_DATABASES: &str = "\n\\c postgres
+    CREATE DATABASE shop TEMPLATE app; CREATE DATABASE crm TEMPLATE app";
+
+/// Pages that scripts in `tests/build` follow from top to bottom.
+const FOLLOWED: [&str; 4] = ["backups", "moving", "setup", "three-machines"];
+
+fn docs() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")
+}
+
+/// The blocks of SQL and shell commands of a page, each with its heading.
+fn blocks(page: &str) -> Vec<(String, String)> {
+    let text = fs::read_to_string(docs().join(format!("{page}.md"))).expect(page);
+    let (mut heading, mut found) = ("", Vec::new());
+    let mut parts = text.split("```");
+    while let (Some(prose), Some(code)) = (parts.next(), parts.next()) {
+        let last = prose.lines().rfind(|line| line.starts_with('#'));
+        heading = last.map_or(heading, |line| line.trim_start_matches(['#', ' ']));
+        if let Some(("sql" | "sh", code)) = code.split_once('\n') {
+            found.push((heading.to_owned(), code.to_owned()));
+        }
+    }
+    found
+}
+
+/// The blocks of a section, which is named as `page: heading`.
+fn recipes(section: &str) -> Vec<String> {
+    let (page, heading) = section.split_once(": ").expect(section);
+    let own = blocks(page).into_iter().filter(|block| block.0 == heading);
+    own.map(|block| block.1).collect()
+}
+
+/// The first block of a section.
+pub fn recipe(section: &str) -> String {
+    recipes(section).into_iter().next().expect(section)
+}
+
+/// Runs a script, and returns what it has printed.
+pub fn psql(server: &Server, database: &str, script: &str) -> String {
+    let file = server.data.with_extension("sql").display().to_string();
+    fs::write(&file, script).expect("write");
+    let arguments = [
+        "-XAtq",
+        "-vON_ERROR_STOP=1",
+        "-f",
+        &file,
+        &server.url(database),
+    ];
+    let output = server.run(script, "psql", &arguments);
+    output.unwrap_or_else(|e| panic!("{e}")).trim().to_owned()
+}
+
+/// A shell of the servers' account in the group's folder. The example's first machine is member 1.
+fn shell(group: &TestGroup, script: &str) -> Command {
+    let first = &group.servers[0];
+    let mut command = first.account.command("/bin/bash", &group.dir);
+    command.env("PATH", format!("{}:/usr/bin:/bin", first.bin.display()));
+    command.envs([
+        ("PGHOST", "127.0.0.1"),
+        ("PGUSER", "postgres"),
+        ("PGPORT", &first.port.to_string()),
+    ]);
+    let script = script
+        .replace("host=10.0.0.1 ", "")
+        .replace("host=/tmp ", "");
+    command.args(["-ec", &script]);
+    command
+}
+
+fn sh(group: &TestGroup, script: &str) -> String {
+    let output = shell(group, script).output().expect("bash");
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into()
+}
+
+fn init() -> String {
+    format!("CREATE TABLE t (id int8 PRIMARY KEY); {MORE_DATABASES}")
+}
+
+/// What one server writes in each database, the other one reads.
+pub fn assert_replicates(writer: &Server, reader: &Server) {
+    for database in ["app", "shop", "crm"] {
+        let id = psql(
+            writer,
+            database,
+            "INSERT INTO t SELECT coalesce(max(id), 0) + 1 FROM t RETURNING id",
+        );
+        assert_eq!(
+            psql(reader, database, "SELECT max(id) FROM t"),
+            id,
+            "{database}"
+        );
+    }
+}
+
+/// Follows a recipe that makes the group's next server.
+fn add(group: &mut TestGroup, section: &str) -> Server {
+    let server = group.server(group.servers.len() + 1);
+    let mut words = Vec::from_iter(recipe(section).split_whitespace().map(str::to_owned));
+    for (option, value) in [
+        ("-D", format!("m{}", server.number)),
+        ("--listen", group.group_address(&server)),
+    ] {
+        let at = words.iter().position(|word| word == option).expect(option);
+        words[at + 1] = value;
+    }
+    group.servers.push(server.clone());
+    sh(
+        group,
+        &format!("{} --port {}", words.join(" "), server.port),
+    );
+    server
+}
+
+#[test]
+fn every_section_with_a_recipe_has_a_test() {
+    let tests = [include_str!("manual.rs"), include_str!("healing.rs")].concat();
+    for file in fs::read_dir(docs()).expect("the manual") {
+        let name = file.expect("a file").file_name().display().to_string();
+        let Some(page) = name
+            .strip_suffix(".md")
+            .filter(|page| !FOLLOWED.contains(page))
+        else {
+            continue;
+        };
+        for (heading, _) in blocks(page) {
+            let section = format!("\"{page}: {heading}\"");
+            assert!(tests.contains(&section), "no test follows {section}");
+        }
+    }
+}
+
+#[test]
+fn a_running_group_is_watched_and_changed() {
+    let group = group("manual", 3, &init());
+    let [first, second, third] = [0, 1, 2].map(|i| &group.servers[i]);
+    for (section, shown) in [
+        ("databases: All databases", ""),
+        ("databases: A server's own databases", ""),
+        ("locks: Modes", "group"),
+        ("locks: Who waits for whom", ""),
+        ("upgrades: Take the new defaults", ""),
+        ("upgrades: Find damage from 0.3.0", ""),
+        ("operations: The leader", ""),
+    ] {
+        assert_eq!(psql(first, "shop", &recipe(section)), shown, "{section}");
+    }
+    assert!(psql(third, "crm", &recipe("monitoring: Monitoring")).starts_with("online|3|3|"));
+    let xid = psql(
+        first,
+        "crm",
+        "INSERT INTO t VALUES (1) RETURNING pg_current_xact_id()",
+    );
+    let outcome = recipe("conflicts: The outcome is not known (PR003)");
+    assert_eq!(
+        psql(first, "crm", &outcome.replace("98039", &xid)),
+        "committed"
+    );
+
+    let own_writes = recipe("isolation: Read your own writes on another member");
+    let (show, set) = own_writes.split_once('\n').expect("two statements");
+    let gid = psql(first, "shop", &format!("INSERT INTO t VALUES (7); {show}"));
+    let read = format!(
+        "SET replication_consistency = eventual; {} TABLE t",
+        set.replace("4711", &gid)
+    );
+    assert_eq!(psql(third, "shop", &read), "7");
+
+    let status = sh(&group, &recipe("pgr: Status"));
+    assert!(
+        status.contains("the leader is member 2") && status.contains("scratch"),
+        "{status}"
+    );
+    let verified = sh(
+        &group,
+        &recipe("verify: Verify a group").replace("/tmp/group", "."),
+    );
+    assert!(
+        verified.contains("3 members") && verified.contains("scratch"),
+        "{verified}"
+    );
+    sh(&group, &recipe("pgr: Check a log").replace("data", "m1"));
+    for section in ["pgr: Health", "operations: Connect clients"] {
+        let script = format!(
+            "exec {}",
+            recipe(section).replace("10.0.0.1:8008", "127.0.0.1:0")
+        );
+        let mut process = shell(&group, &script)
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("bash");
+        let line = BufReader::new(process.stdout.take().expect("a pipe"))
+            .lines()
+            .next();
+        process
+            .kill()
+            .and_then(|()| process.wait())
+            .expect("it ends");
+        assert!(
+            line.expect(section)
+                .expect("text")
+                .starts_with("listening on")
+        );
+    }
+
+    // `tests/build/corosync.sh` has the daemons for the first statement.
+    let engines = recipe("engines: Change the engine of a running group");
+    let (_, to_tcp) = engines.split_once("\n\n").expect("two statements");
+    let one_member = recipe("engines: Move one member");
+    let one_member = one_member.replace(
+        "7501",
+        &format!("7501;secret={}/secret", group.dir.display()),
+    );
+    for (script, port, moved) in [
+        (to_tcp, group.port + 5, 3),
+        (&one_member, group.port + 6, 1),
+    ] {
+        psql(
+            second,
+            "shop",
+            &script
+                .replace("=10.", "=127.")
+                .replace("7501", &port.to_string()),
+        );
+        let there = format!(
+            "SELECT count(*) FROM pg_stat_replication_members WHERE connected AND address LIKE '%:{port}'"
+        );
+        group.await_value(first, &there, moved);
+    }
+    assert_replicates(second, third);
+}
+
+#[test]
+fn ranges_give_the_ids_of_the_example() {
+    let mut options = options(2);
+    options.configuration += "replication_sequence_range = 32\n";
+    let group = group_with("manual-ranges", options, &init().replace("int8", "serial"));
+    for line in recipe("sequences: Ranges").lines().skip(1) {
+        let (insert, id) = line.split_once(";  -- id ").expect(line);
+        let server = &group.servers[usize::from(line.starts_with(' '))];
+        assert_eq!(psql(server, "crm", &format!("{insert} RETURNING id")), id);
+    }
+}
+
+#[test]
+fn members_come_and_go_until_the_majority_is_lost() {
+    let mut group = group("manual-members", 1, &init());
+    let first = group.servers[0].clone();
+    assert_replicates(&add(&mut group, "pgr: Add a member"), &first);
+    add(&mut group, "pgr: Add a witness").kill().expect("kill");
+    for server in &group.servers[..2] {
+        group.await_value(
+            server,
+            "SELECT count(*) FROM pg_stat_replication_members WHERE connected",
+            2,
+        );
+    }
+    psql(
+        &first,
+        "crm",
+        &recipe("operations: Replace or remove a member"),
+    );
+    add(&mut group, "two-centres: A witness");
+    assert_replicates(
+        &add(&mut group, "two-centres: A member without a vote"),
+        &first,
+    );
+    assert_eq!(group.state(1).voters, 3);
+
+    group
+        .running()
+        .skip(1)
+        .for_each(|server| server.kill().expect("kill"));
+    await_state(&first, "no_quorum");
+    psql(&first, "app", &recipe("operations: The majority is lost"));
+    assert_replicates(&first, &add(&mut group, "pgr: Add a member"));
+}
+
+#[test]
+fn a_server_with_other_databases_accepts_that_of_a_new_group() {
+    let mut group = group_with(
+        "manual-accept",
+        filled_first(2),
+        "CREATE TABLE t AS SELECT 7",
+    );
+    let server = other_server(&group);
+    group.servers.push(server.clone());
+    psql(&server, "postgres", "ALTER DATABASE app RENAME TO shop");
+    psql(
+        &server,
+        "postgres",
+        &recipe("setup: A server with other databases"),
+    );
+    assert_eq!(psql(&server, "app", "TABLE t"), "7");
+}
+
+#[test]
+fn a_subscriber_gets_a_failover_slot() {
+    let mut options = options(2);
+    options.configuration += "wal_level = logical\n";
+    let group = group_with("manual-slots", options, &init());
+    group.execute(
+        1,
+        "CREATE PUBLICATION orders FOR TABLE t; INSERT INTO t VALUES (1)",
+    );
+    let subscriber = stock(
+        &group,
+        "wal_retrieve_retry_interval = 100ms\n",
+        "CREATE TABLE t (id int8)",
+    );
+    let hosts = format!(
+        "host=127.0.0.1,127.0.0.1 port={},{} user=postgres",
+        group.port,
+        group.port + 1
+    );
+    let steps = recipes("failover-slots: A subscriber");
+    let await_answer = |server: &Server, database, sql: &str| {
+        let is_true = || {
+            query_one::<bool>(server, database, sql)
+                .ok()
+                .filter(|is| *is)
+        };
+        wait_for(PATIENCE, is_true).expect(sql);
+    };
+    psql(
+        &subscriber.0,
+        "postgres",
+        &steps[0].replace("host=db1,db2,db3", &hosts),
+    );
+    await_answer(
+        &subscriber.0,
+        "postgres",
+        "SELECT srsubstate = 'r' FROM pg_subscription_rel",
+    );
+    let slots = psql(
+        &group.servers[1],
+        "crm",
+        &recipe("failover-slots: Can the consumer move?"),
+    );
+    assert!(slots.starts_with("orders|"), "{slots}");
+    psql(&subscriber.0, "postgres", &steps[1]);
+    group.execute(2, "INSERT INTO t VALUES (2)");
+    await_answer(&subscriber.0, "postgres", "SELECT count(*) = 2 FROM t");
+}
