@@ -145,8 +145,8 @@ pub fn main() -> Result<()> {
     scope::replace(Scope::Local);
     let chores = &control().databases;
     if chores.take(database, Chore::Copied) {
-        prepared::roll_back_copied()?;
         rebuild::build_again()?;
+        prepared::roll_back_copied()?;
     }
     // An error that ends the process lies in this memory when it is reported.
     let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr rebuild")?);

@@ -281,6 +281,10 @@ fn every_statement_sees_acknowledged_rows_and_functions() {
                     });
 
                     await_waiting(&group, 2, "ReplicationConsistency");
+                    if version == 1 {
+                        let still = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency' AND query_start < now() - interval '2s'";
+                        group.await_own(&group.servers[1], still, 1);
+                    }
                     drop(held);
                     reading.join().expect("the reader")
                 });

@@ -7,6 +7,7 @@
 #include "access/transam.h"
 #include "access/twophase.h"
 #include "executor/spi.h"
+#include "storage/procarray.h"
 #include "utils/builtins.h"
 
 /* The next XID that will be assigned. */
@@ -37,8 +38,10 @@ prepared_before(TransactionId end)
 		bool		is_null;
 		Datum		xid = SPI_getbinval(row, SPI_tuptable->tupdesc, 1, &is_null);
 
+		/* One that a helper has just finished has lost its mark, and its name is free. */
 		if (TransactionIdPrecedes(DatumGetTransactionId(xid), end) &&
-			!pgr_is_prepared_by_group(DatumGetTransactionId(xid)))
+			!pgr_is_prepared_by_group(DatumGetTransactionId(xid)) &&
+			TransactionIdIsInProgress(DatumGetTransactionId(xid)))
 		{
 			MemoryContext spi = MemoryContextSwitchTo(caller);
 
