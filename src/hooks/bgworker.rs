@@ -1,12 +1,13 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::errors;
+use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
 use crate::group_state::{GroupState, MemberRole};
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{backend, elog, guc, shmem, sys};
+use crate::pg::{backend, catalog, elog, guc, shmem, sys};
 use crate::process::{databases, disks};
 use crate::shmem::{Control, Shared};
 use crate::utility::classify;
@@ -101,8 +102,10 @@ pub fn gate() -> Result<()> {
         {
             return Err(closed);
         }
-        let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
-        elog::log(sys::NOTICE, notice);
+        if has_tables()? {
+            let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
+            elog::log(sys::NOTICE, notice);
+        }
         fresh::begin_repairs();
     }
     if let Some(why) = obstacle_to_writes() {
@@ -114,6 +117,15 @@ pub fn gate() -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Whether users keep rows in the database of this process.
+fn has_tables() -> Result<bool> {
+    let relations = catalog::rows(sys::RelationRelationId, 0, &[])?;
+    Ok(relations.iter().any(|row| {
+        row.number(sys::Anum_pg_class_oid) >= FIRST_NORMAL_OID
+            && matches!(row.letter(sys::Anum_pg_class_relkind), b'r' | b'm')
+    }))
 }
 
 /// Does the same for a client that has only named its database. The name is not known at all times,

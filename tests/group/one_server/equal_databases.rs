@@ -99,6 +99,7 @@ fn a_closed_member_sends_the_clients_of_each_database_on_and_lets_administrators
     ] {
         group.execute(1, sql);
     }
+    run(&mut connect(&group, 3, "template1"), TABLE);
     let third = &group.servers[2];
     third.stop(StopMode::Fast).expect("stop");
     group.edit_gcs(third, "/secret", "/missing");
@@ -115,6 +116,16 @@ fn a_closed_member_sends_the_clients_of_each_database_on_and_lets_administrators
         );
         let said = third.run("connecting", "psql", &["-XAtc", "SHOW port", &hosts]);
         assert_eq!(said.expect(database).trim(), port.to_string());
+    }
+    for (database, has_tables) in [("postgres", false), ("template1", true)] {
+        let notices = third
+            .notices_of(database, "connecting", "SELECT")
+            .expect(database);
+        assert_eq!(
+            notices.concat().contains("out of date"),
+            has_tables,
+            "{notices:?}"
+        );
     }
 }
 
