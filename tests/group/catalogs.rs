@@ -1,6 +1,6 @@
 //! Rows of system catalogs that a superuser changes by hand.
 
-use crate::support::{Stop, group};
+use crate::support::{Stop, group, group_with, options};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
@@ -86,4 +86,37 @@ fn analyze_and_helpers_change_the_same_rows() {
         }
     });
     group.assert_identical();
+}
+
+/// Helpers create databases in subtransactions, which last long.
+#[test]
+fn decoding_may_restart_within_a_subtransaction_that_changes_a_catalog() {
+    let mut options = options(1);
+    options.configuration += "wal_level = logical\n";
+    let group = group_with("catalogs-decoding", options, "CREATE TABLE t (id int4)");
+    group.execute(
+        1,
+        "SELECT pg_create_logical_replication_slot('s', 'test_decoding')",
+    );
+    let (mut other, mut writer, mut reader) =
+        (group.local_database(1), group.client(1), group.client(1));
+    // The restart point lies between the row and its invalidation.
+    let change = "BEGIN; SAVEPOINT s;
+        UPDATE pg_namespace SET nspowner = nspowner WHERE nspname = 'public' RETURNING pg_log_standby_snapshot(); COMMIT";
+    let mut decode = || {
+        let sql = "SELECT FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'INSERT'";
+        reader
+            .batch_execute("CHECKPOINT")
+            .and_then(|()| reader.execute(sql, &[]))
+            .expect(sql)
+    };
+    for _ in 0..5 {
+        other.batch_execute(change).expect(change);
+        writer
+            .batch_execute("BEGIN; INSERT INTO t VALUES (1)")
+            .expect("insert");
+        assert_eq!([decode(), decode()], [0, 0]);
+        writer.batch_execute("COMMIT").expect("commit");
+        assert_eq!(decode(), 1);
+    }
 }

@@ -45,6 +45,22 @@ fn coordinator_kb(group: &TestGroup) -> String {
     line.expect("Linux tells it").trim().to_owned()
 }
 
+/// Clients would take it for one of the faults.
+fn assert_no_crash(group: &TestGroup) {
+    for server in &group.servers {
+        let log = std::fs::read_to_string(&server.log).expect("a log");
+        let crash = ["TRAP: ", "PANIC: ", "by signal 6", "by signal 11"]
+            .iter()
+            .find_map(|words| log.find(words));
+        assert_eq!(
+            crash.and_then(|at| log[at..].lines().next()),
+            None,
+            "member {}",
+            server.number
+        );
+    }
+}
+
 #[test]
 fn all_features_keep_their_promises_under_all_faults() {
     let can_cut = network::enter_own().unwrap_or_else(|e| panic!("{e}"));
@@ -104,6 +120,7 @@ fn all_features_keep_their_promises_under_all_faults() {
             };
             fault(group, &mut rng, &goes_on);
             goes_on(&[1, 2, 3]);
+            assert_no_crash(group);
             println!(
                 "{:>5} s: {name}; the coordinator has {}",
                 begun.elapsed().as_secs(),
