@@ -230,6 +230,13 @@ pub fn is_terminated() -> bool {
     unsafe { sys::ProcDiePending != 0 }
 }
 
+/// Whether this process has begun to exit.
+#[must_use]
+pub fn is_exiting() -> bool {
+    // SAFETY: a flag of this process.
+    unsafe { sys::proc_exit_inprogress }
+}
+
 /// Whether this process is told to log its memory at the next check for interrupts.
 #[must_use]
 pub fn logs_memory() -> bool {

@@ -138,6 +138,10 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
 }
 
 fn is_client_of_group() -> bool {
+    // It takes a snapshot to drop its temporary objects, while a helper may wait for its end.
+    if backend::is_exiting() {
+        return false;
+    }
     // Until START has ended, no group has acknowledged anything. The stage must be read before the
     // database, because START publishes the database before it ends the stage.
     backend::is_client() && starting::stage() == Stage::None && membership::is_member()
