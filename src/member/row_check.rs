@@ -197,7 +197,8 @@ pub fn main() -> Result<()> {
         let finding = checker.judge()?;
         let goes_on = match &mut pass {
             Some(pass) => pass.go_on(&checker, finding)?,
-            None => checker.heard.elapsed() <= IDLE,
+            // A new leader needs a process that asks.
+            None => checker.heard.elapsed() <= IDLE && !leads(),
         };
         if !goes_on {
             return Ok(());

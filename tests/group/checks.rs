@@ -15,6 +15,9 @@ const TABLES: &str = "CREATE TYPE colour AS ENUM ('red', 'blue');
     INSERT INTO \"Odd name\" VALUES (now(), 1.5, '\\x00ff', '1 day 2 hours', 0.1, 'blue', 't');
     INSERT INTO none DEFAULT VALUES;";
 
+/// Keeps a member with other rows in its failure.
+const NO_COPIES: &str = "replication_provider = ''\n";
+
 fn checked_group(name: &str) -> TestGroup {
     configured("replication_check_interval = 1s\n", name)
 }
@@ -81,6 +84,7 @@ fn plant_bit_flip(group: &TestGroup) {
 #[test]
 fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
     let group = checked_group("checks-differ");
+    group.servers[2].configure(NO_COPIES).expect("configure");
     plant_bit_flip(&group);
     let third = group.member(3).expect("member");
     let has_failed = || {
@@ -111,6 +115,7 @@ fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
 #[test]
 fn a_change_of_another_row_is_found_before_all_rows_are_read() {
     let group = configured(COMPARES_CHANGES, "checks-changes");
+    group.servers[2].configure(NO_COPIES).expect("configure");
     plant_bit_flip(&group);
     let third = group.member(3).expect("member");
     let mut id = 500;

@@ -54,9 +54,21 @@ is_internal(const PGPROC *proc)
 
 /* A helper counts and ends the sessions of a database by itself. */
 bool
-pgr_do_overlooks_backend(const PGPROC *proc, bool terminates)
+pgr_overlooks_backend(const PGPROC *proc, bool terminates)
 {
-	return (pgr_is_helper && !terminates) || (proc->pid != 0 && is_internal(proc));
+	LOCKTAG		tag;
+
+	if (pgr_checks_database || pgr_is_helper)
+		return (pgr_is_helper && !terminates) || (proc->pid != 0 && is_internal(proc));
+
+	/*
+	 * Our processes leave the template of a local database, as autovacuum does.
+	 * Only CREATE DATABASE has this lock, which keeps their successors out.
+	 */
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, proc->databaseId, 0);
+	if (pgr_takes_part && proc->pid != 0 && is_internal(proc) && LockHeldByMe(&tag, ShareLock, false))
+		(void) kill(proc->pid, SIGTERM);
+	return false;
 }
 
 static void

@@ -1143,14 +1143,7 @@ pgr_only_checks_database(Oid dbid, Oid template_id, Oid owner)
  * Is this process not in the way of such a statement, or not to be ended by
  * it?  Raises nothing.
  */
-extern bool pgr_do_overlooks_backend(const PGPROC *proc, bool terminates);
-
-static inline bool
-pgr_overlooks_backend(const PGPROC *proc, bool terminates)
-{
-	return unlikely(pgr_checks_database || pgr_is_helper) &&
-		pgr_do_overlooks_backend(proc, terminates);
-}
+extern bool pgr_overlooks_backend(const PGPROC *proc, bool terminates);
 
 /* dbcommands.c */
 extern void remove_dbtablespaces(Oid db_id);
