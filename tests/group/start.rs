@@ -114,9 +114,10 @@ fn start_waits_for_all_that_it_does_not_capture() {
     reader.batch_execute("COMMIT").expect("commit");
     alter.end().expect("ALTER TABLE began before START");
     start.end().expect("START");
-    assert_eq!(group.state(1).last_committed_gid, 0);
+    // START has added `postgres`, `template1` and all future databases.
+    assert_eq!(group.state(1).last_committed_gid, 3);
     late.batch_execute("COMMIT").expect("a replicated commit");
-    assert_eq!(group.state(1).last_committed_gid, 1);
+    assert_eq!(group.state(1).last_committed_gid, 4);
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "INSERT INTO t (id, late) VALUES (1, 1)");
     assert_eq!(group.assert_identical(), 5);
