@@ -188,7 +188,15 @@ fn utility(
             scope::begin(Scope::Local);
             Ok(Some(After::Schema))
         }
-        Schema | InSeveral | Refused(_) if changes_nothing(statement)? => Ok(Some(After::Nothing)),
+        // It may yet find work after a wait for a lock. Capture then begins with its first change.
+        Schema if changes_nothing(statement)? => {
+            scope::begin(scope::current());
+            Ok(Some(After::Schema))
+        }
+        InSeveral if changes_nothing(statement)? => {
+            index_builds::open_scope(Scope::Open);
+            Ok(Some(After::Schema))
+        }
         Schema => {
             check_schema_change()?;
             // SAFETY: a node begins with its tag; the cast is to what the tag says.

@@ -41,10 +41,15 @@ pub fn begin(is_unique: bool) -> Result<()> {
             "leave out CONCURRENTLY",
         )?;
     }
+    open_scope(Scope::Schema);
+    Ok(())
+}
+
+/// Only the `first` transaction of the statement is captured: each member builds for itself.
+pub(super) fn open_scope(first: Scope) {
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
-    scope::begin_until_commit(Scope::Schema, Scope::Local);
-    Ok(())
+    scope::begin_until_commit(first, Scope::Local);
 }
 
 /// Refuses to do `what` while a member is away. For a unique index, it would accept duplicates

@@ -1,5 +1,6 @@
 //! Indexes that members build from their own rows, outside of the order of commits.
 
+use crate::held::await_waiting;
 use crate::support::{
     PATIENCE, Stop, TestGroup, check_trees, group, group_with, is_serialization_failure, options,
     until_committed,
@@ -353,4 +354,30 @@ fn an_index_may_come_while_the_builder_of_another_ends() {
     control.batch_execute(&wake).expect("wake");
     creates.join().expect("the session").expect(sql);
     await_valid(&group, "t_both", 1);
+}
+
+/// The index is there when the statement begins, and gone when the statement has its lock.
+#[test]
+fn if_not_exists_builds_an_index_that_is_dropped_while_it_waits() {
+    let group = group(
+        "dropped",
+        3,
+        "CREATE EXTENSION amcheck; CREATE TABLE t (id int4 PRIMARY KEY, v int4, w int4);
+         INSERT INTO t VALUES (1, 1, 1); CREATE INDEX t_v ON t (w);",
+    );
+    // This snapshot keeps a HOT chain that is broken for the new index.
+    let mut reader = group.client(2);
+    (reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")).expect("snapshot");
+    group.execute(1, "UPDATE t SET v = 2");
+    let mut dropper = group.client(1);
+    (dropper.batch_execute("BEGIN; DROP INDEX t_v")).expect("drop");
+    std::thread::scope(|scope| {
+        scope.spawn(|| group.execute(1, "CREATE INDEX CONCURRENTLY IF NOT EXISTS t_v ON t (v)"));
+        await_waiting(&group, 1, "relation");
+        dropper.batch_execute("COMMIT").expect("commit");
+        await_waiting(&group, 2, "virtualxid");
+        reader.batch_execute("COMMIT").expect("the reader lives");
+    });
+    await_valid(&group, "t_v", 1);
+    assert_two_sound_trees(&group);
 }

@@ -1,5 +1,5 @@
 //! Finds statements whose IF EXISTS or IF NOT EXISTS leaves them nothing to do. PostgreSQL reports
-//! that itself. The answer stays true, because nobody changes a replicated schema meanwhile.
+//! that itself. The answer is only a forecast, because no lock is held yet.
 
 use super::nodes::{node, nodes};
 use crate::pg::guard::Result;
