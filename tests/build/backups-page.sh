@@ -41,7 +41,7 @@ if install_barman >"$work/log" 2>&1; then
 	check "a row is lost" accident before before
 	check "Barman restores it" barman_restores before "before saved"
 	check "the member takes a new copy by itself" new_copy
-	check "Barman backs it up again" follow "After a new copy"
+	check "Barman backs it up again" follow "After a resync"
 	check "another row is lost" accident after after
 	check "Barman restores to a time after the new copy" barman_restores after "after copied saved"
 	check "and to a time before it" barman_restores before "before saved"

@@ -151,8 +151,8 @@ fn a_running_group_is_watched_and_changed() {
     let [first, second, third] = [0, 1, 2].map(|i| &group.servers[i]);
     for (section, shown) in [
         ("databases: All databases", ""),
-        ("databases: A server's own databases", ""),
-        ("locks: Modes", "group"),
+        ("databases: Local databases", ""),
+        ("local-locks: Switch the mode", "group"),
         ("locks: Who waits for whom", ""),
         ("upgrades: Take the new defaults", ""),
         ("upgrades: Find damage from 0.3.0", ""),
@@ -304,7 +304,7 @@ fn a_server_with_other_databases_accepts_that_of_a_new_group() {
     psql(
         &server,
         "postgres",
-        &recipe("setup: A server with other databases"),
+        &recipe("local-locks: A server with other databases"),
     );
     assert_eq!(psql(&server, "app", "TABLE t"), "7");
 }

@@ -5,11 +5,11 @@ use crate::members::session::{Outcome, SqlError};
 /// Errors that only a member may raise: the SQLSTATE or its beginning, and a part of the message or
 /// the detail.
 const REFUSALS: &[(&str, &str)] = &[
-    // docs/refused.md
+    // docs/differences.md
     ("0A000", "cannot PREPARE a transaction that has"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
     ("0A000", "unlogged"),
-    // Member 3 has another OID for this role, so no row may hold it (docs/sql.md).
+    // Member 3 has another OID for this role, so no row may hold it (docs/differences.md).
     ("0A000", "kept_b"),
     // What START REPLICATION refuses.
     ("0A000", "access method"),
