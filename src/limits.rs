@@ -118,9 +118,6 @@ pub const IN_FLIGHT_MAX: usize = 4096;
 /// Size of the table of waiters for the commit order. If more certified transactions are in flight
 /// on a server, some of them must poll.
 pub const COMMIT_TURNS: usize = 4096;
-/// Maximum number of transactions that a process commits for the workers behind it. Its own client
-/// waits meanwhile.
-pub const PROXY_RUN_MAX: usize = 32;
 /// Maximum length of a group's name, as for a PostgreSQL identifier.
 pub const GROUP_NAME_BYTES_MAX: usize = 63;
 /// Highest number of a helper: the maximum values of `replication_helpers` and

@@ -28,7 +28,7 @@ use workloads::{Size, Workload};
 
 const MEMBERS: usize = 3;
 const PORT: u16 = 6331;
-const SWITCHES: &str = "replication_enable_btree_paths,replication_enable_proxy_commit";
+const SWITCHES: &str = "replication_enable_btree_paths";
 
 #[derive(Clone, Copy)]
 struct Run {

@@ -47,7 +47,6 @@ struct State {
     changes_schema: bool,
     invalidates: bool,
     drops_replorigin: bool,
-    notifies: bool,
 }
 
 thread_local! {
@@ -61,7 +60,6 @@ thread_local! {
             changes_schema: false,
             invalidates: false,
             drops_replorigin: false,
-            notifies: false,
         }))
     };
     /// Number of blocks for changesets under construction. It never changes.
@@ -332,7 +330,6 @@ pub fn invalidation(step: SchemaStep<'_>) -> Result<()> {
 
 /// Appends a notification.
 pub fn notification(channel: &CStr, payload: &CStr) -> Result<()> {
-    with(|state| state.notifies = true);
     append(|builder| builder.notify(channel, payload))
 }
 
@@ -436,8 +433,6 @@ pub struct Pending {
     pub changes_schema: bool,
     /// The transaction drops a replication origin, unless a rollback has undone that.
     pub drops_replorigin: bool,
-    /// The transaction has notifications, which it queues at its turn.
-    pub notifies: bool,
 }
 
 /// Takes the changeset of the transaction. Nothing is captured after this. `None` if the
@@ -450,7 +445,6 @@ pub fn take() -> Option<Pending> {
             local_effects: state.local_effects,
             changes_schema: state.changes_schema || state.invalidates,
             drops_replorigin: state.drops_replorigin,
-            notifies: state.notifies,
         })
     })
 }
@@ -514,7 +508,6 @@ pub fn discard() {
         state.changes_schema = false;
         state.invalidates = false;
         state.drops_replorigin = false;
-        state.notifies = false;
         state.builder.take()
     });
     drop(builder);

@@ -1,14 +1,13 @@
 //! Callbacks for the end of transactions and of the process. Every process of a server in a group
 //! has them.
 
-use crate::capture::transaction::{self as captured};
-use crate::capture::{schema, scope, serializable, unlogged};
+use crate::capture::{schema, scope, serializable, transaction as captured, unlogged};
 use crate::member::collations;
 use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::phase::Phase;
-use crate::process::{channel, membership, proxy};
+use crate::process::{channel, membership};
 use crate::utility::classify::server_wide;
 use crate::worker::{self, consistency, fragments, fresh, locks, victim};
 use std::cell::Cell;
@@ -99,7 +98,6 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         if !channel::is_attached() {
             return;
         }
-        proxy::leave();
         if channel::phase() == Phase::Multicast {
             locks::resign();
         }

@@ -409,13 +409,6 @@ pub fn enable_btree_paths() -> bool {
     unsafe { sys::replication_enable_btree_paths }
 }
 
-/// Whether a session offers its transaction to a proxy.
-#[must_use]
-pub fn enable_proxy_commit() -> bool {
-    // SAFETY: as in `gcs`.
-    unsafe { sys::replication_enable_proxy_commit }
-}
-
 /// `replication_max_helpers`.
 #[must_use]
 pub fn max_helpers() -> u32 {

@@ -28,7 +28,6 @@ pub mod maintenance;
 pub mod names;
 pub mod notify;
 pub mod owner;
-pub mod proxy;
 pub mod query;
 pub mod rebuild;
 pub mod relation;

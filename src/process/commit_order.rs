@@ -3,7 +3,6 @@
 
 use super::channel::{control, set_phase};
 use super::phase::Phase;
-use super::proxy::Run;
 use crate::ids::Gid;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
 use crate::shmem::SlotNo;
@@ -60,21 +59,17 @@ pub fn withdraw(gid: Gid) {
 /// Passes the turn on after the commit record was written to WAL, which ends at `end`. This runs in
 /// a critical section, so it may use only atomics and a latch.
 pub fn logged(end: u64) {
-    let next = pass_logged(FIRST.get(), commit_gid::get(), end);
-    // The next process would have to sleep again until this one is visible. And this one may commit
-    // for it.
+    shmem::server().logged_lsn.store(end, Ordering::Relaxed);
+    let next = control()
+        .logged
+        .pass_all(FIRST.get(), commit_gid::get())
+        .map(SlotNo);
+    // The next process would have to sleep again until this one is visible.
     if control().visible.is(FIRST.get()) {
         NEXT.set(next);
     } else if let Some(next) = next {
         latch::wake(next);
     }
-}
-
-/// Passes the turn of a commit record that ends at `end`. Returns the process that waits for the
-/// next one.
-fn pass_logged(first: Gid, last: Gid, end: u64) -> Option<SlotNo> {
-    shmem::server().logged_lsn.store(end, Ordering::Relaxed);
-    control().logged.pass_all(first, last).map(SlotNo)
 }
 
 /// Waits until all earlier commits are visible. They can't fail, so this wait always ends.
@@ -85,30 +80,20 @@ pub fn wait_visible() {
     }
 }
 
-/// Called when the commit is visible. Commits the transactions that are offered behind it, moves
-/// `last_committed_gid`, and wakes the processes that wait for any of this.
+/// Called when the commit is visible. Moves `last_committed_gid`, and wakes the processes that wait
+/// for that.
 pub fn visible() {
-    let own = commit_gid::get();
-    pass_visible(FIRST.get(), own);
-    let run = Run::commit(own, NEXT.take(), pass_logged);
-    if let count @ 1.. = run.workers().len() {
-        pass_visible(own.next(), Gid(own.0 + count as u64));
-    }
-    if let Some(next) = run.next {
-        latch::wake(next);
-    }
-    run.release();
-    commit_gid::clear();
-    backend::forget_cancel();
-}
-
-fn pass_visible(first: Gid, last: Gid) {
-    let control = control();
+    let last = commit_gid::get();
     let wake = |slot| latch::wake(SlotNo(slot));
-    if let Some(next) = control.visible.pass_all(first, last) {
+    if let Some(next) = control().visible.pass_all(FIRST.get(), last) {
         wake(next);
     }
-    control.dependents.passed(last, wake);
+    if let Some(next) = NEXT.take() {
+        latch::wake(next);
+    }
+    control().dependents.passed(last, wake);
     let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
-    control.readers.passed(last, wants, wake);
+    control().readers.passed(last, wants, wake);
+    commit_gid::clear();
+    backend::forget_cancel();
 }

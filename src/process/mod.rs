@@ -28,8 +28,6 @@ pub mod lost_xids;
 #[cfg(feature = "server")]
 pub mod membership;
 #[cfg(feature = "server")]
-pub mod proxy;
-#[cfg(feature = "server")]
 pub mod refused;
 #[cfg(feature = "server")]
 pub mod starting;

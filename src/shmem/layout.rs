@@ -13,7 +13,6 @@ use super::imsg::queue::Ring;
 use super::index_builds::IndexBuilds;
 use super::maintenance_delay::MaintenanceDelayBudget;
 use super::members::{MemberTable, OpenTable, Text};
-use super::offer::Offer;
 use super::pacer::Pacer;
 use super::ranges::{Grant, Ranges};
 use super::readers::Readers;
@@ -275,8 +274,6 @@ pub struct ProcSlot {
     pub maintenance: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Control::ranges`.
     pub grant: Grant,
-    /// Its transaction, while another process may commit it.
-    pub offer: Offer,
     /// What it tells the lock manager without a message.
     pub seat: Seat,
     /// Number of its last question to the lock manager. Written by the process.
@@ -318,7 +315,6 @@ impl ProcSlot {
             singleton: AtomicU64::new(0),
             maintenance: AtomicU32::new(0),
             grant: Grant::new(),
-            offer: Offer::new(),
             seat: Seat::default(),
             questions: AtomicU64::new(0),
             pid: AtomicU32::new(0),

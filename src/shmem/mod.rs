@@ -14,7 +14,6 @@ pub mod index_builds;
 pub mod layout;
 pub mod maintenance_delay;
 pub mod members;
-pub mod offer;
 pub mod pacer;
 pub mod ranges;
 pub mod readers;

@@ -1,13 +1,12 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
-use super::foreign;
-use super::sequence;
 use super::{
-    consistency, fairness, fragments, fresh, large, locks as group_locks, outcome, retry, victim,
+    consistency, fairness, foreign, fragments, fresh, large, locks as group_locks, outcome, retry,
+    sequence, victim,
 };
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
-use crate::capture::{prepare, row_hashes, scope, serializable};
+use crate::capture::{prepare, scope, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
@@ -22,18 +21,14 @@ use crate::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
 use crate::limits::COMPRESSED_FROM_BYTES;
 use crate::locks::directory::Claim;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::proxy::is_plain;
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, control, set_phase, slot};
 use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
-use crate::process::membership;
 use crate::process::phase::Phase;
-use crate::process::proxy::{self, Plain};
-use crate::process::singleton;
 use crate::process::starting::{self, Stage};
 use crate::process::wait_rule::{self, Answer};
-use crate::process::{disks, left};
+use crate::process::{disks, left, membership, singleton};
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::{Chain, ChainWriter, Class};
@@ -71,8 +66,8 @@ pub(super) fn passed(gid: Gid) {
 }
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
-/// because its turn has come or it needs none, or if a proxy has committed it. Returns false if its
-/// local work must be rolled back, because a helper commits it.
+/// because its turn has come or it needs none. Returns false if its local work must be rolled back,
+/// because a helper commits it.
 pub fn pre_commit() -> Result<bool> {
     sequence::before_commit()?;
     let held = foreign::held();
@@ -97,7 +92,7 @@ pub fn pre_commit() -> Result<bool> {
         replorigin::committed();
         return Ok(true);
     }
-    let mut certified = certify(pending, held.is_some(), held)?;
+    let certified = certify(pending, held.is_some(), held)?;
     foreign::used();
     let commits = certified.wait_turn(false);
     replorigin::committed();
@@ -145,13 +140,13 @@ pub(super) fn certify(
     };
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
-    let mut sent = multicast(
+    let sent = multicast(
         pending,
         (local_effects, has_step),
         replorigin.as_ref(),
         claim,
     )?;
-    let gid = wait_verdict(&mut sent)?;
+    let gid = wait_verdict(&sent)?;
     backend::end_transaction_timeout();
     fairness::won();
     passed(gid);
@@ -283,20 +278,6 @@ pub(super) struct Sent {
     relations: Relations,
     xid: u64,
     since: Instant,
-    /// `None` if only this process can commit the transaction.
-    offer: Option<Plain>,
-    /// Whether a proxy has committed it.
-    is_committed: bool,
-}
-
-impl Sent {
-    /// Sleeps until something may have happened to the transaction.
-    fn sleep(&mut self, timeout: Duration, wait_event: u32) {
-        match &self.offer {
-            Some(offer) => self.is_committed = proxy::sleep_offering(offer, timeout, wait_event),
-            None => latch::sleep(Some(timeout), wait_event),
-        }
-    }
 }
 
 fn multicast(
@@ -334,12 +315,6 @@ fn multicast(
     }
     singleton::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
-    let has_more_to_do =
-        has_step || pending.changes_schema || pending.notifies || sequence::has_restarted();
-    let offer = (guc::enable_proxy_commit() && !has_more_to_do && is_plain()?).then(|| Plain {
-        xid,
-        sums: row_hashes::sums(),
-    });
     let relations = pending.builder.relations();
     let changeset = finish(pending.builder, header)?;
     send(changeset, claim)?;
@@ -351,8 +326,6 @@ fn multicast(
         relations,
         xid,
         since: Instant::now(),
-        offer,
-        is_committed: false,
     })
 }
 
@@ -429,7 +402,7 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     Ok(())
 }
 
-fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
+fn wait_verdict(sent: &Sent) -> Result<Gid> {
     loop {
         match channel::receive() {
             Some(ToWorker::Pass { ticket, gid }) if ticket == sent.ticket => {
@@ -485,7 +458,6 @@ fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
             Some(ToWorker::Busy { ticket }) if ticket == sent.ticket => return Err(busy()),
             Some(_) => {}
             None => {
-                assert!(!sent.is_committed, "a verdict comes before the turn");
                 if may_stop_waiting(sent) {
                     group_locks::resign();
                     let _ = channel::request(ToCoordinator::Abandon {
@@ -494,7 +466,10 @@ fn wait_verdict(sent: &mut Sent) -> Result<Gid> {
                     backend::end_transaction_timeout();
                     return Err(outcome::unknown(sent.xid));
                 }
-                sent.sleep(GROUP_RECHECK_INTERVAL, sys::WAIT_EVENT_REPLICATION_VERDICT);
+                latch::sleep(
+                    Some(GROUP_RECHECK_INTERVAL),
+                    sys::WAIT_EVENT_REPLICATION_VERDICT,
+                );
             }
         }
     }
@@ -510,8 +485,8 @@ fn failed(relation: u32, kind: Kind) {
 impl Certified {
     /// Waits for the commit turn, or if it `prepares`, until all earlier transactions are visible.
     /// Returns false if a helper does the rest instead.
-    pub(super) fn wait_turn(&mut self, prepares: bool) -> bool {
-        wait_turn(self.gid, &mut self.sent, self.local_effects, prepares)
+    pub(super) fn wait_turn(&self, prepares: bool) -> bool {
+        wait_turn(self.gid, &self.sent, self.local_effects, prepares)
     }
 
     /// Leaves the rest to a helper.
@@ -520,7 +495,7 @@ impl Certified {
     }
 }
 
-fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool, prepares: bool) -> bool {
+fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool {
     let turn = if prepares {
         &control().visible
     } else {
@@ -535,10 +510,6 @@ fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool, prepares: bool) -> 
     // written, this member commits nothing. A helper would fail in the same way.
     let (mut queued, mut is_reported) = (0, false);
     loop {
-        if sent.is_committed {
-            backend::forget_cancel();
-            return true;
-        }
         let until_turn = commit_order::until_turn(turn, gid);
         if until_turn.is_none() && prepares {
             return true;
@@ -590,8 +561,8 @@ fn wait_turn(gid: Gid, sent: &mut Sent, local_effects: bool, prepares: bool) -> 
             Some(Answer::Stays) => slot().stays_ticket.store(sent.ticket, Ordering::Relaxed),
             None => {}
         }
-        sent.sleep(
-            until_turn.unwrap_or(GROUP_RECHECK_INTERVAL),
+        latch::sleep(
+            until_turn.or(Some(GROUP_RECHECK_INTERVAL)),
             sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
         );
     }

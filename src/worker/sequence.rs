@@ -269,11 +269,6 @@ pub fn before_commit() -> Result<()> {
     Ok(())
 }
 
-/// Whether [`certified`] has anything to do.
-pub fn has_restarted() -> bool {
-    RESTARTED.with(|all| !all.borrow().is_empty())
-}
-
 /// Called when the transaction has passed with this GID. The member's ranges of restarted sequences
 /// become invalid.
 pub fn certified(gid: Gid) {

@@ -110,7 +110,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     captured::add_step(&step)?;
     let pending = captured::take().expect("the step is an entry");
     let certified = commit::certify(pending, true, None);
-    let mut certified = certified.map_err(|error| {
+    let certified = certified.map_err(|error| {
         if error.sqlstate() == "42710" {
             in_use()
         } else {

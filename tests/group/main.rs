@@ -60,7 +60,6 @@ mod pipeline;
 mod power;
 mod preparing;
 mod processes;
-mod proxy;
 mod read_ahead;
 mod refused;
 mod rejoining;

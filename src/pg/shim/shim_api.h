@@ -636,12 +636,6 @@ extern int	pgr_shim_finger_prefetch(PgrFinger *finger, const Datum *values, bool
 									 ErrorData **edata);
 extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
 
-/* shim_proxy.c */
-extern int	pgr_shim_proxy_is_plain(bool *out, ErrorData **edata);
-extern XLogRecPtr pgr_shim_proxy_record(uint32 slot, uint64 full_xid);
-extern void pgr_shim_proxy_publish(const ProcNumber *slots, int n, XLogRecPtr end);
-extern void pgr_shim_proxy_committed(XLogRecPtr end);
-
 /* shim_group_locks.c */
 extern void pgr_shim_lock_table_lock(void);
 extern void pgr_shim_lock_table_unlock(void);

@@ -497,12 +497,6 @@ pgr_commit_visible_done(void)
 		pgr_do_commit_visible_done();
 }
 
-/* What it takes to commit the transaction of another backend. */
-extern PGDLLIMPORT bool forceSyncCommit;
-extern PGDLLIMPORT bool xactCommittedByProxy;
-extern FullTransactionId SwapCurrentFullTransactionId(FullTransactionId xid);
-extern void ProcArrayEndTransactionsOf(const ProcNumber *procs, int n);
-
 /* ---------------- victims ---------------- */
 
 /* The current, failed transaction lost against one of another member. */
