@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Compares `docs/refused.md` with what was refused; `UPDATE=1` writes it.
+const HEAD: &str = "| what | SQLSTATE | what the server says to do |\n|---|---|---|\n";
+
+/// Compares the table in `docs/differences.md` with what was refused; `UPDATE=1` writes it.
 pub fn text(report: &Report) -> Result<(), String> {
-    let mut text = String::from(
-        "# What a replicated database refuses\n\n\
-         Refused at the origin, before anything is changed. This list is made by `tests/matrix`, which tries all of it.\n\n\
-         | what | SQLSTATE | what the server says to do |\n|---|---|---|\n",
-    );
+    let mut text = String::from(HEAD);
     // Several lines may be about one thing.
     let mut things: Vec<(&str, &str, BTreeSet<&str>)> = Vec::new();
     for (n, line) in report.expectations.refused.iter().enumerate() {
@@ -26,15 +24,19 @@ pub fn text(report: &Report) -> Result<(), String> {
         let hints: Vec<&str> = hints.into_iter().collect();
         let _ = writeln!(text, "| {what} | {code} | {} |", hints.join("<br>"));
     }
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/refused.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/differences.md");
+    let mut page =
+        std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
+    let start = page.find(HEAD).ok_or("the manual lacks the table")?;
+    let length = page[start..].find("\n\n");
+    let table = start..length.map_or(page.len(), |length| start + length + 1);
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::create_dir_all(file.parent().expect("docs")).map_err(|e| e.to_string())?;
-        return std::fs::write(&file, text).map_err(|e| e.to_string());
+        page.replace_range(table, &text);
+        return std::fs::write(&file, page).map_err(|e| e.to_string());
     }
-    let there = std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
-    if there == text {
+    if page[table] == text {
         Ok(())
     } else {
-        Err("docs/refused.md is not what was found; UPDATE=1 writes it anew".into())
+        Err("docs/differences.md is not what was found; UPDATE=1 writes it anew".into())
     }
 }
