@@ -17,7 +17,7 @@ use crate::changeset::error::DecodeError;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
-use crate::pg::{crash_mark, elog, sys, transaction};
+use crate::pg::{crash_mark, elog, shmem, sys, transaction};
 use crate::process::failover;
 use std::ffi::CStr;
 
@@ -90,7 +90,7 @@ impl Helper {
             return Err(PgError::new("55000", "the group has a failover slot"));
         }
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
-        let mut shown = visible::shown();
+        let mut shown = shmem::order().shown();
         // Reading ahead takes locks, and only a cause makes their holders give way.
         current::set(Some(cause(first)));
         let mut applier = self.begin(first)?;
@@ -106,7 +106,7 @@ impl Helper {
             if depends_on > shown {
                 applier.pause()?;
                 visible::wait_for(depends_on, || Ok(()))?;
-                shown = visible::shown();
+                shown = shmem::order().shown();
                 applier.resume()?;
             }
             // The commit record gets the origin position of the last changeset.

@@ -129,7 +129,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
 /// Fails if a prepared transaction has been in the way of the next GID for a while. Pins are to
 /// prevent that. Its decision would come later, so this member would stand still for good.
 fn check_prepared(is_in_way: bool, now: Instant) -> Result<()> {
-    let next = shmem::shared().control().visible.passed().next();
+    let next = shmem::order().shown().next();
     let is_stuck = is_in_way && current::positions().is_some_and(|(first, _)| first == next);
     let since = STUCK
         .take()
@@ -163,6 +163,6 @@ fn gives_way_later(blocker: &Blocker, slot: &ProcSlot, now: Instant) -> bool {
     if autovacuum == Autovacuum::No && slot.maintenance.load(Ordering::Relaxed) == 0 {
         return false;
     }
-    let used = shmem::shared().control().patience.waits(clock::now_us());
+    let used = shmem::applied().patience.waits(clock::now_us());
     guc::max_apply_delay().is_none_or(|delay| Duration::from_micros(used) < delay)
 }

@@ -17,10 +17,9 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{c_string, internal};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, names, roles, sys};
-use crate::process::channel::control;
-use crate::process::{databases, view};
-use crate::worker::{commit, detached};
+use crate::pg::{elog, latch, names, roles, shmem, sys};
+use crate::process::databases;
+use crate::worker::detached;
 use std::ffi::{CStr, CString};
 use std::sync::atomic::Ordering;
 
@@ -32,15 +31,15 @@ pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
         return make(&message, header).map(|()| databases::store_or_warn());
     }
     // A member that catches up can't send. The session does not wait for it.
-    if header.origin != view::me() && commit::is_open() {
+    if header.origin != shmem::group().me() && shmem::group().is_open() {
         let error = check(&message).err();
         let text = error
             .as_ref()
             .map(|error| CString::new(error.message()).unwrap_or_default());
         detached::answer(SchemaStep::Answer {
             task: Oid(message.task),
-            member: view::me().0,
-            since: control().visible.passed(),
+            member: shmem::group().me().0,
+            since: shmem::order().shown(),
             sqlstate: error.map_or(0, |error| guard::pack_sqlstate(&error.sqlstate())),
             message: text.as_deref().unwrap_or_default(),
         });
@@ -166,7 +165,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             with_table(|table| table.head.stocks.forget_database(database));
             databases::add(database)?;
             // The template may have had an index that this member has not built yet.
-            if control().rebuilding.load(Ordering::SeqCst) != 0 {
+            if shmem::chores().rebuilding.load(Ordering::SeqCst) != 0 {
                 index_builder::begin(database)?;
             }
         }
@@ -187,7 +186,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             pg::rename(database, &name)?;
             databases::publish(database)?;
         }
-        &Change::Add { .. } if header.origin != view::me() => {
+        &Change::Add { .. } if header.origin != shmem::group().me() => {
             return Err(PgError::new(
                 "XX001",
                 "this copy is older than a database that its group has added since",

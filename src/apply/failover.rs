@@ -10,15 +10,14 @@ use crate::ids::Gid;
 use crate::locks::codec::Codec;
 use crate::pg::guard::Result;
 use crate::pg::heap::{c_string, internal};
-use crate::pg::{latch, slots, transaction};
-use crate::process::channel::control;
+use crate::pg::{latch, shmem, slots, transaction};
 use crate::process::{databases, failover};
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 use std::sync::atomic::Ordering::SeqCst;
 
 fn tag() -> u32 {
-    control().databases.tag.load(SeqCst)
+    shmem::applied().databases.tag.load(SeqCst)
 }
 
 fn value(slot: &Slot) -> Result<CString> {

@@ -2,13 +2,12 @@
 //! turn.
 
 use super::applier::Applier;
-use super::changeset::index_oids;
+use super::changeset::{self, index_oids};
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
-use super::set_aside::Failed;
+use super::set_aside::{self, Failed};
 use super::tables::Tables;
-use super::two_phase;
-use super::visible::{self, is_committed, shown, wait_for};
-use super::{changeset, current, failover, read_ahead, rebuild, set_aside};
+use super::visible::{self, is_committed, wait_for};
+use super::{current, failover, read_ahead, rebuild, two_phase};
 use crate::changeset::decode::Changeset;
 use crate::datadir::crashes::{CRASHES_MAX, Crashes};
 use crate::datadir::new_copy;
@@ -16,21 +15,17 @@ use crate::ids::Gid;
 use crate::member::healing::inherited;
 use crate::member::helpers::system_views;
 use crate::member::prepared;
-use crate::pg;
 use crate::pg::guard::{self, Result};
 use crate::pg::heap::{Context, internal};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
-use crate::pg::{backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
-use crate::process::channel::{self, control, set_phase, slot};
-use crate::process::commit_order;
-use crate::process::databases;
-use crate::process::lost_xids;
+use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
+use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
+use crate::process::{commit_order, databases, lost_xids};
 use crate::shmem::clock;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
-use crate::worker::fresh;
-use crate::worker::{commit, victim};
+use crate::worker::{fresh, victim};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -58,7 +53,10 @@ pub fn main(number: u32) -> Result<()> {
         if !databases::is_loaded() {
             databases::load_all()?;
             failover::load()?;
-            control().databases.is_loaded.store(1, Ordering::SeqCst);
+            shmem::applied()
+                .databases
+                .is_loaded
+                .store(1, Ordering::SeqCst);
         }
         system_views::serve_postgres()?;
         transaction::commit()?;
@@ -70,7 +68,7 @@ pub fn main(number: u32) -> Result<()> {
         system_views::look()?;
     }
     crash_mark::attach(number)?;
-    let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shown())
+    let crashes = Crashes::read(Path::new(shmem::DATA_DIR), shmem::order().shown())
         .map_err(|e| internal(format!("could not read the crashes of helpers: {e}")))?;
     let mut helper = Helper {
         tables: Tables::new()?,
@@ -111,7 +109,7 @@ pub fn main(number: u32) -> Result<()> {
                 | ToHelper::StreamEnd { .. },
             ) => {}
             // After STOP REPLICATION, so it is no error.
-            None if backend::is_terminated() && commit::has_left_group() => return Ok(()),
+            None if backend::is_terminated() && shmem::group().has_ended() => return Ok(()),
             // It is not needed any more, or its database is copied or dropped.
             None if backend::is_terminated() && (wanted != 0 || is_closing(database)) => {
                 return Ok(());
@@ -128,7 +126,7 @@ pub fn main(number: u32) -> Result<()> {
 }
 
 fn is_closing(database: u32) -> bool {
-    control().databases.closing.load(Ordering::SeqCst) == database
+    shmem::applied().databases.closing.load(Ordering::SeqCst) == database
 }
 
 /// Waits until helper 0 has read which databases are replicated. Returns false without a group.
@@ -147,7 +145,10 @@ fn await_marks() -> Result<bool> {
 fn choose_database(helper: u32, number: u32) -> Result<Option<u32>> {
     if helper == 0 && databases::has_group() && !databases::is_loaded() {
         // The stored list may be out of date. Any database will do to read the marks.
-        let attempt = control().databases.attempts.fetch_add(1, Ordering::SeqCst) as usize;
+        let attempt = shmem::applied()
+            .databases
+            .attempts
+            .fetch_add(1, Ordering::SeqCst) as usize;
         let others = new_copy::database_folders(Path::new(shmem::DATA_DIR)).unwrap_or_default();
         return Ok(databases::any()
             .into_iter()
@@ -286,10 +287,13 @@ impl Helper {
         &mut self,
         requests: impl Iterator<Item = &'r Request>,
     ) -> Result<()> {
-        let (control, mut last) = (control(), Gid::ZERO);
+        let mut last = Gid::ZERO;
         for request in requests {
-            if u32::from(request.origin.0) != control.member.load(Ordering::Relaxed) {
-                control.counters.applied.fetch_add(1, Ordering::Relaxed);
+            if request.origin != shmem::group().me() {
+                shmem::sessions()
+                    .counters
+                    .applied
+                    .fetch_add(1, Ordering::Relaxed);
             }
             last = request.gid;
         }
@@ -302,8 +306,8 @@ impl Helper {
 
     /// Begins a transaction that has the GID of this job.
     pub(super) fn begin(&mut self, request: &Request) -> Result<Applier<'_>> {
-        if u32::from(request.origin.0) != control().member.load(Ordering::Relaxed) {
-            control()
+        if request.origin != shmem::group().me() {
+            shmem::applied()
                 .applied_at
                 .store(clock::now_us(), Ordering::Relaxed);
         }
@@ -366,7 +370,7 @@ impl Helper {
 /// Reports that an attempt has failed.
 fn failed(request: &Request, sqlstate: &str, message: &str) -> Result<()> {
     let (gid, origin) = (request.gid, request.origin);
-    control()
+    shmem::sessions()
         .counters
         .helper_errors
         .fetch_add(1, Ordering::Relaxed);
@@ -394,7 +398,7 @@ pub fn pre_commit() -> Result<bool> {
         return Ok(true);
     };
     latch::fail_point(c"replication-apply")?;
-    let logged = &control().logged;
+    let logged = &shmem::order().logged;
     while let Some(interval) = commit_order::until_turn(logged, first) {
         if logged.passed() >= first {
             return Err(internal(format!(

@@ -3,11 +3,9 @@
 use crate::changeset::schema::SchemaStep;
 use crate::ids::Oid;
 use crate::pg::guard::{self, Result};
-use crate::pg::library;
-use crate::process::channel::control;
+use crate::pg::{library, shmem};
 use crate::worker::detached;
 use std::ffi::CStr;
-use std::sync::atomic::Ordering;
 
 /// Tells all members whether this one has the library.
 pub(super) fn answer(task: Oid, name: &CStr) -> Result<()> {
@@ -19,8 +17,8 @@ pub(super) fn answer(task: Oid, name: &CStr) -> Result<()> {
     };
     let answer = SchemaStep::Answer {
         task,
-        member: control().member.load(Ordering::Relaxed) as u16,
-        since: control().visible.passed(),
+        member: shmem::group().me().0,
+        since: shmem::order().shown(),
         sqlstate,
         message,
     };

@@ -4,7 +4,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::internal;
 use crate::pg::{elog, latch, shmem, sys};
-use crate::process::channel::{self, control, slot};
+use crate::process::channel::{self, slot};
 use crate::shmem::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
 use crate::shmem::imsg::queue::QueueFull;
 use crate::shmem::imsg::{run, wake};
@@ -102,7 +102,7 @@ pub(super) fn put_back(requests: &[Request]) {
 /// is full, the next call does it.
 pub(super) fn hand_on(gid: Gid) -> Result<()> {
     if slot().replies_up.room() < ROOM_NEEDED {
-        wake::wake(control());
+        wake::wake(shmem::bell());
         return Ok(());
     }
     let mut dropped = None;
@@ -142,7 +142,7 @@ pub(super) fn applied(gid: Gid) -> Result<()> {
 /// A run can have more results than the queue has places.
 fn await_room() -> Result<()> {
     while slot().replies_up.room() < ROOM_NEEDED && channel::has_coordinator() {
-        wake::wake(control());
+        wake::wake(shmem::bell());
         let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
         latch::sleep_interruptible(Some(ROOM_RECHECK_INTERVAL), event)?;
     }

@@ -1,14 +1,12 @@
 //! Forms the new version of a row from the old one and the columns that an update brings.
 
 use super::tables::Table;
-use crate::capture::scope;
 use crate::changeset::entry::IndexEntries;
 use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
-use crate::pg::heap;
 use crate::pg::relation::Tuple;
 use crate::pg::tuple::{self, Row, TupleBuffer, check};
-use crate::pg::{sys, transaction};
+use crate::pg::{heap, shmem, sys, transaction};
 use crate::row::layout::{self, Attr, Attrs, Span};
 use crate::row::tuple::{Bitmap, TupleBytes};
 
@@ -81,7 +79,7 @@ impl Columns {
             self.values[i] = value.map_or(0, |bytes| tuple::datum(*attr, bytes));
         }
         if let Some(column) = table.own_xid
-            && scope::all_have(feature::OWN_STATE)
+            && shmem::group().all_have(feature::OWN_STATE)
         {
             self.values[column] = transaction::xid()? as sys::Datum;
         }

@@ -9,7 +9,6 @@ use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::{self, Request};
 use super::tables::BATCH_ROWS;
-use super::visible;
 use crate::capture::relation::is_catalog;
 use crate::changeset::decode::Changeset;
 use crate::changeset::entry::{Entries, Entry};
@@ -17,7 +16,7 @@ use crate::ids::Gid;
 use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::guard::Result;
 use crate::pg::scan::{self, Pages};
-use crate::pg::{guc, heap, sys, tuple};
+use crate::pg::{guc, heap, shmem, sys, tuple};
 use crate::row::layout::{self, Attrs, Span};
 use crate::row::tuple::{Bitmap, TupleBytes};
 use smallvec::SmallVec;
@@ -160,7 +159,7 @@ impl Applier<'_> {
             return Ok(());
         }
         // The tables of a changeset may change until all is visible that it depends on.
-        let shown = visible::shown();
+        let shown = shmem::order().shown();
         let waiting = mailbox::waiting(|request| request.depends_on <= shown);
         let is_new = |r: &Request| r.gid > LAST.get() && r.outline.has_only_rows();
         let requests: Vec<Request> = own.cloned().chain(waiting).filter(is_new).collect();

@@ -9,20 +9,16 @@
 //! all.
 
 use super::current;
-use super::visible::shown;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::ids::{Gid, Oid};
-use crate::member::index_builder;
-use crate::member::prepared;
+use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::rebuild::Unfinished;
-use crate::pg::{elog, guc, heap, latch, rebuild, sys, transaction};
-use crate::process::channel::control;
+use crate::pg::rebuild::{self, Unfinished};
+use crate::pg::{elog, guc, heap, latch, shmem, sys, transaction};
 use crate::process::{databases, membership};
 use crate::shmem::databases::Chore;
 use crate::utility::maintenance;
-use crate::worker::commit;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::mem::ManuallyDrop;
@@ -67,7 +63,7 @@ pub(super) fn go_on() -> Result<()> {
 
 /// The GID at which another member has asked for an index, if this one has not answered.
 fn asked(index: u32) -> Option<Gid> {
-    control().index_builds.asked(Oid(index))
+    shmem::applied().index_builds.asked(Oid(index))
 }
 
 /// Likewise at server start. A crash can have come between a build and the answer about it. The
@@ -81,9 +77,9 @@ pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
         .filter(|oid| *oid != membership::database())
     {
         if is_copy {
-            control().databases.want(database, Chore::Copied);
+            shmem::applied().databases.want(database, Chore::Copied);
         }
-        control().databases.want(database, Chore::Indexes);
+        shmem::applied().databases.want(database, Chore::Indexes);
     }
     match rebuild::next_unfinished(0)? {
         Some(_) => index_builder::begin(membership::database()),
@@ -130,7 +126,7 @@ pub fn main() -> Result<()> {
     transaction::before_exit(ended)?;
     rebuild::start()?;
     // A member that is catching up lets nobody in.
-    while !commit::is_open() {
+    while !shmem::group().is_open() {
         if has_stopped() {
             index_builder::leave();
             return Ok(());
@@ -143,7 +139,7 @@ pub fn main() -> Result<()> {
     };
     rebuild::connect(database)?;
     scope::replace(Scope::Local);
-    let chores = &control().databases;
+    let chores = &shmem::applied().databases;
     if chores.take(database, Chore::Copied) {
         rebuild::build_again()?;
         prepared::roll_back_copied()?;
@@ -183,7 +179,7 @@ pub fn main() -> Result<()> {
 
 /// Whether the database is no longer replicated.
 fn has_stopped() -> bool {
-    control().database.load(Ordering::SeqCst) == 0
+    shmem::group().database.load(Ordering::SeqCst) == 0
 }
 
 /// Tries to build all indexes that are not finished here. Returns the time until there is more to
@@ -194,7 +190,7 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
     while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {
         last = index;
         // The answer is about the rows that this member has now.
-        let (since, asked) = (shown(), asked(index));
+        let (since, asked) = (shmem::order().shown(), asked(index));
         if state == Unfinished::Built && asked.is_none() {
             continue;
         }
@@ -248,7 +244,7 @@ fn answer_again(memory: &heap::Context) -> Result<()> {
     while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {
         last = index;
         if state == Unfinished::Built {
-            answer(memory, index, shown(), None)?;
+            answer(memory, index, shmem::order().shown(), None)?;
         }
     }
     Ok(())
@@ -260,7 +256,7 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
     let message = error.map(|e| CString::new(e.message()).unwrap_or_default());
     let error =
         (error.zip(message.as_deref())).map(|(e, m)| (guard::pack_sqlstate(&e.sqlstate()), m));
-    let member = control().member.load(Ordering::Relaxed) as u16;
+    let member = shmem::group().me().0;
     loop {
         let told = memory.within(|| {
             transaction::begin()?;
@@ -268,7 +264,7 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
             transaction::commit()
         });
         let Err(error) = told else {
-            control().index_builds.told(Oid(index), since);
+            shmem::applied().index_builds.told(Oid(index), since);
             return Ok(());
         };
         // The end of the transaction frees the error.

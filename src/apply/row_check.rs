@@ -7,7 +7,6 @@ use crate::ids::Gid;
 use crate::member::row_check;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
-use crate::process::channel::control;
 use crate::shmem::SlotNo;
 use crate::shmem::row_check::Question;
 use std::time::{Duration, Instant};
@@ -24,7 +23,7 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
     let (Some(content), Some((header, gid))) = (Content::decode(content), position) else {
         return Ok(());
     };
-    let checks = &control().checks;
+    let checks = &shmem::chores().checks;
     match content {
         Content::Begin => row_check::begin_here(),
         Content::Ask { relation } => match checks.process().filter(|_| row_check::is_due_here()) {
@@ -44,7 +43,7 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
             }
         }
         Content::AskChanges => {
-            if let Some((since, sums)) = control().row_hashes.end(gid) {
+            if let Some((since, sums)) = shmem::order().row_hashes.end(gid) {
                 row_check::tell_changes(gid, since, sums)?;
             }
         }
@@ -55,7 +54,7 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
             let slots = shmem::shared().slots().len();
             if is_ours(header) && (session as usize) < slots {
                 let about = (SlotNo(session), session);
-                await_snapshot(&control().copy, about, gid, COPY_PATIENCE)?;
+                await_snapshot(&shmem::applied().copy, about, gid, COPY_PATIENCE)?;
             }
         }
     }

@@ -26,8 +26,7 @@ use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
-use crate::pg::{local, rebuild, replorigin, roles, sys};
-use crate::process::channel::control;
+use crate::pg::{local, rebuild, replorigin, roles, shmem, sys};
 use crate::row::tuple::TupleBytes;
 use crate::shmem::index_builds::BuildError;
 
@@ -307,7 +306,7 @@ impl Applier<'_> {
                     // origin's lock.
                     let form = relation::index_form(handle);
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
-                        && !crate::process::channel::control().board.is_on()
+                        && !shmem::reports().board.is_on()
                         || !form.indisunique && !form.indisexclusion;
                     if is_unbuilt
                         || !again && may_wait && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
@@ -362,7 +361,7 @@ impl Applier<'_> {
                 rows,
                 sum,
             } => {
-                control()
+                shmem::applied()
                     .unlogged
                     .record(question, MemberId(member), [rows, sum]);
                 Ok(())
@@ -374,7 +373,7 @@ impl Applier<'_> {
                 sqlstate,
                 message,
             } => {
-                let (builds, member) = (&control().index_builds, MemberId(member));
+                let (builds, member) = (&shmem::applied().index_builds, MemberId(member));
                 if sqlstate == 0 {
                     builds.built(task, member, since);
                 } else {
@@ -390,7 +389,7 @@ impl Applier<'_> {
             }
             SchemaStep::IndexWanted { index } => {
                 let asked = current::get().map_or(Gid::ZERO, |cause| cause.gid);
-                control().index_builds.ask(index, asked);
+                shmem::applied().index_builds.ask(index, asked);
                 set_aside::leave_work();
                 Ok(())
             }

@@ -15,13 +15,11 @@ use crate::pg::heap::internal;
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, latch, locks, shmem, sys, victim};
-use crate::process::channel::control;
 use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
 use crate::sequence::{State, advance};
 use crate::shmem::SlotNo;
-use crate::shmem::ranges::Answer;
-use crate::shmem::ranges::name;
+use crate::shmem::ranges::{Answer, name};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -148,8 +146,8 @@ fn tag(gid: Gid) -> u32 {
 /// Whether the current incarnation of this member sent the changeset. What an earlier one has asked
 /// for, it may also have used.
 pub(super) fn is_ours(header: &Header) -> bool {
-    u32::from(header.origin.0) == control().member.load(Ordering::Relaxed)
-        && header.incarnation.0 == control().incarnation.load(Ordering::SeqCst)
+    header.origin == shmem::group().me()
+        && header.incarnation.0 == shmem::group().incarnation.load(Ordering::SeqCst)
 }
 
 /// Gives the answer to the session that asked. If it no longer waits, the values are kept for any

@@ -5,16 +5,14 @@
 //! is replicated.
 
 use super::applier::Applier;
-use super::current;
-use super::visible;
+use super::{current, visible};
 use crate::capture::relation::described;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::heap::internal;
 use crate::pg::relation::{self, Handle};
 use crate::pg::trigger::{self, Event, Triggers, When};
-use crate::pg::{elog, sys, transaction};
-use crate::process::channel::control;
+use crate::pg::{elog, shmem, sys, transaction};
 use crate::worker::commit::serialization;
 use crate::worker::victim;
 use std::sync::atomic::Ordering;
@@ -37,7 +35,7 @@ impl Applier<'_> {
         // back.
         let cause = current::get().ok_or_else(|| internal("triggers without a transaction"))?;
         visible::wait_for(Gid(cause.gid.0 - 1), || Ok(()))?;
-        if let Some(trigger) = control().firing.turn(cause.gid) {
+        if let Some(trigger) = shmem::applied().firing.turn(cause.gid) {
             let what = format!("trigger {trigger}");
             self.failed(
                 trigger,
@@ -88,12 +86,12 @@ impl Applier<'_> {
         event: Event<'_>,
     ) -> Result<Triggers> {
         let cause = current::get().ok_or_else(|| internal("triggers without a transaction"))?;
-        let replay = u32::from(cause.origin.0) == control().member.load(Ordering::Relaxed);
+        let replay = cause.origin == shmem::group().me();
         self.tables.sorted.insert()?;
         self.show()?;
         for n in triggers.fired(event, when, replay) {
             let (trigger, name) = triggers.name(n);
-            let firing = &control().firing;
+            let firing = &shmem::applied().firing;
             if firing.is_fatal(trigger) || self.overdue.contains(&trigger) {
                 continue;
             }
@@ -119,7 +117,7 @@ impl Applier<'_> {
     }
 
     fn failed(&mut self, trigger: u32, what: &str, table: u32, why: &str) {
-        let counters = &control().counters;
+        let counters = &shmem::sessions().counters;
         counters.trigger_errors.fetch_add(1, Ordering::Relaxed);
         // Log this once in a transaction. The trigger may fail for each of many rows.
         if let Some(cause) = current::get()

@@ -13,7 +13,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
-use crate::pg::{backend, latch, roles, sys, transaction};
+use crate::pg::{backend, latch, roles, shmem, sys, transaction};
 use crate::process::{commit_order, failover};
 use crate::worker::fresh;
 use std::cell::Cell;
@@ -74,7 +74,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             let sums = row_hashes::sums();
             failover::label(transaction::xid()? as u32, request.gid)?;
             two_phase::prepare(&c_string(&name)?)?;
-            crate::process::channel::control().row_hashes.add(&sums);
+            shmem::order().row_hashes.add(&sums);
             latch::stop_point(c"replication-prepared");
             Ok(false)
         }

@@ -4,7 +4,6 @@ use super::mailbox::Request;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
-use crate::process::channel::control;
 use crate::process::commit_order;
 use std::cell::Cell;
 
@@ -18,22 +17,17 @@ pub(super) fn attach(number: u32) {
     NUMBER.set(number);
 }
 
-/// The highest visible GID. All lower ones are visible too.
-pub(super) fn shown() -> Gid {
-    control().visible.passed()
-}
-
 /// Waits until `gid` is visible. If a transaction is under way, the wait can end with an error,
 /// because a transaction with a lower GID needs a lock of this one. `look` is called from time to
 /// time, and can end the wait with an error too.
 pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
-    let (control, number) = (control(), NUMBER.get());
-    if shown() >= gid {
+    let number = NUMBER.get();
+    if shmem::order().shown() >= gid {
         return Ok(());
     }
-    let (me, dependents) = (shmem::my_slot().0, &control.dependents);
+    let (me, dependents) = (shmem::my_slot().0, &shmem::order().dependents);
     let mut result = Ok(());
-    while result.is_ok() && !dependents.wait(number, me, gid, &control.visible) {
+    while result.is_ok() && !dependents.wait(number, me, gid, &shmem::order().visible) {
         let event = sys::WAIT_EVENT_REPLICATION_DEPENDENCY;
         result = look().and_then(|()| {
             latch::sleep_interruptible(Some(commit_order::GROUP_RECHECK_INTERVAL), event)
@@ -46,5 +40,5 @@ pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
 /// Whether the job is committed already. This happens if a worker was to be replaced, and reached
 /// its turn first.
 pub(super) fn is_committed(request: &Request) -> bool {
-    shown() >= request.gid
+    shmem::order().shown() >= request.gid
 }

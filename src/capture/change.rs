@@ -1,33 +1,25 @@
 //! Turns a change of a row into keys and an entry of the changeset.
 
 use super::catalog::{self, Change};
-use super::entries;
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{self, Aside, Kind, Relation, Unique};
-use super::roles;
-use super::row_hashes;
 use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
-use super::row_locks;
-use super::schema;
 use super::scratch::{Scratch, whole, with_scratch};
-use super::serializable;
-use super::subscription;
-use super::table_lock;
 use super::transaction::{self, KeyUse};
-use super::trigger;
+use super::{
+    entries, roles, row_hashes, row_locks, schema, serializable, subscription, table_lock, trigger,
+};
 use crate::changeset::LockMode;
 use crate::changeset::entry::IndexEntries;
 use crate::coordinator::message::feature;
 use crate::ids::Oid;
 use crate::locks::key::Mode;
-use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::sys;
 use crate::pg::tuple::Row;
-use crate::process::channel::control;
+use crate::pg::{backend, shmem, sys};
 use crate::process::left;
 use crate::row::layout::{self, Span, Writer};
 use crate::row::tuple::{Bitmap, TupleBytes};
@@ -39,7 +31,6 @@ use crate::writeset::table_mode::{COMER, WRITER};
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 thread_local! {
     /// The last transaction failed because a unique index is being built. The next one waits for
@@ -232,8 +223,7 @@ fn insert_row(
 /// The computed index entries as the changeset carries them. `None` while some member of the group
 /// can't read them; the members then compute the entries themselves.
 fn indexes<'w>(computed: &Evaluated<'_>, row: &'w mut Writer) -> Option<IndexEntries<'w>> {
-    let features = control().features.load(Ordering::Relaxed);
-    if features < u32::from(feature::INDEX_ENTRIES) {
+    if !shmem::group().all_have(feature::INDEX_ENTRIES) {
         return None;
     }
     let digest = computed.write(row);

@@ -14,8 +14,7 @@ use crate::limits::ENTRY_KEYS_MAX;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::relation::HashProc;
-use crate::pg::sys;
-use crate::process::channel::control;
+use crate::pg::{shmem, sys};
 use crate::row::layout::Span;
 use crate::writeset::hash::{KeyHash, VALUE_SEED, What};
 use crate::writeset::range::ENTRY;
@@ -33,7 +32,7 @@ pub fn detail(relation: &Relation) -> Detail {
     if transaction::keys_count() > ENTRY_KEYS_MAX {
         return Detail::Some;
     }
-    control()
+    shmem::sessions()
         .search_hints
         .detail(relation.oid, transaction::now())
 }

@@ -3,15 +3,19 @@
 
 use super::oid_share::Share;
 use crate::pg::large_object::METADATA;
+use crate::pg::shmem;
 use crate::process::view;
 
 fn share() -> Share {
-    Share::of(view::me(), view::members().iter().map(|member| member.id))
+    Share::of(
+        shmem::group().me(),
+        view::members().iter().map(|member| member.id),
+    )
 }
 
 /// Whether this member may choose `oid` for a new row of a catalog.
 pub fn may_take(catalog: u32, oid: u32) -> bool {
-    view::me().0 == 0 || catalog == METADATA || share().has_object(oid)
+    shmem::group().me().0 == 0 || catalog == METADATA || share().has_object(oid)
 }
 
 /// Whether this member may choose `oid` for a new large object.

@@ -4,11 +4,9 @@
 use super::{transaction, trigger};
 use crate::certifier::pins;
 use crate::coordinator::message::feature;
-use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
-use crate::process::channel::control;
+use crate::pg::{backend, shmem};
 use std::ffi::CStr;
-use std::sync::atomic::Ordering;
 
 /// Prefix of the message with the OIDs of indexes, which other members adopt. No session can send
 /// one.
@@ -56,7 +54,7 @@ pub fn message(prefix: &CStr, content: &[u8]) -> Result<()> {
         return Err(PgError::new("42939", message));
     }
     // If some member can't read this entry yet, only this member has the message.
-    if control().features.load(Ordering::Relaxed) < u32::from(feature::MESSAGES) {
+    if !shmem::group().all_have(feature::MESSAGES) {
         return Ok(());
     }
     transaction::enter()?;

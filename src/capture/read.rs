@@ -12,11 +12,9 @@ use super::serializable::{self, Snapshot, with};
 use super::transaction as captured;
 use crate::changeset::LockMode;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap;
-use crate::pg::relation::{Handle, Tuple};
+use crate::pg::relation::{self as pg_relation, Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
-use crate::pg::{backend, relation as pg_relation, sys, transaction};
-use crate::process::channel::control;
+use crate::pg::{backend, heap, shmem, sys, transaction};
 use crate::process::membership;
 use crate::process::starting::{self, Stage};
 use crate::writeset::range::SEARCH;
@@ -100,7 +98,9 @@ pub fn index(index: Handle, keys: ScanKeys) -> Result<()> {
         Sought::Entries(keys, detail) => {
             let (oid, own) = (relation.oid, relation.own_key());
             with(|reads| reads.entries(oid, own, detail));
-            control().search_hints.want(oid, detail, captured::now());
+            shmem::sessions()
+                .search_hints
+                .want(oid, detail, captured::now());
             add(&relation, &keys, SEARCH);
         }
         Sought::Whole => add(&relation, &[], LockMode::Share),

@@ -4,8 +4,7 @@
 use super::relation::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::tuple::Row;
-use crate::pg::{guc, heap};
-use crate::process::channel::control;
+use crate::pg::{guc, heap, shmem};
 use crate::row::hash::{self, MULTIPLIER};
 use crate::row::layout::Attrs;
 use crate::shmem::row_hashes::{GROUPS, Sums, group_of};
@@ -19,7 +18,7 @@ thread_local! {
 /// Whether changes of this table count.
 fn counts(relation: u32) -> bool {
     if guc::check_interval().is_none() {
-        control().row_hashes.miss();
+        shmem::order().row_hashes.miss();
         return false;
     }
     relation >= FIRST_NORMAL_OID
@@ -69,5 +68,5 @@ pub fn reset(earlier: Sums) {
 
 /// Called in a critical section when it is the transaction's turn to become visible.
 pub fn publish() {
-    control().row_hashes.add(&sums());
+    shmem::order().row_hashes.add(&sums());
 }

@@ -6,6 +6,7 @@ use crate::changeset::LockMode;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, internal};
 use crate::pg::relation::Tuple;
+use crate::pg::shmem;
 use crate::row::layout::Span;
 use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use smallvec::SmallVec;
@@ -94,7 +95,7 @@ pub(super) fn lock_keys(
     // A foreign key may refer to a unique index without a hash function, which has no keys.
     let needs_no_more = mode == LockMode::KeyShare
         && !relation.exclusive
-        && super::scope::all_have(crate::coordinator::message::feature::UNIQUE_LOCKS);
+        && shmem::group().all_have(crate::coordinator::message::feature::UNIQUE_LOCKS);
     if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
         let values = unique_values(relation, row)?;
         values

@@ -4,10 +4,10 @@
 use super::locality::{self, is_known_local};
 use super::relation::{FIRST_NORMAL_OID, Relation};
 use super::role_names::{self, named_key};
+use super::savepoints::Place;
 use super::scope::{self, Scope};
-use super::server_objects;
 use super::transaction::{self, KeyUse, keeps};
-use super::{invalidation, savepoints, subscription, table_lock};
+use super::{invalidation, server_objects, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, Oid};
@@ -16,12 +16,10 @@ use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, group_locks, library, locks, rebuild, replorigin, sys, tuple};
-use crate::process::channel::control;
+use crate::pg::{backend, group_locks, library, locks, rebuild, replorigin, shmem, sys, tuple};
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_LOCK_ONLY;
 use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE};
-use savepoints::Place;
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
@@ -126,7 +124,7 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     // PostgreSQL releases a strong lock early if its object was renamed or dropped meanwhile. But
     // certification and helpers would still go by the lock, and fail those who came after it.
     // Weaker ones are released early all the time, and seldom conflict.
-    if mode >= SHARE && control().board.is_on() {
+    if mode >= SHARE && shmem::reports().board.is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {

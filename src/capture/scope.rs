@@ -7,8 +7,7 @@ use super::{transaction as captured, trigger};
 use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, schema, shmem, transaction};
-use crate::process::channel::control;
-use crate::process::{left, starting};
+use crate::process::left;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
@@ -144,13 +143,6 @@ pub fn committed() {
     }
 }
 
-/// Whether all members of the group have a feature. START forms a group of this member only.
-#[must_use]
-pub fn all_have(feature: u8) -> bool {
-    control().features.load(Ordering::Relaxed) >= u32::from(feature)
-        || starting::database() == backend::database()
-}
-
 /// Lets this process change the schema while the group completes its upgrade.
 pub fn complete_upgrade() {
     COMPLETES_UPGRADE.set(true);
@@ -162,7 +154,7 @@ pub fn check_schema_change() -> Result<()> {
         return Err(trigger::refused("change the schema"));
     }
     left::check_writes()?;
-    let (detail, hint) = if !all_have(feature::SCHEMA_CHANGES) {
+    let (detail, hint) = if !shmem::group().all_have(feature::SCHEMA_CHANGES) {
         (
             "Some member of the replication group runs a release that can't apply schema changes.",
             "Try again when all members run this release.",

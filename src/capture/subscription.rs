@@ -10,10 +10,8 @@ use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::replorigin::{self, CATALOG};
-use crate::pg::sys;
-use crate::process::channel::control;
+use crate::pg::{shmem, sys};
 use crate::row::layout::Span;
-use std::sync::atomic::Ordering;
 
 /// Column of `pg_subscription_rel` with the state of a table.
 const STATE: usize = sys::Anum_pg_subscription_rel_srsubstate as usize - 1;
@@ -35,7 +33,7 @@ pub fn is_catalog(catalog: u32) -> bool {
 pub fn is_captured(catalog: u32) -> bool {
     is_catalog(catalog)
         && replorigin::is_subscriber()
-        && control().features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
+        && shmem::group().all_have(feature::SCHEMA_CHANGES)
 }
 
 /// Called when a row of `pg_subscription_rel` changes, with its old and new values. A worker may

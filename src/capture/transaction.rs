@@ -235,16 +235,16 @@ pub fn announce() -> Result<()> {
     }
     channel::attach(false);
     let (shared, me) = (shmem::shared(), shmem::my_slot());
-    let (control, slot) = (shared.control(), shared.slot(me));
+    let slot = shared.slot(me);
     slot.ticket.store(id.into(), Ordering::SeqCst);
-    horizon::publish(control, slot);
+    horizon::publish(shmem::order(), slot);
     ANNOUNCED.set(id);
     Ok(())
 }
 
 /// The current `last_committed_gid`.
 pub fn now() -> Gid {
-    shmem::shared().control().visible.passed()
+    shmem::order().shown()
 }
 
 /// Notes that the transaction has changed something that its changeset doesn't carry. The end of
@@ -364,10 +364,7 @@ fn append_to(
 
 /// Size limit of a changeset, in bytes. All members have room for one of this size.
 pub fn largest() -> usize {
-    let kilobytes = shmem::shared()
-        .control()
-        .changeset_kb
-        .load(Ordering::Relaxed);
+    let kilobytes = shmem::reports().changeset_kb.load(Ordering::Relaxed);
     let said = (kilobytes > 0).then_some((kilobytes as usize) << 10);
     said.map_or(CHANGESET_BYTES_MAX, |bytes| bytes.min(CHANGESET_BYTES_MAX))
 }

@@ -3,21 +3,18 @@
 use super::change::unjudged;
 use super::relation::FIRST_NORMAL_OID;
 use super::scope::{self, Scope};
-use super::serializable;
 use super::transaction::{self, KeyUse};
-use super::{table_lock, trigger};
+use super::{serializable, table_lock, trigger};
 use crate::changeset::LockMode;
 use crate::changeset::entry::TruncateOptions;
 use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
-use crate::pg::{backend, catalog, rebuild, sys};
-use crate::process::channel::control;
+use crate::pg::{backend, catalog, rebuild, shmem, sys};
 use crate::process::left;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_RELATION;
 use crate::writeset::table_mode;
-use std::sync::atomic::Ordering;
 
 /// Called when a relation is locked and about to be truncated.
 pub fn begins(rel: Handle) -> Result<()> {
@@ -68,7 +65,7 @@ pub fn truncated(
         let hash = KeyHash::new(*oid, What::Relation).finish();
         transaction::key(*oid, hash, KeyUse { mode, flags })?;
     }
-    if control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
+    if !shmem::group().all_have(feature::OWN_STATE) {
         options = TruncateOptions::default();
     }
     transaction::append(|builder| builder.truncate(&oids, options))?;

@@ -17,11 +17,9 @@ use crate::member::{collations, coordinator, no_data};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;
-use crate::pg::{elog, guc, latch, library, query, relation, schema, sys};
-use crate::process::channel::control;
+use crate::pg::{elog, guc, latch, library, query, relation, schema, shmem, sys};
 use crate::process::databases;
 use crate::row::packed::{self, Rows};
-use crate::worker::commit;
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 use std::time::Duration;
@@ -338,10 +336,10 @@ fn fill_sequences(begun: &Begun) -> Result<()> {
 /// Waits until this server is a member. If the session gives up, the server goes on.
 fn await_group() -> Result<()> {
     loop {
-        match commit::state() {
-            Some(GroupState::Online | GroupState::NoQuorum | GroupState::Witness) => return Ok(()),
-            Some(GroupState::Failed) => {
-                let reason = control().failure.get();
+        match shmem::group().state() {
+            GroupState::Online | GroupState::NoQuorum | GroupState::Witness => return Ok(()),
+            GroupState::Failed => {
+                let reason = shmem::group().failure.get();
                 let message =
                     format!("this server has the database, and could not join the group: {reason}");
                 return Err(PgError::new("58000", message).hint("It tries again by itself."));

@@ -11,10 +11,8 @@ use crate::member::databases::{self as messages, Change};
 use crate::member::healing::own_data;
 use crate::member::helpers::system_views;
 use crate::pg::backend::{self, HeldInterrupts};
-use crate::pg::databases as pg;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{query, rebuild, schema, sys, transaction};
-use crate::process::channel::control;
+use crate::pg::{databases as pg, query, rebuild, schema, shmem, sys, transaction};
 use crate::process::{databases, starting};
 use crate::worker::{consistency, outcome};
 use std::ffi::CStr;
@@ -83,7 +81,7 @@ pub fn visit(work: u32, database: u32) -> Result<String> {
     scope::within(Scope::Local, || {
         schema::lock(pg::object(ANSWER_LOCK), sys::ExclusiveLock as i32)
     })?;
-    let (sqlstate, message) = &control().databases.answer;
+    let (sqlstate, message) = &shmem::applied().databases.answer;
     sqlstate.set("");
     pg::visit(work, database)?;
     let (sqlstate, message) = (sqlstate.get(), message.get());
@@ -107,7 +105,7 @@ pub fn visitor(work: u32) -> Result<()> {
         LISTS => local_objects::unlogged_tables(),
         _ => own_data::content().map(Option::unwrap_or_default),
     };
-    let (sqlstate, message) = &control().databases.answer;
+    let (sqlstate, message) = &shmem::applied().databases.answer;
     message.set(&done.as_ref().map_or_else(PgError::message, String::clone));
     sqlstate.set(
         &done
@@ -125,7 +123,7 @@ fn check() -> Result<()> {
 /// sessions go on meanwhile.
 pub fn add_current() -> Result<()> {
     let check_alone = || {
-        if start_stop::is_alone() && scope::all_have(feature::WHOLE_SERVER) {
+        if start_stop::is_alone() && shmem::group().all_have(feature::WHOLE_SERVER) {
             return Ok(());
         }
         Err(PgError::new("0A000", "cannot add an existing database to a replication group with several members")

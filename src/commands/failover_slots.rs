@@ -7,9 +7,8 @@ use crate::ids::Gid;
 use crate::member::failover::can_hold;
 use crate::pg::guard::Result;
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{backend, sys};
-use crate::process::channel::control;
-use crate::process::{databases, failover, view};
+use crate::pg::{backend, shmem, sys};
+use crate::process::{databases, failover};
 
 /// Whether a consumer that has everything up to `confirmed` can go on at this member.
 fn state(slot: &Slot, locals: &[LocalSlot], confirmed: Gid) -> &'static str {
@@ -38,8 +37,8 @@ pub unsafe fn rows(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     let locals = slots::all();
     for slot in failover::all() {
         let confirmed = failover::consumed(&slot).max(slot.confirmed);
-        let current = control().visible.passed().max(confirmed);
-        let holder = Some(slot.hold.member).filter(|m| *m == view::me() || can_hold(*m));
+        let current = shmem::order().shown().max(confirmed);
+        let holder = Some(slot.hold.member).filter(|m| *m == shmem::group().me() || can_hold(*m));
         let placed = Some(confirmed).filter(|_| !slot.is_announced());
         rows.add(&[
             some(slot.title()),

@@ -4,7 +4,6 @@
 //! number above the 22 bits of a PID on Linux.
 
 use super::stat::{Rows, null, some};
-use crate::capture::scope;
 use crate::coordinator::message::feature;
 use crate::ids::MemberId;
 use crate::locks::codec::Codec;
@@ -14,8 +13,7 @@ use crate::locks::survey::{Activity, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{activity, guc, latch, shmem, sys};
-use crate::process::channel::control;
-use crate::process::{databases, membership, view};
+use crate::process::{databases, membership};
 use crate::shmem::SlotNo;
 use crate::worker::locks::{ask, board};
 use crate::worker::roles;
@@ -38,7 +36,7 @@ fn group_pid(member: MemberId, pid: i32) -> i32 {
 /// The PID by which functions of this member know a session.
 fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
     let pid = findings.pid(owner)?;
-    Some(if owner.member == view::me() {
+    Some(if owner.member == shmem::group().me() {
         pid
     } else {
         group_pid(owner.member, pid)
@@ -52,7 +50,7 @@ fn survey(scope: Scope) -> Result<Option<Findings>> {
 }
 
 fn tag(lock: Lock) -> Option<sys::LOCKTAG> {
-    group_locks::tag_of(lock.key, control().database.load(Ordering::SeqCst))
+    group_locks::tag_of(lock.key, shmem::group().database.load(Ordering::SeqCst))
 }
 
 /// Returns a row for each session of the group that waits, and each one in its way.
@@ -109,7 +107,7 @@ pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
     let held = findings
         .held
         .iter()
-        .filter(|(owner, _)| owner.member != view::me());
+        .filter(|(owner, _)| owner.member != shmem::group().me());
     let held = held.map(|(owner, lock)| (*owner, *lock, !findings.is_awaited(*owner, *lock)));
     let held: BTreeSet<_> = held.collect();
     let is_new =
@@ -179,13 +177,13 @@ pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_i
 pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> Result<()> {
     let is_shown = membership::is_member()
         && guc::shows_group_activity().unwrap_or_else(databases::is_whole_server)
-        && scope::all_have(feature::ACTIVITY);
+        && shmem::group().all_have(feature::ACTIVITY);
     if !is_shown || wanted.is_some_and(|pid| pid >> PID_BITS <= 0) {
         return Ok(());
     }
     let findings = survey(Scope::Activity {})?.unwrap_or_default();
     let details = findings.details.iter();
-    for (owner, detail) in details.filter(|(owner, _)| owner.member != view::me()) {
+    for (owner, detail) in details.filter(|(owner, _)| owner.member != shmem::group().me()) {
         let pid = shown_pid(&findings, *owner).filter(|pid| wanted.is_none_or(|one| one == *pid));
         let (Some(pid), Some(session)) = (pid, Activity::decoded(detail)) else {
             continue;

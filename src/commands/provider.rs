@@ -13,12 +13,10 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
 use crate::pg::{copy, latch, locks, query, relation, sequence, shmem, sys, transaction, tuple};
-use crate::process::channel::{self, control};
-use crate::process::databases;
+use crate::process::{channel, databases};
 use crate::row::packed;
 use std::mem::ManuallyDrop;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often a session looks whether the order of commits stands still.
@@ -72,14 +70,13 @@ pub unsafe fn start(
     }
     let (gid, begun) = match query::in_block() {
         true => begin_in_order(prepare)?,
-        false => (control().visible.passed(), Begun::default()),
+        false => (shmem::order().shown(), Begun::default()),
     };
     let secret = coordinator::secret_file().map_err(|why| PgError::new("55000", why))?;
-    let control = control();
     rows.add(&[
-        some(control.group_name.get()),
-        some(control.group_id.load(Ordering::Relaxed).cast_signed()),
-        some(control.features.load(Ordering::Relaxed)),
+        some(shmem::group().group_name.get()),
+        some(shmem::group().id().0.cast_signed()),
+        some(shmem::group().features()),
         some(gid),
         some(begun.snapshot),
         some(begun.sequences),
@@ -96,7 +93,7 @@ fn begin_in_order(prepare: fn() -> Result<()>) -> Result<(Gid, Begun)> {
     prepare()?;
     let gid = await_order()?;
     let begun = begin();
-    let in_time = row_check::release(&control().copy, gid);
+    let in_time = row_check::release(&shmem::applied().copy, gid);
     let begun = begun?;
     if !in_time {
         return Err(busy());
@@ -115,7 +112,11 @@ fn await_order() -> Result<Gid> {
     let sent = row_check::send(Content::Copy { session })?;
     let begun = Instant::now();
     loop {
-        if let Some((gid, _)) = control().copy.asked().filter(|asked| asked.1 == session) {
+        if let Some((gid, _)) = shmem::applied()
+            .copy
+            .asked()
+            .filter(|asked| asked.1 == session)
+        {
             return Ok(gid);
         }
         if begun.elapsed() > PATIENCE || !sent.is_same_incarnation() {

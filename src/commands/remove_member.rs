@@ -2,10 +2,9 @@
 //! back, and no longer counts its vote.
 
 use super::start_stop::{not_in_block, privileged, replicated};
-use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, sys};
-use crate::process::channel::{self, control};
+use crate::pg::{latch, shmem, sys};
+use crate::process::channel;
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
 use crate::worker::commit;
@@ -17,7 +16,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 fn member(number: i32) -> Option<MemberRow> {
-    let mut members = control().members.get().into_iter();
+    let mut members = shmem::reports().members.get().into_iter();
     members.find(|m| i32::from(m.id.0) == number)
 }
 
@@ -46,8 +45,8 @@ pub fn remove(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     channel::attach(false);
     let mut asked: Option<Instant> = None;
     while member(number).is_some() {
-        if commit::state() != Some(GroupState::Online) {
-            return Err(commit::closed(commit::state()));
+        if !shmem::group().is_online() {
+            return Err(commit::closed(shmem::group().state()));
         }
         // The engine goes on until it is done. But a new coordinator doesn't know the request.
         if asked.is_none_or(|at| at.elapsed() > REPEAT_INTERVAL) {

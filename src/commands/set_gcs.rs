@@ -8,12 +8,10 @@ use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, latch, sys};
-use crate::process::channel::control;
+use crate::pg::{elog, latch, shmem, sys};
 use crate::shmem::swap::Stage;
 use crate::worker::commit;
 use std::ffi::CStr;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often the session looks how far the swap is.
@@ -24,32 +22,37 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
     privileged("change the engine of")?;
     not_in_block(top_level, c"ALTER DATABASE ... SET REPLICATION GCS")?;
     replicated(name)?;
-    if commit::state() != Some(GroupState::Online) {
-        return Err(commit::closed(commit::state()));
+    if !shmem::group().is_online() {
+        return Err(commit::closed(shmem::group().state()));
     }
-    if control().features.load(Ordering::Relaxed) < feature::HOT_SWAP.into() {
+    if !shmem::group().all_have(feature::HOT_SWAP) {
         let message = "cannot change the engine while a member of the replication group has an earlier release";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
-    let members: Vec<MemberId> = control().members.get().iter().map(|m| m.id).collect();
+    let members: Vec<MemberId> = shmem::reports()
+        .members
+        .get()
+        .iter()
+        .map(|m| m.id)
+        .collect();
     let settings = plan::settings(values, &members)
         .map_err(|wrong| PgError::new("22023", wrong.message).hint(wrong.hint))?;
     let _claim = Claim::take()?;
-    control().swap.ask(&settings);
+    shmem::sessions().swap.ask(&settings);
     let outcome = await_swap();
-    control().swap.end();
+    shmem::sessions().swap.end();
     outcome
 }
 
 fn await_swap() -> Result<()> {
-    let request = &control().swap;
+    let request = &shmem::sessions().swap;
     // After the decision a cancel would tell the client what is not so. The coordinator bounds that
     // time.
     let mut held = None;
     loop {
         let has_coordinator = matches!(
-            commit::state(),
-            Some(GroupState::Online | GroupState::NoQuorum)
+            shmem::group().state(),
+            GroupState::Online | GroupState::NoQuorum
         );
         let state = request.state();
         match state.1 {

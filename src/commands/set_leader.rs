@@ -4,8 +4,8 @@ use super::remove_member;
 use super::start_stop::{not_in_block, privileged, replicated};
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, sys};
-use crate::process::channel::{self, control};
+use crate::pg::{latch, shmem, sys};
+use crate::process::channel;
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
 use std::ffi::CStr;
@@ -29,7 +29,7 @@ fn obstacle(member: &MemberRow) -> Option<PgError> {
     if member.role_name() != "voter" {
         return Some(cannot(format!("Its role is \"{}\".", member.role_name())));
     }
-    let health = &control().health;
+    let health = &shmem::reports().health;
     let own = health.of(member.id);
     match own.state {
         Some(GroupState::Online) => {}
@@ -40,7 +40,7 @@ fn obstacle(member: &MemberRow) -> Option<PgError> {
             ));
         }
     }
-    let members = control().members.get();
+    let members = shmem::reports().members.get();
     let voters = members.iter().filter(|m| m.voter).map(|m| health.of(m.id));
     let preferred = voters
         .filter(|m| m.state == Some(GroupState::Online))
@@ -65,7 +65,7 @@ pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
             None => {
                 let is_asked =
                     channel::request(ToCoordinator::SetLeader { member: member.id }).is_ok();
-                if is_asked && control().health.of(member.id).is_leader {
+                if is_asked && shmem::reports().health.of(member.id).is_leader {
                     return Ok(());
                 }
             }

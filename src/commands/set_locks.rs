@@ -6,11 +6,10 @@ use crate::group_state::GroupState;
 use crate::locks::request::Question;
 use crate::locks::survey::Scope;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, sys};
-use crate::process::channel::{self, control};
+use crate::pg::{latch, shmem, sys};
+use crate::process::channel;
 use crate::worker::locks::{ask, board, is_closed, unavailable};
 use std::ffi::CStr;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,7 +42,7 @@ pub fn set(name: &CStr, value: Option<&str>, top_level: bool) -> Result<()> {
 
 /// Lets the group lock across members, or no longer.
 pub fn switch(is_on: bool) -> Result<()> {
-    if is_on && control().features.load(Ordering::Relaxed) < feature::LOCKS.into() {
+    if is_on && !shmem::group().all_have(feature::LOCKS) {
         return Err(PgError::new("0A000", "cannot lock across the members of this replication group yet")
             .detail("Some member runs a release that can't, or has not been heard of since this one started.")
             .hint("Try again when all members run this release."));
@@ -68,8 +67,8 @@ pub fn switch(is_on: bool) -> Result<()> {
 }
 
 fn have_all_followed() -> Result<bool> {
-    let members = control().members.get();
-    let is_online = |id| control().health.of(id).state == Some(GroupState::Online);
+    let members = shmem::reports().members.get();
+    let is_online = |id| shmem::reports().health.of(id).state == Some(GroupState::Online);
     let online = members.iter().filter(|member| is_online(member.id)).count();
     Ok(ask::survey(Scope::Session { pid: 0 })?.is_some_and(|found| found.gids.len() >= online))
 }

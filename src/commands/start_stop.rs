@@ -1,5 +1,6 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
+use crate::coordinator::message::feature;
 use crate::datadir::database_list::List;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId};
@@ -8,18 +9,14 @@ use crate::member::helpers::system_views;
 use crate::member::{coordinator, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::relation;
 use crate::pg::sequence::{self, Tuple};
-use crate::pg::{elog, guc, latch, shmem, sys};
-use crate::process::channel;
-use crate::process::databases;
-use crate::process::left;
+use crate::pg::{elog, guc, latch, relation, shmem, sys};
 use crate::process::starting::{self, Stage, Starting};
+use crate::process::{channel, databases, left};
 use crate::runtime::resolve;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::imsg::wake;
-use crate::shmem::{Control, ProcSlot, SlotNo};
-use crate::worker::commit;
+use crate::shmem::{ProcSlot, SlotNo};
 use std::ffi::{CStr, c_char, c_int};
 use std::io;
 use std::net::TcpStream;
@@ -54,7 +51,7 @@ pub fn start(name: &CStr, group: &CStr, gcs: Option<&CStr>, top_level: bool) -> 
 
 /// Whether this server's group has this name.
 pub(super) fn is_own_group(group: &str) -> bool {
-    shmem::shared().control().group_name.get() == group
+    shmem::group().group_name.get() == group
 }
 
 /// Checks the server and the arguments of START REPLICATION. Returns the name of the group.
@@ -117,6 +114,10 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
         Gid::ZERO,
         &List::of_one(GroupId(id), database),
     );
+    // Its only member is this one.
+    shmem::group()
+        .features
+        .store(feature::ALL.into(), Ordering::Relaxed);
     let _starting = close_for_start(database)?;
     // The coordinator answers at once, and a cancel would have no effect any more.
     let _held = HeldInterrupts::new();
@@ -161,11 +162,10 @@ pub(super) fn check_wal_level() -> Result<()> {
 
 /// Refuses a server that replicates a database already.
 pub(super) fn check_no_group() -> Result<()> {
-    let control = shmem::shared().control();
-    if control.database.load(Ordering::SeqCst) == 0 {
+    if shmem::group().database.load(Ordering::SeqCst) == 0 {
         return Ok(());
     }
-    let other = control.group_name.get();
+    let other = shmem::group().group_name.get();
     Err(PgError::new(
         "0A000",
         format!("this server is a member of replication group \"{other}\" already"),
@@ -287,9 +287,8 @@ fn leave_unconfigured() -> Result<()> {
 /// Whether no other member's server runs, as far as their hosts say. Then nobody goes on with the
 /// group. A host that does not answer says nothing.
 fn others_are_down() -> bool {
-    let control = shmem::shared().control();
-    let me = control.member.load(Ordering::Relaxed);
-    let mut others = control.members.get();
+    let me = shmem::group().member.load(Ordering::Relaxed);
+    let mut others = shmem::reports().members.get();
     others.retain(|m| u32::from(m.id.0) != me);
     let is_down = |address: &str| {
         resolve::first(address)
@@ -319,13 +318,11 @@ fn tell_of_no_writes(name: &CStr) {
 
 /// Whether this member works without a majority, or can't open its database for lack of one.
 fn lacks_majority() -> bool {
-    let members = shmem::shared().control().members.get();
+    let members = shmem::reports().members.get();
     let voters = || members.iter().filter(|m| m.voter);
-    match commit::state() {
-        Some(GroupState::NoQuorum) => true,
-        Some(GroupState::Recovering) => {
-            voters().filter(|m| m.connected).count() * 2 <= voters().count()
-        }
+    match shmem::group().state() {
+        GroupState::NoQuorum => true,
+        GroupState::Recovering => voters().filter(|m| m.connected).count() * 2 <= voters().count(),
         _ => false,
     }
 }
@@ -401,9 +398,8 @@ pub fn allow_writes(name: &CStr) -> Result<()> {
 
 /// Whether this server is the only remaining member of its group, as far as it knows.
 pub(super) fn is_alone() -> bool {
-    let control = shmem::shared().control();
-    let me = control.member.load(Ordering::Relaxed);
-    control
+    let me = shmem::group().member.load(Ordering::Relaxed);
+    shmem::reports()
         .members
         .get()
         .iter()
@@ -449,8 +445,8 @@ pub(super) fn current_database(name: &CStr, verb: &str) -> Result<u32> {
     )))
 }
 
-fn failed(control: &Control, what: &str) -> PgError {
-    let reason = control.failure.get();
+fn failed(what: &str) -> PgError {
+    let reason = shmem::group().failure.get();
     PgError::new("58000", format!("could not {what}: {reason}"))
 }
 
@@ -500,8 +496,7 @@ impl Claim {
         is_hopeless: impl Fn() -> bool,
     ) -> Result<bool> {
         let shared = shmem::shared();
-        let control = shared.control();
-        if control.coordinator_slot.load(Ordering::Acquire) == 0 {
+        if shmem::reports().coordinator_slot.load(Ordering::Acquire) == 0 {
             return Err(PgError::new(
                 "57P03",
                 format!("could not {what}: the coordinator is not running"),
@@ -519,12 +514,12 @@ impl Claim {
                 )
             })?;
         wake::notify(shared, self.slot);
-        let started_on = control.coordinator_slot.load(Ordering::Acquire);
+        let started_on = shmem::reports().coordinator_slot.load(Ordering::Acquire);
         loop {
             if let Some(words) = self.queues().replies_down.pop() {
                 match ToWorker::try_from(words) {
                     Ok(ToWorker::Done) => return Ok(true),
-                    Ok(ToWorker::Failed) => return Err(failed(control, what)),
+                    Ok(ToWorker::Failed) => return Err(failed(what)),
                     // These are late answers for transactions that this session has given up.
                     _ => continue,
                 }
@@ -532,7 +527,7 @@ impl Claim {
             if is_hopeless() {
                 return Ok(false);
             }
-            if control.coordinator_slot.load(Ordering::Acquire) != started_on {
+            if shmem::reports().coordinator_slot.load(Ordering::Acquire) != started_on {
                 return Err(PgError::new("57P03", format!("could not {what}: the coordinator has ended"))
                     .hint("The server's log says why. See pg_stat_get_replication_group() for what it did before."));
             }

@@ -7,7 +7,6 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
 use crate::process::{databases, disks};
-use crate::shmem::Control;
 use crate::shmem::conflicts::Kind;
 use std::ffi::{CString, c_char, c_void};
 use std::ptr;
@@ -62,13 +61,10 @@ pub(super) fn some(value: impl ToString) -> Option<String> {
 ///
 /// # Safety
 /// `call` must be the call data of the SQL function.
-unsafe fn begin(call: sys::FunctionCallInfo) -> Result<Option<(Rows, &'static Control)>> {
+unsafe fn begin(call: sys::FunctionCallInfo) -> Result<Option<Rows>> {
     // SAFETY: by the caller.
     let rows = unsafe { Rows::begin(call) }?;
-    let control = shmem::try_shared().map(|shared| shared.control());
-    Ok(control
-        .filter(|c| c.database.load(Relaxed) != 0)
-        .map(|c| (rows, c)))
+    Ok(databases::has_group().then_some(rows))
 }
 
 /// Returns one row for the group of this server, or none without a group.
@@ -77,40 +73,45 @@ unsafe fn begin(call: sys::FunctionCallInfo) -> Result<Option<(Rows, &'static Co
 /// `call` must be the call data of the SQL function.
 pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     // SAFETY: by the caller.
-    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+    let Some(mut rows) = unsafe { begin(call) }? else {
         return Ok(null());
     };
     let database = databases::any().unwrap_or_default();
     let state = disks::shown_state();
     let failure = match state {
-        GroupState::Failed => c.failure.get(),
+        GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),
-        GroupState::Joining if !c.join_problem.get().is_empty() => c.join_problem.get(),
-        _ => c.engine_problem.get(),
+        GroupState::Joining if !shmem::reports().join_problem.get().is_empty() => {
+            shmem::reports().join_problem.get()
+        }
+        _ => shmem::reports().engine_problem.get(),
     };
     let failure = Some(failure).filter(|text| !text.is_empty());
-    let members = c.members.get();
-    let n = &c.counters;
+    let members = shmem::reports().members.get();
+    let n = &shmem::sessions().counters;
     // Committed GIDs have been ordered, even if the coordinator has not published that yet.
-    let committed = c.visible.passed();
-    let ordered = Gid(c.ordered_gid.load(Relaxed)).max(committed);
+    let committed = shmem::order().shown();
+    let ordered = Gid(shmem::reports().ordered_gid.load(Relaxed)).max(committed);
     rows.add(&[
-        some(c.group_name.get()),
+        some(shmem::group().group_name.get()),
         backend::database_name(database)?,
         some(state.name()),
-        some(c.member.load(Relaxed)),
-        some(c.incarnation.load(Relaxed)),
+        some(shmem::group().member.load(Relaxed)),
+        some(shmem::group().incarnation.load(Relaxed)),
         some(committed),
         some(ordered),
-        some(c.flushed_gid.load(Relaxed)),
-        some(c.apply_queue.load(Relaxed)),
-        some(c.in_flight.load(Relaxed)),
+        some(shmem::reports().flushed_gid.load(Relaxed)),
+        some(shmem::reports().apply_queue.load(Relaxed)),
+        some(shmem::reports().in_flight.load(Relaxed)),
         some(members.len()),
         some(members.iter().filter(|m| m.voter).count()),
         some(n.commits.load(Relaxed)),
         some(n.applied.load(Relaxed)),
-        some(c.conflicts.total(Kind::Certification) + c.conflicts.total(Kind::BelowFloor)),
-        some(c.conflicts.total(Kind::Victim)),
+        some(
+            shmem::sessions().conflicts.total(Kind::Certification)
+                + shmem::sessions().conflicts.total(Kind::BelowFloor),
+        ),
+        some(shmem::sessions().conflicts.total(Kind::Victim)),
         some(n.replays.load(Relaxed)),
         some(n.helper_errors.load(Relaxed)),
         some(n.trigger_errors.load(Relaxed)),
@@ -126,11 +127,11 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
 /// `call` must be the call data of the SQL function.
 pub unsafe fn members(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     // SAFETY: by the caller.
-    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+    let Some(mut rows) = unsafe { begin(call) }? else {
         return Ok(null());
     };
-    let me = c.member.load(Relaxed);
-    for m in c.members.get() {
+    let me = shmem::group().member.load(Relaxed);
+    for m in shmem::reports().members.get() {
         rows.add(&[
             some(m.id),
             some(&m.address),
@@ -150,14 +151,14 @@ pub unsafe fn members(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
 /// `call` must be the call data of the SQL function.
 pub unsafe fn health(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     // SAFETY: by the caller.
-    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+    let Some(mut rows) = unsafe { begin(call) }? else {
         return Ok(null());
     };
     let seconds = |time: Option<Duration>| time.and_then(|time| some(time.as_secs_f64()));
-    for m in c.members.get() {
-        let row = c.health.of(m.id);
+    for m in shmem::reports().members.get() {
+        let row = shmem::reports().health.of(m.id);
         // The coordinator may be too stalled to say that it is.
-        let is_self = u32::from(m.id.0) == c.member.load(Relaxed);
+        let is_self = u32::from(m.id.0) == shmem::group().member.load(Relaxed);
         let state = is_self.then(disks::shown_state).or(row.state);
         rows.add(&[
             some(m.id),
@@ -180,10 +181,10 @@ pub unsafe fn health(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
 /// `call` must be the call data of the SQL function.
 pub unsafe fn open_transactions(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     // SAFETY: by the caller.
-    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+    let Some(mut rows) = unsafe { begin(call) }? else {
         return Ok(null());
     };
-    for t in c.open_transactions.get() {
+    for t in shmem::reports().open_transactions.get() {
         rows.add(&[some(t.member), some(t.fragments), some(t.bytes)])?;
     }
     Ok(null())
@@ -196,11 +197,15 @@ pub unsafe fn open_transactions(call: sys::FunctionCallInfo) -> Result<sys::Datu
 /// `call` must be the call data of the SQL function.
 pub unsafe fn conflicts(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     // SAFETY: by the caller.
-    let Some((mut rows, c)) = unsafe { begin(call) }? else {
+    let Some(mut rows) = unsafe { begin(call) }? else {
         return Ok(null());
     };
-    let began = c.conflicts.began.load(Relaxed).cast_signed();
-    for (relation, counts) in c.conflicts.rows() {
+    let began = shmem::sessions()
+        .conflicts
+        .began
+        .load(Relaxed)
+        .cast_signed();
+    for (relation, counts) in shmem::sessions().conflicts.rows() {
         let mut columns = vec![(relation != 0).then(|| relation.to_string())];
         columns.extend(counts.iter().map(some));
         columns.push(some(text::timestamp(began)));

@@ -9,7 +9,6 @@ use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, elog, guc, shmem, sys};
 use crate::process::{databases, disks};
-use crate::shmem::{Control, Shared};
 use crate::utility::classify;
 use crate::worker::fresh;
 use std::ffi::c_int;
@@ -74,10 +73,9 @@ pub fn postmaster_start() -> Result<()> {
 
 /// Lets this process into its database, or returns the reason why it can't enter.
 pub fn gate() -> Result<()> {
-    let Some(shared) = shmem::try_shared() else {
+    if shmem::try_shared().is_none() {
         return Ok(());
-    };
-    let control = shared.control();
+    }
     // SAFETY: variables and state of this process.
     let (mine, client, standby) = unsafe {
         (
@@ -92,7 +90,7 @@ pub fn gate() -> Result<()> {
     if !databases::is_replicated(mine) {
         return inherited::check_entry(mine);
     }
-    if let Err(closed) = check_open(control) {
+    if let Err(closed) = check_open() {
         // SAFETY: a variable that the postmaster has set.
         let is_upgrade = unsafe { sys::IsBinaryUpgrade };
         let name = crate::pg::databases::name(mine)?.unwrap_or_default();
@@ -131,30 +129,30 @@ fn has_tables() -> Result<bool> {
 /// Does the same for a client that has only named its database. The name is not known at all times,
 /// so [`gate`] follows.
 pub fn early_gate(database: &[u8]) -> Result<()> {
-    let Some(control) = shmem::try_shared().map(Shared::control) else {
+    if shmem::try_shared().is_none() {
         return Ok(());
-    };
+    }
     if database.is_empty() {
-        return check_right(control);
+        return check_right();
     }
     // A witness has none of the group's databases, so it does not know their names.
     let is_replicated = !databases::is_for_repairs(database)
-        && (control.databases.has_name(database)
+        && (shmem::applied().databases.has_name(database)
             || databases::is_whole_server() && guc::member_role() == MemberRole::Witness);
     // SAFETY: reads the state of the server.
     if !is_replicated || unsafe { sys::pgr_shim_in_recovery() } {
         return Ok(());
     }
-    check_open(control)
+    check_open()
 }
 
 /// Returns an error if the data of this server may be wrong. A base backup would be, too.
-fn check_right(control: &Control) -> Result<()> {
-    if control.state.load(Ordering::SeqCst) == GroupState::Witness as u32 {
+fn check_right() -> Result<()> {
+    if shmem::group().state() == GroupState::Witness {
         let message = "this server can't be copied, because it is a witness without data";
         return Err(PgError::new("57P03", message).hint("Copy another member of the group."));
     }
-    if control.state.load(Ordering::SeqCst) != GroupState::Failed as u32 {
+    if shmem::group().state() != GroupState::Failed {
         return Ok(());
     }
     let Ok(Some(reason)) = diverged::read(Path::new(shmem::DATA_DIR)) else {
@@ -190,12 +188,12 @@ fn obstacle_to_writes() -> Option<String> {
 }
 
 /// Returns an error if the replicated database is closed to clients.
-fn check_open(control: &Control) -> Result<()> {
-    if control.database.load(Ordering::SeqCst) == 0 {
+fn check_open() -> Result<()> {
+    if shmem::group().database.load(Ordering::SeqCst) == 0 {
         return Ok(());
     }
-    let state = GroupState::from_u32(control.state.load(Ordering::SeqCst)).unwrap_or_default();
-    let group = control.group_name.get();
+    let state = shmem::group().state();
+    let group = shmem::group().group_name.get();
     let closed = |why: &str, hint: &str| {
         PgError::new(
             "57P03",
@@ -227,7 +225,7 @@ fn check_open(control: &Control) -> Result<()> {
         GroupState::Joining => Err(closed("It is joining", other)),
         GroupState::Left => Err(closed("It is leaving", "Try again in a moment.")),
         GroupState::Failed => {
-            let reason = control.failure.get();
+            let reason = shmem::group().failure.get();
             Err(closed(
                 &format!("It has failed ({reason}) as a member of"),
                 other,

@@ -8,6 +8,7 @@ use crate::pg::group_locks::Place;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
+use crate::process::databases;
 use crate::shmem::cancels::Request;
 use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
@@ -153,8 +154,7 @@ unsafe extern "C" fn pg_stat_get_replication_lock_waits(call: sys::FunctionCallI
 
 /// Whether the group of this server locks across members; `None` without a group.
 fn group_has_locks() -> Option<bool> {
-    let control = shmem::try_shared()?.control();
-    (control.database.load(std::sync::atomic::Ordering::SeqCst) != 0).then(|| control.board.is_on())
+    databases::has_group().then(|| shmem::reports().board.is_on())
 }
 
 #[unsafe(no_mangle)]

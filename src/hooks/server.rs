@@ -45,7 +45,7 @@ extern "C" fn pgr_shmem_init() {
             crate::pg::databases::keep_singletons()?;
         }
         let epoch = shmem::try_shared().map_or(&raw const membership::NO_EPOCH, |s| {
-            s.control().epoch.as_ptr().cast_const()
+            s.control().group.epoch.as_ptr().cast_const()
         });
         // SAFETY: a variable of this process, which has one thread.
         unsafe { membership::pgr_epoch = epoch };

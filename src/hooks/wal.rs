@@ -8,7 +8,6 @@ use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::guard::{self, PgError, Result, boundary};
 use crate::pg::{elog, guc, shmem, sys};
 use crate::process::{self, lost_xids};
-use crate::shmem::Control;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -25,7 +24,7 @@ extern "C" fn pgr_checkpoint() {
 #[unsafe(no_mangle)]
 extern "C" fn pgr_archive_recovery_ends() {
     boundary(|| match shmem::try_shared() {
-        Some(shared) => archive_recovery_ends(shared.control()),
+        Some(_) => archive_recovery_ends(),
         None => Ok(()),
     });
 }
@@ -39,9 +38,9 @@ extern "C" fn pgr_redo_commit(group: u64, gid: u64, end: u64) {
 }
 
 fn startup() -> Result<()> {
-    let Some(shared) = shmem::try_shared() else {
+    if shmem::try_shared().is_none() {
         return Ok(());
-    };
+    }
     lost_xids::startup();
     let read = State::read(Path::new(shmem::DATA_DIR));
     let found = read.map_err(|e| {
@@ -51,24 +50,29 @@ fn startup() -> Result<()> {
         )
         .hint("Restore this server from a copy of another member.")
     })?;
-    let control = shared.control();
     let Some(state) = found else {
-        return left(control);
+        return left();
     };
-    control.group_id.store(state.group.0, Ordering::Relaxed);
-    control.group_name.set(&state.name);
+    shmem::group()
+        .group_id
+        .store(state.group.0, Ordering::Relaxed);
+    shmem::group().group_name.set(&state.name);
     process::databases::begin_with(&List::read(
         Path::new(shmem::DATA_DIR),
         state.group,
         state.database.0,
     ));
     recovered(state.gid);
-    control.features.store(state.features, Ordering::Relaxed);
-    control
+    shmem::group()
+        .features
+        .store(state.features, Ordering::Relaxed);
+    shmem::group()
         .state
         .store(GroupState::Recovering as u32, Ordering::Relaxed);
-    control.database.store(state.database.0, Ordering::SeqCst);
-    control.epoch.fetch_add(1, Ordering::SeqCst);
+    shmem::group()
+        .database
+        .store(state.database.0, Ordering::SeqCst);
+    shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     if guc::gcs().is_none() {
         let name = &state.name;
         elog::log(
@@ -83,15 +87,15 @@ fn startup() -> Result<()> {
 
 /// Parts from the group whose data this server has. It was restored from a backup, perhaps to an
 /// earlier time, or was a standby. If it joined, it would get what its administrator wants to undo.
-fn archive_recovery_ends(control: &Control) -> Result<()> {
-    let database = Oid(control.database.load(Ordering::SeqCst));
+fn archive_recovery_ends() -> Result<()> {
+    let database = Oid(shmem::group().database.load(Ordering::SeqCst));
     if database == Oid(0) {
         return Ok(());
     }
-    let name = control.group_name.get();
+    let name = shmem::group().group_name.get();
     // An administrator who configures no replication wants an ordinary server.
     let left = guc::gcs().map(|_| Left {
-        group: GroupId(control.group_id.load(Ordering::Relaxed)),
+        group: shmem::group().id(),
         database,
         members: Vec::new(),
         has_locks: false,
@@ -117,7 +121,7 @@ fn archive_recovery_ends(control: &Control) -> Result<()> {
 }
 
 /// Loads the group that this server has left, if it has no group now.
-fn left(control: &Control) -> Result<()> {
+fn left() -> Result<()> {
     let left = Left::read(Path::new(shmem::DATA_DIR)).map_err(|e| {
         PgError::new(
             "XX001",
@@ -127,19 +131,19 @@ fn left(control: &Control) -> Result<()> {
     })?;
     if let Some(left) = left {
         process::databases::begin_with(&List::of_one(left.group, left.database.0));
-        control.board.recall(left.has_locks);
-        control.left.store(left.database.0, Ordering::SeqCst);
-        control.epoch.fetch_add(1, Ordering::SeqCst);
+        shmem::reports().board.recall(left.has_locks);
+        shmem::group().left.store(left.database.0, Ordering::SeqCst);
+        shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     }
     Ok(())
 }
 
 fn redo_commit(group: GroupId, gid: Gid, end: u64) {
-    let Some(shared) = shmem::try_shared() else {
+    if shmem::try_shared().is_none() {
         return;
-    };
+    }
     // The server is no longer in the group of this commit.
-    if shared.control().group_id.load(Ordering::Relaxed) == group.0 {
+    if shmem::group().id().0 == group.0 {
         // Set this before the GID, because a restartpoint reads the GID first.
         shmem::server().logged_lsn.store(end, Ordering::Relaxed);
         recovered(gid);
@@ -149,25 +153,23 @@ fn redo_commit(group: GroupId, gid: Gid, end: u64) {
 /// Notes that the data contains every GID up to this one. Only the startup process changes these
 /// values, and only upwards.
 fn recovered(gid: Gid) {
-    let control = shmem::shared().control();
-    if gid.0 > control.recovered_gid.load(Ordering::Relaxed) {
-        control.recovered_gid.store(gid.0, Ordering::Relaxed);
-        control.logged.start(gid);
-        control.visible.start(gid);
+    if gid.0 > shmem::group().recovered_gid.load(Ordering::Relaxed) {
+        shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
+        shmem::order().logged.start(gid);
+        shmem::order().visible.start(gid);
     }
 }
 
 fn checkpoint() -> Result<()> {
-    let Some(shared) = shmem::try_shared() else {
+    if shmem::try_shared().is_none() {
         return Ok(());
-    };
-    let control = shared.control();
-    if control.database.load(Ordering::SeqCst) == 0 {
+    }
+    if shmem::group().database.load(Ordering::SeqCst) == 0 {
         return Ok(());
     }
     // Every commit record before the redo point has passed its turn, because its backend delayed
     // the checkpoint until then. The WAL position is read after the GID, so it covers that GID.
-    let gid = control.logged.passed();
+    let gid = shmem::order().logged.passed();
     let lsn = shmem::server().logged_lsn.load(Ordering::Relaxed);
     if lsn != 0 {
         // The file must not be ahead of the WAL that survives a crash. In recovery, it must not be
@@ -178,16 +180,16 @@ fn checkpoint() -> Result<()> {
     }
     shmem::with_state_lock(|| {
         // STOP REPLICATION removes the file under the same lock.
-        let database = Oid(control.database.load(Ordering::SeqCst));
+        let database = Oid(shmem::group().database.load(Ordering::SeqCst));
         if database == Oid(0) {
             return Ok(());
         }
         let state = State {
-            group: GroupId(control.group_id.load(Ordering::Relaxed)),
-            name: control.group_name.get(),
+            group: shmem::group().id(),
+            name: shmem::group().group_name.get(),
             database,
             gid,
-            features: control.features.load(Ordering::Relaxed),
+            features: shmem::group().features().into(),
         };
         state.write(Path::new(shmem::DATA_DIR))
     })

@@ -12,13 +12,12 @@ use crate::gcs::options;
 use crate::limits::INVITATION_SECONDS;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
+use crate::process::databases;
 use crate::runtime::peers::now;
 use crate::runtime::secret;
-use crate::shmem::Control;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 /// The place of the group's secret in the data directory. `None` if it is elsewhere.
 fn place(secret: &str) -> Option<PathBuf> {
@@ -37,11 +36,10 @@ fn without_dots(path: &Path) -> PathBuf {
 
 /// The place of the secret, if base backups are made without it.
 fn left_out() -> Option<PathBuf> {
-    let control = shmem::try_shared()?.control();
-    let is_member = |control: &Control| control.database.load(Ordering::SeqCst) != 0;
+    shmem::try_shared()?;
     // An earlier release can't use an invitation.
-    let all_know = control.features.load(Ordering::Relaxed) >= u32::from(feature::INVITATIONS);
-    if !is_member(control) || !all_know || guc::secret_in_backups() {
+    let all_know = shmem::group().all_have(feature::INVITATIONS);
+    if !databases::has_group() || !all_know || guc::secret_in_backups() {
         return None;
     }
     let options = options::parse(&guc::gcs()?).ok()??;

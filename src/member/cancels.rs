@@ -9,7 +9,6 @@ use crate::pg::{elog, group_locks, shmem, sys};
 use crate::process::channel;
 use crate::shmem::cancels::Request;
 use crate::shmem::imsg::wake;
-use crate::worker::commit;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -21,19 +20,22 @@ const RECHECK_INTERVAL: Duration = Duration::from_micros(200);
 /// Called by the process that has read a cancel request. Returns true if nothing is left to do.
 #[must_use]
 pub fn forward(request: &Request) -> bool {
-    let Some(control) = shmem::try_shared().map(|shared| shared.control()) else {
+    if shmem::try_shared().is_none() {
+        return false;
+    }
+    let is_open = shmem::group().is_open() && channel::has_coordinator();
+    let has_others = is_open && shmem::reports().members.get().len() > 1;
+    let Some(ticket) = has_others
+        .then(|| shmem::sessions().cancels.post(request))
+        .flatten()
+    else {
         return false;
     };
-    let is_open = commit::is_open() && channel::has_coordinator();
-    let has_others = is_open && control.members.get().len() > 1;
-    let Some(ticket) = has_others.then(|| control.cancels.post(request)).flatten() else {
-        return false;
-    };
-    wake::ring(control);
+    wake::ring(shmem::bell());
     // Two machines can have the same PID, so the request goes on even if this one has it.
     serve(request);
     let begun = Instant::now();
-    while control.cancels.is_open(ticket) && begun.elapsed() < PATIENCE {
+    while shmem::sessions().cancels.is_open(ticket) && begun.elapsed() < PATIENCE {
         std::thread::sleep(RECHECK_INTERVAL);
     }
     true
@@ -80,7 +82,7 @@ impl Forwarder {
         others: impl Iterator<Item = MemberId> + Clone,
         frames: &mut Vec<(MemberId, Bytes)>,
     ) {
-        let cancels = &shmem::shared().control().cancels;
+        let cancels = &shmem::sessions().cancels;
         frames.append(&mut self.answers);
         let posted = cancels.posted();
         if std::mem::replace(&mut self.posted, posted) != posted {

@@ -11,11 +11,11 @@ use crate::gcs::egcs::kind::{ByLibrary, LIBRARIES};
 use crate::group_state::GroupState;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, query, rebuild, shmem, sys, transaction};
-use crate::process::channel::control;
 use crate::shmem::databases::Chore;
 use std::cell::Cell;
 use std::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 /// Argument of a helper's main function that starts this process instead.
@@ -74,7 +74,7 @@ pub fn schema_changes() {
 /// Called when a transaction has ended.
 pub fn transaction_ended() {
     if CHANGES_SCHEMA.take() {
-        control()
+        shmem::applied()
             .databases
             .want(backend::database(), Chore::Collations);
     }
@@ -127,7 +127,7 @@ fn check(used: fn() -> Result<ByLibrary<bool>>) -> Result<()> {
 /// Main function of the process.
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
-    let (database, all) = (pg::databases::of_worker(), &control().databases);
+    let (database, all) = (pg::databases::of_worker(), &shmem::applied().databases);
     rebuild::connect(database)?;
     all.take(database, Chore::Collations);
     // A process that is ended must leave the work to the next one.
@@ -188,7 +188,9 @@ impl Surveys {
             return;
         }
         self.next = Instant::now() + PAUSE;
-        let (all, turn) = (&control().databases, |oid: &u32| (*oid <= self.last, *oid));
+        let (all, turn) = (&shmem::applied().databases, |oid: &u32| {
+            (*oid <= self.last, *oid)
+        });
         let unknown = all
             .collations()
             .filter_map(|(oid, bits)| bits.is_none().then_some(oid));
@@ -216,7 +218,7 @@ impl Surveys {
     pub fn news(&mut self) -> Option<(ByLibrary<bool>, u8)> {
         let now = (
             load(&shmem::server().used_collations),
-            control().features.load(SeqCst) as u8,
+            shmem::group().features(),
         );
         (self.told.replace(now) != Some(now)).then_some(now)
     }

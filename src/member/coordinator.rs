@@ -13,9 +13,8 @@ use super::renumber::{self, Way};
 use super::{
     backup, collations, healing, health, helpers, no_data, prepared, rejoin, subscription, trust,
 };
-use crate::coordinator::compatibility;
 use crate::coordinator::message::{Capabilities, feature};
-use crate::coordinator::{GroupParameters, RecoveryAction, Ticket};
+use crate::coordinator::{GroupParameters, RecoveryAction, Ticket, compatibility};
 use crate::datadir::database_list::List;
 use crate::datadir::group_file::{self, DIR, State};
 use crate::datadir::left_group::Left;
@@ -31,9 +30,8 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
-use crate::process::databases;
-use crate::process::left;
 use crate::process::starting::{self, Stage};
+use crate::process::{databases, left};
 use crate::runtime::backend::Choice;
 use crate::runtime::event_loop::{End, Loop};
 use crate::runtime::places::Place;
@@ -43,7 +41,7 @@ use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::imsg::wake;
 use crate::shmem::layout::{phase, role};
 use crate::shmem::ranges::Ranges;
-use crate::shmem::{Class, Control, SlotNo};
+use crate::shmem::{Class, SlotNo};
 use crate::transport;
 use newcomer::Newcomer;
 use std::collections::BTreeMap;
@@ -66,24 +64,23 @@ pub fn main() -> Result<()> {
     elog::install_tracing();
     // SAFETY: the callback may run at any time until shared memory is gone.
     guard::call0(|e| unsafe { sys::pgr_shim_on_exit(Some(on_exit), e) })?;
-    let control = shmem::shared().control();
     shmem::shared()
         .slot(shmem::my_slot())
         .role
         .store(role::COORDINATOR, Ordering::SeqCst);
-    control
+    shmem::reports()
         .coordinator_slot
         .store(shmem::my_slot().0 + 1, Ordering::SeqCst);
     health::watch_disks()?;
     if starting::stage() == Stage::Forming {
         // The previous coordinator ended while it formed a group.
-        unform(control)?;
+        unform()?;
     }
     while !ending() {
-        if control.database.load(Ordering::SeqCst) == 0 {
-            idle(control)?;
+        if shmem::group().database.load(Ordering::SeqCst) == 0 {
+            idle()?;
         } else {
-            live(control, None)?;
+            live(None)?;
         }
     }
     Ok(())
@@ -97,11 +94,10 @@ fn ending() -> bool {
 /// Called when the process exits. Workers get no more answers, and helpers must end too.
 extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
-        let control = shmem::shared().control();
-        control.coordinator_slot.store(0, Ordering::SeqCst);
+        shmem::reports().coordinator_slot.store(0, Ordering::SeqCst);
         subscription::run(false);
         helpers::stop_all();
-        let state = GroupState::from_u32(control.state.load(Ordering::SeqCst)).unwrap_or_default();
+        let state = shmem::group().state();
         if matches!(
             state,
             GroupState::Online | GroupState::NoQuorum | GroupState::Joining | GroupState::Witness
@@ -119,7 +115,7 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
 
 /// Handles requests of sessions while no incarnation of the member runs. Returns the session that
 /// has requested START REPLICATION, if any.
-fn requests(control: &Control) -> Option<SlotNo> {
+fn requests() -> Option<SlotNo> {
     let shared = shmem::shared();
     // All slots are checked, because the marks of requests to an earlier coordinator are gone.
     wake::take_dirty(shared, |_| ());
@@ -129,7 +125,7 @@ fn requests(control: &Control) -> Option<SlotNo> {
         while let Some(words) = slot.requests_up.pop() {
             match ToCoordinator::try_from(words) {
                 Ok(ToCoordinator::StartGroup)
-                    if start.is_none() && control.database.load(Ordering::SeqCst) == 0 =>
+                    if start.is_none() && shmem::group().database.load(Ordering::SeqCst) == 0 =>
                 {
                     start = Some(from);
                 }
@@ -138,7 +134,7 @@ fn requests(control: &Control) -> Option<SlotNo> {
                 Ok(ToCoordinator::StartGroup) => {
                     refuse(from, "this server is a member of a group already")
                 }
-                Ok(ToCoordinator::StopGroup) => match abandon_membership(control) {
+                Ok(ToCoordinator::StopGroup) => match abandon_membership() {
                     Ok(()) => answer(from, ToWorker::Done),
                     Err(e) => refuse(from, &e.to_string()),
                 },
@@ -169,7 +165,7 @@ fn answer(to: SlotNo, message: ToWorker) {
 }
 
 fn refuse(to: SlotNo, reason: &str) {
-    shmem::shared().control().failure.set(reason);
+    shmem::group().failure.set(reason);
     answer(to, ToWorker::Failed);
 }
 
@@ -182,19 +178,19 @@ fn sleep() {
 }
 
 /// Waits for START REPLICATION while no database is replicated.
-fn idle(control: &Control) -> Result<()> {
+fn idle() -> Result<()> {
     let mut newcomer = Newcomer::new();
     loop {
         host::serve_interrupts()?;
         if !databases::has_group() {
-            newcomer.join_if_empty(control)?;
+            newcomer.join_if_empty()?;
         }
         // ACCEPT REPLICATION makes this server a member without a request.
-        if ending() || control.database.load(Ordering::SeqCst) != 0 {
+        if ending() || shmem::group().database.load(Ordering::SeqCst) != 0 {
             return Ok(());
         }
-        if let Some(session) = newcomer.start.or_else(|| requests(control)) {
-            return form(control, session);
+        if let Some(session) = newcomer.start.or_else(|| requests()) {
+            return form(session);
         }
         sleep();
     }
@@ -202,15 +198,15 @@ fn idle(control: &Control) -> Result<()> {
 
 /// Waits after the member has ended: until it may try again, or until an administrator acts. Only
 /// STOP REPLICATION is possible.
-fn rest(control: &Control, pause: Option<Duration>) -> Result<()> {
+fn rest(pause: Option<Duration>) -> Result<()> {
     let begun = Instant::now();
-    while control.database.load(Ordering::SeqCst) != 0 && !ending() {
+    while shmem::group().database.load(Ordering::SeqCst) != 0 && !ending() {
         if pause.is_some_and(|pause| begun.elapsed() >= pause) {
             announce(GroupState::Recovering);
             return Ok(());
         }
         host::serve_interrupts()?;
-        requests(control);
+        requests();
         sleep();
     }
     Ok(())
@@ -218,27 +214,25 @@ fn rest(control: &Control, pause: Option<Duration>) -> Result<()> {
 
 /// Sets the group that this server is about to belong to, and the position of its data.
 pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
-    let control = shmem::shared().control();
-    control.group_id.store(group.0, Ordering::Relaxed);
-    control.group_name.set(name);
+    shmem::group().group_id.store(group.0, Ordering::Relaxed);
+    shmem::group().group_name.set(name);
     databases::begin_with(list);
-    for turn in [&control.logged, &control.visible] {
+    for turn in [&shmem::order().logged, &shmem::order().visible] {
         turn.start(gid);
     }
-    control.recovered_gid.store(gid.0, Ordering::Relaxed);
+    shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
     with_ranges(Ranges::clear);
     crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
-    control.board.forget_group();
-    control.replaced_gid.store(0, Ordering::SeqCst);
-    control.login_gid.store(0, Ordering::SeqCst);
-    control.checks.clear();
-    control.row_hashes.clear();
+    shmem::reports().board.forget_group();
+    shmem::order().replaced_gid.store(0, Ordering::SeqCst);
+    shmem::reports().login_gid.store(0, Ordering::SeqCst);
+    shmem::chores().checks.clear();
+    shmem::order().row_hashes.clear();
 }
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The
 /// coordinator goes on from there.
 pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()> {
-    let control = shmem::shared().control();
     let data_dir = Path::new(shmem::DATA_DIR);
     let entered = configured().and_then(|options| {
         let failed = |e: std::io::Error| e.to_string();
@@ -248,14 +242,18 @@ pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()>
             backup::accept(&options.secret, invitation).map_err(failed)?;
         }
         begin_at(state.group, &state.name, state.gid, list);
-        control.features.store(state.features, Ordering::Relaxed);
+        shmem::group()
+            .features
+            .store(state.features, Ordering::Relaxed);
         shmem::with_state_lock(|| {
             list.write(data_dir).map_err(failed)?;
             state.write(data_dir).map_err(failed)?;
-            control
+            shmem::group()
                 .state
                 .store(GroupState::Recovering as u32, Ordering::SeqCst);
-            control.database.store(state.database.0, Ordering::SeqCst);
+            shmem::group()
+                .database
+                .store(state.database.0, Ordering::SeqCst);
             Ok(())
         })
     });
@@ -280,12 +278,12 @@ fn forget_failures() -> std::io::Result<()> {
 }
 
 /// Handles START REPLICATION: forms a group of one member.
-fn form(control: &Control, session: SlotNo) -> Result<()> {
+fn form(session: SlotNo) -> Result<()> {
     if !starting::take() {
         refuse(session, "the statement was cancelled");
         return Ok(());
     }
-    let group = GroupId(control.group_id.load(Ordering::Relaxed));
+    let group = shmem::group().id();
     let database = Oid(starting::database());
     let has_data = no_data::set(false).map_err(|e| e.to_string());
     let formed = has_data.and_then(|()| site(true)).and_then(|site| {
@@ -294,11 +292,11 @@ fn form(control: &Control, session: SlotNo) -> Result<()> {
         forget_failures().map_err(|e| e.to_string())?;
         start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
         let features = feature::ALL.into();
-        control.features.store(features, Ordering::Relaxed);
+        shmem::group().features.store(features, Ordering::Relaxed);
         // This file makes the server a member, so it is written last.
         let state = State {
             group,
-            name: control.group_name.get(),
+            name: shmem::group().group_name.get(),
             database,
             gid: Gid::ZERO,
             features,
@@ -312,36 +310,36 @@ fn form(control: &Control, session: SlotNo) -> Result<()> {
         return Ok(());
     }
     announce(GroupState::Recovering);
-    live(control, Some(session))
+    live(Some(session))
 }
 
 /// Cleans up after an unfinished START REPLICATION. If the group has not begun, nothing of it
 /// remains.
-fn unform(control: &Control) -> Result<()> {
-    if control.database.load(Ordering::SeqCst) == 0 {
-        abandon_membership(control)?;
+fn unform() -> Result<()> {
+    if shmem::group().database.load(Ordering::SeqCst) == 0 {
+        abandon_membership()?;
     }
     starting::end();
     Ok(())
 }
 
 /// Runs one incarnation of the member and handles its end.
-fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
-    match GroupState::from_u32(control.state.load(Ordering::SeqCst)) {
+fn live(command: Option<SlotNo>) -> Result<()> {
+    match GroupState::from_u32(shmem::group().state.load(Ordering::SeqCst)) {
         Some(GroupState::Recovering | GroupState::Joining) => {}
         // The member has ended, and this process was restarted.
         _ => {
             return match diverged::read(Path::new(shmem::DATA_DIR)) {
-                Ok(Some(reason)) => replace_data(control, &reason),
-                _ => rest(control, None),
+                Ok(Some(reason)) => replace_data(&reason),
+                _ => rest(None),
             };
         }
     }
     let mut passed = quiesce()?;
-    control.firing.reset();
-    let recovered = control.visible.passed();
+    shmem::applied().firing.reset();
+    let recovered = shmem::order().shown();
     if passed.is_empty() {
-        control.logged.start(recovered);
+        shmem::order().logged.start(recovered);
     }
     passed.retain(|gid, _| *gid > recovered);
     let lsn = shmem::server().logged_lsn.load(Ordering::Relaxed);
@@ -352,7 +350,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     let mut waiting = command;
     let mut interrupted = None;
     let end = catch_unwind(AssertUnwindSafe(|| {
-        begin_and_run(control, recovered, passed, &mut waiting, &mut interrupted)
+        begin_and_run(recovered, passed, &mut waiting, &mut interrupted)
     }));
     let end = end.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
@@ -366,7 +364,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     helpers::stop_all();
     transport::keep(&[]);
     if starting::stage() == Stage::Forming {
-        unform(control)?;
+        unform()?;
         if let (Some(session), Ok(End::Failed(reason, _)) | Err(reason)) = (command, &end) {
             refuse(session, reason);
         }
@@ -378,7 +376,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
     match end {
         Ok(End::Stopped) => Ok(()),
         Ok(End::Left) => {
-            let left = abandon_membership(control);
+            let left = abandon_membership();
             if let Some(session) = waiting {
                 match &left {
                     Ok(()) => answer(session, ToWorker::Done),
@@ -390,10 +388,10 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
         Ok(End::Failed(reason, cure)) => {
             match cure {
                 RecoveryAction::NewCopy => needs_copy(&reason),
-                RecoveryAction::Rejoin => renounce(control, &reason)?,
+                RecoveryAction::Rejoin => renounce(&reason)?,
                 RecoveryAction::Time | RecoveryAction::Restart => {}
             }
-            fails(control, &reason, cure, waiting)
+            fails(&reason, cure, waiting)
         }
         Err(reason) => {
             if reason.contains(TOO_OLD) {
@@ -405,7 +403,7 @@ fn live(control: &Control, command: Option<SlotNo>) -> Result<()> {
             } else {
                 RecoveryAction::Time
             };
-            fails(control, &reason, cure, waiting)
+            fails(&reason, cure, waiting)
         }
     }
 }
@@ -418,52 +416,44 @@ fn needs_copy(reason: &str) {
 }
 
 /// Keeps this member from voting again under its number.
-fn renounce(control: &Control, reason: &str) -> Result<()> {
-    let member = MemberId(control.member.load(Ordering::Relaxed) as u16);
+fn renounce(reason: &str) -> Result<()> {
+    let member = shmem::group().me();
     runtime::rejoin::renounce(&Path::new(shmem::DATA_DIR).join(DIR), member, reason)
         .map_err(|e| PgError::new("58030", format!("could not keep this failure: {e}")))
 }
 
 /// Handles a failure of the member. Returns when it may try again.
-fn fails(
-    control: &Control,
-    reason: &str,
-    cure: RecoveryAction,
-    waiting: Option<SlotNo>,
-) -> Result<()> {
-    failed(control, reason);
+fn fails(reason: &str, cure: RecoveryAction, waiting: Option<SlotNo>) -> Result<()> {
+    failed(reason);
     if let Some(session) = waiting {
         answer(session, ToWorker::Failed);
     }
     if cure == RecoveryAction::NewCopy {
-        return replace_data(control, reason);
+        return replace_data(reason);
     }
-    rest(
-        control,
-        rejoin::pause().filter(|_| cure != RecoveryAction::Restart),
-    )
+    rest(rejoin::pause().filter(|_| cure != RecoveryAction::Restart))
 }
 
 /// Takes a new copy, because the data is of no use any more, and restarts the server with it. Waits
 /// as long as that is not possible.
-fn replace_data(control: &Control, reason: &str) -> Result<()> {
+fn replace_data(reason: &str) -> Result<()> {
     let mut newcomer = Newcomer::new();
     // A witness needs no copy, and goes on without a restart.
-    let goes_on = || control.state.load(Ordering::SeqCst) == GroupState::Recovering as u32;
+    let goes_on = || shmem::group().state() == GroupState::Recovering;
     while databases::has_group() && !goes_on() && !ending() {
-        newcomer.replace_data(control, reason)?;
+        newcomer.replace_data(reason)?;
         host::serve_interrupts()?;
-        requests(control);
+        requests();
         sleep();
     }
     Ok(())
 }
 
-fn failed(control: &Control, reason: &str) {
-    if control.state.load(Ordering::SeqCst) == GroupState::Failed as u32 {
+fn failed(reason: &str) {
+    if shmem::group().state() == GroupState::Failed {
         return; // The loop has said so.
     }
-    control.failure.set(reason);
+    shmem::group().failure.set(reason);
     announce(GroupState::Failed);
     elog::log(
         sys::WARNING,
@@ -486,7 +476,7 @@ fn quiesce() -> Result<BTreeMap<Gid, Ticket>> {
     loop {
         host::serve_interrupts()?;
         // Multicasts to an earlier incarnation were not sent, so they are refused.
-        requests(shared.control());
+        requests();
         // This must come after handling the requests. If one of these workers gives up later, the
         // new incarnation gets its message.
         let passed = passed_workers();
@@ -528,7 +518,6 @@ fn passed_workers() -> Option<BTreeMap<Gid, Ticket>> {
 }
 
 fn begin_and_run(
-    control: &Control,
     recovered: Gid,
     passed: BTreeMap<Gid, Ticket>,
     waiting: &mut Option<SlotNo>,
@@ -537,15 +526,15 @@ fn begin_and_run(
     if let Some(reason) = diverged::read(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())? {
         return Err(reason);
     }
-    let group = GroupId(control.group_id.load(Ordering::Relaxed));
-    let Some(()) = fetch_secret(control, group)? else {
+    let group = shmem::group().id();
+    let Some(()) = fetch_secret(group)? else {
         return Ok(End::Stopped);
     };
     let (site, network) = (site(false)?, network()?);
-    control.join_problem.set("");
+    shmem::reports().join_problem.set("");
     let identity = match site.identity() {
         Err(error) if error.is_loss() => {
-            let Some(()) = come_back(control, &site, group, recovered, &error)? else {
+            let Some(()) = come_back(&site, group, recovered, &error)? else {
                 return Ok(End::Stopped);
             };
             site.identity()
@@ -557,7 +546,7 @@ fn begin_and_run(
         .filter(|i| i.member.0 != 0);
     if identity.is_none() {
         announce(GroupState::Joining);
-        let Some(()) = join_group(control, &site, group, recovered)? else {
+        let Some(()) = join_group(&site, group, recovered)? else {
             return Ok(End::Stopped);
         };
         // A server that was interrupted while it joined again has its own prepared transactions.
@@ -584,7 +573,7 @@ fn begin_and_run(
     let record = moving::recover(&site, &network)?;
     let started = match start::restart(&site, recovered) {
         Err(error) => {
-            let Some(()) = come_back(control, &site, group, recovered, &error)? else {
+            let Some(()) = come_back(&site, group, recovered, &error)? else {
                 return Ok(End::Stopped);
             };
             start::restart(&site, recovered)
@@ -609,10 +598,10 @@ fn begin_and_run(
             "\"replication_insecure_network\" has no effect: members encrypt what they send to each other",
         );
     }
-    control
+    shmem::group()
         .member
         .store(identity.member.0.into(), Ordering::SeqCst);
-    control
+    shmem::group()
         .incarnation
         .store(identity.incarnation.0, Ordering::SeqCst);
     announce(parts.core.state());
@@ -637,16 +626,14 @@ fn begin_and_run(
 
 /// If this copy has an invitation in place of the group's secret, asks the group for that. Returns
 /// `None` if the process must end.
-fn fetch_secret(control: &Control, group: GroupId) -> std::result::Result<Option<()>, String> {
+fn fetch_secret(group: GroupId) -> std::result::Result<Option<()>, String> {
     let options = configured()?;
     let Some((trust, until)) = backup::invited(&options.secret)? else {
         return Ok(Some(()));
     };
     announce(GroupState::Joining);
     let site = site_of(&options, trust)?;
-    let secrets = ask_members(control, |seeds, go_on| {
-        join::secrets(&site, seeds, group, until, go_on)
-    })?;
+    let secrets = ask_members(|seeds, go_on| join::secrets(&site, seeds, group, until, go_on))?;
     let Some(secrets) = secrets else {
         return Ok(None);
     };
@@ -656,7 +643,6 @@ fn fetch_secret(control: &Control, group: GroupId) -> std::result::Result<Option
 /// Mends what keeps the member from starting, if that is possible. Returns `None` if the process
 /// must end.
 fn come_back(
-    control: &Control,
     site: &Site,
     group: GroupId,
     recovered: Gid,
@@ -667,7 +653,7 @@ fn come_back(
     }
     announce(GroupState::Joining);
     let former = site.identity().ok().flatten();
-    let member = ask_members(control, |seeds, go_on| {
+    let member = ask_members(|seeds, go_on| {
         join::again(site, seeds, group, former.as_ref(), recovered, go_on)
     });
     let member = member.map_err(|why| match why.contains(TOO_OLD) {
@@ -678,7 +664,7 @@ fn come_back(
 }
 
 fn has_joined(member: MemberId) {
-    shmem::shared().control().join_problem.set("");
+    shmem::reports().join_problem.set("");
     elog::log(
         sys::LOG,
         &format!("joined the replication group as member {member}"),
@@ -687,20 +673,16 @@ fn has_joined(member: MemberId) {
 
 /// Makes a copy a member. Returns `None` if the process must end.
 fn join_group(
-    control: &Control,
     site: &Site,
     group: GroupId,
     recovered: Gid,
 ) -> std::result::Result<Option<()>, String> {
-    let member = ask_members(control, |seeds, go_on| {
-        join::join(site, seeds, group, recovered, go_on)
-    })?;
+    let member = ask_members(|seeds, go_on| join::join(site, seeds, group, recovered, go_on))?;
     Ok(member.map(has_joined))
 }
 
 /// Asks members of the group until one answers. Returns `None` if the process must end.
 fn ask_members<T>(
-    control: &Control,
     ask: impl FnOnce(
         join::Seeds<'_>,
         &mut dyn FnMut(Option<&str>) -> bool,
@@ -721,16 +703,16 @@ fn ask_members<T>(
                 &format!("replication group: could not join yet: {problem}"),
             );
             problem.clone_into(&mut last);
-            control
+            shmem::reports()
                 .join_problem
                 .set(&format!("could not join yet: {problem}"));
         }
-        requests(control);
+        requests();
         if let Err(e) = host::serve_interrupts() {
             broken = Some(e.to_string());
         }
         is_late = guc::join_timeout().is_some_and(|longest| begun.elapsed() > longest);
-        let goes_on = !ending() && control.database.load(Ordering::SeqCst) != 0;
+        let goes_on = !ending() && shmem::group().database.load(Ordering::SeqCst) != 0;
         broken.is_none() && !is_late && goes_on
     });
     match answer {
@@ -761,39 +743,39 @@ pub fn answers_elsewhere(name: &str) -> Option<String> {
 }
 
 /// Describes the group that this server leaves, if other members continue with it.
-fn leaves(control: &Control) -> Option<Left> {
+fn leaves() -> Option<Left> {
     let leaves_others = shmem::server().leaves_others.swap(0, Ordering::SeqCst) != 0;
-    let database = Oid(control.database.load(Ordering::SeqCst));
-    let me = control.member.load(Ordering::Relaxed);
-    let mut others = control.members.get();
+    let database = Oid(shmem::group().database.load(Ordering::SeqCst));
+    let me = shmem::group().member.load(Ordering::Relaxed);
+    let mut others = shmem::reports().members.get();
     others.retain(|m| u32::from(m.id.0) != me);
     // Other members may have removed this one.
     let go_on = leaves_others || !others.is_empty();
     (go_on && database != Oid(0)).then(|| Left {
-        group: GroupId(control.group_id.load(Ordering::Relaxed)),
+        group: shmem::group().id(),
         database,
         members: others.into_iter().map(|m| m.address).collect(),
-        has_locks: control.board.was_on() || control.board.is_on(),
-        name: control.group_name.get(),
+        has_locks: shmem::reports().board.was_on() || shmem::reports().board.is_on(),
+        name: shmem::group().group_name.get(),
     })
 }
 
 /// Ends the membership of this server. Its database becomes an ordinary one, but accepts no writes
 /// if other members continue with the group.
-fn abandon_membership(control: &Control) -> Result<()> {
+fn abandon_membership() -> Result<()> {
     let failed = |e: &dyn std::fmt::Display| {
         PgError::new(
             "58030",
             format!("could not remove what belonged to the group: {e}"),
         )
     };
-    let others = leaves(control);
+    let others = leaves();
     left::leave(others.as_ref()).map_err(|e| failed(&e))?;
     // The subscriptions that remain now belong to this server alone.
     subscription::wake_launcher();
     healing::discard();
-    control.members.set(&[]);
-    control.open_transactions.set(&[]);
+    shmem::reports().members.set(&[]);
+    shmem::reports().open_transactions.set(&[]);
     start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;
     match configured() {
         Ok(options) if others.is_some() => backup::forget(&options.secret).map_err(|e| failed(&e)),
@@ -885,7 +867,7 @@ fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String>
         pool: guc::max_helpers(),
         backend: Choice::from_env(),
         capabilities: capabilities(),
-        features: shmem::shared().control().features.load(Ordering::Relaxed) as u8,
+        features: shmem::group().features(),
         role,
         parameters: GroupParameters::default(),
     })

@@ -12,7 +12,7 @@ use crate::locks::codec::{Codec, fields, variants};
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
-use crate::pg::{catalog, latch, schema, sys};
+use crate::pg::{catalog, latch, schema, shmem, sys};
 use crate::process::{channel, databases};
 use crate::worker::detached::{self, Sent};
 use crate::writeset::database::existence;
@@ -132,7 +132,7 @@ pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
     let (mut keys, mut carrier) = (keys.to_vec(), 0);
     if let Change::Drop { database, .. } | Change::Rename { database, .. } = change {
         // No process can do this to its own database. So the helper needs another one that lasts.
-        let since = channel::control().visible.passed();
+        let since = shmem::order().shown();
         carrier = databases::number(databases::any_but(*database).ok_or_else(|| {
             PgError::new(
                 "55006",
@@ -162,7 +162,7 @@ pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
 /// Without FORCE, they have come since the members were asked, or belong to the library.
 pub fn close(database: u32, spared: i32) -> Result<()> {
     schema::lock(pg::object(database), sys::ShareLock as i32)?;
-    let closing = &channel::control().databases.closing;
+    let closing = &shmem::applied().databases.closing;
     closing.store(database, Ordering::SeqCst);
     let mut waited = Ok(());
     while waited.is_ok() && pg::end_processes(database, spared) {

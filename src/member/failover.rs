@@ -10,7 +10,7 @@ use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
 use crate::locks::codec::Codec;
 use crate::pg::guard::Result;
-use crate::pg::{backend, rebuild};
+use crate::pg::{backend, rebuild, shmem};
 use crate::process::{channel, view};
 use crate::worker::detached::{self, Sent};
 use crate::worker::{commit, consistency, outcome};
@@ -38,7 +38,7 @@ pub fn send(requests: Vec<Request>) -> Result<Gid> {
 pub fn make(requests: Vec<Request>) -> Result<Gid> {
     let gid = send(requests)?;
     if !consistency::await_visible(gid)? {
-        return Err(commit::closed(commit::state()));
+        return Err(commit::closed(shmem::group().state()));
     }
     Ok(gid)
 }
@@ -46,8 +46,8 @@ pub fn make(requests: Vec<Request>) -> Result<Gid> {
 /// Whether another member can use a hold, or end it. One that catches up or is stalled can't.
 #[must_use]
 pub fn can_hold(member: MemberId) -> bool {
-    let state = channel::control().health.of(member).state;
-    member != view::me()
+    let state = shmem::reports().health.of(member).state;
+    member != shmem::group().me()
         && (view::members().iter()).any(|m| m.id == member && m.answers())
         && state.is_none_or(|state| state == GroupState::Online)
 }

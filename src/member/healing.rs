@@ -15,11 +15,9 @@ use crate::datadir::crashes::Crashes;
 use crate::datadir::new_copy::{self, Successor, Terms};
 use crate::ids::{Gid, MemberId};
 use crate::pg::{backend, elog, guc, healing, shmem, sys};
-use crate::process::channel::control;
 use crate::transport::quiet_thread;
 use own_data::{Search, Verdict};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 use transfers::{End, Transfers};
 
@@ -115,7 +113,7 @@ impl Healer {
         transfers: &mut Transfers,
     ) -> Option<Step> {
         let now = Situation {
-            me: MemberId(control().member.load(Ordering::Relaxed) as u16),
+            me: shmem::group().me(),
             witness: stats.witness?,
             members: &stats.members,
             connected,
@@ -204,7 +202,7 @@ impl Healer {
         let at = self
             .retry_at
             .get_or_insert_with(|| now + rejoin::pause().unwrap_or_default());
-        *at <= now && !has_crashed_on(control().visible.passed().next())
+        *at <= now && !has_crashed_on(shmem::order().shown().next())
     }
 
     /// Shows in `failure`, and in the log, what the member waits for.
@@ -226,7 +224,9 @@ impl Healer {
             }
             _ => "it waits for its turn to take a copy".into(),
         };
-        control().failure.set(&format!("{}; {news}", self.reason));
+        shmem::group()
+            .failure
+            .set(&format!("{}; {news}", self.reason));
         if now.copy != CopyStage::UnderWay && news != self.logged {
             elog::log(
                 sys::LOG,

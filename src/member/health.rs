@@ -8,9 +8,7 @@ use crate::gcs::egcs::kind::{self, ByLibrary};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::two_phase;
-use crate::pg::{elog, guc, shmem, sys};
-use crate::process::channel::control;
+use crate::pg::{elog, guc, shmem, sys, two_phase};
 use crate::process::{disks, lag_bound};
 use crate::runtime::disk_probe::DiskProbe;
 use crate::runtime::flush_clock::Flushes;
@@ -30,15 +28,14 @@ const FOLDERS: [&str; 4] = [shmem::DATA_DIR, "base", "pg_wal", "pg_group/log"];
 /// Starts the thread that probes the disks while this server is a member. Called once in the
 /// coordinator's process.
 pub fn watch_disks() -> Result<()> {
-    let control = control();
-    control.disks.probe_since.store(0, Relaxed);
+    shmem::reports().disks.probe_since.store(0, Relaxed);
     let work = move || {
-        let (mut probe, disks) = (DiskProbe::default(), &control.disks);
+        let (mut probe, disks) = (DiskProbe::default(), &shmem::reports().disks);
         loop {
             let _ = disks
                 .probe_since
                 .compare_exchange(0, clock::now_us(), Relaxed, Relaxed);
-            let result = match control.database.load(Relaxed) {
+            let result = match shmem::group().database.load(Relaxed) {
                 0 => Ok(()),
                 _ => probe.run(&FOLDERS.map(Path::new)),
             };
@@ -143,7 +140,7 @@ impl Health {
     }
 
     pub fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
-        let (now, committed) = (now(), control().visible.passed());
+        let (now, committed) = (now(), shmem::order().shown());
         self.watch_work(committed, now);
         let others = stats
             .members
@@ -168,13 +165,13 @@ impl Health {
         self.monitor
             .retain(|id| connected(id) || stats.members.iter().any(|m| m.info.id == id));
         let interval = (self.monitor).pace(lag_bound::bound(), stats.passed, &self.voters, now);
-        control().pacer.set(interval);
+        shmem::reports().pacer.set(interval);
         collations::set_differing(self.monitor.differing_collations());
         let lowest = self
             .monitor
             .max_prepared()
             .map_or(0, |max| max.saturating_add(1));
-        control().others_max_prepared.store(lowest, Relaxed);
+        shmem::reports().others_max_prepared.store(lowest, Relaxed);
         let row = |id: MemberId, reported| {
             let health = self.monitor.health(id, reported, connected(id), now);
             HealthRow {
@@ -193,7 +190,7 @@ impl Health {
             .members
             .iter()
             .map(|m| row(m.info.id, m.last_committed));
-        control().health.set(&rows.collect::<Vec<_>>());
+        shmem::reports().health.set(&rows.collect::<Vec<_>>());
     }
 
     /// Publishes since when the group log or a helper has waited for a disk.
@@ -207,7 +204,7 @@ impl Health {
             .into_iter()
             .chain(self.lacks_room.map(|(_, since)| since))
             .min();
-        control()
+        shmem::reports()
             .disks
             .work_since
             .store(since.unwrap_or_default().as_micros() as u64, Relaxed);
@@ -231,8 +228,8 @@ impl Health {
 
 impl Drop for Health {
     fn drop(&mut self) {
-        control().health.set(&[]);
-        control().pacer.set(None);
-        control().disks.work_since.store(0, Relaxed);
+        shmem::reports().health.set(&[]);
+        shmem::reports().pacer.set(None);
+        shmem::reports().disks.work_since.store(0, Relaxed);
     }
 }

@@ -2,27 +2,23 @@
 //! statistics views.
 
 use super::cancels::Forwarder;
-use super::collations;
 use super::healing::transfers::{End, Transfers};
 use super::healing::{Healer, has_crashed_on};
 use super::health::Health;
 use super::helpers::Helpers;
-use super::index_builder;
 use super::locks::Locks;
 use super::moving::Moving;
 use super::outbox::Outbox;
 use super::positions::Positions;
-use super::{coordinator, subscription};
+use super::{collations, coordinator, index_builder, subscription};
 use crate::certifier::pins;
 use crate::changeset::decode::Changeset;
 use crate::coordinator::healing::Step;
 use crate::coordinator::message::Role;
 use crate::coordinator::{Event, Failure, Outcome, Stats, cancel, vitals};
 use crate::datadir::crashes::CRASHES_MAX;
-use crate::datadir::diverged;
 use crate::datadir::group_file::DIR;
-use crate::datadir::new_copy;
-use crate::datadir::replayed;
+use crate::datadir::{diverged, new_copy, replayed};
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::members::Identity;
 use crate::gcs::egcs::tls::Trust;
@@ -36,7 +32,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::announce::announce;
-use crate::process::{databases, starting, view};
+use crate::process::{databases, starting};
 use crate::runtime::event_loop::Host;
 use crate::runtime::flush_clock::Flushes;
 use crate::runtime::listeners::Listeners;
@@ -48,7 +44,7 @@ use crate::shmem::imsg::message::{ApplyRequest, ToCoordinator, ToHelper, ToWorke
 use crate::shmem::imsg::queue::Words;
 use crate::shmem::imsg::wake;
 use crate::shmem::members::{MemberRow, OpenRow};
-use crate::shmem::{Chain, Control, Shared, SlotNo};
+use crate::shmem::{Chain, Shared, SlotNo};
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -115,10 +111,10 @@ impl PgHost {
     ) -> PgHost {
         let (shared, has_data) = (shmem::shared(), site.role != MemberRole::Witness);
         let mut helpers = Helpers::new(guc::helpers(), guc::max_helpers());
-        if has_data && shared.control().database.load(Ordering::SeqCst) != 0 {
+        if has_data && shmem::group().database.load(Ordering::SeqCst) != 0 {
             helpers.begin();
         }
-        shared.control().open_transactions.set(&[]);
+        shmem::reports().open_transactions.set(&[]);
         PgHost {
             shared,
             helpers,
@@ -170,16 +166,12 @@ impl PgHost {
         self.locks.close(has_left);
     }
 
-    fn control(&self) -> &'static Control {
-        self.shared.control()
-    }
-
     fn answer(&mut self, to: SlotNo, message: ToWorker) {
         self.outbox.answer(to, message);
     }
 
     fn push_progress(&mut self, out: &mut VecDeque<Event>) {
-        out.push_back(self.positions.report(self.shared));
+        out.push_back(self.positions.report());
     }
 
     fn drain(&mut self, from: SlotNo, out: &mut VecDeque<Event>) {
@@ -358,7 +350,7 @@ impl PgHost {
                 }
             }
             ToCoordinator::StartGroup => {
-                self.control()
+                shmem::group()
                     .failure
                     .set("this server is a member of a group already");
                 self.answer(from, ToWorker::Failed);
@@ -394,7 +386,7 @@ impl PgHost {
 
     fn show_members(&mut self, rows: Vec<MemberRow>) {
         if rows != self.members {
-            self.control().members.set(&rows);
+            shmem::reports().members.set(&rows);
             self.members = rows;
         }
     }
@@ -429,7 +421,7 @@ impl PgHost {
         let problem = format!(
             "no member has reached this server at {address}: open that port, or name another address by \"advertise\" in \"replication_gcs\""
         );
-        let shown = &self.control().join_problem;
+        let shown = &shmem::reports().join_problem;
         if guc::join_timeout().is_some_and(|most| since.elapsed() > most) {
             self.broken = Some(problem);
         } else if since.elapsed() > UNREACHED_TIME && shown.get().is_empty() {
@@ -475,14 +467,14 @@ impl PgHost {
 
 impl Host for PgHost {
     fn wake_fd(&self) -> io::Result<OwnedFd> {
-        let fd = self.control().wake_fd.load(Ordering::Relaxed).cast_signed();
+        let fd = shmem::bell().wake_fd.load(Ordering::Relaxed).cast_signed();
         assert!(fd >= 0, "the postmaster made an eventfd");
         // SAFETY: the postmaster has opened the descriptor, and no process closes it.
         unsafe { BorrowedFd::borrow_raw(fd) }.try_clone_to_owned()
     }
 
     fn woken(&mut self) {
-        let fd = self.control().wake_fd.load(Ordering::Relaxed).cast_signed();
+        let fd = shmem::bell().wake_fd.load(Ordering::Relaxed).cast_signed();
         // SAFETY: as in `wake_fd`.
         let fd = unsafe { BorrowedFd::borrow_raw(fd) };
         // The descriptor is non-blocking, and it does no harm if there is nothing to read.
@@ -514,7 +506,7 @@ impl Host for PgHost {
     }
 
     fn awake(&mut self) -> Option<Duration> {
-        wake::end_sleep(self.control())
+        wake::end_sleep(shmem::bell())
     }
 
     fn collect(&mut self, out: &mut VecDeque<Event>) {
@@ -531,7 +523,7 @@ impl Host for PgHost {
             out.push_back(Event::Claim(step == Step::Claim));
         }
         self.outbox.send_answers();
-        if self.positions.have_moved(self.shared) {
+        if self.positions.have_moved() {
             self.push_progress(out);
         }
     }
@@ -601,8 +593,10 @@ impl Host for PgHost {
 
     fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>) {
         if let ToHelper::Apply(request) = &message {
-            (self.control().ordered_gid).fetch_max(request.gid.0, Ordering::Relaxed);
-            if request.origin == view::me() || Some(request.origin) == self.former {
+            shmem::reports()
+                .ordered_gid
+                .fetch_max(request.gid.0, Ordering::Relaxed);
+            if request.origin == shmem::group().me() || Some(request.origin) == self.former {
                 self.replayed.extend(committed_xid(request));
             }
         }
@@ -616,9 +610,8 @@ impl Host for PgHost {
     }
 
     fn searched(&mut self, relation: u32, detail: Detail) {
-        let control = self.control();
-        let now = control.visible.passed();
-        control.search_hints.want(relation, detail, now);
+        let now = shmem::order().shown();
+        shmem::sessions().search_hints.want(relation, detail, now);
     }
 
     fn state(&mut self, state: GroupState) {
@@ -627,9 +620,8 @@ impl Host for PgHost {
         // workers can continue.
         let begins = subscription::run(self.leads && state == GroupState::Online);
         if state == GroupState::Online {
-            let control = self.control();
-            if control.database.load(Ordering::SeqCst) == 0 {
-                control
+            if shmem::group().database.load(Ordering::SeqCst) == 0 {
+                shmem::group()
                     .database
                     .store(starting::database(), Ordering::SeqCst);
             }
@@ -656,14 +648,14 @@ impl Host for PgHost {
             sys::LOG,
             &format!(
                 "replication group \"{}\": {}",
-                self.control().group_name.get(),
+                shmem::group().group_name.get(),
                 state.name()
             ),
         );
     }
 
     fn view(&mut self, view: &View) {
-        let me = self.control().member.load(Ordering::Relaxed);
+        let me = shmem::group().member.load(Ordering::Relaxed);
         // These values are used until the next tick brings new ones.
         let known = |id| self.members.iter().find(|m| m.id == id).cloned();
         let rows: Vec<MemberRow> = view
@@ -701,7 +693,7 @@ impl Host for PgHost {
 
     fn leads(&mut self, leads: bool) {
         self.leads = leads;
-        let open = self.control().state.load(Ordering::SeqCst) == GroupState::Online as u32;
+        let open = shmem::group().is_online();
         if subscription::run(leads && open) {
             subscription::wake_launcher();
         }
@@ -709,7 +701,7 @@ impl Host for PgHost {
 
     fn failed(&mut self, reason: &str) {
         subscription::run(false);
-        self.control().failure.set(reason);
+        shmem::group().failure.set(reason);
         announce(GroupState::Failed);
         elog::log(
             sys::WARNING,
@@ -719,7 +711,7 @@ impl Host for PgHost {
 
     fn witness(&mut self, reason: &str) {
         subscription::run(false);
-        self.control().failure.set(reason);
+        shmem::group().failure.set(reason);
         announce(GroupState::Failed);
         for helper in self.helpers.stop() {
             self.outbox.withdraw(helper);
@@ -763,7 +755,7 @@ impl Host for PgHost {
         let others = self
             .members
             .iter()
-            .filter(|m| m.connected && m.id != view::me());
+            .filter(|m| m.connected && m.id != shmem::group().me());
         self.cancels
             .drain(others.map(|member| member.id), &mut frames);
         frames.extend(self.transfers.pump());
@@ -780,7 +772,7 @@ impl Host for PgHost {
 
     fn notice(&mut self, notice: &Notice) {
         if matches!(notice, Notice::Up(_)) && self.unreached.take().is_some() {
-            self.control().join_problem.set("");
+            shmem::reports().join_problem.set("");
         }
         let text = match notice {
             Notice::Up(m) => format!("connected with member {m}"),
@@ -800,7 +792,7 @@ impl Host for PgHost {
         let members = || stats.members.iter().map(|member| &member.info);
         self.locks.tick(Surroundings {
             is_open: stats.state == GroupState::Online,
-            is_voter: members().any(|member| member.id == view::me() && member.voter),
+            is_voter: members().any(|member| member.id == shmem::group().me() && member.voter),
             connected: members()
                 .map(|member| member.id)
                 .filter(|id| connected(*id))
@@ -821,29 +813,28 @@ impl Host for PgHost {
                 self.step = healer.tick(stats, connected, self.leads, &mut self.transfers);
             }
         }
-        self.positions.tick(self.shared);
-        let control = self.control();
-        let me = control.member.load(Ordering::Relaxed);
-        control
+        self.positions.tick();
+        let me = shmem::group().member.load(Ordering::Relaxed);
+        shmem::reports()
             .ordered_gid
             .store(stats.last_ordered.0, Ordering::Relaxed);
-        control
+        shmem::reports()
             .flushed_gid
             .store(self.positions.flushed().0, Ordering::Relaxed);
         let common = stats.common;
-        control
+        shmem::group()
             .features
             .fetch_max(common.features.into(), Ordering::Relaxed);
-        control
+        shmem::reports()
             .changeset_kb
             .store(common.changeset_kb, Ordering::Relaxed);
-        control
+        shmem::reports()
             .apply_queue
             .store(count(stats.apply_queue), Ordering::Relaxed);
-        control
+        shmem::reports()
             .in_flight
             .store(count(stats.in_flight), Ordering::Relaxed);
-        control
+        shmem::sessions()
             .counters
             .replays
             .store(stats.replays, Ordering::Relaxed);
@@ -859,7 +850,7 @@ impl Host for PgHost {
             })
             .collect();
         if open != self.open_transactions {
-            control.open_transactions.set(&open);
+            shmem::reports().open_transactions.set(&open);
             self.open_transactions = open;
         }
         let rows: Vec<MemberRow> = stats
@@ -875,7 +866,7 @@ impl Host for PgHost {
                     role: self.health.role(m.info.id),
                     // For this member the current position is newer than its last report.
                     last_committed: if is_self {
-                        control.visible.passed()
+                        shmem::order().shown()
                     } else {
                         m.last_committed
                     },
@@ -916,12 +907,12 @@ impl Host for PgHost {
     }
 
     fn directory(&mut self, directory: Directory, last_gid: Gid) {
-        let is_open = self.control().state.load(Ordering::SeqCst) == GroupState::Online as u32;
+        let is_open = shmem::group().is_online();
         self.locks.follow(directory, last_gid, is_open);
     }
 
     fn logins_change(&mut self, gid: Gid) {
-        self.control().login_gid.store(gid.0, Ordering::SeqCst);
+        shmem::reports().login_gid.store(gid.0, Ordering::SeqCst);
     }
 
     fn passed(&mut self, gid: Gid, origin: MemberId, claim: Option<Claim>) {

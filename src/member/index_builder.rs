@@ -3,13 +3,13 @@
 
 use crate::pg::guard::Result;
 use crate::pg::{elog, latch, rebuild, shmem, sys};
-use crate::process::channel::control;
 use crate::shmem::SlotNo;
 use crate::shmem::databases::Chore;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::SeqCst;
 
-/// States of `Control::rebuilding`. Higher values stand for the slot of the process that runs.
+/// States of `Chores::rebuilding`. Higher values stand for the slot of the process that runs.
 const NONE: u32 = 0;
 /// The process was registered, and has not begun.
 const STARTING: u32 = 1;
@@ -26,18 +26,23 @@ thread_local! {
 }
 
 fn state() -> &'static AtomicU32 {
-    &control().rebuilding
+    &shmem::chores().rebuilding
 }
 
 /// Starts the process, or tells it that there is more to do in this database.
 pub fn begin(database: u32) -> Result<()> {
-    control().databases.want(database, Chore::Indexes);
+    shmem::applied().databases.want(database, Chore::Indexes);
     go_on()
 }
 
 /// The same for all databases that wait for it, if there are any.
 pub fn go_on() -> Result<()> {
-    if control().databases.wanting(Chore::Indexes).next().is_none() {
+    if shmem::applied()
+        .databases
+        .wanting(Chore::Indexes)
+        .next()
+        .is_none()
+    {
         return Ok(());
     }
     match state().compare_exchange(NONE, STARTING, SeqCst, SeqCst) {
@@ -83,9 +88,9 @@ fn mine() -> u32 {
 
 /// Chooses the database in which the process is to work. They take turns.
 pub fn next_database() -> Option<u32> {
-    let last = &control().rebuilt_database;
+    let last = &shmem::chores().rebuilt_database;
     let after = last.load(SeqCst);
-    let next = control()
+    let next = shmem::applied()
         .databases
         .wanting(Chore::Indexes)
         .min_by_key(|oid| (*oid <= after, *oid))?;

@@ -60,11 +60,11 @@ impl Server for Postgres {
     }
 
     fn visible(&self) -> Gid {
-        self.0.control().visible.passed()
+        shmem::order().shown()
     }
 
     fn board(&self) -> &Board {
-        &self.0.control().board
+        &shmem::reports().board
     }
 
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
@@ -85,7 +85,7 @@ impl Server for Postgres {
     }
 
     fn weak_holders(&self, bar: Lock) -> Vec<Transaction> {
-        let database = self.0.control().database.load(Ordering::SeqCst);
+        let database = shmem::group().database.load(Ordering::SeqCst);
         let Some(tag) = group_locks::tag_of(bar.key, database) else {
             return Vec::new();
         };
@@ -128,8 +128,9 @@ impl Server for Postgres {
     }
 
     fn role(&self, slot: u32) -> Vec<u8> {
-        let features = self.0.control().features.load(Ordering::Relaxed);
-        let oid = (features >= feature::SESSION_ROLES.into()).then(|| group_locks::role_of(slot));
+        let oid = shmem::group()
+            .all_have(feature::SESSION_ROLES)
+            .then(|| group_locks::role_of(slot));
         let name = self.slot(slot).user.get();
         Login {
             name: name.as_bytes(),

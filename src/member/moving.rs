@@ -10,21 +10,17 @@ use crate::coordinator::swap::message::{Message, RECORD_FILE, Record};
 use crate::coordinator::swap::{Progress, Server as _, Swap, plan};
 use crate::datadir::{auto_conf, group_file};
 use crate::gcs::options::{self, DEFAULT_SECRET, Network, Options};
-use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::pg::{elog, guc, latch, shmem, sys};
-use crate::process::channel::control;
 use crate::runtime::listeners::Listeners;
 use crate::runtime::places::{Place, Places};
 use crate::runtime::start::{self, Site};
 use crate::shmem::swap::Stage;
 use crate::transport;
-use crate::worker::commit;
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use trial::Member;
 
@@ -99,7 +95,7 @@ impl Moving {
 
     /// Counts a tick. Returns the member's address if it has moved.
     pub fn tick(&mut self, listeners: &mut Listeners) -> Option<String> {
-        if control().features.load(Ordering::Relaxed) < feature::MOVES.into() {
+        if !shmem::group().all_have(feature::MOVES) {
             return None;
         }
         let before = self.member.places.own().clone();
@@ -210,7 +206,11 @@ impl Moving {
                 transport::Server::at(address).is_some_and(|s| s.engine == network.engine())
             };
             let has_members = network.engine() != member.places.own().engine()
-                && control().members.get().iter().any(|m| is_there(&m.address));
+                && shmem::reports()
+                    .members
+                    .get()
+                    .iter()
+                    .any(|m| is_there(&m.address));
             let is_needed =
                 !is_online() || !record.pending.is_empty() || !member.is_settled() || has_members;
             if is_needed {
@@ -223,7 +223,7 @@ impl Moving {
 
     /// Passes on what the session of the statement wants, and how far the swap is.
     fn serve_statement(&mut self) {
-        let request = &control().swap;
+        let request = &shmem::sessions().swap;
         let state @ (number, stage) = request.state();
         let answer = |to: Stage, text: &str| {
             request.answer.set(text);
@@ -262,7 +262,7 @@ impl Moving {
 }
 
 fn is_online() -> bool {
-    commit::state() == Some(GroupState::Online)
+    shmem::group().is_online()
 }
 
 /// Makes a network the server's `replication_gcs`.
@@ -277,7 +277,7 @@ fn configure(network: &Network) -> Result<(), String> {
 
 /// Tells administrators what is wrong with the engine. The text is empty if nothing is.
 fn show_problem(problem: &str) {
-    let shown = &control().engine_problem;
+    let shown = &shmem::reports().engine_problem;
     let before = shown.get();
     shown.set(problem);
     if !problem.is_empty() && shown.get() != before {

@@ -5,7 +5,7 @@ use super::helpers::Helpers;
 use crate::changeset::sink::{Full, Sink};
 use crate::ids::Gid;
 use crate::limits::POOL_BLOCK_BYTES;
-use crate::pg::latch;
+use crate::pg::{latch, shmem};
 use crate::shmem::imsg::message::{HelperWork, ToHelper, ToWorker};
 use crate::shmem::imsg::run;
 use crate::shmem::layout::RING;
@@ -94,7 +94,7 @@ impl Outbox {
         if !self.push(to, ToWorker::Pass { ticket, gid }) {
             return;
         }
-        if self.shared.control().logged.wait(gid, to.0) != Wait::Registered {
+        if shmem::order().logged.wait(gid, to.0) != Wait::Registered {
             self.to_wake.push(to);
         }
     }

@@ -3,9 +3,8 @@
 
 use crate::coordinator::Event;
 use crate::ids::Gid;
-use crate::pg::shmem;
-use crate::pg::sys;
-use crate::shmem::{Shared, horizon};
+use crate::pg::{shmem, sys};
+use crate::shmem::horizon;
 use std::sync::atomic::Ordering;
 
 /// Positions for the coordinator's core.
@@ -47,8 +46,8 @@ impl Positions {
     }
 
     /// Updates the horizon from the open transactions.
-    pub fn tick(&mut self, shared: Shared) {
-        self.horizon = horizon::of_member(shared.control(), shared.slots().iter());
+    pub fn tick(&mut self) {
+        self.horizon = horizon::of_member(shmem::order(), shmem::shared().slots().iter());
     }
 
     /// Last GID whose commit record, like those of all lower GIDs, is in flushed WAL.
@@ -58,13 +57,13 @@ impl Positions {
     }
 
     /// Whether the positions have changed since the last report.
-    pub fn have_moved(&mut self, shared: Shared) -> bool {
-        self.now(shared) != self.told
+    pub fn have_moved(&mut self) -> bool {
+        self.now() != self.told
     }
 
     /// Reports the current positions to the core.
-    pub fn report(&mut self, shared: Shared) -> Event {
-        let now = self.now(shared);
+    pub fn report(&mut self) -> Event {
+        let now = self.now();
         self.told = now;
         Event::Progress {
             last_committed: now.committed,
@@ -73,8 +72,7 @@ impl Positions {
         }
     }
 
-    fn now(&mut self, shared: Shared) -> Now {
-        let control = shared.control();
+    fn now(&mut self) -> Now {
         // SAFETY: reads the state of the server.
         let wal = unsafe { sys::pgr_shim_wal_flushed() };
         if let Some((gid, _)) = self.flushing.filter(|(_, lsn)| *lsn <= wal) {
@@ -83,14 +81,14 @@ impl Positions {
         }
         if self.flushing.is_none() {
             // The GID must be read first. The WAL position, which is read later, then covers it.
-            let gid = control.logged.passed();
+            let gid = shmem::order().logged.passed();
             let lsn = shmem::server().logged_lsn.load(Ordering::Relaxed);
             if gid > self.flushed {
                 self.flushing = Some((gid, lsn));
             }
         }
         Now {
-            committed: control.visible.passed(),
+            committed: shmem::order().shown(),
             flushed: self.flushed,
             horizon: self.horizon,
         }

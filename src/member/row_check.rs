@@ -24,8 +24,7 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::{
     elog, guc, heap, latch, locks, query, rebuild, row_check, shmem, sys, transaction,
 };
-use crate::process::channel::{self, control};
-use crate::process::{databases, membership};
+use crate::process::{channel, databases, membership};
 use crate::row::text::{self, Columns};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
@@ -64,7 +63,7 @@ const SCAN_SETTINGS: [(&str, &str); 5] = [
 ];
 
 fn leads() -> bool {
-    control().runs_subscriptions.load(Ordering::SeqCst) == 1
+    shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
 }
 
 /// Starts the process on the member that leads, at each interval.
@@ -78,10 +77,7 @@ pub(super) struct Timer {
 
 impl Timer {
     pub(super) fn tick(&mut self) {
-        let can_ask = || {
-            let features = control().features.load(Ordering::Relaxed);
-            leads() && features >= u32::from(feature::SCHEMA_CHANGES)
-        };
+        let can_ask = || leads() && shmem::group().all_have(feature::SCHEMA_CHANGES);
         let Some(interval) = guc::check_interval().filter(|_| can_ask()) else {
             *self = Timer::default();
             return;
@@ -93,9 +89,9 @@ impl Timer {
         let often = (interval / CHANGES_PER_PASS).max(Duration::from_secs(1));
         let all = is_due(&mut self.rows, interval);
         if all {
-            control().row_hashes.want_all();
+            shmem::order().row_hashes.want_all();
         }
-        let hashes = &control().row_hashes;
+        let hashes = &shmem::order().row_hashes;
         let has_work = || hashes.has_changes() || hashes.has_unread();
         if all || is_due(&mut self.changes, often) && has_work() {
             start_if_absent();
@@ -105,7 +101,7 @@ impl Timer {
 
 /// Starts the process of this server, unless it runs.
 pub fn start_if_absent() {
-    if control().checks.process().is_some() || guc::check_interval().is_none() {
+    if shmem::chores().checks.process().is_some() || guc::check_interval().is_none() {
         return;
     }
     if let Err(error) = row_check::start_process() {
@@ -115,18 +111,18 @@ pub fn start_if_absent() {
 }
 
 extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
-    guard::boundary_nofail(|| control().checks.leave(shmem::my_slot()));
+    guard::boundary_nofail(|| shmem::chores().checks.leave(shmem::my_slot()));
 }
 
 /// Whether the tables of this process's database are the ones that are compared now.
 #[must_use]
 pub fn is_due_here() -> bool {
-    control().checks.database.load(Ordering::SeqCst) == membership::number()
+    shmem::chores().checks.database.load(Ordering::SeqCst) == membership::number()
 }
 
 /// Makes them the ones, and has the process of this server go there.
 pub fn begin_here() {
-    control()
+    shmem::chores()
         .checks
         .database
         .store(membership::number(), Ordering::SeqCst);
@@ -143,8 +139,8 @@ pub fn main() -> Result<()> {
     guard::install_panic_hook();
     rebuild::start()?;
     // A member that is catching up lets nobody in.
-    while !commit::is_open() {
-        if commit::has_left_group() {
+    while !shmem::group().is_open() {
+        if shmem::group().has_ended() {
             return Ok(());
         }
         latch::sleep_interruptible(
@@ -152,7 +148,7 @@ pub fn main() -> Result<()> {
             sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
         )?;
     }
-    let checks = &control().checks;
+    let checks = &shmem::chores().checks;
     if leads() && checks.groups.load(Ordering::SeqCst) == 0
         || !databases::is_usable(checks.database.load(Ordering::SeqCst))
     {
@@ -166,7 +162,7 @@ pub fn main() -> Result<()> {
     }
     channel::attach(false);
     transaction::before_exit(ended)?;
-    if !control().checks.enter(shmem::my_slot()) {
+    if !shmem::chores().checks.enter(shmem::my_slot()) {
         return Ok(());
     }
     // An error that ends the process lies in this memory when it is reported.
@@ -183,7 +179,7 @@ pub fn main() -> Result<()> {
             return say(Content::AskChanges);
         }
     }
-    while commit::is_open() && guc::check_interval().is_some() {
+    while shmem::group().is_open() && guc::check_interval().is_some() {
         guc::reload_if_asked()?;
         memory.reset();
         if !is_due_here() {
@@ -191,7 +187,7 @@ pub fn main() -> Result<()> {
             start_if_absent();
             return Ok(());
         }
-        if let Some((gid, relation)) = control().checks.question.asked() {
+        if let Some((gid, relation)) = shmem::chores().checks.question.asked() {
             checker.read(gid, Oid(relation))?;
         }
         let finding = checker.judge()?;
@@ -271,12 +267,16 @@ impl Checker<'_> {
         let Some(own) = self.own.as_mut().filter(|own| !own.is_judged) else {
             return Ok(None);
         };
-        let members = control().members.get();
+        let members = shmem::reports().members.get();
         let voters = members
             .iter()
             .filter(|m: &&MemberRow| m.voter && m.role != MemberRole::Witness);
         let voters: Vec<(MemberId, bool)> = voters.map(|m| (m.id, m.answers())).collect();
-        let finding = judge(own.digest, &control().checks.answers(own.gid), &voters);
+        let finding = judge(
+            own.digest,
+            &shmem::chores().checks.answers(own.gid),
+            &voters,
+        );
         let (name, gid) = (&own.name, own.gid);
         match &finding {
             Finding::Open if own.since.elapsed() < PATIENCE + own.took * 10 => return Ok(None),
@@ -339,7 +339,7 @@ pub fn tell_changes(gid: Gid, since: Gid, sums: Sums) -> Result<()> {
 /// two questions.
 pub fn compare_changes(member: MemberId, between: (Gid, Gid), sums: &Sums) {
     let (gid, since) = between;
-    if leads() && control().row_hashes.compare(gid, since, sums) {
+    if leads() && shmem::order().row_hashes.compare(gid, since, sums) {
         elog::log(
             sys::LOG,
             &format!(
@@ -384,7 +384,7 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
     transaction::begin()?;
     // A rewrite that is committed later would hide the rows.
     let is_free = locks::take_if_free(relation.0, sys::AccessShareLock as i32)?;
-    let in_time = release(&control().checks.question, gid);
+    let in_time = release(&shmem::chores().checks.question, gid);
     if !is_free || !in_time {
         transaction::commit()?;
         return Ok((format!("with OID {relation}"), UNKNOWN));
@@ -398,7 +398,7 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
     let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
     let Columns { list, has_oids } = text::columns(relation.0, &mut query)?;
     // Earlier releases print such values by name, so their digests would contradict this one.
-    if has_oids && control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
+    if has_oids && !shmem::group().all_have(feature::OWN_STATE) {
         transaction::commit()?;
         return Ok((name, UNKNOWN));
     }
@@ -429,8 +429,8 @@ struct Pass {
 impl Pass {
     /// Returns `None` if there is no table to read.
     fn begin() -> Result<Option<Pass>> {
-        let groups = match control().checks.groups.swap(0, Ordering::SeqCst) {
-            0 => control().row_hashes.take_unread(),
+        let groups = match shmem::chores().checks.groups.swap(0, Ordering::SeqCst) {
+            0 => shmem::order().row_hashes.take_unread(),
             of_last_database => of_last_database,
         };
         if groups == 0 {
@@ -490,8 +490,14 @@ impl Pass {
             return Ok(later
                 .min()
                 .inspect(|next| {
-                    control().checks.groups.store(self.groups, Ordering::SeqCst);
-                    control().checks.database.store(*next, Ordering::SeqCst);
+                    shmem::chores()
+                        .checks
+                        .groups
+                        .store(self.groups, Ordering::SeqCst);
+                    shmem::chores()
+                        .checks
+                        .database
+                        .store(*next, Ordering::SeqCst);
                 })
                 .is_some());
         };

@@ -15,7 +15,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Sets whether this member runs the subscriptions. Returns true if it begins to do so; then the
 /// launcher must be woken. Only the coordinator calls this.
 pub fn run(runs: bool) -> bool {
-    let word = &shmem::shared().control().runs_subscriptions;
+    let word = &shmem::reports().runs_subscriptions;
     let ran = word.swap(runs.into(), Ordering::SeqCst) == 1;
     if ran && !runs {
         singleton::dismiss_all();

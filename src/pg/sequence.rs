@@ -55,7 +55,7 @@ pub fn with_ranges<T>(body: impl FnOnce(&Ranges) -> T) -> T {
             unsafe { sys::pgr_shim_ranges_unlock() };
         }
     }
-    let ranges = &shmem::shared().control().ranges;
+    let ranges = &shmem::sessions().ranges;
     // SAFETY: the process has a PGPROC, and takes no other lock while it holds this one.
     unsafe { sys::pgr_shim_ranges_lock() };
     let _release = Release;

@@ -3,6 +3,7 @@
 use super::guard::{self, Result};
 use super::{guc, sys};
 use crate::datadir::group_file;
+use crate::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
 use crate::shmem::{Shape, Shared, SlotNo};
 use std::path::Path;
 use std::ptr;
@@ -113,13 +114,14 @@ pub fn init() -> Result<()> {
         base.cast::<Server>().write(Server::default());
         Shared::init(base.add(size_of::<Server>()), shape)
     };
-    shared.control().wake_fd.store(
+    shared.control().bell.wake_fd.store(
         WAKE_FD.load(Ordering::Relaxed).cast_unsigned(),
         Ordering::Relaxed,
     );
     let began = super::backend::now().cast_unsigned();
     shared
         .control()
+        .sessions
         .conflicts
         .began
         .store(began, Ordering::Relaxed);
@@ -181,4 +183,46 @@ pub fn with_state_lock<T>(body: impl FnOnce() -> T) -> T {
     unsafe { sys::pgr_shim_state_lock() };
     let _release = Release;
     body()
+}
+
+/// See [`Membership`].
+#[must_use]
+pub fn group() -> &'static Membership {
+    &shared().control().group
+}
+
+/// See [`CommitOrder`].
+#[must_use]
+pub fn order() -> &'static CommitOrder {
+    &shared().control().order
+}
+
+/// See [`Reports`].
+#[must_use]
+pub fn reports() -> &'static Reports {
+    &shared().control().reports
+}
+
+/// See [`Applied`].
+#[must_use]
+pub fn applied() -> &'static Applied {
+    &shared().control().applied
+}
+
+/// See [`Chores`].
+#[must_use]
+pub fn chores() -> &'static Chores {
+    &shared().control().chores
+}
+
+/// See [`Sessions`].
+#[must_use]
+pub fn sessions() -> &'static Sessions {
+    &shared().control().sessions
+}
+
+/// See [`Bell`].
+#[must_use]
+pub fn bell() -> &'static Bell {
+    &shared().control().bell
 }

@@ -8,15 +8,14 @@ use std::sync::atomic::Ordering;
 
 /// Publishes the state of the group on this server, and wakes the processes that may wait for it.
 pub fn announce(state: GroupState) {
-    let control = shmem::shared().control();
-    control.state.store(state as u32, Ordering::SeqCst);
+    shmem::group().state.store(state as u32, Ordering::SeqCst);
     tell_all();
 }
 
 /// Makes all processes of the server check the membership again.
 pub fn tell_all() {
     let shared = shmem::shared();
-    shared.control().epoch.fetch_add(1, Ordering::SeqCst);
+    shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     for (i, slot) in shared.slots().iter().enumerate() {
         if slot.role.load(Ordering::SeqCst) != role::NONE {
             latch::wake(SlotNo(i as u32));

@@ -7,7 +7,7 @@ use crate::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
 use crate::shmem::imsg::queue::QueueFull;
 use crate::shmem::imsg::wake;
 use crate::shmem::layout::role;
-use crate::shmem::{Control, ProcSlot, horizon};
+use crate::shmem::{ProcSlot, horizon};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,11 +20,6 @@ thread_local! {
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Open) };
     /// Answers about fragments, for [`take_ordered`].
     static ORDERED: RefCell<Vec<(u64, bool)>> = const { RefCell::new(Vec::new()) };
-}
-
-/// The group's shared state.
-pub fn control() -> &'static Control {
-    shmem::shared().control()
 }
 
 /// This process's slot.
@@ -134,7 +129,7 @@ pub fn take_ordered() -> Vec<(u64, bool)> {
 
 /// Whether a coordinator is running.
 pub fn has_coordinator() -> bool {
-    control().coordinator_slot.load(Ordering::SeqCst) != 0
+    shmem::reports().coordinator_slot.load(Ordering::SeqCst) != 0
 }
 
 /// Whether this process runs a maintenance command, such as CLUSTER.
@@ -169,7 +164,7 @@ pub fn release() {
 pub fn abandon() {
     if phase() == Phase::Certified {
         let gid = slot().gid.load(Ordering::SeqCst);
-        control().replaced_gid.fetch_max(gid, Ordering::SeqCst);
+        shmem::order().replaced_gid.fetch_max(gid, Ordering::SeqCst);
         set_phase(Phase::Replaced);
     }
     let ticket = ticket();

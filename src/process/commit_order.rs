@@ -1,7 +1,7 @@
 //! The commit order. Commit records are written in GID order, and transactions become visible in
 //! GID order.
 
-use super::channel::{control, set_phase};
+use super::channel::set_phase;
 use super::phase::Phase;
 use crate::ids::Gid;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
@@ -44,14 +44,14 @@ pub fn until_turn(turn: &Turn, gid: Gid) -> Option<Duration> {
 /// record. From here on nothing may fail.
 pub fn enter(first: Gid, last: Gid) {
     set_phase(Phase::Committing);
-    let group_id = control().group_id.load(Ordering::Relaxed);
+    let group_id = shmem::group().id().0;
     FIRST.set(first);
     commit_gid::set(group_id, last);
 }
 
 /// Takes [`enter`] back after an error, unless the commit record is written.
 pub fn withdraw(gid: Gid) {
-    if control().logged.is(gid) {
+    if shmem::order().logged.is(gid) {
         commit_gid::clear();
     }
 }
@@ -60,12 +60,12 @@ pub fn withdraw(gid: Gid) {
 /// a critical section, so it may use only atomics and a latch.
 pub fn logged(end: u64) {
     shmem::server().logged_lsn.store(end, Ordering::Relaxed);
-    let next = control()
+    let next = shmem::order()
         .logged
         .pass_all(FIRST.get(), commit_gid::get())
         .map(SlotNo);
     // The next process would have to sleep again until this one is visible.
-    if control().visible.is(FIRST.get()) {
+    if shmem::order().visible.is(FIRST.get()) {
         NEXT.set(next);
     } else if let Some(next) = next {
         latch::wake(next);
@@ -75,7 +75,7 @@ pub fn logged(end: u64) {
 /// Waits until all earlier commits are visible. They can't fail, so this wait always ends.
 pub fn wait_visible() {
     latch::stop_point(c"replication-commit-visible");
-    while let Some(interval) = until_turn(&control().visible, FIRST.get()) {
+    while let Some(interval) = until_turn(&shmem::order().visible, FIRST.get()) {
         latch::sleep(Some(interval), sys::WAIT_EVENT_REPLICATION_COMMIT_TURN);
     }
 }
@@ -85,15 +85,15 @@ pub fn wait_visible() {
 pub fn visible() {
     let last = commit_gid::get();
     let wake = |slot| latch::wake(SlotNo(slot));
-    if let Some(next) = control().visible.pass_all(FIRST.get(), last) {
+    if let Some(next) = shmem::order().visible.pass_all(FIRST.get(), last) {
         wake(next);
     }
     if let Some(next) = NEXT.take() {
         latch::wake(next);
     }
-    control().dependents.passed(last, wake);
+    shmem::order().dependents.passed(last, wake);
     let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
-    control().readers.passed(last, wants, wake);
+    shmem::order().readers.passed(last, wants, wake);
     commit_gid::clear();
     backend::forget_cancel();
 }

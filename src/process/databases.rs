@@ -8,12 +8,10 @@
 //! databases, and come with base backups. A mark has a tag of the group, so it means nothing to the
 //! next one.
 
-use super::channel::control;
 use crate::datadir::database_list::{Entry, List, checksum};
 use crate::limits::DATABASES_MAX;
-use crate::pg::databases;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, catalog, elog, query, shmem, sys};
+use crate::pg::{backend, catalog, databases, elog, query, shmem, sys};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -41,15 +39,15 @@ thread_local! {
 
 /// Replaces the list by that of another group, or of none.
 pub fn begin_with(list: &List) {
-    control().databases.reset(list);
+    shmem::applied().databases.reset(list);
 }
 
 fn tag() -> u32 {
-    control().databases.tag.load(SeqCst)
+    shmem::applied().databases.tag.load(SeqCst)
 }
 
 fn founding() -> u32 {
-    shmem::try_shared().map_or(0, |shared| shared.control().database.load(SeqCst))
+    shmem::try_shared().map_or(0, |shared| shared.control().group.database.load(SeqCst))
 }
 
 /// Whether this server belongs to a group.
@@ -61,7 +59,7 @@ pub fn has_group() -> bool {
 /// Whether a database belongs to the group that this server is in, forms, or has left.
 #[must_use]
 pub fn is_listed(oid: u32) -> bool {
-    let (all, tag) = (&control().databases, tag());
+    let (all, tag) = (&shmem::applied().databases, tag());
     if oid != backend::database() || tag == 0 {
         return all.get(oid).is_some();
     }
@@ -80,7 +78,7 @@ pub fn is_replicated(oid: u32) -> bool {
 /// Whether processes can enter the replicated database with this number.
 #[must_use]
 pub fn is_usable(number: u32) -> bool {
-    control()
+    shmem::applied()
         .databases
         .get(oid(number))
         .is_some_and(|entry| !entry.is_invalid)
@@ -89,7 +87,11 @@ pub fn is_usable(number: u32) -> bool {
 /// All databases of this server's group.
 #[must_use]
 pub fn all() -> Vec<u32> {
-    control().databases.all().map(|entry| entry.oid).collect()
+    shmem::applied()
+        .databases
+        .all()
+        .map(|entry| entry.oid)
+        .collect()
 }
 
 /// A replicated database for work that concerns the whole server.
@@ -111,7 +113,7 @@ pub fn any_but(oid: u32) -> Option<u32> {
             e.oid,
         )
     };
-    let all = (founding != 0).then(|| control().databases.all())?;
+    let all = (founding != 0).then(|| shmem::applied().databases.all())?;
     let usable = all.filter(|entry| !entry.is_invalid && entry.oid != oid);
     usable.min_by_key(rank).map(|entry| entry.oid)
 }
@@ -119,13 +121,13 @@ pub fn any_but(oid: u32) -> Option<u32> {
 /// Whether the group replicates new databases.
 #[must_use]
 pub fn is_whole_server() -> bool {
-    has_group() && control().databases.is_whole.load(SeqCst) != 0
+    has_group() && shmem::applied().databases.is_whole.load(SeqCst) != 0
 }
 
 /// Whether the group has more than one database, or may get more at any time.
 #[must_use]
 pub fn are_several() -> bool {
-    is_whole_server() || control().databases.all().nth(1).is_some()
+    is_whole_server() || shmem::applied().databases.all().nth(1).is_some()
 }
 
 /// The number of a replicated database.
@@ -158,7 +160,7 @@ pub fn is_for_repairs(name: &[u8]) -> bool {
 /// Whether the list agrees with the catalogs. Until then it is that of `pg_group.database`.
 #[must_use]
 pub fn is_loaded() -> bool {
-    control().databases.is_loaded.load(SeqCst) != 0
+    shmem::applied().databases.is_loaded.load(SeqCst) != 0
 }
 
 /// Reads the marks of the database of this process. Called in a transaction.
@@ -193,7 +195,7 @@ pub fn load_all() -> Result<()> {
     let stays =
         |oid: &u32| marks.contains(&(REPLICATED, *oid)) || has_founding && *oid == founding();
     all().into_iter().filter(|oid| !stays(oid)).for_each(forget);
-    control()
+    shmem::applied()
         .databases
         .is_whole
         .store(has(WHOLE_SERVER).into(), SeqCst);
@@ -219,7 +221,7 @@ fn load(index: u32, keys: &[u32]) -> Result<BTreeSet<(u8, u32)>> {
         match kind {
             _ if mark.number(sys::Anum_pg_shdepend_refobjid) != tag() => continue,
             REPLICATED => publish(oid)?,
-            WHOLE_SERVER => control().databases.is_whole.store(1, SeqCst),
+            WHOLE_SERVER => shmem::applied().databases.is_whole.store(1, SeqCst),
             _ => {}
         }
         marks.insert((kind, oid));
@@ -229,8 +231,12 @@ fn load(index: u32, keys: &[u32]) -> Result<BTreeSet<(u8, u32)>> {
 
 /// Writes the list to its file.
 pub fn store() -> Result<()> {
-    let stored =
-        shmem::with_state_lock(|| control().databases.list().write(Path::new(shmem::DATA_DIR)));
+    let stored = shmem::with_state_lock(|| {
+        shmem::applied()
+            .databases
+            .list()
+            .write(Path::new(shmem::DATA_DIR))
+    });
     stored.map_err(|e| {
         PgError::new(
             "58030",
@@ -255,14 +261,14 @@ pub fn publish(oid: u32) -> Result<()> {
             name: checksum(row.raw_name().to_bytes()),
             is_invalid,
         };
-        shmem::with_state_lock(|| control().databases.insert(entry));
+        shmem::with_state_lock(|| shmem::applied().databases.insert(entry));
     }
     Ok(())
 }
 
 /// Keeps the library's processes out of a database whose files are about to be removed.
 pub fn invalidate(oid: u32) {
-    let all = &control().databases;
+    let all = &shmem::applied().databases;
     if let Some(entry) = all.get(oid) {
         shmem::with_state_lock(|| {
             all.insert(Entry {
@@ -276,7 +282,7 @@ pub fn invalidate(oid: u32) {
 
 /// Fails if the group can have no more databases.
 pub fn check_room() -> Result<()> {
-    if control().databases.all().count() > DATABASES_MAX {
+    if shmem::applied().databases.all().count() > DATABASES_MAX {
         let message =
             format!("a replication group can have at most {DATABASES_MAX} further databases");
         return Err(PgError::new("54000", message).hint("Drop one first."));
@@ -302,7 +308,7 @@ pub fn add_future() -> Result<()> {
         tag(),
         WHOLE_SERVER,
     )?;
-    control().databases.is_whole.store(1, SeqCst);
+    shmem::applied().databases.is_whole.store(1, SeqCst);
     Ok(())
 }
 
@@ -326,18 +332,18 @@ pub fn keep_only_founding() -> Result<()> {
         .into_iter()
         .filter(|oid| *oid != founding())
         .for_each(forget);
-    control().databases.is_whole.store(0, SeqCst);
+    shmem::applied().databases.is_whole.store(0, SeqCst);
     store()
 }
 
 fn forget(oid: u32) {
-    shmem::with_state_lock(|| control().databases.remove(oid));
+    shmem::with_state_lock(|| shmem::applied().databases.remove(oid));
 }
 
 /// Removes the marks and failover slots of earlier groups, in the current transaction. A server
 /// calls this before it enters another one.
 pub fn unmark_all() -> Result<()> {
-    if control().left.load(SeqCst) != 0 {
+    if shmem::group().left.load(SeqCst) != 0 {
         // Its databases take no writes as long as they have their marks.
         return Ok(());
     }

@@ -1,8 +1,7 @@
 //! Whether this server's disks take writes, for every process.
 
-use super::channel::control;
 use crate::group_state::GroupState;
-use crate::pg::guc;
+use crate::pg::{guc, shmem};
 use crate::shmem::clock;
 use std::io;
 use std::sync::atomic::Ordering;
@@ -11,7 +10,10 @@ use std::time::Duration;
 /// Whether a disk has taken no writes for `replication_stall_timeout`.
 #[must_use]
 pub fn is_stalled() -> bool {
-    let waiting = control().disks.waiting_since().zip(guc::stall_timeout());
+    let waiting = shmem::reports()
+        .disks
+        .waiting_since()
+        .zip(guc::stall_timeout());
     waiting.is_some_and(|(since, most)| {
         Duration::from_micros(clock::now_us().saturating_sub(since)) >= most
     })
@@ -20,7 +22,7 @@ pub fn is_stalled() -> bool {
 /// The member's state as clients and other members see it.
 #[must_use]
 pub fn shown_state() -> GroupState {
-    match GroupState::from_u32(control().state.load(Ordering::SeqCst)).unwrap_or_default() {
+    match shmem::group().state() {
         GroupState::Online | GroupState::Witness if is_stalled() => GroupState::Stalled,
         state => state,
     }
@@ -29,7 +31,7 @@ pub fn shown_state() -> GroupState {
 /// What is wrong with a member that is stalled.
 #[must_use]
 pub fn problem() -> String {
-    match control().disks.errno.load(Ordering::Relaxed) {
+    match shmem::reports().disks.errno.load(Ordering::Relaxed) {
         0 => "a disk of this server is full or stands still".into(),
         errno => {
             let error = io::Error::from_raw_os_error(errno.cast_signed());

@@ -1,12 +1,11 @@
 //! The group's failover slots, and this member's copies of them.
 
-use super::channel::control;
 use super::databases;
 use crate::failover::mark::Mark;
 use crate::failover::position::Lsn;
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::failover::wal::{Place, Search};
-use crate::ids::{Gid, GroupId};
+use crate::ids::Gid;
 use crate::pg::decoding::{self, Reader};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
@@ -18,13 +17,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 /// The slots in shared memory.
 #[must_use]
 pub fn shared() -> &'static FailoverSlots {
-    &control().failover
-}
-
-/// The group of this server.
-#[must_use]
-pub fn group() -> GroupId {
-    GroupId(control().group_id.load(Relaxed))
+    &shmem::applied().failover
 }
 
 /// Whether this server is in a group. A standby of a member is not.
@@ -104,7 +97,7 @@ pub fn mark(local: &LocalSlot) -> Result<Option<Mark>> {
         PgError::new("58030", message)
             .hint("Drop the slot on this member. It then gets a new copy from its group.")
     })?;
-    Ok(mark.filter(|mark| mark.group == group()))
+    Ok(mark.filter(|mark| mark.group == shmem::group().id()))
 }
 
 /// Marks the acquired slot.
@@ -118,7 +111,7 @@ pub fn set_mark(local: &LocalSlot, mark: Mark) -> Result<()> {
 /// Flushes the commit records of all GIDs up to the one that is returned. The commits of a group
 /// don't wait for WAL, and decoding reads only what is flushed.
 pub fn flush() -> Result<Gid> {
-    let logged = control().logged.passed();
+    let logged = shmem::order().logged.passed();
     decoding::flush(shmem::server().logged_lsn.load(Relaxed))?;
     Ok(logged)
 }
@@ -126,12 +119,12 @@ pub fn flush() -> Result<Gid> {
 /// Tells readers of WAL the GID of the PREPARE or ROLLBACK PREPARED that follows. Called at its
 /// turn.
 pub fn label(xid: u32, gid: Gid) -> Result<()> {
-    decoding::label(xid, group(), gid)
+    decoding::label(xid, shmem::group().id(), gid)
 }
 
 fn search(local: &LocalSlot, from: Lsn, mut search: Search) -> Result<Place> {
     let logged = flush()?;
-    let (group, flushed) = (group(), decoding::flushed());
+    let (group, flushed) = (shmem::group().id(), decoding::flushed());
     if from < flushed {
         let mut reader = Reader::open(from)?;
         while let Some(record) = reader.read()? {

@@ -1,7 +1,6 @@
 //! What `replication_max_lag` means in this group.
 
-use super::channel::control;
-use crate::pg::guc;
+use crate::pg::{guc, shmem};
 use std::time::Duration;
 
 const USUAL: Duration = Duration::from_secs(1);
@@ -10,7 +9,7 @@ const GENTLE: Duration = Duration::from_secs(2);
 const GENTLE_PAUSE: Duration = Duration::from_millis(10);
 
 fn firm() -> Option<Duration> {
-    guc::max_lag().or(control().board.is_on().then_some(USUAL))
+    guc::max_lag().or(shmem::reports().board.is_on().then_some(USUAL))
 }
 
 /// The lag that origins try to stay below; `None` for any.

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 /// OID of that database, or 0 if there is none.
 #[must_use]
 pub fn database() -> u32 {
-    shmem::try_shared().map_or(0, |s| s.control().left.load(Ordering::SeqCst))
+    shmem::try_shared().map_or(0, |s| s.control().group.left.load(Ordering::SeqCst))
 }
 
 /// Whether a database has belonged to that group.
@@ -30,23 +30,23 @@ pub fn has(oid: u32) -> bool {
 /// Ends the membership of this server. If others go on with the group, `left` describes it, and the
 /// database takes no writes.
 pub fn leave(left: Option<&Left>) -> io::Result<()> {
-    let (control, data_dir) = (shmem::shared().control(), Path::new(shmem::DATA_DIR));
+    let data_dir = Path::new(shmem::DATA_DIR);
     shmem::with_state_lock(|| {
         // This file must be written first. After a crash, the server then either accepts no writes
         // or is still a member.
         if let Some(left) = left {
             left.write(data_dir)?;
-            control.left.store(left.database.0, Ordering::SeqCst);
+            shmem::group().left.store(left.database.0, Ordering::SeqCst);
         }
         group_file::remove(data_dir)?;
-        control.database.store(0, Ordering::SeqCst);
+        shmem::group().database.store(0, Ordering::SeqCst);
         if left.is_none() {
             databases::begin_with(&List::default());
         }
         Ok::<_, io::Error>(())
     })?;
     announce(GroupState::Off);
-    control.group_id.store(0, Ordering::Relaxed);
+    shmem::group().group_id.store(0, Ordering::Relaxed);
     Ok(())
 }
 
@@ -73,7 +73,7 @@ pub fn check_locks() -> Result<()> {
 
 /// Likewise for a lock of rows or of a table. With local locks, these never excluded other members.
 pub fn check_data_locks() -> Result<()> {
-    if shmem::shared().control().board.was_on() {
+    if shmem::reports().board.was_on() {
         check_locks()
     } else {
         Ok(())
@@ -96,7 +96,7 @@ pub fn allow_writes() -> Result<()> {
             format!("could not remove file \"{}\": {e}", left_group::NAME),
         )
     })?;
-    shmem::shared().control().left.store(0, Ordering::SeqCst);
+    shmem::group().left.store(0, Ordering::SeqCst);
     if !databases::has_group() {
         databases::begin_with(&List::default());
     }

@@ -70,18 +70,17 @@ pub fn enabled() -> bool {
 
 /// Determines [`enabled`] again.
 pub fn derive() {
-    let Some(shared) = shmem::try_shared() else {
+    if shmem::try_shared().is_none() {
         return;
-    };
-    let control = shared.control();
+    }
     // The epoch must be read first. So a later change leads to another check.
-    let epoch = control.epoch.load(Ordering::SeqCst);
-    // This must be read before `control.database`. START first sets that one and then clears this
+    let epoch = shmem::group().epoch.load(Ordering::SeqCst);
+    // This must be read before `shmem::group().database`. START first sets that one and then clears this
     // one, so at least one of them names the database.
     let starting = starting::database();
-    let database = control.database.load(Ordering::SeqCst);
+    let database = shmem::group().database.load(Ordering::SeqCst);
     // Writes to this database are refused.
-    let left = control.left.load(Ordering::SeqCst);
+    let left = shmem::group().left.load(Ordering::SeqCst);
     // SAFETY: variables of the process, which has one thread.
     unsafe {
         // A helper sets this variable itself while it calls a trigger.

@@ -4,7 +4,7 @@
 //! their member leads. When it no longer does, they are told to end, and the postmaster starts them
 //! again. Until they have ended, they can't commit.
 
-use super::channel::{self, control, slot};
+use super::channel::{self, slot};
 use super::databases;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, group_locks, latch, shmem, sys, transaction};
@@ -25,7 +25,7 @@ thread_local! {
 /// Whether the workers of a database may run on this member.
 #[must_use]
 pub fn may_run(database: u32) -> bool {
-    !databases::is_replicated(database) || control().runs_subscriptions.load(SeqCst) == 1
+    !databases::is_replicated(database) || shmem::reports().runs_subscriptions.load(SeqCst) == 1
 }
 
 /// Called when a background worker has connected. Returns when it may run.

@@ -1,12 +1,10 @@
 //! This process's copy of the table of members, for code that reads it for every row or OID.
 
-use super::channel::control;
-use crate::ids::MemberId;
+use crate::pg::shmem;
 use crate::shmem::members::MemberRow;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 /// The rows, after the version of the table from which they were read.
 type Cached = Option<(u32, Rc<[MemberRow]>)>;
@@ -15,16 +13,10 @@ thread_local! {
     static CACHED: ManuallyDrop<RefCell<Cached>> = const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
-/// Number of this member; 0 if it has none.
-#[must_use]
-pub fn me() -> MemberId {
-    MemberId(control().member.load(Ordering::Relaxed) as u16)
-}
-
 /// The members of the group.
 #[must_use]
 pub fn members() -> Rc<[MemberRow]> {
-    let table = &control().members;
+    let table = &shmem::reports().members;
     let version = table.version();
     CACHED.with(|cached| {
         let mut cached = cached.borrow_mut();

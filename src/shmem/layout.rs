@@ -1,204 +1,21 @@
 //! The layout of shared memory, with the writer of each field.
 
-use super::cancels::Cancels;
-use super::conflicts::Conflicts;
-use super::databases::Databases;
-use super::dependents::Dependents;
-use super::failover::FailoverSlots;
-use super::firing::Firing;
-use super::health::{Disks, HealthTable};
-use super::horizon;
+use super::control::Control;
 use super::imsg::pool::{BlockMeta, FreeLists, Pool};
 use super::imsg::queue::Ring;
-use super::index_builds::IndexBuilds;
-use super::maintenance_delay::MaintenanceDelayBudget;
-use super::members::{MemberTable, OpenTable, Text};
-use super::pacer::Pacer;
-use super::ranges::{Grant, Ranges};
-use super::readers::Readers;
-use super::role_oids::RoleOids;
-use super::row_check::{Checks, Question};
-use super::row_hashes::RowHashes;
-use super::search_hints::SearchHints;
-use super::swap::SwapRequest;
+use super::members::Text;
+use super::ranges::Grant;
+use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64};
-use super::table_sync::Copying;
-use super::turn::Turn;
-use super::unlogged::Unlogged;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
-use crate::locks::board::{Board, Seat};
+use crate::locks::board::Seat;
 use crate::locks::table::{Head, Lists, Record, Table};
 use std::mem::{align_of, size_of};
-
-/// Number of a process of the server: PostgreSQL's `ProcNumber`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-#[repr(transparent)]
-pub struct SlotNo(pub u32);
 
 /// Messages that a ring holds. A worker has at most two under way; a helper has its batch of
 /// changesets.
 pub const RING: usize = 16;
 const _: () = assert!(RING > HELPER_SMALL_MAX + 2);
-
-/// The group's state on this server; there is one.
-///
-/// "Written by the coordinator" means: only by the coordinator, relaxed unless the comment says
-/// otherwise. Any process may read.
-#[repr(C, align(64))]
-#[derive(Debug)]
-pub struct Control {
-    /// Commit order of the commit records in WAL.
-    pub logged: Turn,
-    /// Commit order of visibility. The last GID that passed is the member's `last_committed_gid`.
-    pub visible: Turn,
-    /// Helpers that wait for a GID to become visible.
-    pub dependents: Dependents,
-    /// Sessions that wait for a GID to become visible.
-    pub readers: Readers,
-    /// A `GroupState`. Written by the coordinator (release), and by START before there is one.
-    pub state: AtomicU32,
-    /// Incremented with every change of `state` or `database`. Processes compare it to learn of a
-    /// change.
-    pub epoch: AtomicU32,
-    /// OID of the replicated database, 0 for none. Written at server start, by START and by STOP.
-    pub database: AtomicU32,
-    /// OID of a database whose group this server has left while other members went on; 0 for none.
-    /// Written at server start, and by the process that changes it.
-    pub left: AtomicU32,
-    /// This member's number. Written with `state`.
-    pub member: AtomicU32,
-    /// This member's incarnation. Written with `state`.
-    pub incarnation: AtomicU32,
-    /// Random name of the group. Written with `state`.
-    pub group_id: AtomicU64,
-    /// GID that the WAL of this copy had reached when recovery ended. Written by the startup
-    /// process.
-    pub recovered_gid: AtomicU64,
-    /// Highest GID up to which all commit records are on this server's disk. Written by the
-    /// coordinator.
-    pub flushed_gid: AtomicU64,
-    /// Last GID certified here. Written by the coordinator.
-    pub ordered_gid: AtomicU64,
-    /// Changeset features that all members can read
-    /// ([`feature`](crate::coordinator::message::feature)). Written by the coordinator.
-    pub features: AtomicU32,
-    /// Size in kilobytes of the largest changeset that all members have room for, as far as they
-    /// have reported it. Written by the coordinator.
-    pub changeset_kb: AtomicU32,
-    /// The limit on commits while a member falls behind.
-    pub pacer: Pacer,
-    /// Changesets that wait for a helper or are being applied. Written by the coordinator.
-    pub apply_queue: AtomicU32,
-    /// Multicasts of this member that have no verdict yet. Written by the coordinator.
-    pub in_flight: AtomicU32,
-    /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See
-    /// `wake.rs`.
-    pub coordinator_sleeping: AtomicU32,
-    /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock;
-    /// 0 if none did. Written by that worker, and reset by the coordinator (relaxed).
-    pub unnoticed_since: AtomicU64,
-    /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
-    pub work_waits: AtomicU32,
-    /// The eventfd that wakes the coordinator, all ones for none. Written by the postmaster, before
-    /// any fork.
-    pub wake_fd: AtomicU32,
-    /// 1 while this member runs the subscriptions of its database: it is the leader, and online.
-    /// Written by the coordinator (sequentially consistent).
-    pub runs_subscriptions: AtomicU32,
-    /// Slot + 1 of the coordinator, 0 while none runs. Written by the coordinator (release).
-    pub coordinator_slot: AtomicU32,
-    /// The group's name. Written at server start and by START.
-    pub group_name: Text,
-    /// Reason why the group failed on this server. Written by the coordinator before `state`.
-    pub failure: Text<64>,
-    /// What is wrong with the engine while the member goes on; empty if nothing is. Written by the
-    /// coordinator.
-    pub engine_problem: Text,
-    /// Why this server is still joining; empty if there is no reason yet. Written by the
-    /// coordinator.
-    pub join_problem: Text,
-    /// Whether this server's disks take writes.
-    pub disks: Disks,
-    /// Health of the members, for the statistics view. Written by the coordinator.
-    pub health: HealthTable,
-    /// The statement that changes the engine.
-    pub swap: SwapRequest,
-    /// Members, for the statistics view. Written by the coordinator.
-    pub members: MemberTable,
-    /// Large transactions, for the statistics view. Written by the coordinator.
-    pub open_transactions: OpenTable,
-    /// Counters since the server started. Any process adds to them.
-    pub counters: Counters,
-    /// Conflicts by kind and relation.
-    pub conflicts: Conflicts,
-    /// What SERIALIZABLE transactions search for, as a hint for writers.
-    pub search_hints: SearchHints,
-    /// 0 if no process builds indexes in the background. Otherwise how far it is; see
-    /// `member/index_builder.rs`.
-    pub rebuilding: AtomicU32,
-    /// What members have said about new indexes.
-    pub index_builds: IndexBuilds,
-    /// What members have said about their unlogged rows.
-    pub unlogged: Unlogged,
-    /// Comparisons of rows with other members.
-    pub checks: Checks,
-    /// Roles that other members have under the same OIDs. Written by workers and helpers.
-    pub role_oids: RoleOids,
-    /// The replicated databases beside `database`.
-    pub databases: Databases,
-    /// The logical slots that all members have.
-    pub failover: FailoverSlots,
-    /// The lowest `max_prepared_transactions` of the other members, plus 1; 0 if none is known.
-    /// Written by the coordinator.
-    pub others_max_prepared: AtomicU32,
-    /// Number of the database in which indexes were built last.
-    pub rebuilt_database: AtomicU32,
-    /// When a helper last began a transaction of another member, in µs.
-    pub applied_at: AtomicU64,
-    /// Hashes of changed rows, which members compare too.
-    pub row_hashes: RowHashes,
-    /// Asks the session that gives a copy of the database for its snapshot.
-    pub copy: Question,
-    /// The database that this server takes from a group.
-    pub copying: Copying,
-    /// Triggers that are fired while changes are applied.
-    pub firing: Firing,
-    /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.
-    /// Written by helpers.
-    pub patience: MaintenanceDelayBudget,
-    /// Values of sequences that belong to this member. Protected by a lock of their own; see
-    /// `ranges.rs`.
-    pub ranges: Ranges,
-    /// Locks and leases that span the group.
-    pub board: Board,
-    /// Highest GID whose worker has let go of its locks before a helper has committed it. Written
-    /// by these workers.
-    pub replaced_gid: AtomicU64,
-    /// GID of the schema change that a helper applies, until all sessions are told of it; else 0.
-    pub invalidating: AtomicU64,
-    /// The last GID that has changed what a login reads. The coordinator writes it.
-    pub login_gid: AtomicU64,
-    /// Cancel requests for other members.
-    pub cancels: Cancels,
-}
-
-/// Counters for the statistics view.
-#[repr(C)]
-#[derive(Debug)]
-pub struct Counters {
-    /// Transactions of this member committed through the group.
-    pub commits: AtomicU64,
-    /// Transactions of other members applied.
-    pub applied: AtomicU64,
-    /// Transactions of this member whose changeset a helper applied.
-    pub replays: AtomicU64,
-    /// Errors of helpers.
-    pub helper_errors: AtomicU64,
-    /// Errors of triggers fired for changes of other members.
-    pub trigger_errors: AtomicU64,
-    /// Bytes of this member's changesets, with the fragments sent ahead of them.
-    pub changeset_bytes: AtomicU64,
-}
 
 /// State of a local transaction, for a helper that it blocks (`ProcSlot::phase`).
 pub mod phase {
@@ -272,7 +89,7 @@ pub struct ProcSlot {
     /// 1 while the process runs a maintenance command, which may keep its locks for a limited time.
     /// Written by the process (relaxed).
     pub maintenance: AtomicU32,
-    /// Answer to the process's request for sequence values. Under the lock of `Control::ranges`.
+    /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.
     pub grant: Grant,
     /// What it tells the lock manager without a message.
     pub seat: Seat,
@@ -303,7 +120,7 @@ impl ProcSlot {
             passed_gid: AtomicU64::new(0),
             passed_ticket: AtomicU64::new(0),
             ticket: AtomicU64::new(0),
-            oldest_lock_gid: AtomicU64::new(horizon::NONE),
+            oldest_lock_gid: AtomicU64::new(NO_LOCK_GID),
             wants_gid: AtomicU64::new(0),
             victim_ticket: AtomicU64::new(0),
             victim_gid: AtomicU64::new(0),
@@ -323,79 +140,6 @@ impl ProcSlot {
             replies_up: Ring::new(),
             requests_down: Ring::new(),
             replies_down: Ring::new(),
-        }
-    }
-}
-
-impl Control {
-    fn new() -> Self {
-        let zero = || AtomicU64::new(0);
-        Self {
-            logged: Turn::new(),
-            visible: Turn::new(),
-            dependents: Dependents::new(),
-            readers: Readers::new(),
-            state: AtomicU32::new(0),
-            epoch: AtomicU32::new(1),
-            database: AtomicU32::new(0),
-            left: AtomicU32::new(0),
-            member: AtomicU32::new(0),
-            incarnation: AtomicU32::new(0),
-            group_id: zero(),
-            recovered_gid: zero(),
-            flushed_gid: zero(),
-            ordered_gid: zero(),
-            features: AtomicU32::new(0),
-            changeset_kb: AtomicU32::new(0),
-            pacer: Pacer::default(),
-            apply_queue: AtomicU32::new(0),
-            in_flight: AtomicU32::new(0),
-            coordinator_sleeping: AtomicU32::new(0),
-            unnoticed_since: zero(),
-            work_waits: AtomicU32::new(0),
-            wake_fd: AtomicU32::new(u32::MAX),
-            runs_subscriptions: AtomicU32::new(0),
-            coordinator_slot: AtomicU32::new(0),
-            group_name: Text::new(),
-            failure: Text::new(),
-            engine_problem: Text::new(),
-            join_problem: Text::new(),
-            disks: Disks::default(),
-            health: HealthTable::default(),
-            swap: SwapRequest::new(),
-            members: MemberTable::new(),
-            open_transactions: OpenTable::new(),
-            counters: Counters {
-                commits: zero(),
-                applied: zero(),
-                replays: zero(),
-                helper_errors: zero(),
-                trigger_errors: zero(),
-                changeset_bytes: zero(),
-            },
-            conflicts: Conflicts::new(),
-            search_hints: SearchHints::new(),
-            rebuilding: AtomicU32::new(0),
-            index_builds: IndexBuilds::new(),
-            unlogged: Unlogged::new(),
-            checks: Checks::new(),
-            role_oids: RoleOids::new(),
-            databases: Databases::new(),
-            failover: FailoverSlots::new(),
-            others_max_prepared: AtomicU32::new(0),
-            rebuilt_database: AtomicU32::new(0),
-            applied_at: AtomicU64::new(0),
-            row_hashes: RowHashes::new(),
-            copy: Question::new(),
-            copying: Copying::new(),
-            firing: Firing::new(),
-            patience: MaintenanceDelayBudget::new(),
-            ranges: Ranges::new(),
-            board: Board::default(),
-            replaced_gid: zero(),
-            invalidating: zero(),
-            login_gid: zero(),
-            cancels: Cancels::default(),
         }
     }
 }
@@ -537,7 +281,9 @@ impl Shared {
         // SAFETY: `offsets` places each part inside the memory, aligned and apart from the others;
         // nobody reads it yet.
         unsafe {
-            base.add(o.control).cast::<Control>().write(Control::new());
+            base.add(o.control)
+                .cast::<Control>()
+                .write(Control::default());
             for i in 0..shape.slots as usize {
                 base.add(o.slots)
                     .cast::<ProcSlot>()
@@ -658,6 +404,9 @@ impl Shared {
     }
 }
 
+/// Value of `oldest_lock_gid` while a process has no key with a `lock_gid`.
+pub const NO_LOCK_GID: u64 = u64::MAX;
+
 #[cfg(all(test, not(pgr_loom)))]
 pub(crate) mod tests {
     use super::*;
@@ -724,7 +473,7 @@ pub(crate) mod tests {
         wake::take_dirty(shared, |s| seen.push(s));
         assert_eq!(seen, [SlotNo(129)]);
         assert!(wake::prepare_sleep(shared, false, 1));
-        wake::end_sleep(shared.control());
+        wake::end_sleep(&shared.control().bell);
     }
 
     #[test]
@@ -735,6 +484,7 @@ pub(crate) mod tests {
         let sleeps = || {
             shared
                 .control()
+                .bell
                 .coordinator_sleeping
                 .load(crate::shmem::sync::Ordering::SeqCst)
                 != 0
@@ -745,7 +495,7 @@ pub(crate) mod tests {
             assert!(sleeps());
             last(shared, SlotNo(2));
             assert!(!sleeps());
-            let ages = [(); 2].map(|()| wake::end_sleep(shared.control()).is_some());
+            let ages = [(); 2].map(|()| wake::end_sleep(&shared.control().bell).is_some());
             assert_eq!(ages, [true, false], "it learns once of the first commit");
             wake::take_dirty(shared, drop);
         }

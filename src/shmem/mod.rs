@@ -3,6 +3,7 @@
 pub mod cancels;
 pub mod clock;
 pub mod conflicts;
+pub mod control;
 pub mod databases;
 pub mod dependents;
 pub mod failover;
@@ -21,6 +22,7 @@ pub mod role_oids;
 pub mod row_check;
 pub mod row_hashes;
 pub mod search_hints;
+pub mod slot_no;
 pub mod swap;
 mod sync;
 pub mod table_sync;
@@ -28,4 +30,5 @@ pub mod turn;
 pub mod unlogged;
 
 pub use imsg::pool::{Chain, ChainWriter, Class, Pool};
-pub use layout::{Control, ProcSlot, Shape, Shared, SlotNo};
+pub use layout::{ProcSlot, Shape, Shared};
+pub use slot_no::SlotNo;

@@ -4,8 +4,8 @@
 //! reads the rows has its snapshot. So all members compare the same state. A session that gives a
 //! copy of the database to another server gets its snapshot in the same way.
 
-use super::layout::SlotNo;
 use super::members::Words;
+use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::ids::{Gid, MemberId};
 use crate::limits::MEMBERS_MAX;

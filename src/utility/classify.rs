@@ -21,15 +21,13 @@ use super::{index_builds, libraries, maintenance, reindex};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::transaction;
-use crate::commands::start_stop;
-use crate::commands::{remove_member, set_gcs, set_leader, set_locks};
+use crate::commands::{remove_member, set_gcs, set_leader, set_locks, start_stop};
 use crate::coordinator::message::feature;
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
-use crate::pg::relation::Handle;
-use crate::pg::{backend, local, names, query, relation, sys};
-use crate::process::membership;
-use crate::process::{databases, left};
+use crate::pg::relation::{self, Handle};
+use crate::pg::{backend, local, names, query, shmem, sys};
+use crate::process::{databases, left, membership};
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
@@ -161,7 +159,7 @@ fn utility(
             let by_itself = context == sys::PROCESS_UTILITY_TOPLEVEL && !query::in_block();
             if !by_itself {
                 in_block::begin(statement)?;
-            } else if scope::all_have(feature::SCHEMA_CHANGES) {
+            } else if shmem::group().all_have(feature::SCHEMA_CHANGES) {
                 maintenance::mark_clustered(statement)?;
             }
             if is_vacuum(statement) {

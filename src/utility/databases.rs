@@ -20,9 +20,8 @@ use crate::member::helpers::system_views;
 use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{backend, elog, latch, names, sys, transaction, two_phase};
-use crate::process::channel::{self, control};
-use crate::process::databases;
+use crate::pg::{backend, elog, latch, names, shmem, sys, transaction, two_phase};
+use crate::process::{channel, databases};
 use crate::shmem::index_builds::BuildError;
 use crate::shmem::ranges::Ranges;
 use crate::worker::{consistency, fresh, outcome};
@@ -60,8 +59,9 @@ impl Statement<'_> {
             }
             Statement::Drop(name, _) | Statement::Rename(name, _) => {
                 // Earlier releases can't do without number 0.
-                let can_go =
-                    |oid| databases::number(oid) != 0 || scope::all_have(feature::EQUAL_DATABASES);
+                let can_go = |oid| {
+                    databases::number(oid) != 0 || shmem::group().all_have(feature::EQUAL_DATABASES)
+                };
                 Ok(replicated(name)?.is_some_and(can_go))
             }
         }
@@ -142,9 +142,9 @@ pub fn run(
 
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
-    if scope::all_have(feature::ALL) {
+    if shmem::group().all_have(feature::ALL) {
         backend::without_cancel(|| pg::visit(system_views::FOR_ONE, database))?;
-        fresh::spread(control().visible.passed());
+        fresh::spread(shmem::order().shown());
         backend::forget_cancel();
     }
     Ok(())
@@ -346,9 +346,9 @@ fn ask(change: &Change) -> Result<Option<BuildError>> {
     }
     let (task, begun) = (libraries::task(with_ranges(Ranges::ticket)), Instant::now());
     let gid = messages::send(change, task.0, &[])?.verdict()?;
-    let gid = gid.ok_or_else(|| crate::worker::commit::closed(crate::worker::commit::state()))?;
+    let gid = gid.ok_or_else(|| crate::worker::commit::closed(shmem::group().state()))?;
     loop {
-        let answers = control().index_builds.answers(task, Gid(gid.0 - 1));
+        let answers = shmem::applied().index_builds.answers(task, Gid(gid.0 - 1));
         let is_awaited = others()
             .iter()
             .any(|member| member.answers() && !answers.built.contains(&member.id));

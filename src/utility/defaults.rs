@@ -1,15 +1,13 @@
 //! Statements that change what a group replicates, and how.
 
 use super::databases::make;
-use crate::capture::scope;
 use crate::capture::transaction as captured;
 use crate::commands::{add_database, local_objects, set_locks, start_stop};
 use crate::coordinator::message::feature;
 use crate::member::databases::Change;
-use crate::pg::backend;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
-use crate::process::channel::control;
+use crate::pg::{backend, shmem};
 use crate::process::{databases, failover};
 use crate::worker::commit;
 use std::ffi::CStr;
@@ -17,7 +15,7 @@ use std::ffi::CStr;
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
 pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     add_database::add_all(group, gcs)?;
-    if !scope::all_have(feature::WHOLE_SERVER) {
+    if !shmem::group().all_have(feature::WHOLE_SERVER) {
         return Err(not_yet("replicate new databases"));
     }
     if !databases::is_whole_server() {
@@ -37,13 +35,13 @@ pub fn update() -> Result<()> {
                 .hint("ALTER SYSTEM START REPLICATION begins one."),
         );
     }
-    if !commit::is_open() {
-        return Err(commit::closed(commit::state()));
+    if !shmem::group().is_open() {
+        return Err(commit::closed(shmem::group().state()));
     }
-    if !scope::all_have(feature::ALL) {
+    if !shmem::group().all_have(feature::ALL) {
         return Err(not_yet("update the replication group"));
     }
-    start_server(&c_string(control().group_name.get().as_bytes())?, None)?;
+    start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
     set_locks::switch(true)
 }
 
@@ -76,7 +74,7 @@ pub fn keep_one_database() -> Result<()> {
     if !failover::shared().is_empty() {
         return Err(refused("The group has failover slots.".into()));
     }
-    if !scope::all_have(feature::EQUAL_DATABASES) {
+    if !shmem::group().all_have(feature::EQUAL_DATABASES) {
         return Err(not_yet("copy one database of this replication group"));
     }
     for oid in databases::all().into_iter().filter(|oid| *oid != own) {

@@ -4,7 +4,6 @@ pub mod consumer;
 
 use super::databases::await_others;
 use super::index_builds::others;
-use crate::capture::scope;
 use crate::coordinator::message::feature;
 use crate::failover::mark::Mark;
 use crate::failover::position::{self, Lsn};
@@ -16,9 +15,8 @@ use crate::limits::FAILOVER_SLOTS_MAX;
 use crate::member::failover::{can_hold, make, send};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{backend, decoding, elog, latch, query, sys};
-use crate::process::channel::{self, control};
-use crate::process::{databases, failover};
+use crate::pg::{backend, decoding, elog, latch, query, shmem, sys};
+use crate::process::{channel, databases, failover};
 use crate::shmem::index_builds::BuildError;
 use crate::worker::{commit, consistency, victim};
 use std::cell::Cell;
@@ -55,7 +53,7 @@ fn await_keeper(mut is_done: impl FnMut() -> Result<bool>) -> Result<bool> {
 fn catch_up() -> Result<()> {
     channel::attach(false);
     consistency::catch_up().map_err(|error| match &*error.sqlstate() {
-        "25006" => commit::refused_now("cannot use a failover slot now", commit::state()),
+        "25006" => commit::refused_now("cannot use a failover slot now", shmem::group().state()),
         _ => error,
     })
 }
@@ -64,7 +62,7 @@ fn catch_up() -> Result<()> {
 fn has_slots() -> bool {
     failover::is_member()
         && databases::is_whole_server()
-        && scope::all_have(feature::FAILOVER_SLOTS)
+        && shmem::group().all_have(feature::FAILOVER_SLOTS)
 }
 
 /// Whether the failover slots of a database belong to the group.
@@ -216,20 +214,22 @@ fn await_copies(slot: &Slot) -> Result<Option<BuildError>> {
     let begun = Instant::now();
     // A member may just have opened, and not have told the others yet.
     let is_online = |id: MemberId| {
-        control().health.of(id).state == Some(GroupState::Online)
+        shmem::reports().health.of(id).state == Some(GroupState::Online)
             || begun.elapsed() < KEEPER_PATIENCE
     };
     let mut have = BTreeSet::new();
     loop {
         // Answers to later tasks may take the place of these.
-        let answers = control().index_builds.answers(Oid(slot.task), slot.id);
+        let answers = shmem::applied()
+            .index_builds
+            .answers(Oid(slot.task), slot.id);
         have.extend(answers.built);
         if answers.error.is_some() {
             return Ok(answers.error);
         }
         let mut lack = others();
         lack.retain(|member| !have.contains(&member.id));
-        if !commit::is_open() || failover::by_id(slot.id).is_none() {
+        if !shmem::group().is_open() || failover::by_id(slot.id).is_none() {
             return Err(given_up(&slot.name));
         }
         if !lack
@@ -280,7 +280,7 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
     let since = failover::first_gid(local)?;
     let two_phase = if local.two_phase { since } else { NO_TWO_PHASE };
     let mark = Mark {
-        group: failover::group(),
+        group: shmem::group().id(),
         id,
         since,
         two_phase,

@@ -12,12 +12,10 @@ use crate::capture::transaction;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{latch, rebuild, relation, sys};
-use crate::process::channel::control;
+use crate::pg::{latch, rebuild, relation, shmem, sys};
 use crate::process::membership;
 use crate::shmem::index_builds::BuildError;
 use crate::shmem::members::MemberRow;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often the answers of other members are looked at.
@@ -27,8 +25,8 @@ const AWAY: Duration = Duration::from_secs(5);
 
 /// The other members that have data.
 pub(super) fn others() -> Vec<MemberRow> {
-    let me = MemberId(control().member.load(Ordering::Relaxed) as u16);
-    let mut members = control().members.get();
+    let me = shmem::group().me();
+    let mut members = shmem::reports().members.get();
     members.retain(|m| m.id != me && m.role != MemberRole::Witness);
     members
 }
@@ -124,7 +122,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
         Stage::Tried | Stage::Built => Gid::ZERO,
     };
     loop {
-        let answers = control().index_builds.answers(Oid(index), since);
+        let answers = shmem::applied().index_builds.answers(Oid(index), since);
         if stage != Stage::Tried
             && let Some(error) = answers.error
         {

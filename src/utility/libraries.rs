@@ -11,8 +11,7 @@ use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, Oid};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, sys};
-use crate::process::channel::control;
+use crate::pg::{elog, latch, shmem, sys};
 use crate::shmem::index_builds::BuildError;
 use crate::shmem::ranges::Ranges;
 use crate::worker::detached;
@@ -47,7 +46,7 @@ pub fn check() -> Result<()> {
 /// Number for the task of finding a library. Members whose numbers are close never choose the same.
 pub(super) fn task(ticket: u64) -> Oid {
     const OF_MEMBER: u32 = 256;
-    let member = control().member.load(Ordering::Relaxed);
+    let member = shmem::group().member.load(Ordering::Relaxed);
     let shares = FIRST_NORMAL_OID / OF_MEMBER - 1;
     Oid((member % shares + 1) * OF_MEMBER + ticket as u32 % OF_MEMBER)
 }
@@ -63,7 +62,7 @@ fn ask(name: &CStr) -> Result<()> {
     })?;
     let begun = Instant::now();
     loop {
-        let answers = control().index_builds.answers(task, Gid::ZERO);
+        let answers = shmem::applied().index_builds.answers(task, Gid::ZERO);
         if let Some(error) = &answers.error {
             return Err(missing(name, error));
         }

@@ -21,8 +21,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::with_ranges;
 use crate::pg::unlogged::{Digest, Heap, baseline, set_baseline};
-use crate::pg::{catalog, elog, latch, rebuild, sys};
-use crate::process::channel::control;
+use crate::pg::{catalog, elog, latch, rebuild, shmem, sys};
 use crate::shmem::ranges::Ranges;
 use crate::worker::{commit, detached};
 use crate::writeset::key::KEY_CHECK_FROM_LOCK;
@@ -213,7 +212,9 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
     for member in others().into_iter().map(|member| member.id) {
         let [rows, sum] = loop {
             question = question.or(sent.ordered()?);
-            if let Some(answer) = question.and_then(|gid| control().unlogged.answer(gid, member)) {
+            if let Some(answer) =
+                question.and_then(|gid| shmem::applied().unlogged.answer(gid, member))
+            {
                 break answer;
             }
             check_present(&what, "drop the table and create it again")?;
@@ -237,7 +238,7 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
 }
 
 fn check_release(table: u32) -> Result<()> {
-    if scope::all_have(feature::OWN_STATE) {
+    if shmem::group().all_have(feature::OWN_STATE) {
         return Ok(());
     }
     let name = relation::name_of(table).unwrap_or_default();

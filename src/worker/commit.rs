@@ -6,7 +6,7 @@ use super::{
 };
 use crate::capture::relation::described;
 use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
-use crate::capture::{prepare, scope, serializable};
+use crate::capture::{prepare, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::entry::ReplOrigin;
@@ -17,13 +17,13 @@ use crate::changeset::header::{
 use crate::changeset::sink::Sink;
 use crate::coordinator::message::feature;
 use crate::group_state::GroupState;
-use crate::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use crate::ids::{Gid, Incarnation, MemberId, Oid};
 use crate::limits::COMPRESSED_FROM_BYTES;
 use crate::locks::directory::Claim;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
-use crate::process::channel::{self, control, set_phase, slot};
+use crate::process::channel::{self, set_phase, slot};
 use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
 use crate::process::phase::Phase;
 use crate::process::starting::{self, Stage};
@@ -54,14 +54,14 @@ pub fn last_gid() -> Gid {
 
 /// The same if it has committed in the server's present group, or else 0.
 pub fn last_gid_in_group() -> Gid {
-    let is_present = LAST_GROUP.get() == control().group_id.load(Ordering::Relaxed);
+    let is_present = LAST_GROUP.get() == shmem::group().id().0;
     if is_present { LAST.get() } else { Gid::ZERO }
 }
 
 /// Records the GID of the session's last change.
 pub(super) fn passed(gid: Gid) {
     LAST.set(gid);
-    LAST_GROUP.set(control().group_id.load(Ordering::Relaxed));
+    LAST_GROUP.set(shmem::group().id().0);
     backend::report_last_gid();
 }
 
@@ -97,7 +97,10 @@ pub fn pre_commit() -> Result<bool> {
     let commits = certified.wait_turn(false);
     replorigin::committed();
     if commits {
-        control().counters.commits.fetch_add(1, Ordering::Relaxed);
+        shmem::sessions()
+            .counters
+            .commits
+            .fetch_add(1, Ordering::Relaxed);
     } else {
         replorigin::set_aside();
     }
@@ -158,7 +161,7 @@ pub(super) fn certify(
     }
     if guc::consistent_after() {
         consistency::await_visible_everywhere(gid);
-    } else if control().pacer.is_on() {
+    } else if shmem::reports().pacer.is_on() {
         consistency::pause_after_commit(sent.since);
     }
     Ok(Certified {
@@ -187,9 +190,9 @@ fn await_disk() -> Result<()> {
         return Ok(());
     }
     let since = Instant::now();
-    while disks::is_stalled() && is_open() {
+    while disks::is_stalled() && shmem::group().is_open() {
         if is_overdue(since) {
-            return Err(closed(Some(GroupState::Stalled)));
+            return Err(closed(GroupState::Stalled));
         }
         latch::sleep_interruptible(
             Some(GROUP_RECHECK_INTERVAL),
@@ -246,8 +249,8 @@ pub fn replay_wait() -> Result<()> {
     replorigin::restore();
     let gid = REPLACED.replace(Gid::ZERO);
     let local_lost = LOCAL_LOST.take();
-    while control().visible.passed() < gid {
-        if backend::is_interrupted() || has_left_group() || disks::is_stalled() {
+    while shmem::order().shown() < gid {
+        if backend::is_interrupted() || shmem::group().has_ended() || disks::is_stalled() {
             let message = "the transaction is committed, but this server may not show it yet";
             elog::log(sys::WARNING, message);
             break;
@@ -260,7 +263,10 @@ pub fn replay_wait() -> Result<()> {
         );
     }
     backend::forget_cancel();
-    control().counters.commits.fetch_add(1, Ordering::Relaxed);
+    shmem::sessions()
+        .counters
+        .commits
+        .fetch_add(1, Ordering::Relaxed);
     if local_lost {
         Err(outcome::session_effects_lost())
     } else {
@@ -286,8 +292,8 @@ fn multicast(
     replorigin: Option<&CurrentOrigin>,
     claim: Option<Claim>,
 ) -> Result<Sent> {
-    if state() != Some(GroupState::Online) || !channel::has_coordinator() {
-        return Err(closed(state()));
+    if !shmem::group().is_online() || !channel::has_coordinator() {
+        return Err(closed(shmem::group().state()));
     }
     let mut flags = if has_step { FLAG_PINS } else { 0 };
     if local_effects {
@@ -310,7 +316,9 @@ fn multicast(
     if let Some(replorigin) = replorigin.filter(|s| replorigin::is_subscriber() && s.is_here()) {
         return Err(applied_already(replorigin.entry()));
     }
-    if replorigin::is_subscriber() && control().runs_subscriptions.load(Ordering::SeqCst) == 0 {
+    if replorigin::is_subscriber()
+        && shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 0
+    {
         return Err(serialization().detail("Another member runs the subscription now."));
     }
     singleton::check()?;
@@ -331,27 +339,26 @@ fn multicast(
 
 /// Counts the bytes of a changeset or fragment that was sent to the coordinator.
 pub fn count_sent(bytes: u32) {
-    let sent = &control().counters.changeset_bytes;
+    let sent = &shmem::sessions().counters.changeset_bytes;
     sent.fetch_add(bytes.into(), Ordering::Relaxed);
 }
 
 /// Creates the header of a changeset that is multicast now. `xid` is the id of its transaction.
 pub fn header(mut flags: u16, xid: u64) -> Header {
-    let control = control();
     if membership::number() != 0 {
         flags |= FLAG_FURTHER;
     }
-    if scope::all_have(feature::STRICT_PINS) {
+    if shmem::group().all_have(feature::STRICT_PINS) {
         flags |= FLAG_STRICT;
     }
     Header {
         flags,
-        group: GroupId(control.group_id.load(Ordering::Relaxed)),
-        origin: MemberId(control.member.load(Ordering::Relaxed) as u16),
-        incarnation: Incarnation(control.incarnation.load(Ordering::SeqCst)),
+        group: shmem::group().id(),
+        origin: shmem::group().me(),
+        incarnation: Incarnation(shmem::group().incarnation.load(Ordering::SeqCst)),
         isolation: transaction::isolation(),
         xid,
-        snapshot_gid: control.visible.passed(),
+        snapshot_gid: shmem::order().shown(),
         commit_ts: backend::now(),
         database: Oid(membership::database()),
     }
@@ -435,7 +442,7 @@ fn wait_verdict(sent: &Sent) -> Result<Gid> {
                 return Err(too_old());
             }
             Some(ToWorker::NotPrimary { ticket }) if ticket == sent.ticket => {
-                return Err(closed(Some(GroupState::NoQuorum)));
+                return Err(closed(GroupState::NoQuorum));
             }
             Some(ToWorker::FragmentsLost { ticket }) if ticket == sent.ticket => {
                 fragments::judged();
@@ -477,7 +484,7 @@ fn wait_verdict(sent: &Sent) -> Result<Gid> {
 
 /// Records that the changeset has failed certification.
 fn failed(relation: u32, kind: Kind) {
-    control().conflicts.count(relation, kind);
+    shmem::sessions().conflicts.count(relation, kind);
     fairness::used();
     fragments::judged();
 }
@@ -497,9 +504,9 @@ impl Certified {
 
 fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool {
     let turn = if prepares {
-        &control().visible
+        &shmem::order().visible
     } else {
-        &control().logged
+        &shmem::order().logged
     };
     // Functions may also have left effects on the session. This is checked only if it matters. If
     // the check fails, the transaction counts as one with local effects.
@@ -531,9 +538,9 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
         let is_stuck = disks::is_stalled() && is_impatient(sent.since);
         // A helper with a lower GID may wait for the end of this process.
         let is_awaited =
-            || control().databases.closing.load(Ordering::SeqCst) == backend::database();
+            || shmem::applied().databases.closing.load(Ordering::SeqCst) == backend::database();
         if is_stuck
-            || has_left_group()
+            || shmem::group().has_ended()
             || backend::is_terminated() && (!channel::has_coordinator() || is_awaited())
         {
             replaced(gid, local_effects(), 0);
@@ -572,7 +579,7 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
 fn replaced(gid: Gid, local_effects: bool, relation: u32) {
     REPLACED.set(gid);
     LOCAL_LOST.set(local_effects);
-    control().conflicts.count(relation, Kind::Replay);
+    shmem::sessions().conflicts.count(relation, Kind::Replay);
     channel::abandon();
 }
 
@@ -581,7 +588,7 @@ fn replaced(gid: Gid, local_effects: bool, relation: u32) {
 /// subscription then ends its wait at once. Then it releases the publisher, and another member can
 /// receive the same transactions.
 fn may_stop_waiting(sent: &Sent) -> bool {
-    let is_stuck = state() == Some(GroupState::NoQuorum) || disks::is_stalled();
+    let is_stuck = shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
     !is_same_incarnation(sent)
         || is_stuck && (is_impatient(sent.since) || replorigin::is_subscriber())
 }
@@ -589,30 +596,7 @@ fn may_stop_waiting(sent: &Sent) -> bool {
 /// Whether this member still has the incarnation that sent the changeset. A later one doesn't know
 /// what was sent to an earlier one.
 fn is_same_incarnation(sent: &Sent) -> bool {
-    is_current_incarnation(sent.incarnation)
-}
-
-/// Whether the replicated database is open to sessions.
-pub fn is_open() -> bool {
-    matches!(state(), Some(GroupState::Online | GroupState::NoQuorum))
-}
-
-/// Whether this member runs and has this incarnation.
-pub fn is_current_incarnation(incarnation: u32) -> bool {
-    is_open() && control().incarnation.load(Ordering::SeqCst) == incarnation
-}
-
-/// Whether this member no longer belongs to a group: it has left or failed, or there is no group.
-pub fn has_left_group() -> bool {
-    matches!(
-        state(),
-        None | Some(GroupState::Off | GroupState::Failed | GroupState::Left)
-    )
-}
-
-/// State of the group on this server.
-pub fn state() -> Option<GroupState> {
-    GroupState::from_u32(control().state.load(Ordering::SeqCst))
+    shmem::group().is_open_in(sent.incarnation)
 }
 
 pub(super) fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
@@ -621,7 +605,7 @@ pub(super) fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     } else {
         "the same data"
     };
-    let own = origin.0 == control().member.load(Ordering::Relaxed) as u16;
+    let own = origin.0 == shmem::group().me().0;
     let have_met = own || group_locks::board().is_on();
     could_not_serialize(match own {
         // Two writers of the same row would have met at its lock. So the conflict must be a
@@ -711,24 +695,23 @@ pub fn busy() -> PgError {
 }
 
 /// The error for a write while the group accepts none.
-pub fn closed(state: Option<GroupState>) -> PgError {
+pub fn closed(state: GroupState) -> PgError {
     refused_now("cannot commit writes of a replicated database now", state)
 }
 
 /// The same with another message.
-pub fn refused_now(message: &str, state: Option<GroupState>) -> PgError {
+pub fn refused_now(message: &str, state: GroupState) -> PgError {
     // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
     let error = PgError::new("25006", message);
     match state {
-        Some(GroupState::NoQuorum) => error
+        GroupState::NoQuorum => error
             .detail("This member does not reach a majority of the members of its replication group.")
             .hint("Reads work. Writes work again when a majority is back, or on a member that has one."),
-        Some(GroupState::Stalled) => error
+        GroupState::Stalled => error
             .detail(format!("{}.", capitalized(&disks::problem())))
             .hint("The transaction was rolled back. Connect to another member of the group."),
-        Some(state) => error
+        state => error
             .detail(format!("The state of the replication group on this member is \"{}\".", state.name()))
             .hint("See pg_stat_replication_group and this server's log."),
-        None => error,
     }
 }

@@ -1,20 +1,18 @@
 //! `replication_consistency`. A transaction can wait until it sees everything that the group
 //! acknowledged before. A commit can wait until all members show it.
 
-use super::commit::{closed, has_left_group, last_gid as last_committed, serialization, state};
+use super::commit::{closed, last_gid as last_committed, serialization};
 use super::{fairness, fresh, locks, retry, victim};
 use crate::capture::change;
-use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::guc::Reads;
-use crate::pg::{backend, elog, guc, latch, query, replorigin, sys, transaction};
-use crate::process::channel::{self, control, slot};
+use crate::pg::guc::{self, Reads};
+use crate::pg::{backend, elog, latch, query, replorigin, shmem, sys, transaction};
+use crate::process::channel::{self, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::disks::is_stalled;
-use crate::process::lag_bound;
-use crate::process::membership;
 use crate::process::starting::{self, Stage};
+use crate::process::{lag_bound, membership};
 use crate::shmem::clock::{self, since_boot};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::{Cell, RefCell};
@@ -124,7 +122,7 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
             promised => promised,
         },
     };
-    let lacks = |gid: &Gid| *gid > control().visible.passed();
+    let lacks = |gid: &Gid| *gid > shmem::order().shown();
     // A member whose disk stands still applies nothing more, and serves what it has.
     let is_stuck = match gid.filter(|gid| reads == Reads::Fresh && lacks(gid)) {
         Some(gid) => !await_visible_unless(gid, is_hopeless)? && is_stalled(),
@@ -177,7 +175,7 @@ fn await_for_statement(gid: Gid) -> Result<bool> {
 /// `replication_read_after`: waits until this member shows a GID that another session was told of.
 fn read_after() -> Result<()> {
     if let Some(wanted) = guc::read_after()
-        && control().visible.passed() < wanted
+        && shmem::order().shown() < wanted
     {
         let last = last_acknowledged()?;
         if wanted > last {
@@ -213,7 +211,9 @@ pub fn last_gid() -> *const c_char {
 /// yet for which that process could wait.
 fn await_index_builds() -> Result<()> {
     let begun = Instant::now();
-    while control().rebuilding.load(Ordering::Relaxed) != 0 && begun.elapsed() < INDEX_PATIENCE {
+    while shmem::chores().rebuilding.load(Ordering::Relaxed) != 0
+        && begun.elapsed() < INDEX_PATIENCE
+    {
         latch::sleep_interruptible(
             Some(GROUP_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
@@ -241,12 +241,12 @@ pub fn before_subscription(start: u64) -> Result<()> {
 
 /// Waits until this member shows everything that the group has committed by now.
 pub fn catch_up() -> Result<()> {
-    let gid =
-        ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(|| closed(state()))?;
+    let gid = ask(|ticket| ToCoordinator::ReadBarrier { ticket })?
+        .ok_or_else(|| closed(shmem::group().state()))?;
     if await_visible(gid)? {
         Ok(())
     } else {
-        Err(closed(state()))
+        Err(closed(shmem::group().state()))
     }
 }
 
@@ -258,8 +258,8 @@ pub fn await_visible(gid: Gid) -> Result<bool> {
 
 /// The same, but returns false as soon as the session `gives_up`.
 pub fn await_visible_unless(gid: Gid, gives_up: impl Fn() -> bool) -> Result<bool> {
-    let (readers, wants) = (&control().readers, &slot().wants_gid);
-    let mut there = readers.wait(wants, gid, &control().visible);
+    let (readers, wants) = (&shmem::order().readers, &slot().wants_gid);
+    let mut there = readers.wait(wants, gid, &shmem::order().visible);
     let _wait = Waiting;
     while !there {
         if gives_up() {
@@ -269,10 +269,10 @@ pub fn await_visible_unless(gid: Gid, gives_up: impl Fn() -> bool) -> Result<boo
             Some(GROUP_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
         )?;
-        if has_left_group() {
+        if shmem::group().has_ended() {
             return Ok(false);
         }
-        there = control().visible.passed() >= gid;
+        there = shmem::order().shown() >= gid;
     }
     Ok(true)
 }
@@ -290,8 +290,7 @@ pub(super) fn ask_unless(
     gives_up: impl Fn() -> bool,
 ) -> Result<Option<Gid>> {
     let wanted = next_wait();
-    let is_open =
-        || state() == Some(GroupState::Online) && channel::has_coordinator() && !gives_up();
+    let is_open = || shmem::group().is_online() && channel::has_coordinator() && !gives_up();
     if !is_open() || channel::request(question(wanted)).is_err() {
         return Ok(None);
     }
@@ -331,7 +330,7 @@ pub fn pause_after_commit(began: Instant) {
 
 /// Waits for the session's turn under the limit on commits. An interrupt ends that.
 fn pause(longest: Duration) {
-    let pacer = &control().pacer;
+    let pacer = &shmem::reports().pacer;
     let turn = pacer.take_turn(clock::now_us(), longest);
     while let Some(left @ 1..) = turn.checked_sub(clock::now_us())
         && pacer.is_on()
@@ -380,7 +379,7 @@ fn await_shown(gid: Gid) -> bool {
             Some(ToWorker::NotPrimary { ticket }) if ticket == wanted => asked = false,
             Some(_) => {}
             None if backend::is_interrupted()
-                || has_left_group()
+                || shmem::group().has_ended()
                 || !channel::has_coordinator() =>
             {
                 asked = false;
@@ -406,7 +405,7 @@ impl Drop for Waiting {
 /// Records that this process no longer waits for a GID to become visible.
 pub fn leave() {
     if slot().wants_gid.load(Ordering::Relaxed) != 0 {
-        control().readers.done(&slot().wants_gid);
+        shmem::order().readers.done(&slot().wants_gid);
     }
 }
 
@@ -417,7 +416,7 @@ fn next_wait() -> u64 {
 
 fn unordered() -> PgError {
     let message = "cannot tell what the replication group has committed";
-    let state = state().map_or("unknown", GroupState::name);
+    let state = shmem::group().state().name();
     PgError::new("57P03", message)
         .detail(format!(
             "The state of the replication group on this member is \"{state}\"."

@@ -1,8 +1,7 @@
 //! Changesets that belong to no transaction. Helpers commit them on every member, this one
 //! included.
 
-use super::commit::{self, state};
-use super::locks;
+use super::{commit, locks};
 use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::certifier::pins::{self, Refusal, Step};
 use crate::changeset::Key;
@@ -16,9 +15,8 @@ use crate::locks::directory::Claim;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, latch, shmem, sys};
-use crate::process::channel;
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
-use crate::process::{databases, disks};
+use crate::process::{channel, databases, disks};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::ranges::Ranges;
 use crate::shmem::{ChainWriter, Class};
@@ -40,7 +38,7 @@ impl Sent {
                     return Ok(Some(gid));
                 }
                 ToWorker::NotPrimary { ticket } if ticket == self.ticket => {
-                    return Err(commit::closed(Some(GroupState::NoQuorum)));
+                    return Err(commit::closed(GroupState::NoQuorum));
                 }
                 ToWorker::Conflict {
                     ticket,
@@ -75,7 +73,7 @@ impl Sent {
     pub fn verdict(&self) -> Result<Option<Gid>> {
         let since = Instant::now();
         loop {
-            let is_stuck = state() == Some(GroupState::NoQuorum) || disks::is_stalled();
+            let is_stuck = shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
             match self.ordered()? {
                 None if !self.is_same_incarnation() || is_stuck && commit::is_impatient(since) => {
                     return Ok(None);
@@ -91,7 +89,7 @@ impl Sent {
 
     /// Whether this member has been in the group since the changeset was sent.
     pub fn is_same_incarnation(&self) -> bool {
-        commit::is_current_incarnation(self.incarnation)
+        shmem::group().is_open_in(self.incarnation)
     }
 }
 
@@ -150,8 +148,8 @@ fn send_claimed(
     claim: Option<Claim>,
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
-    if state() != Some(GroupState::Online) || !channel::has_coordinator() {
-        return Err(commit::closed(state()));
+    if !shmem::group().is_online() || !channel::has_coordinator() {
+        return Err(commit::closed(shmem::group().state()));
     }
     header.flags |= FLAG_DETACHED;
     let sink = || ChainWriter::new(shmem::shared().pool(), Class::Local, shmem::my_slot());

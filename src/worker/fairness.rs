@@ -10,9 +10,8 @@ use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
-use crate::pg::{backend, rebuild, relation, transaction};
-use crate::process::channel::{self, control};
-use crate::process::view;
+use crate::pg::{backend, rebuild, relation, shmem, transaction};
+use crate::process::channel;
 use crate::shmem::clock;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::Cell;
@@ -124,12 +123,12 @@ pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
 /// trip. It may if they are small, and no other member has written for a while. If it loses all the
 /// same, it runs again with one. `text` is the client's query.
 pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
-    let quiet = clock::now_us().saturating_sub(control().applied_at.load(Ordering::Relaxed));
+    let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
     if relations.is_empty()
         || locks::board().is_on()
         || keeps_losing()
         || Duration::from_micros(quiet) < QUIET
-        || control().apply_queue.load(Ordering::Relaxed) > 0
+        || shmem::reports().apply_queue.load(Ordering::Relaxed) > 0
     {
         return Ok(false);
     }
@@ -185,8 +184,9 @@ pub fn ask() -> Result<Option<Gid>> {
 fn await_in_step() -> Result<()> {
     // The question would cost a round trip. The lag is that of the last tick, so it may miss what
     // helpers have got since.
-    let shows_all = control().visible.passed().0 >= control().ordered_gid.load(Ordering::Relaxed);
-    if shows_all && control().health.of(view::me()).lag == Some(Duration::ZERO) {
+    let shows_all =
+        shmem::order().shown().0 >= shmem::reports().ordered_gid.load(Ordering::Relaxed);
+    if shows_all && shmem::reports().health.of(shmem::group().me()).lag == Some(Duration::ZERO) {
         return Ok(());
     }
     for _ in 0..CATCH_UP_ROUNDS {

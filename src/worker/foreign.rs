@@ -8,12 +8,12 @@
 use super::locks::{self, ask};
 use super::{commit, detached, fragments, fresh};
 use crate::capture::transaction::{self as captured, Extent};
-use crate::capture::{prepare, scope, serializable, trigger};
+use crate::capture::{prepare, serializable, trigger};
 use crate::certifier::pins::Step;
 use crate::coordinator::message::feature;
 use crate::locks::directory::Claim;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{backend, query, transaction, two_phase};
+use crate::pg::{backend, query, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::left;
 use crate::process::phase::Phase;
@@ -35,7 +35,7 @@ pub fn before_write(name: &str) -> Result<()> {
         )));
     }
     left::check_writes()?;
-    if !scope::all_have(feature::WHOLE_SERVER) {
+    if !shmem::group().all_have(feature::WHOLE_SERVER) {
         let message =
             format!("cannot change foreign table \"{name}\" from a replicated database now");
         return Err(
@@ -66,7 +66,7 @@ pub fn hold() -> Result<()> {
     let xid = transaction::xid()?;
     SENT.set(Some(xid));
     let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
-    ask::await_grant(gid.ok_or_else(|| commit::closed(commit::state()))?)?;
+    ask::await_grant(gid.ok_or_else(|| commit::closed(shmem::group().state()))?)?;
     guard::check_interrupts()?;
     slot()
         .stays_ticket

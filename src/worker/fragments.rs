@@ -6,14 +6,11 @@ use super::commit::{self, closed};
 use crate::changeset::encode::Taken;
 use crate::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
 use crate::changeset::sink::Sink;
-use crate::group_state::GroupState;
 use crate::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, shmem, sys};
-use crate::process::channel::{self, control};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
-use crate::process::log_dir;
-use crate::process::membership;
+use crate::process::{channel, log_dir, membership};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::{ChainWriter, Class};
 use std::cell::RefCell;
@@ -60,9 +57,7 @@ fn with<T>(f: impl FnOnce(&mut Option<Ahead>) -> T) -> T {
 /// Whether there is a group that can take fragments. Before it is formed, changesets stay in
 /// memory.
 pub fn has_group() -> bool {
-    membership::is_member()
-        && commit::state() == Some(GroupState::Online)
-        && channel::has_coordinator()
+    membership::is_member() && shmem::group().is_online() && channel::has_coordinator()
 }
 
 /// Identity of the current transaction's fragments.
@@ -80,7 +75,7 @@ pub fn are_left() -> bool {
 
 /// Accepts entries for [`send`]. All earlier ones must have been sent.
 pub fn put(taken: Taken<ChainWriter<'static>>) {
-    let incarnation = control().incarnation.load(Ordering::SeqCst);
+    let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     with(|ahead| {
         let ahead = ahead.get_or_insert_with(|| Ahead {
             of: of(),
@@ -146,10 +141,10 @@ fn look() -> Result<()> {
     // These answers belong to waits that have ended.
     while channel::receive().is_some() {}
     take_ordered();
-    let incarnation = control().incarnation.load(Ordering::SeqCst);
+    let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     match with(|a| a.as_ref().map(|a| a.lost || a.incarnation != incarnation)) {
         None => Ok(()),
-        _ if !has_group() => Err(closed(commit::state())),
+        _ if !has_group() => Err(closed(shmem::group().state())),
         Some(true) => Err(lost()),
         Some(false) => Ok(()),
     }

@@ -2,16 +2,14 @@
 //! waits for the members that have one (`src/locks/manager/promises.rs`).
 
 use super::locks::{ask, board, is_closed};
-use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::request::Question;
 use crate::pg::guard::Result;
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, latch, sys};
-use crate::process::channel::{self, control};
+use crate::pg::{backend, elog, latch, shmem, sys};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::disks::is_stalled;
-use crate::process::left;
+use crate::process::{channel, left};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,7 +32,7 @@ pub fn begin_repairs() {
 
 /// Whether the session has begun while the member was closed, and that still is.
 pub(super) fn is_repairing() -> bool {
-    let is_closed = || control().state.load(Ordering::SeqCst) != GroupState::Online as u32;
+    let is_closed = || !shmem::group().is_online();
     IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
     IS_FOR_REPAIRS.get()
 }
@@ -89,23 +87,27 @@ pub fn announce_invalidations(gid: Gid) -> Result<()> {
     end_invalidations();
     await_invalidations()?;
     ANNOUNCED.set(gid.0);
-    control().invalidating.store(gid.0, Ordering::SeqCst);
+    shmem::order().invalidating.store(gid.0, Ordering::SeqCst);
     Ok(())
 }
 
 /// Called by a helper when that transaction has ended, or the process does.
 pub fn end_invalidations() {
     if let gid @ 1.. = ANNOUNCED.take() {
-        let _ =
-            (control().invalidating).compare_exchange(gid, 0, Ordering::SeqCst, Ordering::SeqCst);
+        let _ = shmem::order().invalidating.compare_exchange(
+            gid,
+            0,
+            Ordering::SeqCst,
+            Ordering::SeqCst,
+        );
     }
 }
 
 /// Waits until a helper has told all sessions of the schema change that it has just made visible.
 pub fn await_invalidations() -> Result<()> {
     loop {
-        let gid = control().invalidating.load(Ordering::SeqCst);
-        if gid == 0 || Gid(gid) > control().visible.passed() || is_stalled() {
+        let gid = shmem::order().invalidating.load(Ordering::SeqCst);
+        if gid == 0 || Gid(gid) > shmem::order().shown() || is_stalled() {
             return Ok(());
         }
         let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
@@ -145,5 +147,5 @@ pub fn spread(gid: Gid) {
 
 /// Called before a listener gets notifications. Its client may look for their cause on any member.
 pub fn before_notifying() {
-    spread(control().logged.passed());
+    spread(shmem::order().logged.passed());
 }

@@ -3,13 +3,12 @@
 //! It reads only a few catalogs before its first snapshot. So it waits for the last change of
 //! these, and not for a backlog of other work.
 
-use super::{commit, consistency, fresh, locks};
-use crate::group_state::GroupState;
+use super::{consistency, fresh, locks};
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
-use crate::pg::{login, transaction};
-use crate::process::channel::{self, control};
+use crate::pg::{login, shmem, transaction};
+use crate::process::channel;
 use crate::process::disks::is_stalled;
 use crate::shmem::clock::since_boot;
 use crate::shmem::imsg::message::ToCoordinator;
@@ -19,7 +18,7 @@ use std::time::Instant;
 /// Called before a client is authenticated.
 pub fn before_login() -> Result<()> {
     let reads = fresh::reads();
-    if reads == Reads::Eventual || commit::state() != Some(GroupState::Online) || opts_out()? {
+    if reads == Reads::Eventual || !shmem::group().is_online() || opts_out()? {
         return Ok(());
     }
     let deadline = Instant::now() + login::timeout();
@@ -34,9 +33,9 @@ pub fn before_login() -> Result<()> {
         promised => promised,
     };
     // The coordinator has delivered that GID, so it has noted all changes up to it.
-    let last_change = Gid(control().login_gid.load(Ordering::SeqCst));
+    let last_change = Gid(shmem::reports().login_gid.load(Ordering::SeqCst));
     let wanted = acknowledged.unwrap_or_default().min(last_change);
-    if wanted > control().visible.passed() {
+    if wanted > shmem::order().shown() {
         consistency::await_visible_unless(wanted, gives_up)?;
     }
     if Instant::now() > deadline {

@@ -1,9 +1,7 @@
 //! The result of a transaction: errors for clients that can't wait for it, and `pg_xact_status`.
 
-use super::commit::state;
 use super::consistency;
 use crate::datadir::replayed;
-use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::shmem;
 use crate::process::membership;
@@ -78,7 +76,7 @@ pub fn of_aborted(xid: u64) -> Result<&'static CStr> {
     };
     Ok(if is_committed(xid) {
         c"committed"
-    } else if is_decided && state() == Some(GroupState::Online) {
+    } else if is_decided && shmem::group().is_online() {
         c"aborted"
     } else {
         c"in progress"

@@ -14,8 +14,7 @@ use super::retry_buffer::{Batch, Kept};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::query::{self, Mark, Message};
-use crate::pg::{backend, guc, transaction};
-use crate::process::channel::control;
+use crate::pg::{backend, guc, shmem, transaction};
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::ToCoordinator;
 use std::cell::{Cell, RefCell};
@@ -136,7 +135,7 @@ pub fn begin_retry() -> bool {
         again
     });
     if again {
-        control().conflicts.count(relation, Kind::Retry);
+        shmem::sessions().conflicts.count(relation, Kind::Retry);
         query::set_repeats(true);
         await_winner(Some((relation, winner)));
     }

@@ -13,21 +13,19 @@ use crate::changeset;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::message::feature;
 use crate::group_state::MemberRole;
-use crate::ids::{GroupId, MemberId};
+use crate::ids::MemberId;
 use crate::locks::codec::Codec;
 use crate::locks::survey::Login;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::schema::{self, Object};
-use crate::pg::{elog, latch, roles, sys};
-use crate::process::channel::{self, control};
-use crate::process::view;
+use crate::pg::{elog, latch, roles, shmem, sys};
+use crate::process::{channel, view};
 use crate::shmem::clock;
 use crate::shmem::members::MemberRow;
 use crate::shmem::role_oids::{Agreement, Key};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const RECHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -42,11 +40,7 @@ const PAIR_QUESTION: u8 = 3;
 const PAIR_ANSWER: u8 = 4;
 
 fn key(member: MemberId, role: u32) -> Key {
-    Key::new(
-        GroupId(control().group_id.load(Ordering::Relaxed)),
-        member,
-        role,
-    )
+    Key::new(shmem::group().id(), member, role)
 }
 
 fn name_of(oid: u32) -> Result<Option<CString>> {
@@ -64,13 +58,13 @@ fn can_answer(member: &MemberRow) -> bool {
 
 /// Called with the roles in rows that were just captured. May wait, and serves interrupts.
 pub fn check(roles: BTreeSet<u32>) -> Result<()> {
-    if control().features.load(Ordering::Relaxed) < u32::from(feature::OWN_STATE) {
+    if !shmem::group().all_have(feature::OWN_STATE) {
         return Ok(());
     }
-    let (cache, members) = (&control().role_oids, view::members());
+    let (cache, members) = (&shmem::applied().role_oids, view::members());
     for role in roles {
         let is_open = |member: &&MemberRow| match cache.get(key(member.id, role)) {
-            _ if member.id == view::me() || member.role == MemberRole::Witness => false,
+            _ if member.id == shmem::group().me() || member.role == MemberRole::Witness => false,
             Agreement::Same => false,
             Agreement::Silent => can_answer(member) && cache.takes_reminder(minute()),
             // The operator may have made the role anew since.
@@ -88,7 +82,7 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
 }
 
 fn ask(role: u32, name: &CStr, members: &[&MemberRow]) -> Result<()> {
-    let cache = &control().role_oids;
+    let cache = &shmem::applied().role_oids;
     for member in members.iter().filter(|member| can_answer(member)) {
         cache.set(key(member.id, role), Agreement::Unknown);
     }
@@ -114,7 +108,7 @@ fn await_answer(
     sent: &detached::Sent,
     begun: Instant,
 ) -> Result<Agreement> {
-    let cache = &control().role_oids;
+    let cache = &shmem::applied().role_oids;
     while cache.get(key) == Agreement::Unknown {
         if !can_answer(member) || begun.elapsed() > ANSWER_TIMEOUT {
             cache.set(key, Agreement::Silent);
@@ -136,7 +130,7 @@ fn await_answer(
 pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
     let by_name = schema::server_object_oid(sys::AuthIdRelationId, &c_string(login.name)?)?;
     let theirs = login.oid.unwrap_or(by_name);
-    if theirs == by_name || theirs < FIRST_NORMAL_OID || member == view::me() {
+    if theirs == by_name || theirs < FIRST_NORMAL_OID || member == shmem::group().me() {
         return Ok(theirs);
     }
     // The role was renamed or dropped, or has another OID here.
@@ -150,7 +144,7 @@ pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
 
 /// Whether a role of this member has the OID `theirs` on another one. That never changes.
 fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
-    let (cache, key) = (&control().role_oids, key(member, own).under(theirs));
+    let (cache, key) = (&shmem::applied().role_oids, key(member, own).under(theirs));
     match cache.get(key) {
         Agreement::Unknown => {}
         Agreement::Silent if cache.takes_reminder(minute()) => cache.set(key, Agreement::Unknown),
@@ -214,7 +208,7 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
         Agreement::Differs
     };
     match kind {
-        QUESTION if sender != view::me() => {
+        QUESTION if sender != shmem::group().me() => {
             answer(
                 sender,
                 role,
@@ -222,10 +216,10 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
                 flag != 0,
             )?;
         }
-        ANSWER if rest == view::me().0.to_le_bytes() => {
-            control().role_oids.set(key(sender, role), agreement);
+        ANSWER if rest == shmem::group().me().0.to_le_bytes() => {
+            shmem::applied().role_oids.set(key(sender, role), agreement);
         }
-        PAIR_QUESTION if sender != view::me() => {
+        PAIR_QUESTION if sender != shmem::group().me() => {
             if let Some((own, name)) = rest.split_first_chunk() {
                 let is_same = roles::find(&c_string(name)?)? == Some(role);
                 reply(
@@ -238,9 +232,9 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
         }
         PAIR_ANSWER => {
             if let Some((asker, own)) = <(MemberId, u32)>::decoded(rest)
-                && asker == view::me()
+                && asker == shmem::group().me()
             {
-                control()
+                shmem::applied()
                     .role_oids
                     .set(key(sender, own).under(role), agreement);
             }

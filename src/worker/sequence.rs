@@ -2,6 +2,8 @@
 
 use super::demand::Demand;
 use super::detached::{self, Sent};
+use super::locks::{self, ask};
+use super::{commit, consistency, fresh, outcome};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::changeset::entry::SequenceChange;
 use crate::changeset::header::FLAG_AWAITED;
@@ -17,20 +19,13 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, extensions, guc, latch, shmem, sys, transaction};
-use crate::process::channel::{self, control, set_phase, slot};
+use crate::process::channel::{self, set_phase, slot};
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
-use crate::process::left;
-use crate::process::membership;
 use crate::process::phase::Phase;
+use crate::process::{left, membership};
 use crate::sequence::{Rule, State, advance};
 use crate::shmem::clock::since_boot;
-use crate::shmem::ranges::name;
-use crate::shmem::ranges::{Answer as Granted, Ranges};
-use crate::worker::commit::{self, state};
-use crate::worker::consistency;
-use crate::worker::fresh;
-use crate::worker::locks::{self, ask};
-use crate::worker::outcome;
+use crate::shmem::ranges::{Answer as Granted, Ranges, name};
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::RefCell;
@@ -163,9 +158,9 @@ fn restock(oid: u32) -> Result<Option<Gid>> {
         if let Some(gid) = sent.ordered()? {
             return Ok(consistency::await_visible(gid)?.then_some(gid));
         }
-        match state() {
-            Some(GroupState::Online) if sent.is_same_incarnation() => sleep()?,
-            Some(GroupState::Online) => return Ok(None),
+        match shmem::group().state() {
+            GroupState::Online if sent.is_same_incarnation() => sleep()?,
+            GroupState::Online => return Ok(None),
             state => return Err(commit::closed(state)),
         }
     }
@@ -352,7 +347,7 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
     let mut ordered = None;
     loop {
         // The order matters: if there is an answer, it comes before the GID is visible.
-        let visible = ordered.is_some_and(|gid| control().visible.passed() >= gid);
+        let visible = ordered.is_some_and(|gid| shmem::order().shown() >= gid);
         if grant.is_answered() || visible {
             break;
         }
@@ -362,9 +357,9 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
                 continue;
             }
         }
-        match state() {
-            Some(GroupState::Online) if sent.is_same_incarnation() => sleep()?,
-            Some(GroupState::Online) => return Ok(Taken::Lost),
+        match shmem::group().state() {
+            GroupState::Online if sent.is_same_incarnation() => sleep()?,
+            GroupState::Online => return Ok(Taken::Lost),
             state => return Err(commit::closed(state)),
         }
     }

@@ -5,17 +5,15 @@
 //! and ROLLBACK PREPARED are detached changesets, so any member can send them.
 
 use super::{commit, consistency, detached, fresh, locks, outcome};
-use crate::capture::transaction as captured;
-use crate::capture::{prepare, role_names, row_hashes, serializable};
+use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
 use crate::certifier::pins::Step;
 use crate::changeset::{Key, LockMode};
 use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
-use crate::pg::{backend, elog, latch, replorigin, sys, transaction};
-use crate::process::channel::{self, control};
-use crate::process::{disks, failover, membership, refused};
+use crate::pg::{backend, elog, latch, replorigin, shmem, sys, transaction};
+use crate::process::{channel, disks, failover, membership, refused};
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::Cell;
@@ -40,8 +38,7 @@ pub enum Turn {
 
 /// Whether the group prepares the transactions of this session.
 fn is_ordered() -> bool {
-    membership::is_member()
-        && control().features.load(Ordering::Relaxed) >= feature::WHOLE_SERVER.into()
+    membership::is_member() && shmem::group().all_have(feature::WHOLE_SERVER)
 }
 
 /// The key by which members apply the changesets about one identifier in their order.
@@ -96,7 +93,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     owner
         .iter()
         .try_for_each(|owner| captured::add_key(owner.key))?;
-    let others = control()
+    let others = shmem::reports()
         .others_max_prepared
         .load(Ordering::Relaxed)
         .checked_sub(1);
@@ -153,24 +150,28 @@ pub fn prepared() {
     let Some(gid) = hand_over() else { return };
     // Sessions of other members meet the locks of their own member from this GID on.
     locks::objects::unlocked_all();
-    control().counters.commits.fetch_add(1, Ordering::Relaxed);
+    shmem::sessions()
+        .counters
+        .commits
+        .fetch_add(1, Ordering::Relaxed);
     await_shown(gid);
     backend::forget_cancel();
 }
 
 /// Waits until this member shows a GID, and serves no interrupts. Returns false if it gives up.
 fn await_shown(gid: Gid) -> bool {
-    let (readers, wants) = (&control().readers, &channel::slot().wants_gid);
-    let gives_up = || backend::is_interrupted() || commit::has_left_group() || disks::is_stalled();
-    readers.wait(wants, gid, &control().visible);
-    while control().visible.passed() < gid && !gives_up() {
+    let (readers, wants) = (&shmem::order().readers, &channel::slot().wants_gid);
+    let gives_up =
+        || backend::is_interrupted() || shmem::group().has_ended() || disks::is_stalled();
+    readers.wait(wants, gid, &shmem::order().visible);
+    while shmem::order().shown() < gid && !gives_up() {
         latch::sleep(
             Some(crate::process::commit_order::GROUP_RECHECK_INTERVAL),
             sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
         );
     }
     consistency::leave();
-    control().visible.passed() >= gid
+    shmem::order().shown() >= gid
 }
 
 /// COMMIT PREPARED or ROLLBACK PREPARED. Returns false if the transaction is this server's alone,

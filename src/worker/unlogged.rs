@@ -8,12 +8,11 @@ use super::{commit, consistency};
 use crate::capture::unlogged;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::schema::SchemaStep;
-use crate::group_state::GroupState;
 use crate::ids::Oid;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{backend, latch, sys};
-use crate::process::channel::{self, control};
+use crate::pg::{backend, latch, shmem, sys};
+use crate::process::channel;
 use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::shmem::ranges::Ranges;
 use crate::writeset::key::KEY_BLIND;
@@ -34,7 +33,7 @@ pub fn report(table: u32) -> Result<Sent> {
 
 /// Called when the transaction has locked a table in order to change its rows.
 pub fn before_write(table: u32) -> Result<()> {
-    if !control().unlogged.is_watched(table) || commit::has_left_group() {
+    if !shmem::applied().unlogged.is_watched(table) || shmem::group().has_ended() {
         return Ok(());
     }
     // A trigger in a helper can't wait for what is ordered after its own transaction.
@@ -47,14 +46,14 @@ pub fn before_write(table: u32) -> Result<()> {
             if let Some(gid) = sent.ordered()? {
                 break gid;
             }
-            if commit::state() != Some(GroupState::Online) || !sent.is_same_incarnation() {
-                return Err(commit::closed(commit::state()));
+            if !shmem::group().is_online() || !sent.is_same_incarnation() {
+                return Err(commit::closed(shmem::group().state()));
             }
             let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
             latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
         };
         consistency::await_visible(gid)?;
     }
-    control().unlogged.unwatch(table);
+    shmem::applied().unlogged.unwatch(table);
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::Cause;
 use crate::pg::{backend, latch, query, shmem, transaction};
-use crate::process::channel::{self, control, slot};
+use crate::process::channel::{self, slot};
 use crate::process::phase::Phase;
 use crate::shmem::conflicts::Kind;
 use std::cell::{Cell, RefCell};
@@ -94,7 +94,7 @@ pub fn serve() -> Result<()> {
         } else {
             fairness::lost(relation);
         }
-        control().conflicts.count(relation, Kind::Victim);
+        shmem::sessions().conflicts.count(relation, Kind::Victim);
     }
     if gid == Gid::UNPLACED {
         retry::refused(relation);

@@ -4,16 +4,14 @@ use crate::changeset::schema::SchemaStep;
 use crate::pg::guard::Result;
 use crate::pg::unlogged::{Digest, Heap};
 use crate::pg::victim::Cause;
-use crate::pg::{relation, sys};
-use crate::process::channel::control;
-use crate::worker::{commit, detached, unlogged};
-use std::sync::atomic::Ordering;
+use crate::pg::{relation, shmem, sys};
+use crate::worker::{detached, unlogged};
 
 /// Answers [`SchemaStep::AskRows`].
 pub(super) fn answer(question: Cause, table: u32, limit: u64, is_binding: bool) -> Result<()> {
-    let member = control().member.load(Ordering::Relaxed) as u16;
+    let member = shmem::group().me().0;
     // A member that catches up can't send. If the session still waits, it gives up after a while.
-    if question.origin.0 == member || !commit::is_open() {
+    if question.origin.0 == member || !shmem::group().is_open() {
         return Ok(());
     }
     let mode = if is_binding {
@@ -26,11 +24,11 @@ pub(super) fn answer(question: Cause, table: u32, limit: u64, is_binding: bool) 
         digest = Heap::of(rel).digest(limit)?;
         relation::close(rel, 0)?;
     }
-    while is_binding && let Err(other) = control().unlogged.watch(table) {
+    while is_binding && let Err(other) = shmem::applied().unlogged.watch(table) {
         if unlogged::report(other).is_err() {
             return Ok(());
         }
-        control().unlogged.unwatch(other);
+        shmem::applied().unlogged.unwatch(other);
     }
     detached::answer(SchemaStep::HasRows {
         question: question.gid,

@@ -4,8 +4,7 @@ use super::{RECHECK_INTERVAL, Stream, damaged};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context, Slot, internal};
 use crate::pg::tuple::{TupleBuffer, check, has_varwidth};
-use crate::pg::{copy, guc, latch, query, rebuild, relation, sys, transaction};
-use crate::process::channel::control;
+use crate::pg::{copy, guc, latch, query, rebuild, relation, shmem, sys, transaction};
 use crate::row::layout::{Attrs, Span};
 use crate::row::packed::Rows;
 use crate::shmem::table_sync::Incomplete;
@@ -22,7 +21,7 @@ thread_local! {
 }
 
 extern "C" fn ended(_code: c_int, _argument: sys::Datum) {
-    guard::boundary_nofail(|| control().copying.leave(DONE.get()));
+    guard::boundary_nofail(|| shmem::chores().copying.leave(DONE.get()));
 }
 
 /// Ends the copy, whatever happens to the session.
@@ -30,13 +29,13 @@ struct End;
 
 impl Drop for End {
     fn drop(&mut self) {
-        control().copying.end();
+        shmem::chores().copying.end();
     }
 }
 
 /// Has other processes copy all tables, as the snapshot shows them.
 pub(super) fn copy_all(database: u32, snapshot: &str) -> Result<()> {
-    let copying = &control().copying;
+    let copying = &shmem::chores().copying;
     let wanted = guc::helpers();
     copying.begin(database, snapshot, wanted);
     let _end = End;
@@ -78,7 +77,7 @@ fn next(last: u32) -> Result<Option<u32>> {
 pub fn main() -> Result<()> {
     guard::install_panic_hook();
     rebuild::start()?;
-    let copying = &control().copying;
+    let copying = &shmem::chores().copying;
     let Some((database, snapshot)) = copying.current() else {
         return Ok(());
     };
@@ -146,7 +145,7 @@ impl Batch {
         let oid = relation::oid(self.table);
         loop {
             guard::check_interrupts()?;
-            if !control().copying.is_active() {
+            if !shmem::chores().copying.is_active() {
                 return Err(PgError::new("57014", "the copy was ended"));
             }
             let mut n = 0;

@@ -10,12 +10,13 @@ use crate::group_state::MemberRole;
 use crate::ids::{GroupId, Oid};
 use crate::member::healing::guest::{self, GoOn};
 use crate::member::healing::own_data::Search;
-use crate::member::{backup, healing, host, no_data};
+use crate::member::healing::{self};
+use crate::member::{backup, host, no_data};
 use crate::pg::guard::Result;
 use crate::pg::{self, backend, elog, guc, shmem, sys};
 use crate::process::{databases, left};
 use crate::runtime::{join, start};
-use crate::shmem::{Control, SlotNo};
+use crate::shmem::SlotNo;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -52,13 +53,11 @@ impl Newcomer {
     }
 
     /// Lets a server that has never been in a group join that of its seeds, if it is meant to.
-    pub fn join_if_empty(&mut self, control: &Control) -> Result<()> {
+    pub fn join_if_empty(&mut self) -> Result<()> {
         if self.is_due() {
             let mut pause = PAUSE;
             if let Some(options) = configured().ok().filter(is_meant_to_join) {
-                self.attempt(control, None, |go_on| {
-                    join_empty(&options, &mut pause, go_on)
-                })?;
+                self.attempt(None, |go_on| join_empty(&options, &mut pause, go_on))?;
             }
             self.next = Some(Instant::now() + pause);
         }
@@ -66,14 +65,14 @@ impl Newcomer {
     }
 
     /// Replaces the data of a member that has ended for this reason, if it is time to try.
-    pub fn replace_data(&mut self, control: &Control, reason: &str) -> Result<()> {
+    pub fn replace_data(&mut self, reason: &str) -> Result<()> {
         if let Some(why) = healing::forbidden().filter(|_| guc::provider().is_none()) {
-            control.failure.set(&format!(
+            shmem::group().failure.set(&format!(
                 "{reason}; this server keeps its data, because {why}"
             ));
         } else if self.is_due() {
-            let group = GroupId(control.group_id.load(SeqCst));
-            self.attempt(control, Some(reason), |go_on| join_again(group, go_on))?;
+            let group = shmem::group().id();
+            self.attempt(Some(reason), |go_on| join_again(group, go_on))?;
             self.next = super::rejoin::pause().map(|pause| Instant::now() + pause);
         }
         Ok(())
@@ -83,14 +82,13 @@ impl Newcomer {
     /// member.
     fn attempt(
         &mut self,
-        control: &Control,
         reason: Option<&str>,
         work: impl FnOnce(GoOn<'_>) -> Attempt,
     ) -> Result<()> {
         let show = |news: &str| {
             reason
                 .iter()
-                .for_each(|reason| control.failure.set(&format!("{reason}; {news}")))
+                .for_each(|reason| shmem::group().failure.set(&format!("{reason}; {news}")))
         };
         let (mut broken, mut logged, mut goes_on) = (None, None::<Instant>, true);
         let outcome = work(&mut |news| {
@@ -102,7 +100,7 @@ impl Newcomer {
                 }
             }
             if goes_on {
-                self.start = requests(control);
+                self.start = requests();
                 broken = host::serve_interrupts().err();
                 let is_same = databases::has_group() == reason.is_some()
                     && (reason.is_some() || !has_command());
@@ -205,11 +203,9 @@ fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
     }
     let (seed, state) = guest::find(&site, &rotated_seeds(&configured()?), group, go_on)?;
     match site.role {
-        MemberRole::Witness => become_witness(
-            state,
-            databases::oid(0),
-            &shmem::shared().control().databases.list(),
-        ),
+        MemberRole::Witness => {
+            become_witness(state, databases::oid(0), &shmem::applied().databases.list())
+        }
         _ => Err(guest::replace_data(
             &site,
             &seed,

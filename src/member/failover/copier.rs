@@ -7,8 +7,8 @@ use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::ids::Oid;
 use crate::pg::guard::{self, Result};
 use crate::pg::heap::c_string;
-use crate::pg::{self, elog, latch, slots, sys, transaction};
-use crate::process::{failover, view};
+use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
+use crate::process::failover;
 use crate::worker::detached;
 use std::ffi::{CString, c_int};
 use std::sync::atomic::Ordering::SeqCst;
@@ -39,7 +39,7 @@ pub fn main() -> Result<()> {
         let (sqlstate, why) = failure.unwrap_or_default();
         detached::answer(SchemaStep::Answer {
             task: Oid(slot.task),
-            member: view::me().0,
+            member: shmem::group().me().0,
             since: slot.id,
             sqlstate,
             message: &CString::new(why).unwrap_or_default(),
@@ -57,7 +57,7 @@ fn copy(slot: &Slot) -> Result<()> {
     slots::create(&c_string(&slot.name)?, &c_string(&slot.plugin)?)?;
     let local = slots::acquired();
     let mark = Mark {
-        group: failover::group(),
+        group: shmem::group().id(),
         id: slot.id,
         since: failover::first_gid(&local)?,
         two_phase: NO_TWO_PHASE,

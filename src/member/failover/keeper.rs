@@ -13,8 +13,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{self, decoding, elog, group_locks, guc, latch, schema, shmem, sys, transaction};
-use crate::process::channel::control;
-use crate::process::{databases, disks, failover, view};
+use crate::process::{databases, disks, failover};
 use crate::worker::detached::Sent;
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -78,8 +77,8 @@ pub fn main() -> Result<()> {
     if claim.is_err() {
         return Ok(());
     }
-    let (group, mut keeper) = (failover::group(), Keeper::default());
-    while failover::is_member() && failover::group() == group {
+    let (group, mut keeper) = (shmem::group().id(), Keeper::default());
+    while failover::is_member() && shmem::group().id() == group {
         guc::reload_if_asked()?;
         keeper.follow_requests();
         let (version, slots) = (shared.version(), failover::all());
@@ -141,7 +140,9 @@ fn is_changing(local: &LocalSlot, slot: &Slot) -> bool {
 
 /// Ends the streams of a member that gets no commits, so that their consumers go to another one.
 fn dismiss_consumers(slots: &[Slot], copies: &[Marked]) {
-    let held = slots.iter().filter(|slot| slot.hold.member == view::me());
+    let held = slots
+        .iter()
+        .filter(|slot| slot.hold.member == shmem::group().me());
     for Marked { local, mark } in held.filter_map(|slot| named(copies, slot)) {
         if mark.is_some() && failover::is_used(local) {
             group_locks::signal(local.active_pid, true);
@@ -190,7 +191,7 @@ impl Keeper {
             let ordered = gid.map_or_else(|| sent.ordered(), |gid| Ok(Some(gid)));
             let Ok(ordered) = ordered else { return true };
             *gid = ordered;
-            !sent.is_same_incarnation() || gid.is_some_and(|gid| control().visible.passed() >= gid)
+            !sent.is_same_incarnation() || gid.is_some_and(|gid| shmem::order().shown() >= gid)
         });
     }
 
@@ -223,7 +224,7 @@ impl Keeper {
         let is_missing = |slot: &&Slot| {
             // A slot of this server's own with that name makes the copier fail, and say why.
             named(copies, slot).is_none_or(|copy| copy.is_own() && !is_changing(&copy.local, slot))
-                && !(slot.is_announced() && slot.hold.member == view::me())
+                && !(slot.is_announced() && slot.hold.member == shmem::group().me())
                 && !self.notes.get(&slot.id).is_some_and(Notes::is_paused)
         };
         let missing = slots.iter().filter(is_missing);
@@ -248,7 +249,7 @@ impl Keeper {
                 requests.push(Request::Confirm { id, gid });
             }
             let abandoned = &mut self.notes.entry(id).or_default().abandoned;
-            let has_ended = if hold.member == view::me() {
+            let has_ended = if hold.member == shmem::group().me() {
                 !named(copies, slot).is_some_and(|copy| failover::is_used(&copy.local))
             } else if slot.is_announced() && !can_hold(hold.member) {
                 abandoned.get_or_insert_with(Instant::now).elapsed() > CREATOR_PATIENCE

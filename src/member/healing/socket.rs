@@ -134,7 +134,7 @@ impl ToCoordinator {
             serve_interrupts().map_err(|e| io::Error::other(e.to_string()))?;
             let result = io(&self.0);
             // The coordinator's loop does not watch the socket.
-            wake::ring(shmem::shared().control());
+            wake::ring(shmem::bell());
             match result {
                 Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 result => return result,

@@ -4,12 +4,10 @@ use super::socket::ToProcess;
 use crate::coordinator::transfer::{Frame, Receiving, Sending};
 use crate::datadir::group_file::State;
 use crate::group_state::GroupState;
-use crate::ids::{Gid, GroupId, MemberId, Oid};
+use crate::ids::{Gid, MemberId, Oid};
 use crate::limits::COPIES_MAX;
 use crate::pg::healing::{RECEIVER, SENDER};
-use crate::pg::{backend, elog, sys};
-use crate::process::channel::control;
-use crate::worker::commit;
+use crate::pg::{backend, elog, shmem, sys};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::atomic::Ordering::SeqCst;
@@ -67,14 +65,13 @@ impl Taking {
 
 /// What this server tells a guest, if it can give a copy.
 fn state() -> Result<State, String> {
-    let control = control();
-    match commit::state().unwrap_or_default() {
+    match shmem::group().state() {
         GroupState::Online => Ok(State {
-            group: GroupId(control.group_id.load(SeqCst)),
-            name: control.group_name.get(),
-            database: Oid(control.database.load(SeqCst)),
-            gid: control.visible.passed(),
-            features: control.features.load(SeqCst),
+            group: shmem::group().id(),
+            name: shmem::group().group_name.get(),
+            database: Oid(shmem::group().database.load(SeqCst)),
+            gid: shmem::order().shown(),
+            features: shmem::group().features().into(),
         }),
         other => Err(format!("its state is {}", other.name())),
     }
@@ -137,7 +134,7 @@ impl Transfers {
     }
 
     fn give(&mut self, peer: Peer, gid: Gid) -> Result<(), String> {
-        if commit::has_left_group() || control().visible.passed() < gid {
+        if shmem::group().has_ended() || shmem::order().shown() < gid {
             return Err(format!("the other member has failed, or lacks GID {gid}"));
         }
         match peer.0 {
@@ -232,7 +229,7 @@ impl Transfers {
             return self.with_taking(|taking, _| taking.window.take(frame).map(|()| false));
         }
         let answer = match frame {
-            _ if matches!(from, End::Member(id) if control().members.get().iter().all(|m| m.id != id)) => {
+            _ if matches!(from, End::Member(id) if shmem::reports().members.get().iter().all(|m| m.id != id)) => {
                 Ok(())
             }
             Frame::Describe => state()

@@ -10,7 +10,6 @@ use crate::coordinator::message::feature;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{self, elog, names, query, rebuild, shmem, sys, transaction};
-use crate::process::channel::control;
 use crate::process::databases;
 use std::ffi::{CStr, CString, c_int};
 use std::sync::atomic::Ordering;
@@ -392,17 +391,17 @@ pub fn main_for_one() -> Result<()> {
 }
 
 fn is_due() -> bool {
-    let (control, server) = (control(), shmem::server());
+    let server = shmem::server();
     (server.lacks_views.load(Ordering::SeqCst) == 1
         || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
         || server.lacks_newer_views.load(Ordering::SeqCst) == 1
             && common_features() == feature::ALL)
-        && control.runs_subscriptions.load(Ordering::SeqCst) == 1
-        && control.features.load(Ordering::Relaxed) >= u32::from(feature::SCHEMA_CHANGES)
+        && shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
+        && shmem::group().all_have(feature::SCHEMA_CHANGES)
 }
 
 fn common_features() -> u8 {
-    (control().features.load(Ordering::Relaxed) as u8).min(feature::ALL)
+    shmem::group().features().min(feature::ALL)
 }
 
 /// Main function of the process.

@@ -7,15 +7,13 @@ use crate::gcs::options::Network;
 use crate::ids::{GroupId, MemberId};
 use crate::limits::SWAP_TICKS;
 use crate::member::coordinator;
-use crate::pg::guc;
-use crate::process::channel::control;
+use crate::pg::{guc, shmem};
 use crate::runtime::places::Places;
 use crate::runtime::start::Site;
 use crate::runtime::{join, resolve};
 use crate::transport;
 use crate::transport::quiet_thread::Task;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -43,7 +41,7 @@ impl Member {
     /// Joins a network, and returns this member's address there if no other has it.
     pub fn enter(&mut self, network: &Network) -> Attempt<String> {
         let address = ready!(self.places.enter(network))?;
-        let members = control().members.get();
+        let members = shmem::reports().members.get();
         Poll::Ready(
             match members
                 .iter()
@@ -58,7 +56,7 @@ impl Member {
 
 impl Server for Member {
     fn members(&self) -> BTreeMap<MemberId, bool> {
-        control()
+        shmem::reports()
             .members
             .get()
             .iter()
@@ -85,7 +83,7 @@ impl Server for Member {
             trust: coordinator::new_trust()?,
             ..self.site.clone()
         };
-        let group = GroupId(control().group_id.load(Ordering::Relaxed));
+        let group = shmem::group().id();
         let mut others = addresses.clone();
         others.remove(&self.me);
         let task = Task::spawn("pgr probe", move || probe(&site, group, &network, others));
@@ -94,7 +92,7 @@ impl Server for Member {
     }
 
     fn is_settled(&self) -> bool {
-        control()
+        shmem::reports()
             .members
             .get()
             .iter()

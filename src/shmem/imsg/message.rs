@@ -141,7 +141,7 @@ pub enum ToCoordinator {
     },
     /// A helper exits.
     HelperGone,
-    /// START REPLICATION: form a group with one member. Its name, id and database are in `Control`.
+    /// START REPLICATION: form a group of one. Its name, id and database are in `Membership`.
     StartGroup,
     /// STOP REPLICATION: leave the group.
     StopGroup,
@@ -255,7 +255,7 @@ pub enum ToWorker {
     },
     /// START or STOP has succeeded.
     Done,
-    /// START or STOP has failed. The reason is in `Control::failure`.
+    /// START or STOP has failed. The reason is in `Membership::failure`.
     Failed,
 }
 

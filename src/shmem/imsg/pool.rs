@@ -7,7 +7,8 @@
 
 use crate::changeset::sink::{Full, Sink};
 use crate::limits::POOL_BLOCK_BYTES;
-use crate::shmem::layout::{Shared, SlotNo};
+use crate::shmem::layout::Shared;
+use crate::shmem::slot_no::SlotNo;
 use crate::shmem::sync::{AtomicU32, AtomicU64, Ordering};
 use smallvec::SmallVec;
 use std::marker::PhantomData;

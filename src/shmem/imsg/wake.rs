@@ -1,7 +1,9 @@
 //! Wakes the coordinator, which sleeps in its event loop and not on a latch.
 
 use crate::shmem::clock::now_us;
-use crate::shmem::layout::{Control, Shared, SlotNo};
+use crate::shmem::control::Bell;
+use crate::shmem::layout::Shared;
+use crate::shmem::slot_no::SlotNo;
 use crate::shmem::sync::Ordering;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 /// this: it needs two atomics and at most one write to an eventfd.
 pub fn notify(shared: Shared, slot: SlotNo) {
     mark(shared, slot);
-    wake(shared.control());
+    wake(&shared.control().bell);
 }
 
 /// As [`notify`], for messages that can wait. It wakes the coordinator only if that sleeps while
@@ -19,8 +21,8 @@ pub fn note(shared: Shared, slot: SlotNo) {
     mark(shared, slot);
     // The load comes after the mark is set. Either the coordinator sees the mark before it sleeps,
     // or this sees `work_waits`.
-    if shared.control().work_waits.load(Ordering::SeqCst) == 1 {
-        wake(shared.control());
+    if shared.control().bell.work_waits.load(Ordering::SeqCst) == 1 {
+        wake(&shared.control().bell);
     }
 }
 
@@ -29,15 +31,15 @@ pub fn note(shared: Shared, slot: SlotNo) {
 pub fn notify_commit(shared: Shared, slot: SlotNo) {
     mark(shared, slot);
     let one_less = |awaited| (awaited > 1).then(|| awaited - 1);
-    let control = shared.control();
-    let sleeping = &control.coordinator_sleeping;
+    let bell = &shared.control().bell;
+    let sleeping = &bell.coordinator_sleeping;
     if sleeping
         .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
         .is_err()
     {
-        wake(control);
-    } else if control.unnoticed_since.load(Ordering::Relaxed) == 0 {
-        control.unnoticed_since.store(now_us(), Ordering::Relaxed);
+        wake(bell);
+    } else if bell.unnoticed_since.load(Ordering::Relaxed) == 0 {
+        bell.unnoticed_since.store(now_us(), Ordering::Relaxed);
     }
 }
 
@@ -47,19 +49,19 @@ fn mark(shared: Shared, slot: SlotNo) {
 }
 
 /// Wakes the coordinator if it sleeps.
-pub fn wake(control: &Control) {
+pub fn wake(bell: &Bell) {
     // The load comes after the caller's stores. Either the coordinator sees them before it sleeps,
     // or this sees that it sleeps.
-    if control.coordinator_sleeping.load(Ordering::SeqCst) != 0
-        && control.coordinator_sleeping.swap(0, Ordering::SeqCst) != 0
+    if bell.coordinator_sleeping.load(Ordering::SeqCst) != 0
+        && bell.coordinator_sleeping.swap(0, Ordering::SeqCst) != 0
     {
-        ring(control);
+        ring(bell);
     }
 }
 
 /// Ends the coordinator's current sleep, or else its next one.
-pub fn ring(control: &Control) {
-    let fd = control.wake_fd.load(Ordering::Relaxed).cast_signed();
+pub fn ring(bell: &Bell) {
+    let fd = bell.wake_fd.load(Ordering::Relaxed).cast_signed();
     if fd >= 0 {
         // SAFETY: the postmaster opened it before any fork and never closes it.
         let fd = unsafe { BorrowedFd::borrow_raw(fd) };
@@ -72,15 +74,11 @@ pub fn ring(control: &Control) {
 /// read first. `work_waits`: changesets wait for a free helper. `commits`: so many wake it, at
 /// least 1.
 pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
-    let control = shared.control();
-    control
-        .work_waits
-        .store(work_waits.into(), Ordering::SeqCst);
-    control
-        .coordinator_sleeping
-        .store(commits, Ordering::SeqCst);
+    let bell = &shared.control().bell;
+    bell.work_waits.store(work_waits.into(), Ordering::SeqCst);
+    bell.coordinator_sleeping.store(commits, Ordering::SeqCst);
     if shared.dirty().iter().any(|w| w.load(Ordering::SeqCst) != 0) {
-        control.coordinator_sleeping.store(0, Ordering::SeqCst);
+        bell.coordinator_sleeping.store(0, Ordering::SeqCst);
         return false;
     }
     true
@@ -88,9 +86,9 @@ pub fn prepare_sleep(shared: Shared, work_waits: bool, commits: u32) -> bool {
 
 /// Called by the coordinator after every sleep. If commits have come without waking it, returns the
 /// age of the first.
-pub fn end_sleep(control: &Control) -> Option<Duration> {
-    control.coordinator_sleeping.store(0, Ordering::SeqCst);
-    let since = control.unnoticed_since.swap(0, Ordering::Relaxed);
+pub fn end_sleep(bell: &Bell) -> Option<Duration> {
+    bell.coordinator_sleeping.store(0, Ordering::SeqCst);
+    let since = bell.unnoticed_since.swap(0, Ordering::Relaxed);
     (since != 0).then(|| Duration::from_micros(now_us().saturating_sub(since)))
 }
 

@@ -8,11 +8,9 @@
 use super::group_commands::altered_database;
 use super::nodes::{node, nodes};
 use super::targets::names_other_database;
-use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, elog, names, query, roles, sys, transaction};
+use crate::pg::{backend, elog, names, query, roles, shmem, sys, transaction};
 use crate::process::{channel, databases, membership};
-use crate::worker::commit;
 use std::cell::Cell;
 use std::ffi::CStr;
 
@@ -59,7 +57,7 @@ pub fn begin(statement: *mut sys::Node, context: sys::ProcessUtilityContext) -> 
         membership::leave_group();
         return Ok(());
     }
-    let is_open = commit::state() == Some(GroupState::Online) && channel::has_coordinator();
+    let is_open = shmem::group().is_online() && channel::has_coordinator();
     if is_open && query::commits_alone(context == sys::PROCESS_UTILITY_TOPLEVEL) {
         return Ok(());
     }

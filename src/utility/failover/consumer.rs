@@ -16,9 +16,8 @@ use crate::member::failover::{make, send};
 use crate::pg::decoding::{self, RawRecord};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{elog, query, sys};
-use crate::process::channel::control;
-use crate::process::{failover, view};
+use crate::pg::{elog, query, shmem, sys};
+use crate::process::failover;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 
@@ -143,7 +142,7 @@ fn is_due_to_be_shared(local: &LocalSlot) -> bool {
 impl Acquired {
     /// The GID up to which a consumer wants to go.
     fn bound(&self, value: u64) -> Result<Gid> {
-        let shown = control().visible.passed();
+        let shown = shmem::order().shown();
         match position::gid(value) {
             Some(gid) => Ok(gid.min(shown)),
             None if position::is_beyond_all(value) => Ok(shown),
@@ -192,7 +191,7 @@ pub fn streams(start: u64) -> Result<Lsn> {
         return Ok(start);
     };
     let (known, not_before) = match position::gid(start) {
-        Some(gid) if gid > control().visible.passed() => {
+        Some(gid) if gid > shmem::order().shown() => {
             let detail = "The replication group has not come that far.";
             return Err(no_position(&acquired.slot, start).detail(detail));
         }
@@ -212,7 +211,7 @@ pub fn streams(start: u64) -> Result<Lsn> {
     loop {
         let stale = acquired.slot.hold;
         let since = make(vec![Request::Take { id, stale }])?;
-        let (version, member) = (failover::shared().version(), view::me());
+        let (version, member) = (failover::shared().version(), shmem::group().me());
         acquired.slot = await_free(id, &name)?;
         if acquired.slot.hold == (Hold { member, since }) {
             return acquired.open(known, not_before, Some(version));
@@ -274,7 +273,7 @@ pub fn record(record: RawRecord) -> Result<()> {
         decoding::set_output(open.trail.read(record, end));
         let checked = open.checked.as_mut();
         checked.is_some_and(|checked| std::mem::replace(checked, version) != version)
-            || open.group != failover::group()
+            || open.group != shmem::group().id()
     });
     if is_changed { check_hold() } else { Ok(()) }
 }

@@ -1,6 +1,6 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
-use super::{board, is_closed, me, unavailable, visible, with};
+use super::{board, is_closed, me, unavailable, with};
 use crate::ids::{Gid, MemberId};
 use crate::locks::key::{Key, Lock};
 use crate::locks::request::{Acquire, Answer, Patience, Question};
@@ -227,7 +227,9 @@ fn describe(key: Key) -> String {
 
 /// Waits until this member shows the GID of a grant.
 pub fn await_grant(gid: Gid) -> Result<()> {
-    if visible() >= gid || consistency::await_visible_unless(gid, consistency::is_hopeless)? {
+    if shmem::order().shown() >= gid
+        || consistency::await_visible_unless(gid, consistency::is_hopeless)?
+    {
         Ok(())
     } else if consistency::defers_abort() {
         Err(serialization())

@@ -8,8 +8,7 @@ use crate::locks::directory::Claim;
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
-use crate::pg::{group_locks, latch, sys};
-use crate::process::channel::control;
+use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::membership;
 use crate::shmem::conflicts::Kind;
 use crate::worker::commit::serialization;
@@ -40,7 +39,9 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
         )
     });
     if let Some(relation) = rows::claim(&mut claims)? {
-        control().conflicts.count(relation, Kind::Certification);
+        shmem::sessions()
+            .conflicts
+            .count(relation, Kind::Certification);
         fairness::lost(relation);
         retry::refused(relation);
         let what = described(relation);
@@ -85,7 +86,7 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             _ => None,
         };
         // The worker of such a transaction has let go of locks that its helper doesn't take.
-        let replaced = control().replaced_gid.load(Ordering::SeqCst);
+        let replaced = shmem::order().replaced_gid.load(Ordering::SeqCst);
         Claim {
             tenure: if s.has_locks() {
                 s.tenure

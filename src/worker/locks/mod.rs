@@ -12,7 +12,7 @@ pub mod rows;
 
 pub use advisory::end_if_lost;
 
-use super::commit::{last_gid_in_group, refused_now, state};
+use super::commit::{last_gid_in_group, refused_now};
 use super::fresh;
 use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
@@ -23,7 +23,7 @@ use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{latch, shmem, sys};
-use crate::process::channel::{self, control, slot};
+use crate::process::channel::{self, slot};
 use crate::process::{disks, left};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -99,7 +99,7 @@ impl Transaction {
     /// Notes that it takes a lock in this tenure; 0 for one without the group.
     fn locks_in(&mut self, tenure: u64) {
         self.cover = match self.cover {
-            Cover::Unused if tenure != 0 => Cover::Since(tenure, visible()),
+            Cover::Unused if tenure != 0 => Cover::Since(tenure, shmem::order().shown()),
             Cover::Since(first, gid) if first == tenure => Cover::Since(first, gid),
             _ => Cover::Broken,
         };
@@ -113,7 +113,7 @@ impl Session {
 
     /// Runs `body` on the table, if that still has the session's locks and they may be released.
     fn release(&mut self, body: impl FnOnce(&mut Table<'_>, u32, Gid) -> Released) {
-        let (tenure, gid) = (self.tenure, visible().max(last_gid_in_group()));
+        let (tenure, gid) = (self.tenure, shmem::order().shown().max(last_gid_in_group()));
         if board().tenure() == tenure {
             let released = with_table(|t| (t.tenure() == tenure).then(|| body(t, me(), gid)));
             self.released = self.released.max(released.unwrap_or_default());
@@ -142,11 +142,7 @@ fn with<T>(body: impl FnOnce(&mut Session) -> T) -> T {
 /// What sessions read without a lock.
 #[must_use]
 pub fn board() -> &'static Board {
-    &control().board
-}
-
-fn visible() -> Gid {
-    control().visible.passed()
+    &shmem::reports().board
 }
 
 fn me() -> u32 {
@@ -178,8 +174,8 @@ pub fn takes_part() -> bool {
 /// Whether it is of no use to wait for the group.
 pub fn is_closed() -> bool {
     let goes_on = matches!(
-        state(),
-        Some(GroupState::Online | GroupState::Recovering | GroupState::Joining)
+        shmem::group().state(),
+        GroupState::Online | GroupState::Recovering | GroupState::Joining
     );
     !goes_on || disks::is_stalled()
 }
@@ -187,9 +183,9 @@ pub fn is_closed() -> bool {
 /// The error for a lock that can't be had, because [`is_closed`].
 pub fn unavailable() -> PgError {
     let state = if disks::is_stalled() {
-        Some(GroupState::Stalled)
+        GroupState::Stalled
     } else {
-        state()
+        shmem::group().state()
     };
     refused_now(
         "cannot write or take locks in a replicated database now",
@@ -201,7 +197,7 @@ pub fn unavailable() -> PgError {
 /// hold that lock from a group of which this one knows nothing now.
 fn check_alone() -> Result<()> {
     // A server notes that it has left before its state ends.
-    if state() == Some(GroupState::Left) || fresh::is_repairing() {
+    if shmem::group().state() == GroupState::Left || fresh::is_repairing() {
         return Err(unavailable());
     }
     left::check_locks()

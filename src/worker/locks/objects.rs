@@ -3,14 +3,14 @@
 use super::ask::{self, Outcome};
 use super::{
     Cover, advisory, await_tenure, begin, board, check_alone, is_closed, lost, takes_part,
-    unavailable, visible, with,
+    unavailable, with,
 };
 use crate::capture::scope::{self, Scope};
 use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
-use crate::pg::{backend, relation, sys, transaction};
+use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::phase::Phase;
@@ -105,7 +105,7 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
             with(|s| s.transaction.locks_in(tenure));
         }
         let outcome = match board().admit(&slot().seat, lock) {
-            Some(gid) if gid <= visible() => return Ok(true),
+            Some(gid) if gid <= shmem::order().shown() => return Ok(true),
             _ if tenure == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
             None => ask::patiently(patience, |patience, timeout| {

@@ -1,11 +1,10 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
-use super::{Cover, begin, board, lost, me, takes_part, unavailable, visible, with};
+use super::{Cover, begin, board, lost, me, takes_part, unavailable, with};
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
-use crate::capture::transaction as captured;
-use crate::capture::{catalog_locks, prepare};
+use crate::capture::{catalog_locks, prepare, transaction as captured};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
@@ -14,7 +13,7 @@ use crate::locks::request::{Acquire, Locks, Patience};
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guc, sys, transaction};
+use crate::pg::{guc, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::worker::fairness;
@@ -126,7 +125,10 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use) -> Result<(
 /// conflict again. Otherwise a unique index that is no arbiter could find it first, and fail.
 pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
     if let Some(relation) = awaited(rel)? {
-        let (locks, seen) = (row_locks::of_new_row(rel, &relation, tuple)?, visible());
+        let (locks, seen) = (
+            row_locks::of_new_row(rel, &relation, tuple)?,
+            shmem::order().shown(),
+        );
         begin_try();
         if acquire(&locks, Patience::Wait {}, true)? > Some(seen) {
             done(false);

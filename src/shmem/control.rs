@@ -1,0 +1,397 @@
+//! The state of the group on this server, in parts by who writes them. Any process may read.
+
+use super::cancels::Cancels;
+use super::conflicts::Conflicts;
+use super::databases::Databases;
+use super::dependents::Dependents;
+use super::failover::FailoverSlots;
+use super::firing::Firing;
+use super::health::{Disks, HealthTable};
+use super::index_builds::IndexBuilds;
+use super::maintenance_delay::MaintenanceDelayBudget;
+use super::members::{MemberTable, OpenTable, Text};
+use super::pacer::Pacer;
+use super::ranges::Ranges;
+use super::readers::Readers;
+use super::role_oids::RoleOids;
+use super::row_check::{Checks, Question};
+use super::row_hashes::RowHashes;
+use super::search_hints::SearchHints;
+use super::swap::SwapRequest;
+use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::table_sync::Copying;
+use super::turn::Turn;
+use super::unlogged::Unlogged;
+use crate::group_state::GroupState;
+use crate::ids::{Gid, GroupId, MemberId};
+use crate::locks::board::Board;
+
+/// All parts. Each begins on a cache line of its own.
+#[repr(C)]
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "the types explain the fields")]
+pub struct Control {
+    pub group: Membership,
+    pub order: CommitOrder,
+    pub reports: Reports,
+    pub applied: Applied,
+    pub chores: Chores,
+    pub sessions: Sessions,
+    pub bell: Bell,
+}
+
+/// What this server is in its group. The coordinator writes it while it runs a member.
+/// Before that the startup process does, or the statement that makes the server one.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Membership {
+    /// A `GroupState`. Written by the coordinator (release), and by START before there is one.
+    pub state: AtomicU32,
+    /// Incremented with every change of `state` or `database`. Processes compare it to learn of a
+    /// change.
+    pub epoch: AtomicU32,
+    /// OID of the replicated database, 0 for none. Written at server start, by START and by STOP.
+    pub database: AtomicU32,
+    /// OID of a database whose group this server has left while other members went on; 0 for none.
+    /// Written at server start, and by the process that changes it.
+    pub left: AtomicU32,
+    /// This member's number. Written with `state`.
+    pub member: AtomicU32,
+    /// This member's incarnation. Written with `state`.
+    pub incarnation: AtomicU32,
+    /// Random name of the group. Written with `state`.
+    pub group_id: AtomicU64,
+    /// The group's name. Written at server start and by START.
+    pub group_name: Text,
+    /// Reason why the group failed on this server. Written by the coordinator before `state`.
+    pub failure: Text<64>,
+    /// Changeset features that all members can read
+    /// ([`feature`](crate::coordinator::message::feature)). Written by the coordinator.
+    pub features: AtomicU32,
+    /// GID that the WAL of this copy had reached when recovery ended. Written by the startup
+    /// process.
+    pub recovered_gid: AtomicU64,
+}
+
+impl Default for Membership {
+    fn default() -> Self {
+        Self {
+            state: AtomicU32::new(0),
+            epoch: AtomicU32::new(1),
+            database: AtomicU32::new(0),
+            left: AtomicU32::new(0),
+            member: AtomicU32::new(0),
+            incarnation: AtomicU32::new(0),
+            group_id: AtomicU64::new(0),
+            group_name: Text::new(),
+            failure: Text::new(),
+            features: AtomicU32::new(0),
+            recovered_gid: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Membership {
+    /// The state of the group on this server.
+    pub fn state(&self) -> GroupState {
+        GroupState::from_u32(self.state.load(Ordering::SeqCst)).unwrap_or_default()
+    }
+
+    /// Whether this member takes writes, as far as its group is concerned.
+    pub fn is_online(&self) -> bool {
+        self.state() == GroupState::Online
+    }
+
+    /// Whether the replicated databases are open to sessions.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state(), GroupState::Online | GroupState::NoQuorum)
+    }
+
+    /// Whether they are open in this incarnation. A later one doesn't know what was sent to it.
+    pub fn is_open_in(&self, incarnation: u32) -> bool {
+        self.is_open() && self.incarnation.load(Ordering::SeqCst) == incarnation
+    }
+
+    /// Whether this member has left or failed, or there is no group.
+    pub fn has_ended(&self) -> bool {
+        matches!(
+            self.state(),
+            GroupState::Off | GroupState::Failed | GroupState::Left
+        )
+    }
+
+    /// Number of this member; 0 if it has none.
+    pub fn me(&self) -> MemberId {
+        MemberId(self.member.load(Ordering::Relaxed) as u16)
+    }
+
+    /// The random name of the group.
+    pub fn id(&self) -> GroupId {
+        GroupId(self.group_id.load(Ordering::Relaxed))
+    }
+
+    /// The newest feature that all members have.
+    pub fn features(&self) -> u8 {
+        self.features.load(Ordering::Relaxed) as u8
+    }
+
+    /// Whether all members have a feature.
+    pub fn all_have(&self, feature: u8) -> bool {
+        self.features() >= feature
+    }
+}
+
+/// The commit order. The process whose turn it is writes it, and those that wait for it.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct CommitOrder {
+    /// Commit order of the commit records in WAL.
+    pub logged: Turn,
+    /// Commit order of visibility. The last GID that passed is the member's `last_committed_gid`.
+    pub visible: Turn,
+    /// Helpers that wait for a GID to become visible.
+    pub dependents: Dependents,
+    /// Sessions that wait for a GID to become visible.
+    pub readers: Readers,
+    /// Highest GID whose worker has let go of its locks before a helper has committed it. Written
+    /// by these workers.
+    pub replaced_gid: AtomicU64,
+    /// GID of the schema change that a helper applies, until all sessions are told of it; else 0.
+    pub invalidating: AtomicU64,
+    /// Hashes of changed rows, which members compare too.
+    pub row_hashes: RowHashes,
+}
+
+impl Default for CommitOrder {
+    fn default() -> Self {
+        Self {
+            logged: Turn::new(),
+            visible: Turn::new(),
+            dependents: Dependents::new(),
+            readers: Readers::new(),
+            replaced_gid: AtomicU64::new(0),
+            invalidating: AtomicU64::new(0),
+            row_hashes: RowHashes::new(),
+        }
+    }
+}
+
+impl CommitOrder {
+    /// The highest visible GID. All lower ones are visible too.
+    pub fn shown(&self) -> Gid {
+        self.visible.passed()
+    }
+}
+
+/// What the coordinator tells the other processes. Only it writes this, relaxed unless a field
+/// says otherwise.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Reports {
+    /// Highest GID up to which all commit records are on this server's disk.
+    pub flushed_gid: AtomicU64,
+    /// Last GID certified here.
+    pub ordered_gid: AtomicU64,
+    /// The last GID that has changed what a login reads.
+    pub login_gid: AtomicU64,
+    /// Size in kilobytes of the largest changeset that all members have room for, as far as they
+    /// have reported it.
+    pub changeset_kb: AtomicU32,
+    /// The lowest `max_prepared_transactions` of the other members, plus 1; 0 if none is known.
+    pub others_max_prepared: AtomicU32,
+    /// Changesets that wait for a helper or are being applied.
+    pub apply_queue: AtomicU32,
+    /// Multicasts of this member that have no verdict yet.
+    pub in_flight: AtomicU32,
+    /// 1 while this member runs the subscriptions of its database: it is the leader, and online
+    /// (sequentially consistent).
+    pub runs_subscriptions: AtomicU32,
+    /// Slot + 1 of the coordinator, 0 while none runs (release).
+    pub coordinator_slot: AtomicU32,
+    /// What is wrong with the engine while the member goes on; empty if nothing is.
+    pub engine_problem: Text,
+    /// Why this server is still joining; empty if there is no reason yet.
+    pub join_problem: Text,
+    /// Whether this server's disks take writes.
+    pub disks: Disks,
+    /// Health of the members, for the statistics view.
+    pub health: HealthTable,
+    /// Members, for the statistics view.
+    pub members: MemberTable,
+    /// Large transactions, for the statistics view.
+    pub open_transactions: OpenTable,
+    /// The limit on commits while a member falls behind.
+    pub pacer: Pacer,
+    /// Locks and leases that span the group.
+    pub board: Board,
+}
+
+impl Default for Reports {
+    fn default() -> Self {
+        Self {
+            flushed_gid: AtomicU64::new(0),
+            ordered_gid: AtomicU64::new(0),
+            login_gid: AtomicU64::new(0),
+            changeset_kb: AtomicU32::new(0),
+            others_max_prepared: AtomicU32::new(0),
+            apply_queue: AtomicU32::new(0),
+            in_flight: AtomicU32::new(0),
+            runs_subscriptions: AtomicU32::new(0),
+            coordinator_slot: AtomicU32::new(0),
+            engine_problem: Text::new(),
+            join_problem: Text::new(),
+            disks: Disks::default(),
+            health: HealthTable::default(),
+            members: MemberTable::new(),
+            open_transactions: OpenTable::new(),
+            pacer: Pacer::default(),
+            board: Board::default(),
+        }
+    }
+}
+
+/// What follows from the changesets that helpers apply. They write it, unless a type says
+/// otherwise.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Applied {
+    /// What members have said about new indexes.
+    pub index_builds: IndexBuilds,
+    /// What members have said about their unlogged rows.
+    pub unlogged: Unlogged,
+    /// Roles that other members have under the same OIDs. Written by workers and helpers.
+    pub role_oids: RoleOids,
+    /// The replicated databases beside `database`.
+    pub databases: Databases,
+    /// The logical slots that all members have.
+    pub failover: FailoverSlots,
+    /// When a helper last began a transaction of another member, in µs.
+    pub applied_at: AtomicU64,
+    /// Triggers that are fired while changes are applied.
+    pub firing: Firing,
+    /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.
+    /// Written by helpers.
+    pub patience: MaintenanceDelayBudget,
+    /// Asks the session that gives a copy of the database for its snapshot.
+    pub copy: Question,
+}
+
+impl Default for Applied {
+    fn default() -> Self {
+        Self {
+            index_builds: IndexBuilds::new(),
+            unlogged: Unlogged::new(),
+            role_oids: RoleOids::new(),
+            databases: Databases::new(),
+            failover: FailoverSlots::new(),
+            applied_at: AtomicU64::new(0),
+            firing: Firing::new(),
+            patience: MaintenanceDelayBudget::new(),
+            copy: Question::new(),
+        }
+    }
+}
+
+/// Work beside the commit order. Its background processes write this, and those that start them.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Chores {
+    /// 0 if no process builds indexes in the background. Otherwise how far it is; see
+    /// `member/index_builder.rs`.
+    pub rebuilding: AtomicU32,
+    /// Number of the database in which indexes were built last.
+    pub rebuilt_database: AtomicU32,
+    /// Comparisons of rows with other members.
+    pub checks: Checks,
+    /// The database that this server takes from a group.
+    pub copying: Copying,
+}
+
+impl Default for Chores {
+    fn default() -> Self {
+        Self {
+            rebuilding: AtomicU32::new(0),
+            rebuilt_database: AtomicU32::new(0),
+            checks: Checks::new(),
+            copying: Copying::new(),
+        }
+    }
+}
+
+/// What any process may write.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Sessions {
+    /// Counters since the server started. Any process adds to them.
+    pub counters: Counters,
+    /// Conflicts by kind and relation.
+    pub conflicts: Conflicts,
+    /// What SERIALIZABLE transactions search for, as a hint for writers.
+    pub search_hints: SearchHints,
+    /// Values of sequences that belong to this member. Protected by a lock of their own; see
+    /// `ranges.rs`.
+    pub ranges: Ranges,
+    /// Cancel requests for other members.
+    pub cancels: Cancels,
+    /// The statement that changes the engine.
+    pub swap: SwapRequest,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            counters: Counters::default(),
+            conflicts: Conflicts::new(),
+            search_hints: SearchHints::new(),
+            ranges: Ranges::new(),
+            cancels: Cancels::default(),
+            swap: SwapRequest::new(),
+        }
+    }
+}
+
+/// How processes wake the coordinator.
+#[repr(C, align(64))]
+#[derive(Debug)]
+pub struct Bell {
+    /// While the coordinator sleeps or is about to: the number of commits that wake it; else 0. See
+    /// `wake.rs`.
+    pub coordinator_sleeping: AtomicU32,
+    /// When the first commit came that has not woken the coordinator, in µs of the monotonic clock;
+    /// 0 if none did. Written by that worker, and reset by the coordinator (relaxed).
+    pub unnoticed_since: AtomicU64,
+    /// 1 while the coordinator sleeps although work waits for a free helper. See `wake.rs`.
+    pub work_waits: AtomicU32,
+    /// The eventfd that wakes the coordinator, all ones for none. Written by the postmaster, before
+    /// any fork.
+    pub wake_fd: AtomicU32,
+}
+
+impl Default for Bell {
+    fn default() -> Self {
+        Self {
+            coordinator_sleeping: AtomicU32::new(0),
+            unnoticed_since: AtomicU64::new(0),
+            work_waits: AtomicU32::new(0),
+            wake_fd: AtomicU32::new(u32::MAX),
+        }
+    }
+}
+
+/// Counters for the statistics view.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Transactions of this member committed through the group.
+    pub commits: AtomicU64,
+    /// Transactions of other members applied.
+    pub applied: AtomicU64,
+    /// Transactions of this member whose changeset a helper applied.
+    pub replays: AtomicU64,
+    /// Errors of helpers.
+    pub helper_errors: AtomicU64,
+    /// Errors of triggers fired for changes of other members.
+    pub trigger_errors: AtomicU64,
+    /// Bytes of this member's changesets, with the fragments sent ahead of them.
+    pub changeset_bytes: AtomicU64,
+}
