@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// Maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 64;
-/// Maximum number of CREATE INDEX CONCURRENTLY in a group at the same time.
-pub const INDEX_BUILDS_MAX: usize = 64;
+/// Answers of members that are kept: so many about indexes, and as many others.
+pub const ANSWERS_KEPT: usize = 1024;
 /// A new index is built in the order of commits if its table has at most this many pages. Larger
 /// ones are built in the background.
 pub const INDEX_BUILD_PAGES_MAX: u32 = 8192;

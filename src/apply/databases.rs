@@ -6,7 +6,6 @@
 use super::failover;
 use super::sequences::is_ours;
 use crate::changeset::header::Header;
-use crate::changeset::schema::SchemaStep;
 use crate::ids::Oid;
 use crate::locks::codec::Codec;
 use crate::member::databases::{Change, Message, check_disks, close, lineage};
@@ -14,13 +13,13 @@ use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::pg::databases::{self as pg, Plan};
 use crate::pg::group_locks::with_table;
-use crate::pg::guard::{self, PgError, Result};
+use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{c_string, internal};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, latch, names, roles, shmem, sys};
 use crate::process::databases;
-use crate::worker::detached;
-use std::ffi::{CStr, CString};
+use crate::worker::inquiry;
+use std::ffi::CStr;
 use std::sync::atomic::Ordering;
 
 /// Handles a message in the changeset with this header.
@@ -32,17 +31,10 @@ pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
     }
     // A member that catches up can't send. The session does not wait for it.
     if header.origin != shmem::group().me() && shmem::group().is_open() {
-        let error = check(&message).err();
-        let text = error
-            .as_ref()
-            .map(|error| CString::new(error.message()).unwrap_or_default());
-        detached::answer(SchemaStep::Answer {
-            task: Oid(message.task),
-            member: shmem::group().me().0,
-            since: shmem::order().shown(),
-            sqlstate: error.map_or(0, |error| guard::pack_sqlstate(&error.sqlstate())),
-            message: text.as_deref().unwrap_or_default(),
-        });
+        let objection = check(&message)
+            .err()
+            .map(|error| (error.sqlstate(), error.message()));
+        inquiry::reply(Oid(message.task), shmem::order().shown(), objection);
     }
     Ok(())
 }

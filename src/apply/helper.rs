@@ -22,19 +22,17 @@ use crate::pg::victim::Cause;
 use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
+use crate::process::wait::{self, Topic, Wait};
 use crate::process::{commit_order, databases, lost_xids};
 use crate::shmem::clock;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
-use crate::worker::{fresh, victim};
+use crate::worker::{abort_request, fresh};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long an index may fail for lack of memory or disk space before it is set aside.
 const LACK_PATIENCE: Duration = Duration::from_secs(60);
-
-/// How often a helper that starts looks whether helper 0 has read the marks of databases.
-const MARKS_RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
@@ -57,6 +55,7 @@ pub fn main(number: u32) -> Result<()> {
                 .databases
                 .is_loaded
                 .store(1, Ordering::SeqCst);
+            wait::notify(Topic::Chores);
         }
         system_views::serve_postgres()?;
         transaction::commit()?;
@@ -119,7 +118,7 @@ pub fn main(number: u32) -> Result<()> {
                     log_pool();
                 }
                 guard::check_interrupts()?;
-                latch::sleep(None, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
+                wait::idle(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
             }
         }
     }
@@ -131,12 +130,10 @@ fn is_closing(database: u32) -> bool {
 
 /// Waits until helper 0 has read which databases are replicated. Returns false without a group.
 fn await_marks() -> Result<bool> {
-    while databases::has_group() && !databases::is_loaded() {
-        latch::sleep_interruptible(
-            Some(MARKS_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
-        )?;
-    }
+    Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
+        .woken_by(Topic::Chores)
+        .woken_by(Topic::Group)
+        .until(|| Ok(!databases::has_group() || databases::is_loaded()))?;
     Ok(databases::has_group())
 }
 
@@ -200,7 +197,7 @@ impl Helper {
             let Err(error) = done else { break Ok(()) };
             // A transaction with a lower GID needed a lock that this one held. Begin again after
             // it.
-            let gave_way = error.sqlstate() == "40001" && victim::abort_requested();
+            let gave_way = error.sqlstate() == "40001" && abort_request::is_made();
             let report = (error.sqlstate(), error.message());
             self.roll_back()?;
             if is_committed(&request) {
@@ -399,15 +396,14 @@ pub fn pre_commit() -> Result<bool> {
     };
     latch::fail_point(c"replication-apply")?;
     let logged = &shmem::order().logged;
-    while let Some(interval) = commit_order::until_turn(logged, first) {
+    commit_order::wait_for_turn(logged, first).until(|| {
         if logged.passed() >= first {
             return Err(internal(format!(
                 "transaction {first} is committed already"
             )));
         }
-        let event = sys::WAIT_EVENT_REPLICATION_COMMIT_TURN;
-        latch::sleep_interruptible(Some(interval), event)?;
-    }
+        Ok(commit_order::has_turn(logged, first))
+    })?;
     notify::queue_ordered(&mut 0)?;
     commit_order::enter(first, last);
     Ok(true)

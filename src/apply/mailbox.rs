@@ -3,8 +3,9 @@
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::internal;
-use crate::pg::{elog, latch, shmem, sys};
+use crate::pg::{elog, shmem, sys};
 use crate::process::channel::{self, slot};
+use crate::process::wait::{Topic, Wait};
 use crate::shmem::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
 use crate::shmem::imsg::queue::QueueFull;
 use crate::shmem::imsg::{run, wake};
@@ -12,13 +13,9 @@ use crate::shmem::{Chain, Class};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 /// A changeset that is to be applied, in this process's memory.
 pub(super) type Request = ApplyRequest<Bytes>;
-
-/// How often a helper looks whether the coordinator has taken its results.
-const ROOM_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Places that a message needs in the queue of results. The last one is kept for the end of this
 /// process.
@@ -141,10 +138,12 @@ pub(super) fn applied(gid: Gid) -> Result<()> {
 
 /// A run can have more results than the queue has places.
 fn await_room() -> Result<()> {
-    while slot().replies_up.room() < ROOM_NEEDED && channel::has_coordinator() {
+    let has_room = || slot().replies_up.room() >= ROOM_NEEDED || !channel::has_coordinator();
+    if !has_room() {
         wake::wake(shmem::bell());
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        latch::sleep_interruptible(Some(ROOM_RECHECK_INTERVAL), event)?;
+        Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY)
+            .woken_by(Topic::Room)
+            .until(|| Ok(has_room()))?;
     }
     Ok(())
 }
@@ -166,7 +165,9 @@ pub(super) fn fetch(gid: Gid, nth: u32) -> Result<Vec<u8>> {
             // These belong to an attempt that was given up.
             Some(ToHelper::Fragment { .. } | ToHelper::StreamFragment { .. }) => {}
             Some(_) => return Err(internal("the coordinator sent other work meanwhile")),
-            None => latch::sleep_interruptible(None, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?,
+            None => {
+                _ = Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS).until(|| Ok(!is_empty()))?
+            }
         }
     }
 }

@@ -10,7 +10,6 @@ mod failover;
 pub mod helper;
 mod index_entries;
 pub mod keyless;
-mod libraries;
 mod mailbox;
 pub mod new_version;
 mod read_ahead;

@@ -11,12 +11,14 @@
 use super::current;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
-use crate::ids::{Gid, Oid};
+use crate::ids::Gid;
 use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::{self, Unfinished};
 use crate::pg::{elog, guc, heap, latch, shmem, sys, transaction};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, membership};
+use crate::shmem::answers::Subject;
 use crate::shmem::databases::Chore;
 use crate::utility::maintenance;
 use std::collections::HashMap;
@@ -63,7 +65,9 @@ pub(super) fn go_on() -> Result<()> {
 
 /// The GID at which another member has asked for an index, if this one has not answered.
 fn asked(index: u32) -> Option<Gid> {
-    shmem::applied().index_builds.asked(Oid(index))
+    shmem::shared()
+        .answers()
+        .asked(Subject::IndexWanted(membership::number(), index))
 }
 
 /// Likewise at server start. A crash can have come between a build and the answer about it. The
@@ -126,12 +130,12 @@ pub fn main() -> Result<()> {
     transaction::before_exit(ended)?;
     rebuild::start()?;
     // A member that is catching up lets nobody in.
-    while !shmem::group().is_open() {
-        if has_stopped() {
-            index_builder::leave();
-            return Ok(());
-        }
-        latch::sleep_interruptible(Some(BUSY_PAUSE), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
+    Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
+        .woken_by(Topic::Group)
+        .until(|| Ok(shmem::group().is_open() || has_stopped()))?;
+    if has_stopped() {
+        index_builder::leave();
+        return Ok(());
     }
     let Some(database) = index_builder::next_database() else {
         index_builder::leave();
@@ -170,7 +174,7 @@ pub fn main() -> Result<()> {
             // The coordinator starts the next process, after a pause.
             return Ok(());
         }
-        latch::sleep_interruptible(Some(wait), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
+        Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).rest(wait)?;
         if begun.elapsed() < wait {
             failures.hurry();
         }
@@ -264,7 +268,9 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
             transaction::commit()
         });
         let Err(error) = told else {
-            shmem::applied().index_builds.told(Oid(index), since);
+            shmem::shared()
+                .answers()
+                .told(Subject::IndexWanted(membership::number(), index), since);
             return Ok(());
         };
         // The end of the transaction frees the error.
@@ -276,7 +282,7 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
         if has_stopped() {
             return Ok(());
         }
-        latch::sleep_interruptible(Some(BUSY_PAUSE), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
+        Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).rest(BUSY_PAUSE)?;
     }
 }
 

@@ -7,9 +7,12 @@ use crate::ids::Gid;
 use crate::member::row_check;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
+use crate::process::wait::Wait;
 use crate::shmem::SlotNo;
+use crate::shmem::answers::{Answer, Subject};
 use crate::shmem::row_check::Question;
-use std::time::{Duration, Instant};
+use crate::worker::inquiry;
+use std::time::Duration;
 
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs
 /// much less.
@@ -37,7 +40,10 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
             }
         },
         Content::Answer { gid, digest } => {
-            checks.answer(header.origin, gid, digest);
+            inquiry::record(
+                Subject::Question(gid),
+                &Answer::new(header.origin, gid, [digest, 0]),
+            );
             if let Some(process) = checks.process() {
                 latch::wake(process);
             }
@@ -68,14 +74,11 @@ fn await_snapshot(
     gid: Gid,
     patience: Duration,
 ) -> Result<()> {
-    let begun = Instant::now();
     question.ask(shmem::my_slot(), about, gid);
     latch::wake(process);
-    let mut waited = Ok(());
-    while waited.is_ok() && question.asked().is_some() && begun.elapsed() < patience {
-        let event = sys::WAIT_EVENT_REPLICATION_HELPER_MAIN;
-        waited = latch::sleep_interruptible(Some(patience), event);
-    }
+    let waited = Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
+        .at_most(patience)
+        .until(|| Ok(question.asked().is_none()));
     question.close(gid);
-    waited
+    waited.map(drop)
 }

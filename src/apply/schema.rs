@@ -10,13 +10,13 @@ mod temporary_schema;
 mod unlogged;
 
 use super::applier::Applier;
+use super::current;
 use super::new_version::Update;
 use super::set_aside::{self, Failed};
-use super::{current, libraries};
 use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
 use crate::changeset::schema::SchemaStep;
-use crate::ids::{Gid, MemberId};
+use crate::ids::MemberId;
 use crate::limits::INDEX_BUILD_PAGES_MAX;
 use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::catalog::{self, Row};
@@ -26,9 +26,11 @@ use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
-use crate::pg::{local, rebuild, replorigin, roles, shmem, sys};
+use crate::pg::{library, local, rebuild, replorigin, roles, shmem, sys};
+use crate::process::membership;
 use crate::row::tuple::TupleBytes;
-use crate::shmem::index_builds::BuildError;
+use crate::shmem::answers::{Answer, Subject};
+use crate::worker::inquiry;
 
 /// Columns of `pg_index`.
 const VALID: usize = column(sys::Anum_pg_index_indisvalid);
@@ -306,7 +308,7 @@ impl Applier<'_> {
                     // origin's lock.
                     let form = relation::index_form(handle);
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
-                        && !shmem::reports().board.is_on()
+                        && !shmem::board().is_on()
                         || !form.indisunique && !form.indisexclusion;
                     if is_unbuilt
                         || !again && may_wait && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
@@ -346,7 +348,12 @@ impl Applier<'_> {
             SchemaStep::Invalidate { relation } => schema::invalidate(relation.0),
             SchemaStep::InvalidateDecoding { relation } => schema::invalidate_decoding(relation.0),
             SchemaStep::InvalidateCatalog { catalog } => schema::invalidate_catalog(catalog.0),
-            SchemaStep::FindLibrary { task, name } => libraries::answer(task, name),
+            SchemaStep::FindLibrary { task, name } => {
+                let lack = (!library::exists(name)?)
+                    .then(|| ("58P01".into(), "there is no such file".into()));
+                inquiry::reply(task, shmem::order().shown(), lack);
+                Ok(())
+            }
             SchemaStep::AskRows {
                 table,
                 limit,
@@ -361,9 +368,10 @@ impl Applier<'_> {
                 rows,
                 sum,
             } => {
-                shmem::applied()
-                    .unlogged
-                    .record(question, MemberId(member), [rows, sum]);
+                inquiry::record(
+                    Subject::Question(question),
+                    &Answer::new(MemberId(member), question, [rows, sum]),
+                );
                 Ok(())
             }
             SchemaStep::Answer {
@@ -373,23 +381,21 @@ impl Applier<'_> {
                 sqlstate,
                 message,
             } => {
-                let (builds, member) = (&shmem::applied().index_builds, MemberId(member));
-                if sqlstate == 0 {
-                    builds.built(task, member, since);
-                } else {
-                    let message = message.to_string_lossy().into_owned();
-                    let error = BuildError {
-                        member,
-                        sqlstate,
-                        message,
-                    };
-                    builds.failed(task, &error, since);
-                }
+                let message = message.to_string_lossy().into_owned();
+                let answer = Answer {
+                    sqlstate,
+                    message,
+                    ..Answer::new(MemberId(member), since, [0; 2])
+                };
+                inquiry::record(inquiry::subject(task, since), &answer);
                 Ok(())
             }
             SchemaStep::IndexWanted { index } => {
-                let asked = current::get().map_or(Gid::ZERO, |cause| cause.gid);
-                shmem::applied().index_builds.ask(index, asked);
+                let asked = current::get().ok_or_else(|| internal("a question has no GID"))?;
+                inquiry::record(
+                    Subject::IndexWanted(membership::number(), index.0),
+                    &Answer::new(asked.origin, asked.gid, [0; 2]),
+                );
                 set_aside::leave_work();
                 Ok(())
             }

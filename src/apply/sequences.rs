@@ -16,15 +16,12 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, latch, locks, shmem, sys, victim};
 use crate::process::membership;
+use crate::process::wait::Wait;
 use crate::process::wait_rule::{self, Action};
 use crate::sequence::{State, advance};
 use crate::shmem::SlotNo;
 use crate::shmem::ranges::{Answer, name};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// How often a sequence is tried again while a session without a verdict has it restarted.
-const AGAIN: Duration = Duration::from_millis(5);
 
 /// Applies a change from the changeset with this header and GID. Nothing happens if a schema change
 /// that came before it, or the same one, has dropped the sequence or made it unlogged.
@@ -57,9 +54,9 @@ pub(super) fn change(
 fn open(oid: Oid, gid: Gid, is_own_request: bool) -> Result<Option<Handle>> {
     let mode = sys::RowExclusiveLock as i32;
     let tag = locks::relation_tag(backend::database(), oid.0);
-    loop {
+    let look = || {
         if locks::take_if_free(oid.0, mode)? {
-            return relation::open(oid.0, 0);
+            return relation::open(oid.0, 0).map(Some);
         }
         let blockers = victim::blockers(&tag, mode)?;
         let is_later = |local: &victim::Local| {
@@ -70,11 +67,15 @@ fn open(oid: Oid, gid: Gid, is_own_request: bool) -> Result<Option<Handle>> {
         if !blockers.prepared && blockers.running.iter().all(is_later) {
             // Without a holder, the helper would queue behind a waiter. That one may wait for a
             // session which needs this helper.
-            return relation::open_unlocked(oid.0);
+            return relation::open_unlocked(oid.0).map(Some);
         }
         blocked::look(&tag, mode)?;
-        latch::sleep_interruptible(Some(AGAIN), sys::WAIT_EVENT_REPLICATION_DEPENDENCY)?;
-    }
+        Ok(None)
+    };
+    Ok(Wait::on(sys::WAIT_EVENT_REPLICATION_DEPENDENCY)
+        .polling()
+        .find(look)?
+        .flatten())
 }
 
 /// Applies a change to an open sequence, in the current transaction. If the transaction is rolled

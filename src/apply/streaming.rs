@@ -23,8 +23,7 @@ use super::current::{self, Stage, gives_way};
 use super::helper::Helper;
 use super::mailbox::{self, Request, next, send};
 use super::stream_needs::{Needs, StreamLock};
-use super::visible;
-use super::{rebuild, set_aside, two_phase};
+use super::{rebuild, set_aside, two_phase, visible};
 use crate::changeset::compress::Opened;
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
@@ -32,9 +31,10 @@ use crate::ids::{Gid, MemberId};
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
-use crate::pg::{latch, locks, sys, transaction};
+use crate::pg::{locks, sys, transaction};
 use crate::process::channel::{set_phase, slot};
 use crate::process::phase::Phase;
+use crate::process::wait::Wait;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -271,8 +271,8 @@ fn wait(first: u64, nth: u32, looks: bool, keeps_tables: bool) -> Result<StreamE
             Some(_) => {}
             None if looked && looks => return Ok(StreamEvent::Nothing),
             None => {
-                let event = sys::WAIT_EVENT_REPLICATION_HELPER_MAIN;
-                latch::sleep_interruptible(Some(LOCK_WAITERS_RECHECK_INTERVAL), event)?;
+                Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
+                    .rest(LOCK_WAITERS_RECHECK_INTERVAL)?;
                 looked = true;
             }
         }

@@ -13,8 +13,8 @@ use crate::pg::heap::internal;
 use crate::pg::relation::{self, Handle};
 use crate::pg::trigger::{self, Event, Triggers, When};
 use crate::pg::{elog, shmem, sys, transaction};
-use crate::worker::commit::serialization;
-use crate::worker::victim;
+use crate::worker::abort_request;
+use crate::worker::errors::serialization;
 use std::sync::atomic::Ordering;
 
 impl Applier<'_> {
@@ -102,7 +102,7 @@ impl Applier<'_> {
                 continue;
             };
             // The trigger is not to blame: another transaction needs a lock that this one holds.
-            if victim::abort_requested() {
+            if abort_request::is_made() {
                 return Err(serialization());
             }
             if error.sqlstate() == "57014" {

@@ -14,18 +14,18 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
 use crate::pg::{backend, latch, roles, shmem, sys, transaction};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{commit_order, failover};
 use crate::worker::fresh;
 use std::cell::Cell;
 use std::ffi::CStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The role that initdb makes. It stands in for an owner that this server lacks.
 const BOOTSTRAP_SUPERUSER: u32 = 10;
 
 /// COMMIT PREPARED passes its turn a moment before it frees its entry.
 const ENTRY_PATIENCE: Duration = Duration::from_secs(2);
-const ENTRY_RECHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 thread_local! {
     /// Time and owner of the transaction that is being prepared.
@@ -45,16 +45,14 @@ pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
 /// this server's own, the helper tries again until that has ended.
 pub fn reserve(name: &CStr) -> Result<Reserved> {
     let (at, owner) = PREPARING.get();
-    let begun = Instant::now();
-    loop {
-        match two_phase::reserve(name, at, owner) {
-            Err(_) if begun.elapsed() < ENTRY_PATIENCE => latch::sleep(
-                Some(ENTRY_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
-            ),
-            done => return done.map_err(|error| PgError::new("53000", error.message())),
-        }
-    }
+    let reserve = || two_phase::reserve(name, at, owner);
+    let entry = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
+        .woken_by(Topic::Transactions)
+        .at_most(ENTRY_PATIENCE)
+        .find_quietly(|| reserve().ok());
+    entry
+        .map_or_else(reserve, Ok)
+        .map_err(|error| PgError::new("53000", error.message()))
 }
 
 fn await_turn(gid: Gid) -> Result<()> {

@@ -3,8 +3,8 @@
 use super::mailbox::Request;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
-use crate::pg::{latch, shmem, sys};
-use crate::process::commit_order;
+use crate::pg::{shmem, sys};
+use crate::process::wait::Wait;
 use std::cell::Cell;
 
 thread_local! {
@@ -26,15 +26,11 @@ pub(super) fn wait_for(gid: Gid, look: impl Fn() -> Result<()>) -> Result<()> {
         return Ok(());
     }
     let (me, dependents) = (shmem::my_slot().0, &shmem::order().dependents);
-    let mut result = Ok(());
-    while result.is_ok() && !dependents.wait(number, me, gid, &shmem::order().visible) {
-        let event = sys::WAIT_EVENT_REPLICATION_DEPENDENCY;
-        result = look().and_then(|()| {
-            latch::sleep_interruptible(Some(commit_order::GROUP_RECHECK_INTERVAL), event)
-        });
-    }
+    let result = Wait::on(sys::WAIT_EVENT_REPLICATION_DEPENDENCY).until(|| {
+        Ok(dependents.wait(number, me, gid, &shmem::order().visible) || look().map(|()| false)?)
+    });
     dependents.done(number);
-    result
+    result.map(drop)
 }
 
 /// Whether the job is committed already. This happens if a worker was to be replaced, and reached

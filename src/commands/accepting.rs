@@ -17,21 +17,18 @@ use crate::member::{collations, coordinator, no_data};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;
-use crate::pg::{elog, guc, latch, library, query, relation, schema, shmem, sys};
+use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys};
 use crate::process::databases;
+use crate::process::wait::{Topic, Wait};
 use crate::row::packed::{self, Rows};
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
-use std::time::Duration;
 
 mod catalogs;
 mod roles;
 mod tables;
 
 pub use tables::main as copier;
-
-/// How often the session looks how far other processes are.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a session at the provider needs, whatever is configured there.
 const SETTINGS: &str =
@@ -335,19 +332,18 @@ fn fill_sequences(begun: &Begun) -> Result<()> {
 
 /// Waits until this server is a member. If the session gives up, the server goes on.
 fn await_group() -> Result<()> {
-    loop {
-        match shmem::group().state() {
-            GroupState::Online | GroupState::NoQuorum | GroupState::Witness => return Ok(()),
-            GroupState::Failed => {
-                let reason = shmem::group().failure.get();
-                let message =
-                    format!("this server has the database, and could not join the group: {reason}");
-                return Err(PgError::new("58000", message).hint("It tries again by itself."));
-            }
-            _ => latch::sleep_interruptible(
-                Some(RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-            )?,
+    let look = || match shmem::group().state() {
+        GroupState::Online | GroupState::NoQuorum | GroupState::Witness => Ok(true),
+        GroupState::Failed => {
+            let reason = shmem::group().failure.get();
+            let message =
+                format!("this server has the database, and could not join the group: {reason}");
+            Err(PgError::new("58000", message).hint("It tries again by itself."))
         }
-    }
+        _ => Ok(false),
+    };
+    Wait::on(sys::WAIT_EVENT_REPLICATION_START)
+        .woken_by(Topic::Group)
+        .until(look)
+        .map(drop)
 }

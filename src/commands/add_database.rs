@@ -14,7 +14,7 @@ use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{databases as pg, query, rebuild, schema, shmem, sys, transaction};
 use crate::process::{databases, starting};
-use crate::worker::{consistency, outcome};
+use crate::worker::{barrier, outcome};
 use std::ffi::CStr;
 
 /// Argument of a helper's main function that checks a database instead.
@@ -83,7 +83,7 @@ pub fn visit(work: u32, database: u32) -> Result<String> {
     })?;
     let (sqlstate, message) = &shmem::applied().databases.answer;
     sqlstate.set("");
-    pg::visit(work, database)?;
+    databases::visit(work, database)?;
     let (sqlstate, message) = (sqlstate.get(), message.get());
     let name = pg::name(database)?.unwrap_or_default();
     let name = name.to_string_lossy();
@@ -147,7 +147,7 @@ pub fn add_current() -> Result<()> {
     // Commits without the group must not go on once the change may be ordered.
     let _held = HeldInterrupts::new();
     match messages::send(&Change::Add { database }, 0, &[])?.verdict()? {
-        Some(gid) if consistency::await_visible(gid)? => Ok(()),
+        Some(gid) if barrier::await_visible(gid)? => Ok(()),
         _ => Err(outcome::unknown_statement(
             "START REPLICATION",
             "pg_stat_replication_group",

@@ -12,22 +12,22 @@ use crate::locks::request::Question;
 use crate::locks::survey::{Activity, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{activity, guc, latch, shmem, sys};
+use crate::pg::{activity, guc, shmem, sys};
+use crate::process::wait::Wait;
 use crate::process::{databases, membership};
 use crate::shmem::SlotNo;
-use crate::worker::locks::{ask, board};
+use crate::worker::locks::ask;
 use crate::worker::roles;
 use std::collections::BTreeSet;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PID_BITS: u32 = 22;
 /// Numbers of members that fit above these bits. Higher ones begin again at 1.
 const MEMBER_NUMBERS: u16 = (1 << (31 - PID_BITS)) - 1;
 /// Longest wait for the end of a session of another member.
 const END_PATIENCE: Duration = Duration::from_secs(2);
-const END_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 fn group_pid(member: MemberId, pid: i32) -> i32 {
     i32::from(member.0.wrapping_sub(1) % MEMBER_NUMBERS + 1) << PID_BITS | pid
@@ -45,7 +45,8 @@ fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
 
 /// `None` if the group doesn't lock across members. The coordinator can't ask itself.
 fn survey(scope: Scope) -> Result<Option<Findings>> {
-    let may_ask = shmem::try_shared().is_some() && group_locks::is_session() && board().is_on();
+    let may_ask =
+        shmem::try_shared().is_some() && group_locks::is_session() && shmem::board().is_on();
     Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
 }
 
@@ -224,13 +225,10 @@ pub fn signal(wanted: i32, terminates: bool) -> Result<bool> {
     })?;
     // The survey follows the signal. PostgreSQL can't wait for the end of a process that is not
     // here.
-    let begun = Instant::now();
-    while find(wanted)?.is_some() && terminates && begun.elapsed() < END_PATIENCE {
-        latch::sleep_interruptible(
-            Some(END_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_BACKEND_TERMINATION,
-        )?;
-    }
+    Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION)
+        .polling()
+        .at_most(END_PATIENCE)
+        .until(|| Ok(find(wanted)?.is_none() || !terminates))?;
     Ok(true)
 }
 

@@ -12,15 +12,14 @@ use crate::member::{backup, coordinator, row_check};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
-use crate::pg::{copy, latch, locks, query, relation, sequence, shmem, sys, transaction, tuple};
+use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple};
+use crate::process::wait::Wait;
 use crate::process::{channel, databases};
 use crate::row::packed;
 use std::mem::ManuallyDrop;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often a session looks whether the order of commits stands still.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long it waits for that.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Rows are sent in pieces of this many bytes, or a little more.
@@ -110,24 +109,19 @@ fn await_order() -> Result<Gid> {
     channel::attach(false);
     let session = shmem::my_slot().0;
     let sent = row_check::send(Content::Copy { session })?;
-    let begun = Instant::now();
-    loop {
-        if let Some((gid, _)) = shmem::applied()
+    let asked = || {
+        shmem::applied()
             .copy
             .asked()
             .filter(|asked| asked.1 == session)
-        {
-            return Ok(gid);
-        }
-        if begun.elapsed() > PATIENCE || !sent.is_same_incarnation() {
-            return Err(busy());
-        }
-        sent.ordered()?;
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-        )?;
-    }
+    };
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_APPLY)
+        .while_member(sent.standing())
+        .at_most(PATIENCE);
+    Ok(wait
+        .find(|| sent.ordered().map(|_| asked()))?
+        .ok_or_else(busy)?
+        .0)
 }
 
 fn begin() -> Result<Begun> {

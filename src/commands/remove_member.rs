@@ -3,16 +3,15 @@
 
 use super::start_stop::{not_in_block, privileged, replicated};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{shmem, sys};
 use crate::process::channel;
+use crate::process::wait::{Standing, Topic, Wait};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
-use crate::worker::commit;
+use crate::worker::errors;
 use std::ffi::CStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often the session looks whether the member is gone.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 fn member(number: i32) -> Option<MemberRow> {
@@ -43,20 +42,17 @@ pub fn remove(name: &CStr, number: i32, top_level: bool) -> Result<()> {
         return Err(PgError::new("55000", message).hint(hint));
     }
     channel::attach(false);
-    let mut asked: Option<Instant> = None;
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+        .woken_by(Topic::Group)
+        .while_member(Standing::Online);
     while member(number).is_some() {
         if !shmem::group().is_online() {
-            return Err(commit::closed(shmem::group().state()));
+            return Err(errors::closed());
         }
         // The engine goes on until it is done. But a new coordinator doesn't know the request.
-        if asked.is_none_or(|at| at.elapsed() > REPEAT_INTERVAL) {
-            asked = Some(Instant::now());
-            let _ = channel::request(ToCoordinator::RemoveMember { member: found.id });
-        }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
+        let _ = channel::request(ToCoordinator::RemoveMember { member: found.id });
+        wait.at_most(REPEAT_INTERVAL)
+            .until(|| Ok(member(number).is_none()))?;
     }
     Ok(())
 }

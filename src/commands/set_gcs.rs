@@ -4,18 +4,14 @@
 use super::start_stop::{Claim, not_in_block, privileged, replicated};
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::plan::{self, Value};
-use crate::group_state::GroupState;
 use crate::ids::MemberId;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, latch, shmem, sys};
+use crate::pg::{elog, shmem, sys};
+use crate::process::wait::{Topic, Wait};
 use crate::shmem::swap::Stage;
-use crate::worker::commit;
+use crate::worker::errors;
 use std::ffi::CStr;
-use std::time::Duration;
-
-/// How often the session looks how far the swap is.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Moves the group, and returns when all members that are there have moved.
 pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
@@ -23,7 +19,7 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
     not_in_block(top_level, c"ALTER DATABASE ... SET REPLICATION GCS")?;
     replicated(name)?;
     if !shmem::group().is_online() {
-        return Err(commit::closed(shmem::group().state()));
+        return Err(errors::closed());
     }
     if !shmem::group().all_have(feature::HOT_SWAP) {
         let message = "cannot change the engine while a member of the replication group has an earlier release";
@@ -49,18 +45,15 @@ fn await_swap() -> Result<()> {
     // After the decision a cancel would tell the client what is not so. The coordinator bounds that
     // time.
     let mut held = None;
-    loop {
-        let has_coordinator = matches!(
-            shmem::group().state(),
-            GroupState::Online | GroupState::NoQuorum
-        );
+    let look = || {
+        let has_coordinator = shmem::group().is_open();
         let state = request.state();
         match state.1 {
             Stage::Refused => return Err(refused(&request.answer.get())),
             Stage::Switched => {
                 tell_of_rest(&request.answer.get());
                 backend::forget_cancel();
-                return Ok(());
+                return Ok(true);
             }
             Stage::Prepared if has_coordinator => {
                 held.get_or_insert_with(HeldInterrupts::new);
@@ -77,11 +70,12 @@ fn await_swap() -> Result<()> {
                     .hint("Keep both engines running. When the group is back, pg_stat_replication_members shows which one it uses."));
             }
         }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
+        Ok(false)
+    };
+    Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+        .woken_by(Topic::Group)
+        .until(look)
+        .map(drop)
 }
 
 fn refused(why: &str) -> PgError {

@@ -4,14 +4,14 @@ use super::remove_member;
 use super::start_stop::{not_in_block, privileged, replicated};
 use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{shmem, sys};
 use crate::process::channel;
+use crate::process::wait::{Topic, Wait};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for the member to be in step and elected.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Longest wait for its vitals, which follow a change of its state or settings by a moment.
@@ -56,29 +56,26 @@ pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     replicated(name)?;
     channel::attach(false);
     let begun = Instant::now();
-    loop {
+    let leads = || {
         let member = remove_member::named(number)?;
         match obstacle(&member) {
-            Some(error) if begun.elapsed() > NEWS_PATIENCE => return Err(error),
-            Some(_) => {}
+            Some(error) if begun.elapsed() > NEWS_PATIENCE => Err(error),
+            Some(_) => Ok(false),
             // A member that leads already must also learn that it was chosen.
-            None => {
-                let is_asked =
-                    channel::request(ToCoordinator::SetLeader { member: member.id }).is_ok();
-                if is_asked && shmem::reports().health.of(member.id).is_leader {
-                    return Ok(());
-                }
-            }
+            None => Ok(
+                channel::request(ToCoordinator::SetLeader { member: member.id }).is_ok()
+                    && shmem::reports().health.of(member.id).is_leader,
+            ),
         }
-        if begun.elapsed() > PATIENCE {
-            let message = format!("member {number} has not become the leader in time");
-            let hint =
-                "pg_stat_replication_health shows the leader, and how far each member is behind.";
-            return Err(PgError::new("55000", message).hint(hint));
-        }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
+    };
+    if Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+        .woken_by(Topic::Group)
+        .at_most(PATIENCE)
+        .until(leads)?
+    {
+        return Ok(());
     }
+    let message = format!("member {number} has not become the leader in time");
+    let hint = "pg_stat_replication_health shows the leader, and how far each member is behind.";
+    Err(PgError::new("55000", message).hint(hint))
 }

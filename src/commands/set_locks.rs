@@ -6,13 +6,14 @@ use crate::group_state::GroupState;
 use crate::locks::request::Question;
 use crate::locks::survey::Scope;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{shmem, sys};
 use crate::process::channel;
-use crate::worker::locks::{ask, board, is_closed, unavailable};
+use crate::process::wait::{Standing, Topic, Wait};
+use crate::worker::errors::unavailable;
+use crate::worker::locks::ask;
 use std::ffi::CStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The order is sent again after this time. It may have been dropped.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for the other members to follow.
@@ -48,20 +49,17 @@ pub fn switch(is_on: bool) -> Result<()> {
             .hint("Try again when all members run this release."));
     }
     channel::attach(false);
-    let mut sent: Option<Instant> = None;
-    while board().is_on() != is_on {
-        if is_closed() {
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).woken_by(Topic::Group);
+    while shmem::board().is_on() != is_on {
+        if !Standing::Granting.holds() {
             return Err(unavailable());
         }
-        if sent.is_none_or(|sent| sent.elapsed() > REPEAT_INTERVAL) {
-            ask::tell(Question::Switch { is_on })?;
-            sent = Some(Instant::now());
-        }
-        sleep()?;
+        ask::tell(Question::Switch { is_on })?;
+        wait.at_most(REPEAT_INTERVAL)
+            .until(|| Ok(shmem::board().is_on() == is_on))?;
     }
-    let begun = Instant::now();
-    while is_on && begun.elapsed() < PATIENCE && !have_all_followed()? {
-        sleep()?;
+    if is_on {
+        wait.at_most(PATIENCE).until(have_all_followed)?;
     }
     Ok(())
 }
@@ -71,11 +69,4 @@ fn have_all_followed() -> Result<bool> {
     let is_online = |id| shmem::reports().health.of(id).state == Some(GroupState::Online);
     let online = members.iter().filter(|member| is_online(member.id)).count();
     Ok(ask::survey(Scope::Session { pid: 0 })?.is_some_and(|found| found.gids.len() >= online))
-}
-
-fn sleep() -> Result<()> {
-    latch::sleep_interruptible(
-        Some(RECHECK_INTERVAL),
-        sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-    )
 }

@@ -10,13 +10,12 @@ use crate::member::{coordinator, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
-use crate::pg::{elog, guc, latch, relation, shmem, sys};
+use crate::pg::{elog, guc, relation, shmem, sys};
 use crate::process::starting::{self, Stage, Starting};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
 use crate::runtime::resolve;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::imsg::wake;
-use crate::shmem::{ProcSlot, SlotNo};
 use std::ffi::{CStr, c_char, c_int};
 use std::io;
 use std::net::TcpStream;
@@ -27,9 +26,6 @@ pub(super) mod suitable;
 
 /// How long to wait for an answer of another member's host.
 const HOST_PATIENCE: Duration = Duration::from_secs(1);
-
-/// Interval for checking for an answer, in case the session is not woken.
-const REPLY_RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// ALTER DATABASE `name` START REPLICATION IN GROUP `group` [USING `gcs`].
 ///
@@ -101,12 +97,10 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     // The group begins with what this command has done so far. In addition, the session must not
     // keep a snapshot, because CREATE INDEX CONCURRENTLY would wait for it.
     next_transaction()?;
-    while starting::stage() != Stage::None || coordinator::is_busy() {
-        latch::sleep_interruptible(
-            Some(REPLY_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
+    Wait::on(sys::WAIT_EVENT_REPLICATION_START)
+        .woken_by(Topic::Transactions)
+        .woken_by(Topic::Group)
+        .until(|| Ok(starting::stage() == Stage::None && !coordinator::is_busy()))?;
     // Captured changes refer to these positions.
     coordinator::begin_at(
         GroupId(id),
@@ -452,9 +446,7 @@ fn failed(what: &str) -> PgError {
 
 /// The right to change this server's membership, which only one session can have. It is stored in
 /// shared memory as a PID and returned on drop. If its owner has died, the next session takes it.
-pub(super) struct Claim {
-    slot: SlotNo,
-}
+pub(super) struct Claim(());
 
 impl Claim {
     pub(super) fn take() -> Result<Claim> {
@@ -474,13 +466,7 @@ impl Claim {
             }
             held_by = other;
         }
-        Ok(Claim {
-            slot: shmem::my_slot(),
-        })
-    }
-
-    fn queues(&self) -> &'static ProcSlot {
-        shmem::shared().slot(self.slot)
+        Ok(Claim(()))
     }
 
     /// Sends a request to the coordinator and waits for the answer.
@@ -495,7 +481,6 @@ impl Claim {
         what: &str,
         is_hopeless: impl Fn() -> bool,
     ) -> Result<bool> {
-        let shared = shmem::shared();
         if shmem::reports().coordinator_slot.load(Ordering::Acquire) == 0 {
             return Err(PgError::new(
                 "57P03",
@@ -504,38 +489,35 @@ impl Claim {
             .hint("The server's log says why; it is started again by itself."));
         }
         channel::attach(false);
-        self.queues()
-            .requests_up
-            .push(message.into())
-            .map_err(|_| {
-                PgError::new(
-                    "53000",
-                    format!("could not {what}: the coordinator does not take requests"),
-                )
-            })?;
-        wake::notify(shared, self.slot);
+        channel::request(message).map_err(|_| {
+            PgError::new(
+                "53000",
+                format!("could not {what}: the coordinator does not take requests"),
+            )
+        })?;
         let started_on = shmem::reports().coordinator_slot.load(Ordering::Acquire);
-        loop {
-            if let Some(words) = self.queues().replies_down.pop() {
-                match ToWorker::try_from(words) {
-                    Ok(ToWorker::Done) => return Ok(true),
-                    Ok(ToWorker::Failed) => return Err(failed(what)),
-                    // These are late answers for transactions that this session has given up.
-                    _ => continue,
-                }
+        let answer = |message| match message {
+            ToWorker::Done => Some(Ok(true)),
+            ToWorker::Failed => Some(Err(failed(what))),
+            _ => None,
+        };
+        let look = || {
+            if let Some(answer) = channel::find(answer) {
+                return answer.map(Some);
             }
             if is_hopeless() {
-                return Ok(false);
+                return Ok(Some(false));
             }
             if shmem::reports().coordinator_slot.load(Ordering::Acquire) != started_on {
                 return Err(PgError::new("57P03", format!("could not {what}: the coordinator has ended"))
                     .hint("The server's log says why. See pg_stat_get_replication_group() for what it did before."));
             }
-            latch::sleep_interruptible(
-                Some(REPLY_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-            )?;
-        }
+            Ok(None)
+        };
+        Ok(Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY)
+            .woken_by(Topic::Group)
+            .find(look)?
+            == Some(true))
     }
 }
 

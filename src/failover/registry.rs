@@ -72,8 +72,8 @@ fields!(Slot {
     two_phase
 });
 
-/// Higher numbers are those of other tasks (`utility/libraries.rs`).
-const TASK_MAX: u32 = 255;
+/// Higher numbers are those of other tasks (`worker/inquiry.rs`).
+pub const TASK_MAX: u32 = 255;
 
 /// See [`Slot::two_phase`].
 pub const NO_TWO_PHASE: Gid = Gid::UNPLACED;

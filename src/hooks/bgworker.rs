@@ -8,9 +8,8 @@ use crate::group_state::{GroupState, MemberRole};
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, elog, guc, shmem, sys};
-use crate::process::{databases, disks};
+use crate::process::{databases, disks, membership};
 use crate::utility::classify;
-use crate::worker::fresh;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
 use std::path::Path;
@@ -104,7 +103,7 @@ pub fn gate() -> Result<()> {
             let notice = "the replicated databases are not open on this server; this one may be out of date, and takes no writes";
             elog::log(sys::NOTICE, notice);
         }
-        fresh::begin_repairs();
+        membership::begin_repairs();
     }
     if let Some(why) = obstacle_to_writes() {
         backend::set_default_read_only(true)?;

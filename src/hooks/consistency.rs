@@ -2,7 +2,7 @@
 
 use crate::pg::backend;
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::worker::consistency;
+use crate::worker::{consistency, last_commit};
 use std::ffi::{CStr, c_char, c_void};
 
 /// At its end, the transaction waits until all members show it.
@@ -50,5 +50,5 @@ unsafe extern "C" fn pgr_assign_read_after(value: *const c_char, _extra: *mut c_
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_show_last_gid() -> *const c_char {
-    boundary_nofail(consistency::last_gid)
+    boundary_nofail(last_commit::text)
 }

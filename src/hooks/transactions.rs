@@ -7,9 +7,10 @@ use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{sys, transaction};
 use crate::process::phase::Phase;
-use crate::process::{channel, membership};
+use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
-use crate::worker::{self, consistency, fragments, fresh, locks, victim};
+use crate::worker::locks::{self, session};
+use crate::worker::{self, fragments, fresh, victim};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
@@ -99,12 +100,12 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
             return;
         }
         if channel::phase() == Phase::Multicast {
-            locks::resign();
+            session::resign();
         }
         fresh::end_invalidations();
         channel::leaves();
         locks::leave();
-        consistency::leave();
+        wait::leave();
         // This frees its blocks one by one. `detach` then frees all others that this process owns.
         captured::discard();
         fragments::end();

@@ -84,6 +84,12 @@ impl Board {
         self.tenure.load(SeqCst)
     }
 
+    /// What changes when a session that waits for the tenure should look again.
+    #[must_use]
+    pub fn standing(&self) -> (bool, u64, u64) {
+        (self.is_on(), self.tenure(), self.confirmed.load(SeqCst))
+    }
+
     /// Whether locks that were taken in this tenure may be given to others.
     #[must_use]
     pub fn has_lost(&self, tenure: u64) -> bool {

@@ -6,7 +6,7 @@
 use crate::coordinator::cancel;
 use crate::ids::MemberId;
 use crate::pg::{elog, group_locks, shmem, sys};
-use crate::process::channel;
+use crate::process::{channel, wait};
 use crate::shmem::cancels::Request;
 use crate::shmem::imsg::wake;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub fn forward(request: &Request) -> bool {
     serve(request);
     let begun = Instant::now();
     while shmem::sessions().cancels.is_open(ticket) && begun.elapsed() < PATIENCE {
-        std::thread::sleep(RECHECK_INTERVAL);
+        wait::pause(RECHECK_INTERVAL, sys::WAIT_EVENT_REPLICATION_ANSWER);
     }
     true
 }

@@ -31,6 +31,7 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::starting::{self, Stage};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, left};
 use crate::runtime::backend::Choice;
 use crate::runtime::event_loop::{End, Loop};
@@ -52,9 +53,10 @@ use std::ptr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Interval for checking for work while the coordinator is idle or waits for other processes to
-/// end.
-const COORDINATOR_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How the coordinator waits while it runs no member.
+const WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)
+    .woken_by(Topic::Requests)
+    .woken_by(Topic::Group);
 
 /// Main function of the process. Returns when the process must end.
 pub fn main() -> Result<()> {
@@ -169,45 +171,36 @@ fn refuse(to: SlotNo, reason: &str) {
     answer(to, ToWorker::Failed);
 }
 
-/// Sleeps until somebody wakes this process, or it is time to look again.
-fn sleep() {
-    latch::sleep(
-        Some(COORDINATOR_RECHECK_INTERVAL),
-        sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN,
-    );
-}
-
 /// Waits for START REPLICATION while no database is replicated.
 fn idle() -> Result<()> {
     let mut newcomer = Newcomer::new();
-    loop {
+    let session = WAIT.find(|| {
         host::serve_interrupts()?;
         if !databases::has_group() {
             newcomer.join_if_empty()?;
         }
         // ACCEPT REPLICATION makes this server a member without a request.
         if ending() || shmem::group().database.load(Ordering::SeqCst) != 0 {
-            return Ok(());
+            return Ok(Some(None));
         }
-        if let Some(session) = newcomer.start.or_else(|| requests()) {
-            return form(session);
-        }
-        sleep();
-    }
+        Ok(newcomer.start.or_else(requests).map(Some))
+    })?;
+    session.flatten().map_or(Ok(()), form)
 }
 
 /// Waits after the member has ended: until it may try again, or until an administrator acts. Only
 /// STOP REPLICATION is possible.
 fn rest(pause: Option<Duration>) -> Result<()> {
-    let begun = Instant::now();
-    while shmem::group().database.load(Ordering::SeqCst) != 0 && !ending() {
-        if pause.is_some_and(|pause| begun.elapsed() >= pause) {
-            announce(GroupState::Recovering);
-            return Ok(());
+    let is_over = || !databases::has_group() || ending();
+    let look = || {
+        if !is_over() {
+            host::serve_interrupts()?;
+            requests();
         }
-        host::serve_interrupts()?;
-        requests();
-        sleep();
+        Ok(is_over())
+    };
+    if !WAIT.at_most(pause).until(look)? {
+        announce(GroupState::Recovering);
     }
     Ok(())
 }
@@ -223,10 +216,10 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
     with_ranges(Ranges::clear);
     crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
-    shmem::reports().board.forget_group();
+    shmem::board().forget_group();
     shmem::order().replaced_gid.store(0, Ordering::SeqCst);
     shmem::reports().login_gid.store(0, Ordering::SeqCst);
-    shmem::chores().checks.clear();
+    shmem::shared().answers().clear();
     shmem::order().row_hashes.clear();
 }
 
@@ -440,13 +433,16 @@ fn replace_data(reason: &str) -> Result<()> {
     let mut newcomer = Newcomer::new();
     // A witness needs no copy, and goes on without a restart.
     let goes_on = || shmem::group().state() == GroupState::Recovering;
-    while databases::has_group() && !goes_on() && !ending() {
-        newcomer.replace_data(reason)?;
-        host::serve_interrupts()?;
-        requests();
-        sleep();
-    }
-    Ok(())
+    let is_over = || !databases::has_group() || goes_on() || ending();
+    WAIT.until(|| {
+        if !is_over() {
+            newcomer.replace_data(reason)?;
+            host::serve_interrupts()?;
+            requests();
+        }
+        Ok(is_over())
+    })
+    .map(drop)
 }
 
 fn failed(reason: &str) {
@@ -473,24 +469,21 @@ pub fn is_busy() -> bool {
 /// have passed may still wait for their turn; returns them by GID.
 fn quiesce() -> Result<BTreeMap<Gid, Ticket>> {
     let shared = shmem::shared();
-    loop {
+    let passed = WAIT.woken_by(Topic::Transactions).find(|| {
         host::serve_interrupts()?;
         // Multicasts to an earlier incarnation were not sent, so they are refused.
         requests();
         // This must come after handling the requests. If one of these workers gives up later, the
         // new incarnation gets its message.
-        let passed = passed_workers();
-        if let Some(passed) = passed {
+        if let Some(passed) = passed_workers() {
             // These blocks belong to changesets that an earlier coordinator sent to helpers, which
             // never took them.
             shared.pool().clear(Class::Apply);
-            return Ok(passed);
+            return Ok(Some(passed));
         }
-        if ending() {
-            return Ok(BTreeMap::new());
-        }
-        sleep();
-    }
+        Ok(ending().then(BTreeMap::new))
+    })?;
+    Ok(passed.unwrap_or_default())
 }
 
 /// Returns the transactions of this server that have passed and wait for their turn, or `None` if
@@ -755,7 +748,7 @@ fn leaves() -> Option<Left> {
         group: shmem::group().id(),
         database,
         members: others.into_iter().map(|m| m.address).collect(),
-        has_locks: shmem::reports().board.was_on() || shmem::reports().board.is_on(),
+        has_locks: shmem::board().was_on() || shmem::board().is_on(),
         name: shmem::group().group_name.get(),
     })
 }

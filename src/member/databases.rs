@@ -12,7 +12,8 @@ use crate::locks::codec::{Codec, fields, variants};
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
-use crate::pg::{catalog, latch, schema, shmem, sys};
+use crate::pg::{catalog, schema, shmem, sys};
+use crate::process::wait::Wait;
 use crate::process::{channel, databases};
 use crate::worker::detached::{self, Sent};
 use crate::writeset::database::existence;
@@ -20,10 +21,6 @@ use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// How often the helper looks whether the processes of a database have ended.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What happens to a database. Databases are given by their OIDs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -164,11 +161,8 @@ pub fn close(database: u32, spared: i32) -> Result<()> {
     schema::lock(pg::object(database), sys::ShareLock as i32)?;
     let closing = &shmem::applied().databases.closing;
     closing.store(database, Ordering::SeqCst);
-    let mut waited = Ok(());
-    while waited.is_ok() && pg::end_processes(database, spared) {
-        waited =
-            latch::sleep_interruptible(Some(RECHECK_INTERVAL), sys::WAIT_EVENT_BACKEND_TERMINATION);
-    }
+    let wait = Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION).polling();
+    let waited = wait.until(|| Ok(!pg::end_processes(database, spared)));
     closing.store(0, Ordering::SeqCst);
-    waited
+    waited.map(drop)
 }

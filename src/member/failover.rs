@@ -13,7 +13,7 @@ use crate::pg::guard::Result;
 use crate::pg::{backend, rebuild, shmem};
 use crate::process::{channel, view};
 use crate::worker::detached::{self, Sent};
-use crate::worker::{commit, consistency, outcome};
+use crate::worker::{barrier, errors, outcome};
 
 fn post(requests: Vec<Request>) -> Result<Sent> {
     let flags = requests.iter().fold(0, |flags, request| match request {
@@ -37,8 +37,8 @@ pub fn send(requests: Vec<Request>) -> Result<Gid> {
 /// The same once this member has applied them.
 pub fn make(requests: Vec<Request>) -> Result<Gid> {
     let gid = send(requests)?;
-    if !consistency::await_visible(gid)? {
-        return Err(commit::closed(shmem::group().state()));
+    if !barrier::await_visible(gid)? {
+        return Err(errors::closed());
     }
     Ok(gid)
 }

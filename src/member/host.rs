@@ -32,6 +32,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::announce::announce;
+use crate::process::wait::{self, Topic};
 use crate::process::{databases, starting};
 use crate::runtime::event_loop::Host;
 use crate::runtime::flush_clock::Flushes;
@@ -389,6 +390,7 @@ impl PgHost {
             shmem::reports().members.set(&rows);
             self.members = rows;
         }
+        wait::notify(Topic::Group);
     }
 
     /// Aborts idle transactions of this member that keep too much of the log.
@@ -495,6 +497,7 @@ impl Host for PgHost {
             self.broken = Some(reason);
         }
         self.outbox.wake();
+        wait::notify(Topic::Room);
     }
 
     fn commit_delay(&self) -> Duration {
@@ -899,11 +902,14 @@ impl Host for PgHost {
     }
 
     fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
-        self.moving.tick(listeners)
+        let moved = self.moving.tick(listeners);
+        wait::notify(Topic::Group);
+        moved
     }
 
     fn swap(&mut self, seq: u64, from: MemberId, content: Bytes) {
         self.moving.delivered(seq, from, content);
+        wait::notify(Topic::Group);
     }
 
     fn directory(&mut self, directory: Directory, last_gid: Gid) {

@@ -3,6 +3,7 @@
 
 use crate::pg::guard::Result;
 use crate::pg::{elog, latch, rebuild, shmem, sys};
+use crate::process::wait::{self, Topic};
 use crate::shmem::SlotNo;
 use crate::shmem::databases::Chore;
 use std::cell::Cell;
@@ -106,6 +107,7 @@ pub fn begun() {
 /// Called by the process when it is done. Another one can be started from now on.
 pub fn leave() {
     let _ = state().compare_exchange(mine(), NONE, SeqCst, SeqCst);
+    wait::notify(Topic::Chores);
 }
 
 /// Called when the process ends in any way.

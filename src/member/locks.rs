@@ -17,6 +17,7 @@ use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::{activity, elog, group_locks, latch, shmem, sys, victim};
 use crate::process::databases;
+use crate::process::wait::{self, Topic};
 use crate::shmem::imsg::message::ToWorker;
 use crate::shmem::{Chain, ChainWriter, Class, ProcSlot, Shared, SlotNo, clock};
 use bytes::Bytes;
@@ -64,7 +65,7 @@ impl Server for Postgres {
     }
 
     fn board(&self) -> &Board {
-        &shmem::reports().board
+        shmem::board()
     }
 
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
@@ -177,6 +178,8 @@ pub struct Locks {
     /// Answers to surveys, oldest first. Their sessions may never take them.
     findings: VecDeque<(Instant, Chain)>,
     leaving_since: Option<Instant>,
+    /// [`Board::standing`] after the last turn.
+    standing: (bool, u64, u64),
 }
 
 impl Locks {
@@ -190,6 +193,7 @@ impl Locks {
             events: VecDeque::new(),
             findings: VecDeque::new(),
             leaving_since: None,
+            standing: Default::default(),
         }
     }
 
@@ -248,6 +252,10 @@ impl Locks {
             }
         }
         self.outputs = outputs;
+        let standing = shmem::board().standing();
+        if std::mem::replace(&mut self.standing, standing) != standing {
+            wait::notify(Topic::Group);
+        }
     }
 
     fn post(&mut self, number: u64, findings: &Findings) -> ToWorker {

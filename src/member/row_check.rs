@@ -24,22 +24,22 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::{
     elog, guc, heap, latch, locks, query, rebuild, row_check, shmem, sys, transaction,
 };
+use crate::process::wait::{LOOK_INTERVAL, Standing, Topic, Wait};
 use crate::process::{channel, databases, membership};
 use crate::row::text::{self, Columns};
+use crate::shmem::answers::Subject;
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::members::MemberRow;
 use crate::shmem::ranges::Ranges;
 use crate::shmem::row_check::Question;
 use crate::shmem::row_hashes::{GROUPS, Sums};
-use crate::worker::commit;
 use crate::worker::detached::{self, Sent};
+use crate::worker::errors;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How often the process looks for answers, and whether there is more to do.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the other members have to start their processes.
 const START_PAUSE: Duration = Duration::from_secs(1);
 /// After so much time without a question, a process ends.
@@ -126,6 +126,9 @@ pub fn begin_here() {
         .checks
         .database
         .store(membership::number(), Ordering::SeqCst);
+    if let Some(process) = shmem::chores().checks.process() {
+        latch::wake(process);
+    }
     start_if_absent();
 }
 
@@ -139,14 +142,13 @@ pub fn main() -> Result<()> {
     guard::install_panic_hook();
     rebuild::start()?;
     // A member that is catching up lets nobody in.
-    while !shmem::group().is_open() {
-        if shmem::group().has_ended() {
-            return Ok(());
-        }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
-        )?;
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
+    if !wait
+        .woken_by(Topic::Group)
+        .while_member(Standing::InGroup)
+        .until(|| Ok(shmem::group().is_open()))?
+    {
+        return Ok(());
     }
     let checks = &shmem::chores().checks;
     if leads() && checks.groups.load(Ordering::SeqCst) == 0
@@ -199,10 +201,14 @@ pub fn main() -> Result<()> {
         if !goes_on {
             return Ok(());
         }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
-        )?;
+        // Helpers wake this process for a question or an answer.
+        let next = pass
+            .as_ref()
+            .filter(|pass| pass.asked.is_none())
+            .map(|pass| pass.next.saturating_duration_since(Instant::now()));
+        if is_due_here() {
+            wait.rest(next.unwrap_or(LOOK_INTERVAL).min(LOOK_INTERVAL))?;
+        }
     }
     Ok(())
 }
@@ -272,11 +278,11 @@ impl Checker<'_> {
             .iter()
             .filter(|m: &&MemberRow| m.voter && m.role != MemberRole::Witness);
         let voters: Vec<(MemberId, bool)> = voters.map(|m| (m.id, m.answers())).collect();
-        let finding = judge(
-            own.digest,
-            &shmem::chores().checks.answers(own.gid),
-            &voters,
-        );
+        let answers = shmem::shared().answers().about(Subject::Question(own.gid));
+        let digests: Vec<_> = answers
+            .map(|answer| (answer.member, answer.value[0]))
+            .collect();
+        let finding = judge(own.digest, &digests, &voters);
         let (name, gid) = (&own.name, own.gid);
         match &finding {
             Finding::Open if own.since.elapsed() < PATIENCE + own.took * 10 => return Ok(None),
@@ -321,7 +327,7 @@ fn give_up(own: &Own) -> Result<()> {
             format!("could not write why this server leaves its group: {e}"),
         )
     })?;
-    channel::request(ToCoordinator::Diverged).map_err(|_| commit::busy())
+    channel::request(ToCoordinator::Diverged).map_err(|_| errors::busy())
 }
 
 /// Answers a question for which this server has no process.

@@ -3,14 +3,11 @@
 use super::healing::inherited;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
-use crate::pg::{self, backend, latch, maintenance, shmem, sys};
+use crate::pg::{self, backend, maintenance, shmem, sys};
+use crate::process::wait::{self, Topic, Wait};
 use crate::process::{databases, singleton};
-use crate::worker::consistency;
+use crate::worker::barrier;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// How often the publisher is asked whether a worker has ended.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sets whether this member runs the subscriptions. Returns true if it begins to do so; then the
 /// launcher must be woken. Only the coordinator calls this.
@@ -25,6 +22,7 @@ pub fn run(runs: bool) -> bool {
 
 /// Makes the launcher check which workers are missing.
 pub fn wake_launcher() {
+    wait::notify(Topic::Lead);
     // SAFETY: sends a signal, if there is a launcher; raises nothing.
     unsafe { sys::pgr_shim_wake_launcher() };
 }
@@ -61,12 +59,14 @@ pub fn before_drop(drop: &sys::DropSubscriptionStmt) -> Result<()> {
         return Ok(());
     }
     maintenance::commit_and_go_on()?;
-    // SAFETY: the same statement.
-    while guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_is_slot_active(drop, out, e)
-    })? {
-        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-        latch::sleep_interruptible(Some(RECHECK_INTERVAL), event)?;
-    }
-    consistency::catch_up()
+    let is_active = || {
+        // SAFETY: the same statement.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_is_slot_active(drop, out, e)
+        })
+    };
+    Wait::on(sys::WAIT_EVENT_REPLICATION_SLOT_DROP)
+        .polling()
+        .until(|| Ok(!is_active()?))?;
+    barrier::catch_up()
 }

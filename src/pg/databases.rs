@@ -2,17 +2,13 @@
 
 use super::guard::{self, Result};
 use super::schema::Object;
-use super::{catalog, latch, sys};
+use super::{catalog, sys};
 use std::ffi::{CStr, CString};
 use std::path::PathBuf;
 use std::ptr;
-use std::time::Duration;
 
 /// OID of database `template0`, which initdb and pg_upgrade keep.
 pub const TEMPLATE0: u32 = 4;
-
-/// Pause before a process is started again for which no slot was free.
-const SLOT_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the checks of a statement have resolved. There is no database if it has nothing to do.
 pub type Plan = sys::PgrDatabasePlan;
@@ -213,20 +209,6 @@ pub fn mortal<T>(wait: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs a process with the main function of a helper to its end.
-pub fn visit(number: u32, database: u32) -> Result<()> {
-    // SAFETY: a session may register workers.
-    while !guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_visit(number, database, out, e)
-    })? {
-        latch::sleep_interruptible(
-            Some(SLOT_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
-    Ok(())
-}
-
 /// All databases of the server.
 pub fn oids() -> Result<Vec<u32>> {
     let rows = catalog::rows(sys::DatabaseRelationId, 0, &[])?;
@@ -241,4 +223,12 @@ pub fn oids() -> Result<Vec<u32>> {
 pub fn of_worker() -> u32 {
     // SAFETY: in a background worker of the library.
     unsafe { sys::pgr_shim_worker_database() }
+}
+
+/// Runs a process with the main function of a helper to its end. Returns false if no slot is free.
+pub fn try_visit(number: u32, database: u32) -> Result<bool> {
+    // SAFETY: a session may register workers.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_visit(number, database, out, e)
+    })
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// in a critical section. `wait_event` is one of `sys::WAIT_EVENT_*`.
 pub fn sleep(timeout: Option<Duration>, wait_event: u32) {
     let ms = timeout.map_or(-1, |t| {
-        c_long::try_from(t.as_millis()).unwrap_or(c_long::MAX)
+        c_long::try_from(t.as_micros().div_ceil(1000)).unwrap_or(c_long::MAX)
     });
     // SAFETY: the process has a latch; the call raises nothing.
     unsafe { sys::pgr_shim_sleep(ms, wait_event) };
@@ -27,13 +27,6 @@ pub fn pause(time: Duration, wait_event: u32) {
     let us = c_long::try_from(time.as_micros()).unwrap_or_default();
     // SAFETY: sleeps.
     unsafe { sys::pgr_shim_pause(us, wait_event) };
-}
-
-/// Like [`sleep`], but serves all interrupts. A cancel or termination is returned as an error.
-pub fn sleep_interruptible(timeout: Option<Duration>, wait_event: u32) -> Result<()> {
-    guard::check_interrupts()?;
-    sleep(timeout, wait_event);
-    guard::check_interrupts()
 }
 
 /// Wakes the process in a slot, even if it does not sleep yet. May be called in a critical section.

@@ -3,6 +3,7 @@
 use super::guard::{self, Result};
 use super::{guc, sys};
 use crate::datadir::group_file;
+use crate::locks::board::Board;
 use crate::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
 use crate::shmem::{Shape, Shared, SlotNo};
 use std::path::Path;
@@ -225,4 +226,10 @@ pub fn sessions() -> &'static Sessions {
 #[must_use]
 pub fn bell() -> &'static Bell {
     &shared().control().bell
+}
+
+/// Locks and leases that span the group.
+#[must_use]
+pub fn board() -> &'static Board {
+    &reports().board
 }

@@ -1,5 +1,6 @@
 //! Announces changes of the server's membership to all its processes.
 
+use super::wait::{self, Topic};
 use crate::group_state::GroupState;
 use crate::pg::{latch, shmem};
 use crate::shmem::SlotNo;
@@ -16,6 +17,7 @@ pub fn announce(state: GroupState) {
 pub fn tell_all() {
     let shared = shmem::shared();
     shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
+    wait::notify(Topic::Group);
     for (i, slot) in shared.slots().iter().enumerate() {
         if slot.role.load(Ordering::SeqCst) != role::NONE {
             latch::wake(SlotNo(i as u32));

@@ -1,8 +1,9 @@
 //! Imessages to and from the coordinator, and the slot of this process in shared memory.
 
 use super::phase::Phase;
+use super::wait::{self, Topic, Wait};
 use crate::ids::Gid;
-use crate::pg::{commit_gid, latch, shmem, sys};
+use crate::pg::{commit_gid, shmem, sys};
 use crate::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
 use crate::shmem::imsg::queue::QueueFull;
 use crate::shmem::imsg::wake;
@@ -10,10 +11,6 @@ use crate::shmem::layout::role;
 use crate::shmem::{ProcSlot, horizon};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// Time between two attempts to report an abandoned transaction while the queue is full.
-const ABANDON_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 thread_local! {
     static ATTACHED: Cell<bool> = const { Cell::new(false) };
@@ -78,6 +75,9 @@ pub fn set_phase(next: Phase) {
     );
     PHASE.set(next);
     slot().phase.store(next.shared(), Ordering::SeqCst);
+    if now != next && matches!(next, Phase::Open | Phase::Certified) {
+        wait::notify(Topic::Transactions);
+    }
 }
 
 /// Sends a request to the coordinator.
@@ -88,6 +88,7 @@ pub fn request(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     };
     slot().requests_up.push(message.into())?;
     notify(shmem::shared(), shmem::my_slot());
+    wait::notify(Topic::Requests);
     Ok(())
 }
 
@@ -169,11 +170,11 @@ pub fn abandon() {
     }
     let ticket = ticket();
     // The queue can be full only while there is no coordinator.
-    while request(ToCoordinator::Abandon { ticket }).is_err() && has_coordinator() {
-        latch::sleep(
-            Some(ABANDON_RETRY_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        );
+    let is_told = || request(ToCoordinator::Abandon { ticket }).is_ok() || !has_coordinator();
+    if !is_told() {
+        Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY)
+            .woken_by(Topic::Room)
+            .until_quietly(is_told);
     }
 }
 
@@ -195,9 +196,15 @@ pub fn detach() {
     slot().role.store(role::NONE, Ordering::SeqCst);
     shmem::shared().pool().reclaim(shmem::my_slot());
     ATTACHED.set(false);
+    wait::notify(Topic::Transactions);
 }
 
 /// Whether this process has taken its slot.
 pub fn is_attached() -> bool {
     ATTACHED.get()
+}
+
+/// Takes messages until `wanted` makes something of one. The others are about earlier waits.
+pub fn find<T>(wanted: impl FnMut(ToWorker) -> Option<T>) -> Option<T> {
+    std::iter::from_fn(receive).find_map(wanted)
 }

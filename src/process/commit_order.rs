@@ -3,10 +3,11 @@
 
 use super::channel::set_phase;
 use super::phase::Phase;
+use super::wait::Wait;
 use crate::ids::Gid;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
 use crate::shmem::SlotNo;
-use crate::shmem::turn::{Turn, Wait};
+use crate::shmem::turn::{self, Turn};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,26 +19,23 @@ thread_local! {
     static NEXT: Cell<Option<SlotNo>> = const { Cell::new(None) };
 }
 
-/// Interval for checking conditions that set no latch: the state of the group, and the end of the
-/// coordinator.
-pub const GROUP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a process looks at a turn that is far. Until it comes near, another process may have
+/// this one's place.
+const FAR_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Likewise for a turn that is far. While a member catches up, it comes near within a fraction of a
-/// second.
-const FAR_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Whether it is the turn of `gid`. If not, this process is woken at that turn.
+pub fn has_turn(turn: &Turn, gid: Gid) -> bool {
+    turn.is(gid) || turn.wait(gid, shmem::my_slot().0) == turn::Wait::Over
+}
 
-/// `None` if it is the turn of `gid`. Otherwise this process's latch is set at that turn, and it
-/// sleeps no longer than this before it asks again.
-pub fn until_turn(turn: &Turn, gid: Gid) -> Option<Duration> {
-    // If the turn comes near only after the wait has begun, another process may still have this
-    // one's place.
-    let interval = if turn.is_far(gid) {
-        FAR_RECHECK_INTERVAL
+/// The wait for [`has_turn`].
+pub fn wait_for_turn(turn: &Turn, gid: Gid) -> Wait {
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN);
+    if turn.is_far(gid) {
+        wait.every(FAR_INTERVAL)
     } else {
-        GROUP_RECHECK_INTERVAL
-    };
-    let is_over = turn.is(gid) || turn.wait(gid, shmem::my_slot().0) == Wait::Over;
-    (!is_over).then_some(interval)
+        wait
+    }
 }
 
 /// Begins the commit of all GIDs from `first` to `last`, when it is their turn to write the commit
@@ -75,9 +73,8 @@ pub fn logged(end: u64) {
 /// Waits until all earlier commits are visible. They can't fail, so this wait always ends.
 pub fn wait_visible() {
     latch::stop_point(c"replication-commit-visible");
-    while let Some(interval) = until_turn(&shmem::order().visible, FIRST.get()) {
-        latch::sleep(Some(interval), sys::WAIT_EVENT_REPLICATION_COMMIT_TURN);
-    }
+    let (turn, gid) = (&shmem::order().visible, FIRST.get());
+    wait_for_turn(turn, gid).until_quietly(|| has_turn(turn, gid));
 }
 
 /// Called when the commit is visible. Moves `last_committed_gid`, and wakes the processes that wait

@@ -8,10 +8,11 @@
 //! databases, and come with base backups. A mark has a tag of the group, so it means nothing to the
 //! next one.
 
+use super::wait::Wait;
 use crate::datadir::database_list::{Entry, List, checksum};
 use crate::limits::DATABASES_MAX;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, catalog, databases, elog, query, shmem, sys};
+use crate::pg::{self, backend, catalog, databases, elog, query, shmem, sys};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -353,4 +354,11 @@ pub fn unmark_all() -> Result<()> {
 
 fn unmark() -> Result<()> {
     query::system(c"DELETE FROM pg_catalog.pg_shdepend WHERE deptype IN ('g', 'w', 'z')")
+}
+
+/// Runs a background process in a database to its end.
+pub fn visit(number: u32, database: u32) -> Result<()> {
+    let wait = Wait::on(sys::WAIT_EVENT_BGWORKER_STARTUP).polling();
+    wait.until(|| pg::databases::try_visit(number, database))
+        .map(drop)
 }

@@ -1,6 +1,7 @@
 //! The group's failover slots, and this member's copies of them.
 
 use super::databases;
+use super::wait::{self, Topic};
 use crate::failover::mark::Mark;
 use crate::failover::position::Lsn;
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
@@ -50,6 +51,7 @@ pub fn by_name(name: &[u8]) -> Option<Slot> {
 /// Tells all processes of a new list.
 pub fn publish(slots: &Vec<Slot>) {
     shmem::with_state_lock(|| shared().set(slots));
+    wait::notify(Topic::Slots);
     wake_keeper();
 }
 

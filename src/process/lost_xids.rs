@@ -4,11 +4,11 @@
 //! flushed. If a client later asks for its result (`pg_xact_status`), the answer must not be that
 //! of another transaction. So the first helper skips some ids before any helper begins.
 
+use super::wait::{self, Topic, Wait};
 use crate::pg::guard::{self, Result};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{shmem, sys};
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 /// More ids than a server assigns before WAL is flushed, which takes up to three times
 /// `wal_writer_delay`.
@@ -32,19 +32,14 @@ pub fn startup() {
 
 /// Returns when no lost id can be assigned again. Called by a helper outside of transactions.
 pub fn pass() -> Result<()> {
-    loop {
-        match state().compare_exchange(SOME, BEING_PASSED, Ordering::SeqCst, Ordering::SeqCst) {
-            Ok(_) => {
-                // SAFETY: the process has a database and no transaction.
-                let passed = guard::call0(|e| unsafe { sys::pgr_shim_pass_xids(LOST_MAX, e) });
-                state().store(if passed.is_ok() { NONE } else { SOME }, Ordering::SeqCst);
-                return passed;
-            }
-            Err(NONE) => return Ok(()),
-            Err(_) => latch::sleep_interruptible(
-                Some(Duration::from_millis(10)),
-                sys::WAIT_EVENT_REPLICATION_HELPER_MAIN,
-            )?,
-        }
+    let claim = || state().compare_exchange(SOME, BEING_PASSED, Ordering::SeqCst, Ordering::SeqCst);
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).woken_by(Topic::Chores);
+    if wait.find(|| Ok(Some(claim()).filter(|was| *was != Err(BEING_PASSED))))? != Some(Ok(SOME)) {
+        return Ok(());
     }
+    // SAFETY: the process has a database and no transaction.
+    let passed = guard::call0(|e| unsafe { sys::pgr_shim_pass_xids(LOST_MAX, e) });
+    state().store(if passed.is_ok() { NONE } else { SOME }, Ordering::SeqCst);
+    wait::notify(Topic::Chores);
+    passed
 }

@@ -111,3 +111,20 @@ pub fn refresh_if_new() {
         refresh();
     }
 }
+
+thread_local! {
+    /// Whether an administrator has begun this session while the member was closed.
+    static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lets this session read what its member has, until that is online.
+pub fn begin_repairs() {
+    IS_FOR_REPAIRS.set(true);
+}
+
+/// Whether the session has begun while the member was closed, and that still is.
+pub fn is_repairing() -> bool {
+    let is_closed = || !shmem::group().is_online();
+    IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
+    IS_FOR_REPAIRS.get()
+}

@@ -33,3 +33,5 @@ pub mod refused;
 pub mod starting;
 #[cfg(feature = "server")]
 pub mod view;
+#[cfg(feature = "server")]
+pub mod wait;

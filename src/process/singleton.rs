@@ -6,14 +6,14 @@
 
 use super::channel::{self, slot};
 use super::databases;
+use super::wait::{Topic, Wait};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{self, backend, elog, group_locks, latch, shmem, sys, transaction};
+use crate::pg::{self, backend, elog, group_locks, shmem, sys, transaction};
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A worker that waits ends if there is no coordinator for so long. Its own handler may have taken
 /// the signal to shut down.
 const COORDINATOR_PATIENCE: Duration = Duration::from_secs(5);
@@ -43,30 +43,27 @@ pub fn enter() -> Result<()> {
     }
     let mark = u64::from(database) << 32 | u64::from(std::process::id());
     let mut coordinated = Instant::now();
-    pg::databases::mortal(|| {
-        loop {
-            // Either the coordinator sees the mark, or this process sees that it has lost the lead.
+    let look = || {
+        // Either the coordinator sees the mark, or this process sees that it has lost the lead.
+        if may_run(database) {
+            slot().singleton.store(mark, SeqCst);
+            IS_ONE.set(true);
             if may_run(database) {
-                slot().singleton.store(mark, SeqCst);
-                IS_ONE.set(true);
-                if may_run(database) {
-                    return guard::check_interrupts();
-                }
+                return Ok(true);
             }
-            if channel::has_coordinator() {
-                coordinated = Instant::now();
-            } else if coordinated.elapsed() > COORDINATOR_PATIENCE {
-                return Err(PgError::new(
-                    "57P03",
-                    "the replication group has no coordinator here",
-                ));
-            }
-            latch::sleep_interruptible(
-                Some(RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-            )?;
         }
-    })
+        if channel::has_coordinator() {
+            coordinated = Instant::now();
+        } else if coordinated.elapsed() > COORDINATOR_PATIENCE {
+            return Err(PgError::new(
+                "57P03",
+                "the replication group has no coordinator here",
+            ));
+        }
+        Ok(false)
+    };
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).woken_by(Topic::Lead);
+    pg::databases::mortal(|| wait.until(look).and_then(|_| guard::check_interrupts()))
 }
 
 extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {

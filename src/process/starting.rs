@@ -8,13 +8,13 @@
 //! of these finish and the group is formed.
 
 use super::announce::tell_all;
+use super::wait::{Topic, Wait};
 use crate::pg::guard::Result;
-use crate::pg::{latch, shmem, sys, transaction};
+use crate::pg::{shmem, sys, transaction};
 use crate::shmem::layout::phase;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 /// Progress of START REPLICATION (`Server::start_stage`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,9 +33,6 @@ pub enum Stage {
 thread_local! {
     static WATCHED: Cell<bool> = const { Cell::new(false) };
 }
-
-/// Interval for checking whether the last commits without a group have ended.
-const LOCAL_COMMITS_RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Progress of START REPLICATION.
 #[must_use]
@@ -86,15 +83,13 @@ impl Starting {
             "the claim's owner is alone"
         );
         let slots = shmem::shared().slots();
-        while slots
-            .iter()
-            .any(|s| s.phase.load(Ordering::SeqCst) == phase::LOCAL)
-        {
-            latch::sleep_interruptible(
-                Some(LOCAL_COMMITS_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-            )?;
-        }
+        Wait::on(sys::WAIT_EVENT_REPLICATION_START)
+            .woken_by(Topic::Transactions)
+            .until(|| {
+                Ok(slots
+                    .iter()
+                    .all(|s| s.phase.load(Ordering::SeqCst) != phase::LOCAL))
+            })?;
         Ok(())
     }
 }

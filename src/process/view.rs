@@ -1,5 +1,6 @@
 //! This process's copy of the table of members, for code that reads it for every row or OID.
 
+use crate::group_state::MemberRole;
 use crate::pg::shmem;
 use crate::shmem::members::MemberRow;
 use std::cell::RefCell;
@@ -27,4 +28,12 @@ pub fn members() -> Rc<[MemberRow]> {
                 .1,
         )
     })
+}
+
+/// The other members that have data.
+pub fn others() -> Vec<MemberRow> {
+    let me = shmem::group().me();
+    let mut members = members().to_vec();
+    members.retain(|m| m.id != me && m.role != MemberRole::Witness);
+    members
 }

@@ -7,7 +7,6 @@ use super::dependents::Dependents;
 use super::failover::FailoverSlots;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
-use super::index_builds::IndexBuilds;
 use super::maintenance_delay::MaintenanceDelayBudget;
 use super::members::{MemberTable, OpenTable, Text};
 use super::pacer::Pacer;
@@ -22,6 +21,7 @@ use super::sync::{AtomicU32, AtomicU64, Ordering};
 use super::table_sync::Copying;
 use super::turn::Turn;
 use super::unlogged::Unlogged;
+use super::watchers::Watched;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::locks::board::Board;
@@ -38,6 +38,7 @@ pub struct Control {
     pub chores: Chores,
     pub sessions: Sessions,
     pub bell: Bell,
+    pub watched: Watched,
 }
 
 /// What this server is in its group. The coordinator writes it while it runs a member.
@@ -255,9 +256,7 @@ impl Default for Reports {
 #[repr(C, align(64))]
 #[derive(Debug)]
 pub struct Applied {
-    /// What members have said about new indexes.
-    pub index_builds: IndexBuilds,
-    /// What members have said about their unlogged rows.
+    /// Unlogged tables whose next write is reported.
     pub unlogged: Unlogged,
     /// Roles that other members have under the same OIDs. Written by workers and helpers.
     pub role_oids: RoleOids,
@@ -279,7 +278,6 @@ pub struct Applied {
 impl Default for Applied {
     fn default() -> Self {
         Self {
-            index_builds: IndexBuilds::new(),
             unlogged: Unlogged::new(),
             role_oids: RoleOids::new(),
             databases: Databases::new(),

@@ -1,5 +1,6 @@
 //! The layout of shared memory, with the writer of each field.
 
+use super::answers::Answers;
 use super::control::Control;
 use super::imsg::pool::{BlockMeta, FreeLists, Pool};
 use super::imsg::queue::Ring;
@@ -7,6 +8,7 @@ use super::members::Text;
 use super::ranges::Grant;
 use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64};
+use super::watchers::Watched;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
 use crate::locks::board::Seat;
 use crate::locks::table::{Head, Lists, Record, Table};
@@ -64,6 +66,8 @@ pub struct ProcSlot {
     pub ticket: AtomicU64,
     /// GID that the process waits to see, 0 for none. Written by the process; see `readers.rs`.
     pub wants_gid: AtomicU64,
+    /// The news that it waits for.
+    pub watched: Watched,
     /// Lowest `lock_gid` of its transaction. Written by the process; see `lock_gid.rs`.
     pub oldest_lock_gid: AtomicU64,
     /// Ticket of the transaction that was told to abort, 0 for none. Written by helpers after the
@@ -122,6 +126,7 @@ impl ProcSlot {
             ticket: AtomicU64::new(0),
             oldest_lock_gid: AtomicU64::new(NO_LOCK_GID),
             wants_gid: AtomicU64::new(0),
+            watched: Watched::default(),
             victim_ticket: AtomicU64::new(0),
             victim_gid: AtomicU64::new(0),
             victim_origin: AtomicU32::new(0),
@@ -220,6 +225,7 @@ impl Shape {
             size_of::<Record>() * self.lock_records as usize,
         ]
         .map(|size| place(size, 8));
+        let answers = place(size_of::<Answers>(), align_of::<Answers>());
         let data = place(POOL_BLOCK_BYTES * self.blocks as usize, 4096);
         Offsets {
             control,
@@ -228,6 +234,7 @@ impl Shape {
             lists,
             meta,
             locks,
+            answers,
             data,
             end: at,
         }
@@ -253,6 +260,7 @@ struct Offsets {
     meta: usize,
     /// The four parts of a [`Table`].
     locks: [usize; 4],
+    answers: usize,
     data: usize,
     end: usize,
 }
@@ -275,7 +283,7 @@ impl Shared {
     ///
     /// # Safety
     /// `base` has [`Shape::bytes`] writable bytes aligned to 64 that live as long as the process
-    /// and that nobody else uses yet. They are all 0, which is an empty table of locks.
+    /// and that nobody else uses yet. They are all 0, as empty tables of locks and answers are.
     pub unsafe fn init(base: *mut u8, shape: Shape) -> Shared {
         let o = shape.offsets();
         // SAFETY: `offsets` places each part inside the memory, aligned and apart from the others;
@@ -333,6 +341,13 @@ impl Shared {
     pub fn control(self) -> &'static Control {
         // SAFETY: laid out by `init`, never moved, shared access only.
         unsafe { &*self.base.add(self.offsets.control).cast::<Control>() }
+    }
+
+    /// What members have answered.
+    #[must_use]
+    pub fn answers(self) -> &'static Answers {
+        // SAFETY: it has only atomics, for which 0 is a value; shared access only.
+        unsafe { &*self.base.add(self.offsets.answers).cast() }
     }
 
     /// The slots of all processes.

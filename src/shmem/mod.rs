@@ -1,5 +1,6 @@
 //! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
+pub mod answers;
 pub mod cancels;
 pub mod clock;
 pub mod conflicts;
@@ -11,7 +12,6 @@ pub mod firing;
 pub mod health;
 pub mod horizon;
 pub mod imsg;
-pub mod index_builds;
 pub mod layout;
 pub mod maintenance_delay;
 pub mod members;
@@ -28,6 +28,7 @@ mod sync;
 pub mod table_sync;
 pub mod turn;
 pub mod unlogged;
+pub mod watchers;
 
 pub use imsg::pool::{Chain, ChainWriter, Class, Pool};
 pub use layout::{ProcSlot, Shape, Shared};

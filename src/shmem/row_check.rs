@@ -4,11 +4,9 @@
 //! reads the rows has its snapshot. So all members compare the same state. A session that gives a
 //! copy of the database to another server gets its snapshot in the same way.
 
-use super::members::Words;
 use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
-use crate::ids::{Gid, MemberId};
-use crate::limits::MEMBERS_MAX;
+use crate::ids::Gid;
 
 /// A helper that keeps the order of commits until another process has its snapshot.
 #[repr(C)]
@@ -24,7 +22,7 @@ pub struct Question {
     open: AtomicU64,
 }
 
-/// The newest question about a table, and what members have answered.
+/// The newest question about a table.
 #[repr(C)]
 #[derive(Debug)]
 pub struct Checks {
@@ -37,9 +35,6 @@ pub struct Checks {
     process: AtomicU32,
     /// The question.
     pub question: Question,
-    /// The last answer of each member: its number, the GID of the question, and the digest. Written
-    /// by the helper that applies an answer; there is one at a time.
-    answers: [Words<3>; MEMBERS_MAX],
 }
 
 impl Question {
@@ -83,7 +78,6 @@ impl Checks {
             groups: AtomicU32::new(0),
             process: AtomicU32::new(0),
             question: Question::new(),
-            answers: std::array::from_fn(|_| Words::new()),
         }
     }
 
@@ -103,30 +97,6 @@ impl Checks {
     pub fn leave(&self, process: SlotNo) {
         let _ =
             (self.process).compare_exchange(process.0 + 1, 0, Ordering::SeqCst, Ordering::SeqCst);
-    }
-
-    /// Records the digest of a member.
-    pub fn answer(&self, member: MemberId, gid: Gid, digest: u64) {
-        let number = u64::from(member.0);
-        let is_own = |a: &&Words<3>| matches!(a.load()[0], 0) || a.load()[0] == number;
-        // Numbers are not used again, so the oldest answer may be of a member that is gone.
-        let oldest = || self.answers.iter().min_by_key(|a| a.load()[1]);
-        if let Some(place) = self.answers.iter().find(is_own).or_else(oldest) {
-            place.store(&[number, gid.0, digest]);
-        }
-    }
-
-    /// The digests for the question with this GID.
-    pub fn answers(&self, gid: Gid) -> Vec<(MemberId, u64)> {
-        let all = self.answers.iter().map(Words::load);
-        all.filter(|[number, at, _]| *number != 0 && *at == gid.0)
-            .map(|[number, _, digest]| (MemberId(number as u16), digest))
-            .collect()
-    }
-
-    /// Forgets all answers, because GIDs begin anew.
-    pub fn clear(&self) {
-        self.answers.iter().for_each(|answer| answer.store(&[]));
     }
 }
 
@@ -157,20 +127,5 @@ mod tests {
         assert_eq!(checks.process(), Some(SlotNo(0)));
         checks.leave(SlotNo(0));
         assert_eq!(checks.process(), None);
-    }
-
-    #[test]
-    fn the_last_answer_of_each_member_counts() {
-        let checks = Checks::new();
-        for member in 1..=MEMBERS_MAX as u16 {
-            checks.answer(MemberId(member), Gid(5), 1);
-        }
-        checks.answer(MemberId(2), Gid(6), 2);
-        checks.answer(MemberId(1000), Gid(6), 3);
-        let mut answers = checks.answers(Gid(6));
-        answers.sort_unstable();
-        assert_eq!(answers, [(MemberId(2), 2), (MemberId(1000), 3)]);
-        checks.clear();
-        assert!(checks.answers(Gid(5)).is_empty());
     }
 }

@@ -1,11 +1,7 @@
-//! What members have said about their rows in unlogged tables.
+//! Unlogged tables whose next write this member must report.
 
-use super::members::Words;
 use super::sync::{AtomicU32, Ordering};
-use crate::ids::{Gid, MemberId};
 
-/// Answers that are kept. A session reads those to its question within milliseconds.
-const ANSWERS: usize = 256;
 /// Watched tables are kept in sets, so that a writer looks at one cache line.
 const SETS: usize = 509;
 const WAYS: usize = 16;
@@ -15,10 +11,6 @@ const WAYS: usize = 16;
 #[repr(C)]
 #[derive(Debug)]
 pub struct Unlogged {
-    /// Number of answers so far.
-    answered: AtomicU32,
-    /// GID of the question, member, and the two words of the answer.
-    answers: [Words<4>; ANSWERS],
     /// Number of watched tables.
     watching: AtomicU32,
     /// Tables whose next write this member must report.
@@ -28,25 +20,9 @@ pub struct Unlogged {
 impl Unlogged {
     pub(super) fn new() -> Self {
         Self {
-            answered: AtomicU32::new(0),
-            answers: std::array::from_fn(|_| Words::new()),
             watching: AtomicU32::new(0),
             watched: std::array::from_fn(|_| std::array::from_fn(|_| AtomicU32::new(0))),
         }
-    }
-
-    /// Records the answer of a member, in place of the oldest one.
-    pub fn record(&self, question: Gid, member: MemberId, [rows, sum]: [u64; 2]) {
-        let nth = self.answered.fetch_add(1, Ordering::Relaxed) as usize;
-        self.answers[nth % ANSWERS].store(&[question.0, member.0.into(), rows, sum]);
-    }
-
-    /// What a member has answered.
-    #[must_use]
-    pub fn answer(&self, question: Gid, member: MemberId) -> Option<[u64; 2]> {
-        let mut answers = self.answers.iter().map(Words::load);
-        let [.., rows, sum] = answers.find(|a| a[..2] == [question.0, member.0.into()])?;
-        Some([rows, sum])
     }
 
     fn place(&self, table: u32, content: u32) -> Option<&AtomicU32> {
@@ -101,15 +77,6 @@ impl Unlogged {
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_answer_belongs_to_one_question_and_one_member() {
-        let state = Unlogged::new();
-        state.record(Gid(7), MemberId(2), [3, 99]);
-        assert_eq!(state.answer(Gid(7), MemberId(2)), Some([3, 99]));
-        assert_eq!(state.answer(Gid(7), MemberId(3)), None);
-        assert_eq!(state.answer(Gid(8), MemberId(2)), None);
-    }
 
     #[test]
     fn a_full_set_forgets_no_table_by_itself() {

@@ -4,8 +4,6 @@
 //! change (`member/databases.rs`). Its keys cover what the checks have relied on. If it loses, the
 //! session checks again, and so reports what one server would.
 
-use super::index_builds::others;
-use super::libraries;
 use crate::capture::role_names::{self, named_key};
 use crate::capture::schema::object_key;
 use crate::capture::scope::{self, Scope};
@@ -19,18 +17,18 @@ use crate::member::databases::{self as messages, Change};
 use crate::member::helpers::system_views;
 use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::sequence::with_ranges;
-use crate::pg::{backend, elog, latch, names, shmem, sys, transaction, two_phase};
+use crate::pg::{backend, elog, names, shmem, sys, transaction, two_phase};
+use crate::process::view::others;
+use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases};
-use crate::shmem::index_builds::BuildError;
-use crate::shmem::ranges::Ranges;
-use crate::worker::{consistency, fresh, outcome};
+use crate::shmem::answers::Answer;
+use crate::worker::inquiry::{self, Silence};
+use crate::worker::{barrier, fresh, outcome};
 use crate::writeset::database::existence;
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
 use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Pause before the members are asked again, or the checks are made again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long sessions of other members may take to leave a database, as in `CountOtherDBBackends`.
@@ -109,7 +107,7 @@ pub fn run(
     channel::attach(false);
     loop {
         // Another member may just have created the database.
-        let caught_up = consistency::catch_up();
+        let caught_up = barrier::catch_up();
         transaction::accept_invalidations()?;
         if !statement.is_replicated()? {
             return Ok(false);
@@ -135,7 +133,7 @@ pub fn run(
                 }
                 return Ok(true);
             }
-            _ => pause(RETRY_INTERVAL)?,
+            _ => Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)?,
         }
     }
 }
@@ -143,7 +141,7 @@ pub fn run(
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
     if shmem::group().all_have(feature::ALL) {
-        backend::without_cancel(|| pg::visit(system_views::FOR_ONE, database))?;
+        backend::without_cancel(|| databases::visit(system_views::FOR_ONE, database))?;
         fresh::spread(shmem::order().shown());
         backend::forget_cancel();
     }
@@ -291,10 +289,6 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
     }
 }
 
-fn pause(time: Duration) -> Result<()> {
-    latch::sleep_interruptible(Some(time), sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
-}
-
 /// Asks the other members, sends the change, and waits until those that are online show it.
 pub(super) fn make(change: &Change, since: Gid) -> Result<()> {
     let begun = Instant::now();
@@ -303,70 +297,62 @@ pub(super) fn make(change: &Change, since: Gid) -> Result<()> {
         {
             return Err(refused(error));
         }
-        pause(RETRY_INTERVAL)?;
+        Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)?;
     }
     let unknown = || outcome::unknown_statement("the statement", "pg_database");
     let (begun, _held) = (Instant::now(), backend::HeldInterrupts::new());
     let gid = messages::send(change, 0, &keys(change, since))?
         .verdict()?
         .ok_or_else(unknown)?;
-    if !consistency::await_visible_unless(gid, backend::is_terminated)? {
+    if !barrier::await_visible_unless(
+        gid,
+        sys::WAIT_EVENT_REPLICATION_APPLY,
+        backend::is_terminated,
+    )? {
         return Err(unknown());
     }
     fresh::spread(gid);
     // With local locks, a new connection waits for nothing.
-    await_others(gid, begun.elapsed())?;
+    await_others(gid, begun.elapsed());
     backend::forget_cancel();
     transaction::accept_invalidations()
 }
 
 /// Waits until the other members that are online show a change, which has `taken` so long here.
-pub(super) fn await_others(gid: Gid, taken: Duration) -> Result<()> {
-    let deadline = Instant::now() + MEMBER_PATIENCE + taken;
-    while others()
-        .iter()
-        .any(|member| member.answers() && member.last_committed < gid)
+pub(super) fn await_others(gid: Gid, taken: Duration) {
+    let have_it = || {
+        others()
+            .iter()
+            .all(|member| !member.answers() || member.last_committed >= gid)
+    };
+    if !Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+        .woken_by(Topic::Group)
+        .at_most(MEMBER_PATIENCE + taken)
+        .or_interrupt()
+        .until_quietly(have_it)
     {
-        if Instant::now() > deadline || backend::is_interrupted() {
-            elog::log(
-                sys::WARNING,
-                "the change is made, but some members of the replication group may not show it yet",
-            );
-            break;
-        }
-        pause(RECHECK_INTERVAL)?;
+        elog::log(
+            sys::WARNING,
+            "the change is made, but some members of the replication group may not show it yet",
+        );
     }
-    Ok(())
 }
 
 /// Returns the objection of a member that is online, if one has any.
-fn ask(change: &Change) -> Result<Option<BuildError>> {
+fn ask(change: &Change) -> Result<Option<Answer>> {
     if others().is_empty() {
         return Ok(None);
     }
-    let (task, begun) = (libraries::task(with_ranges(Ranges::ticket)), Instant::now());
-    let gid = messages::send(change, task.0, &[])?.verdict()?;
-    let gid = gid.ok_or_else(|| crate::worker::commit::closed(shmem::group().state()))?;
-    loop {
-        let answers = shmem::applied().index_builds.answers(task, Gid(gid.0 - 1));
-        let is_awaited = others()
-            .iter()
-            .any(|member| member.answers() && !answers.built.contains(&member.id));
-        if answers.error.is_some() || !is_awaited || begun.elapsed() > MEMBER_PATIENCE {
-            return Ok(answers.error);
-        }
-        pause(RECHECK_INTERVAL)?;
-    }
+    let sent = messages::send(change, inquiry::TASK.0, &[])?;
+    let silence = Silence::Consents(MEMBER_PATIENCE, "it can make this change");
+    Ok(inquiry::ask(&sent, silence)?.objection().cloned())
 }
 
-fn refused(error: BuildError) -> PgError {
-    let said = guard::unpack_sqlstate(error.sqlstate);
+fn refused(error: Answer) -> PgError {
     let known = [
         "0A000", "22023", "42501", "42809", "42P04", "53100", "55006", "58030",
-    ]
-    .into_iter()
-    .find(|code| *code == said);
-    PgError::new(known.unwrap_or("55000"), error.message).detail(format!(
+    ];
+    PgError::new(inquiry::sqlstate(&error, &known), error.message).detail(format!(
         "Member {} of the replication group says so.",
         error.member
     ))

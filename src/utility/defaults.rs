@@ -9,7 +9,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::{backend, shmem};
 use crate::process::{databases, failover};
-use crate::worker::commit;
+use crate::worker::errors;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
@@ -36,7 +36,7 @@ pub fn update() -> Result<()> {
         );
     }
     if !shmem::group().is_open() {
-        return Err(commit::closed(shmem::group().state()));
+        return Err(errors::closed());
     }
     if !shmem::group().all_have(feature::ALL) {
         return Err(not_yet("update the replication group"));

@@ -3,27 +3,28 @@
 pub mod consumer;
 
 use super::databases::await_others;
-use super::index_builds::others;
 use crate::coordinator::message::feature;
 use crate::failover::mark::Mark;
 use crate::failover::position::{self, Lsn};
 use crate::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
 use crate::failover::table_sync::{self, Presence};
 use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId, Oid};
+use crate::ids::{Gid, MemberId};
 use crate::limits::FAILOVER_SLOTS_MAX;
 use crate::member::failover::{can_hold, make, send};
-use crate::pg::guard::{self, PgError, Result};
+use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, decoding, elog, latch, query, shmem, sys};
+use crate::process::view::others;
+use crate::process::wait::{self, Topic, Wait};
 use crate::process::{channel, databases, failover};
-use crate::shmem::index_builds::BuildError;
-use crate::worker::{commit, consistency, victim};
+use crate::shmem::answers::{Answer, Subject};
+use crate::shmem::members::MemberRow;
+use crate::worker::inquiry::{self, Poll, Silence};
+use crate::worker::{abort_request, barrier, errors};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a session waits for the keeper of a member to do what is due: to make or drop a copy,
 /// or to end the hold of a consumer that has gone.
 const KEEPER_PATIENCE: Duration = Duration::from_secs(5);
@@ -33,27 +34,19 @@ thread_local! {
     static ANNOUNCED: Cell<Option<Gid>> = const { Cell::new(None) };
 }
 
-fn pause() -> Result<()> {
-    let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-    latch::sleep_interruptible(Some(RECHECK_INTERVAL), event)
-}
-
 /// Returns whether a condition has come true within [`KEEPER_PATIENCE`].
-fn await_keeper(mut is_done: impl FnMut() -> Result<bool>) -> Result<bool> {
-    let begun = Instant::now();
-    while !is_done()? {
-        if begun.elapsed() > KEEPER_PATIENCE {
-            return Ok(false);
-        }
-        pause()?;
-    }
-    Ok(true)
+fn await_keeper(is_done: impl FnMut() -> Result<bool>) -> Result<bool> {
+    Wait::on(sys::WAIT_EVENT_REPLICATION_FAILOVER_SLOT)
+        .woken_by(Topic::Slots)
+        .woken_by(Topic::Group)
+        .at_most(KEEPER_PATIENCE)
+        .until(is_done)
 }
 
 fn catch_up() -> Result<()> {
     channel::attach(false);
-    consistency::catch_up().map_err(|error| match &*error.sqlstate() {
-        "25006" => commit::refused_now("cannot use a failover slot now", shmem::group().state()),
+    barrier::catch_up().map_err(|error| match &*error.sqlstate() {
+        "25006" => errors::refused_now("cannot use a failover slot now", shmem::group().state()),
         _ => error,
     })
 }
@@ -210,53 +203,43 @@ fn announce_for(local: &LocalSlot, former_lsn: Lsn) -> Result<()> {
 
 /// Waits for all members that are online. Each waits for its open transactions, as one server does
 /// for all of them. Returns the error of one that can't make a copy.
-fn await_copies(slot: &Slot) -> Result<Option<BuildError>> {
+fn await_copies(slot: &Slot) -> Result<Option<Answer>> {
     let begun = Instant::now();
     // A member may just have opened, and not have told the others yet.
     let is_online = |id: MemberId| {
         shmem::reports().health.of(id).state == Some(GroupState::Online)
             || begun.elapsed() < KEEPER_PATIENCE
     };
-    let mut have = BTreeSet::new();
-    loop {
-        // Answers to later tasks may take the place of these.
-        let answers = shmem::applied()
-            .index_builds
-            .answers(Oid(slot.task), slot.id);
-        have.extend(answers.built);
-        if answers.error.is_some() {
-            return Ok(answers.error);
+    let is_enough = |poll: &Poll| match poll.objection() {
+        None if !shmem::group().is_open() || failover::by_id(slot.id).is_none() => {
+            Err(given_up(&slot.name))
         }
-        let mut lack = others();
-        lack.retain(|member| !have.contains(&member.id));
-        if !shmem::group().is_open() || failover::by_id(slot.id).is_none() {
-            return Err(given_up(&slot.name));
+        objection => Ok(objection.is_some()),
+    };
+    let awaits = |member: &MemberRow| member.answers() && is_online(member.id);
+    let poll = inquiry::gather(
+        Subject::Question(slot.id),
+        slot.id,
+        Silence::Works(&awaits),
+        is_enough,
+    )?;
+    for member in others().iter().map(|member| member.id) {
+        if poll.objection().is_none() && !poll.answers.contains_key(&member) {
+            let warning = format!(
+                "member {member} of the replication group is away, and can serve {} only after its consumer has passed the member's return",
+                title(&slot.name)
+            );
+            elog::log(sys::WARNING, &warning);
         }
-        if !lack
-            .iter()
-            .any(|member| member.answers() && is_online(member.id))
-        {
-            for member in lack.iter().map(|member| member.id) {
-                let warning = format!(
-                    "member {member} of the replication group is away, and can serve {} only after its consumer has passed the member's return",
-                    title(&slot.name)
-                );
-                elog::log(sys::WARNING, &warning);
-            }
-            return Ok(None);
-        }
-        pause()?;
     }
+    Ok(poll.objection().cloned())
 }
 
-fn refused(slot: &Slot, error: &BuildError) -> PgError {
-    let said = guard::unpack_sqlstate(error.sqlstate);
-    let known = ["42501", "42710", "53400", "58P01"]
-        .into_iter()
-        .find(|code| *code == said);
+fn refused(slot: &Slot, error: &Answer) -> PgError {
+    let known = ["42501", "42710", "53400", "58P01"];
     let (title, member) = (title(&slot.name), error.member);
     let message = format!("member {member} of the replication group can't have a copy of {title}");
-    PgError::new(known.unwrap_or("55000"), message)
+    PgError::new(inquiry::sqlstate(error, &known), message)
         .detail(format!("It says: {}.", error.message))
         .hint("Give all members the same settings for logical decoding and the same output plugins, or create the slot without failover.")
 }
@@ -299,8 +282,8 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
         two_phase,
     }])?;
     // A helper may need a lock of this transaction before it comes to that GID.
-    let gives_up = || victim::abort_requested() || backend::is_terminated();
-    consistency::await_visible_unless(gid, gives_up)?;
+    let gives_up = || abort_request::is_made() || backend::is_terminated();
+    barrier::await_visible_unless(gid, sys::WAIT_EVENT_REPLICATION_APPLY, gives_up)?;
     if failover::by_id(id).is_none() {
         return Err(given_up(local.name.as_bytes()));
     }
@@ -308,7 +291,7 @@ fn finish(local: &LocalSlot, id: Gid) -> Result<Mark> {
         failover::set_mark(local, mark)?;
     }
     ANNOUNCED.set(None);
-    await_others(gid, Duration::ZERO)?;
+    await_others(gid, Duration::ZERO);
     drop(held);
     Ok(mark)
 }
@@ -377,7 +360,7 @@ pub fn drops(name: &[u8], waits: bool) -> Result<bool> {
                 let message = format!("{} is active for PID {}", title(name), local.active_pid);
                 return Err(PgError::new("55006", message));
             }
-            pause()?;
+            await_keeper(|| Ok(!slots::find(name).is_some_and(|local| failover::is_used(&local))))?;
             continue;
         }
         let stale = slot.hold;
@@ -388,7 +371,7 @@ pub fn drops(name: &[u8], waits: bool) -> Result<bool> {
     };
     let _held = backend::HeldInterrupts::new();
     await_keeper(|| Ok(!has_stale_copy(name)))?;
-    await_others(gid, Duration::ZERO)?;
+    await_others(gid, Duration::ZERO);
     Ok(true)
 }
 
@@ -398,11 +381,14 @@ pub fn awaits(pid: i32) -> Result<bool> {
     if !failover::is_member() || !failover::is_internal(pid) {
         return Ok(false);
     }
-    pause().map(|()| true)
+    await_keeper(|| Ok(slots::all().iter().all(|local| local.active_pid != pid))).map(|_| true)
 }
 
 /// Called when this process has released its slot.
 pub fn released() {
+    if failover::is_member() {
+        wait::notify(Topic::Slots);
+    }
     if ANNOUNCED.take().is_some() | consumer::close() {
         failover::wake_keeper();
     }

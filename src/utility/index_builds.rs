@@ -9,35 +9,33 @@
 
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
-use crate::group_state::MemberRole;
-use crate::ids::{Gid, MemberId, Oid};
+use crate::ids::Gid;
+use crate::limits::ANSWERS_KEPT;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{latch, rebuild, relation, shmem, sys};
+use crate::pg::{rebuild, relation, shmem, sys};
 use crate::process::membership;
-use crate::shmem::index_builds::BuildError;
-use crate::shmem::members::MemberRow;
-use std::time::{Duration, Instant};
+use crate::process::view::others;
+use crate::shmem::answers::{Answer, Subject};
+use crate::worker::inquiry::{self, Need, Poll, Silence};
+use std::cell::Cell;
 
-/// How often the answers of other members are looked at.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A connection that is lost for a shorter time is made again.
-const AWAY: Duration = Duration::from_secs(5);
+thread_local! {
+/// How far the table of answers was before members could answer this session.
+static MARK: Cell<u64> = const { Cell::new(0) }; }
 
-/// The other members that have data.
-pub(super) fn others() -> Vec<MemberRow> {
-    let me = shmem::group().me();
-    let mut members = shmem::reports().members.get();
-    members.retain(|m| m.id != me && m.role != MemberRole::Witness);
-    members
+/// Called before other members hear of an index for which this session will wait.
+pub(super) fn expect_answers() {
+    MARK.set(shmem::shared().answers().mark(Subject::Index(0, 0)));
 }
 
 /// Called when the statement begins. Its first transaction makes the index known.
 pub fn begin(is_unique: bool) -> Result<()> {
     if is_unique {
-        check_present(
-            "create a unique index concurrently",
-            "leave out CONCURRENTLY",
-        )?;
+        Need {
+            what: "create a unique index concurrently",
+            instead: "leave out CONCURRENTLY",
+        }
+        .check_present()?;
     }
     open_scope(Scope::Schema);
     Ok(())
@@ -47,31 +45,8 @@ pub fn begin(is_unique: bool) -> Result<()> {
 pub(super) fn open_scope(first: Scope) {
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
+    expect_answers();
     scope::begin_until_commit(first, Scope::Local);
-}
-
-/// Refuses to do `what` while a member is away. For a unique index, it would accept duplicates
-/// between its return and the end of its build. `instead` says what else can be done.
-pub(super) fn check_present(what: &str, instead: &str) -> Result<()> {
-    let begun = Instant::now();
-    while let Some(away) = others().into_iter().find(|m| !m.answers()) {
-        if begun.elapsed() > AWAY {
-            return Err(PgError::new(
-                "55000",
-                format!("cannot {what} while a member of the replication group is away"),
-            )
-            .detail(format!(
-                "Member {} is not connected, or has failed.",
-                away.id
-            ))
-            .hint(format!("Start that member, or {instead}.")));
-        }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
-        )?;
-    }
-    Ok(())
 }
 
 /// Called before this session builds the index, and again when it has `built` the index and is
@@ -121,45 +96,45 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
         Stage::Asked(gid) => gid,
         Stage::Tried | Stage::Built => Gid::ZERO,
     };
-    loop {
-        let answers = shmem::applied().index_builds.answers(Oid(index), since);
-        if stage != Stage::Tried
-            && let Some(error) = answers.error
-        {
-            return Err(failed(index, &error));
+    let subject = Subject::Index(membership::number(), index);
+    let is_new = || rebuild::next_new(index - 1).map(|n| n.is_some_and(|n| n.index == index));
+    let is_enough = |poll: &Poll| {
+        if let Some(error) = poll.objection().filter(|_| stage != Stage::Tried) {
+            return Err(failed(index, error));
         }
-        let members = others();
-        // A member that is away builds the index when it is back.
-        let awaited = members.iter().filter(|m| is_unique || m.answers());
-        let is_done = |m: &&MemberRow| {
-            let has_tried = stage == Stage::Tried && answers.failed.contains(&m.id);
-            has_tried || answers.built.contains(&m.id)
-        };
-        let missing = awaited.filter(|m| !is_done(m)).map(|m| m.id);
-        let missing: Vec<MemberId> = missing.collect();
-        rebuild::report_members(members.len(), members.len() - missing.len())?;
-        let Some(first) = missing.first() else {
-            return Ok(());
-        };
-        if is_unique && stage == Stage::Built && !answers.failed.contains(first) {
-            return Err(PgError::new(
+        let is_over = matches!(stage, Stage::Asked(_)) && !is_new()?;
+        let members = others().len();
+        rebuild::report_members(members, members.saturating_sub(poll.awaited.len()))?;
+        match poll.awaited.first() {
+            Some(first) if shmem::shared().answers().may_have_lost(subject, MARK.get()) => {
+                Err(PgError::new(
+                    "53400",
+                    format!("cannot tell whether member {first} has built the index"),
+                )
+                .detail(format!(
+                    "Members have built more than {ANSWERS_KEPT} other indexes meanwhile."
+                ))
+                .hint("REINDEX the index."))
+            }
+            Some(first) if is_unique && stage == Stage::Built => Err(PgError::new(
                 "55000",
                 format!("member {first} joined the group while a unique index was built"),
             )
-            .hint("Drop the index, and create it again."));
+            .hint("Drop the index, and create it again.")),
+            _ => Ok(is_over),
         }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
-        )?;
-        let is_new = || rebuild::next_new(index - 1).map(|n| n.is_some_and(|n| n.index == index));
-        if matches!(stage, Stage::Asked(_)) && !is_new()? {
-            return Ok(());
-        }
-    }
+    };
+    // A member that is away builds the index when it is back.
+    inquiry::gather(
+        subject,
+        since,
+        Silence::Works(&|member| is_unique || member.answers()),
+        is_enough,
+    )
+    .map(drop)
 }
 
-fn failed(index: u32, error: &BuildError) -> PgError {
+fn failed(index: u32, error: &Answer) -> PgError {
     let name = relation::name_of(index).unwrap_or_default();
     let code = guard::unpack_sqlstate(error.sqlstate);
     PgError::new(

@@ -3,26 +3,18 @@
 //! Before a statement ends that creates such functions, all members are asked whether they have the
 //! file. It would be too late after COMMIT: there the functions would exist, and fail.
 
-use super::index_builds::others;
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::schema;
-use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::schema::SchemaStep;
-use crate::ids::{Gid, Oid};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, shmem, sys};
-use crate::shmem::index_builds::BuildError;
-use crate::shmem::ranges::Ranges;
+use crate::process::view::others;
+use crate::shmem::answers::Answer;
 use crate::worker::detached;
+use crate::worker::inquiry::{self, Silence};
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often the answers are looked at.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A member that applies nothing for this long is not waited for.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -43,50 +35,21 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
-/// Number for the task of finding a library. Members whose numbers are close never choose the same.
-pub(super) fn task(ticket: u64) -> Oid {
-    const OF_MEMBER: u32 = 256;
-    let member = shmem::group().member.load(Ordering::Relaxed);
-    let shares = FIRST_NORMAL_OID / OF_MEMBER - 1;
-    Oid((member % shares + 1) * OF_MEMBER + ticket as u32 % OF_MEMBER)
-}
-
 fn ask(name: &CStr) -> Result<()> {
     if others().is_empty() {
         return Ok(());
     }
-    let ticket = with_ranges(Ranges::ticket);
-    let task = task(ticket);
-    let sent = detached::send(FLAG_SCHEMA, ticket, |builder, _| {
-        builder.schema(SchemaStep::FindLibrary { task, name })
+    let sent = detached::send_schema(SchemaStep::FindLibrary {
+        task: inquiry::TASK,
+        name,
     })?;
-    let begun = Instant::now();
-    loop {
-        let answers = shmem::applied().index_builds.answers(task, Gid::ZERO);
-        if let Some(error) = &answers.error {
-            return Err(missing(name, error));
-        }
-        let asked = others().into_iter().filter(|m| m.answers());
-        let Some(silent) = asked.map(|m| m.id).find(|id| !answers.built.contains(id)) else {
-            return Ok(());
-        };
-        if begun.elapsed() > PATIENCE {
-            let name = name.to_string_lossy();
-            let warning = format!(
-                "member {silent} of the replication group has not said whether it has library \"{name}\""
-            );
-            elog::log(sys::WARNING, &warning);
-            return Ok(());
-        }
-        sent.ordered()?;
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-        )?;
-    }
+    let whether = format!("it has library \"{}\"", name.to_string_lossy());
+    let poll = inquiry::ask(&sent, Silence::Consents(PATIENCE, &whether))?;
+    poll.objection()
+        .map_or(Ok(()), |error| Err(missing(name, error)))
 }
 
-fn missing(name: &CStr, error: &BuildError) -> PgError {
+fn missing(name: &CStr, error: &Answer) -> PgError {
     let (name, member) = (name.to_string_lossy(), error.member);
     PgError::new(
         "58P01",

@@ -4,7 +4,7 @@
 //! build it, and keep what they have. REINDEX builds it here and then asks the others for it. If
 //! all have it, it becomes valid on all together.
 
-use super::index_builds::{Stage, await_answers, check_present, uniqueness};
+use super::index_builds::{Stage, await_answers, expect_answers, uniqueness};
 use super::maintenance;
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::schema;
@@ -15,7 +15,8 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
 use crate::pg::schema::Object;
 use crate::pg::{elog, local, relation, sys};
-use crate::worker::commit;
+use crate::worker::inquiry::Need;
+use crate::worker::last_commit;
 use std::cell::RefCell;
 
 thread_local! {
@@ -94,11 +95,16 @@ fn complete(index: u32, settles: bool) -> Result<()> {
     // Others may need the locks of the statement.
     next_transaction()?;
     if is_unique {
-        check_present("make a unique index valid", "remove it from the group")?;
+        Need {
+            what: "make a unique index valid",
+            instead: "remove it from the group",
+        }
+        .check_present()?;
     }
+    expect_answers();
     schema::index_wanted(index)?;
     next_transaction()?;
-    await_answers(index, is_unique, Stage::Asked(commit::last_gid()))?;
+    await_answers(index, is_unique, Stage::Asked(last_commit::gid()))?;
     let is_valid = scope::within(Scope::Schema, || rebuild::make_valid(index, settles))?;
     next_transaction()?;
     if is_valid {

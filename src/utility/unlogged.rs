@@ -9,26 +9,23 @@
 //! table's baseline. A member that still has exactly these has written nothing that a rewrite could
 //! lose.
 
-use super::index_builds::{check_present, others};
 use crate::capture::scope::{self, Scope};
 use crate::capture::unlogged::{self, Remote, Source};
 use crate::capture::{obstacles, transaction};
-use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::schema::SchemaStep;
 use crate::coordinator::message::feature;
 use crate::ids::{MemberId, Oid};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
-use crate::pg::sequence::with_ranges;
 use crate::pg::unlogged::{Digest, Heap, baseline, set_baseline};
 use crate::pg::{catalog, elog, latch, rebuild, shmem, sys};
-use crate::shmem::ranges::Ranges;
-use crate::worker::{commit, detached};
+use crate::process::view::others;
+use crate::shmem::answers::Answer;
+use crate::worker::inquiry::{self, Need, Silence};
+use crate::worker::{detached, errors};
 use crate::writeset::key::KEY_CHECK_FROM_LOCK;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often the answers are looked at.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a member may take to answer, besides the time for its rows.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above `MaxHeapTuplesPerPage`: a tuple's header and its line pointer take 28 bytes.
@@ -149,7 +146,7 @@ pub fn before_commit() -> Result<()> {
                     let detail = format!(
                         "Another member has changed its rows of unlogged table \"{name}\"."
                     );
-                    return Err(commit::serialization().detail(detail));
+                    return Err(errors::serialization().detail(detail));
                 }
                 latch::stop_point(c"replication-unlogged-answered");
             }
@@ -200,41 +197,25 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
     check_release(table)?;
     let name = relation::name_of(table).unwrap_or_default();
     let what = format!("check the rows of unlogged table \"{name}\"");
-    let sent = detached::send(FLAG_SCHEMA, with_ranges(Ranges::ticket), |builder, _| {
-        builder.schema(SchemaStep::AskRows {
-            table: Oid(table),
-            limit,
-            is_binding,
-        })
+    let sent = detached::send_schema(SchemaStep::AskRows {
+        table: Oid(table),
+        limit,
+        is_binding,
     })?;
-    let deadline = Instant::now() + ANSWER_TIMEOUT + Duration::from_micros(limit);
-    let (mut question, mut answers) = (None, Vec::new());
-    for member in others().into_iter().map(|member| member.id) {
-        let [rows, sum] = loop {
-            question = question.or(sent.ordered()?);
-            if let Some(answer) =
-                question.and_then(|gid| shmem::applied().unlogged.answer(gid, member))
-            {
-                break answer;
-            }
-            check_present(&what, "drop the table and create it again")?;
-            if Instant::now() > deadline {
-                return Err(PgError::new("55000", format!("cannot {what} now"))
-                    .detail(format!(
-                        "Member {member} of the replication group does not answer."
-                    ))
-                    .hint("Try again when all members are online."));
-            }
-            latch::sleep_interruptible(
-                Some(RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-            )?;
-        };
-        if rows > 0 {
-            answers.push((member, Digest { rows, sum }));
-        }
-    }
-    Ok(answers)
+    let need = Need {
+        what: &what,
+        instead: "drop the table and create it again",
+    };
+    let poll = inquiry::ask(
+        &sent,
+        Silence::Forbids(ANSWER_TIMEOUT + Duration::from_micros(limit), need),
+    )?;
+    let digest = |Answer {
+                      member,
+                      value: [rows, sum],
+                      ..
+                  }| (rows > 0).then_some((member, Digest { rows, sum }));
+    Ok(poll.answers.into_values().filter_map(digest).collect())
 }
 
 fn check_release(table: u32) -> Result<()> {

@@ -1,68 +1,42 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
+use super::errors::{self, applied_already, busy, closed, serialization};
+use super::locks::{self as group_locks, session};
+use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
 use super::{
-    consistency, fairness, foreign, fragments, fresh, large, locks as group_locks, outcome, retry,
-    sequence, victim,
+    abort_request, barrier, consistency, fairness, foreign, fragments, fresh, large, last_commit,
+    outcome, retry, sequence,
 };
-use crate::capture::relation::described;
-use crate::capture::transaction::{self as captured, ChainBuilder, Pending};
+use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
-use crate::changeset::entry::ReplOrigin;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_FURTHER, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA,
-    FLAG_STRICT, Header,
+    FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA,
 };
-use crate::changeset::sink::Sink;
-use crate::coordinator::message::feature;
 use crate::group_state::GroupState;
-use crate::ids::{Gid, Incarnation, MemberId, Oid};
-use crate::limits::COMPRESSED_FROM_BYTES;
+use crate::ids::Gid;
 use crate::locks::directory::Claim;
-use crate::pg::guard::{self, PgError, Result};
+use crate::pg::guard::{self, Result};
 use crate::pg::replorigin::{self, CurrentOrigin};
-use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
+use crate::pg::{backend, elog, guc, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
-use crate::process::commit_order::{self, GROUP_RECHECK_INTERVAL};
 use crate::process::phase::Phase;
-use crate::process::starting::{self, Stage};
+use crate::process::wait::Wait;
 use crate::process::wait_rule::{self, Answer};
-use crate::process::{disks, left, membership, singleton};
+use crate::process::{commit_order, disks, left, singleton};
+use crate::shmem::Chain;
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::{Chain, ChainWriter, Class};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 thread_local! {
     /// GID of this session's transaction that a helper commits.
     static REPLACED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
     /// Whether effects of that transaction on the session are lost.
     static LOCAL_LOST: Cell<bool> = const { Cell::new(false) };
-    /// GID of the last transaction of this session that passed.
-    static LAST: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Id of its group. A session can outlast a group, and the next one begins with GID 1.
-    static LAST_GROUP: Cell<u64> = const { Cell::new(0) };
-}
-
-/// GID of the last transaction of this session that has changed replicated data.
-pub fn last_gid() -> Gid {
-    LAST.get()
-}
-
-/// The same if it has committed in the server's present group, or else 0.
-pub fn last_gid_in_group() -> Gid {
-    let is_present = LAST_GROUP.get() == shmem::group().id().0;
-    if is_present { LAST.get() } else { Gid::ZERO }
-}
-
-/// Records the GID of the session's last change.
-pub(super) fn passed(gid: Gid) {
-    LAST.set(gid);
-    LAST_GROUP.set(shmem::group().id().0);
-    backend::report_last_gid();
 }
 
 /// The last step of a transaction that may fail. Returns true if the transaction commits now,
@@ -76,7 +50,7 @@ pub fn pre_commit() -> Result<bool> {
     }
     let Some(pending) = captured::take() else {
         // Its client may have relied on rows that it has only locked.
-        group_locks::check()?;
+        session::check()?;
         serializable::check_uncaptured()?;
         if transaction::has_xid() {
             replorigin::committed();
@@ -134,7 +108,7 @@ pub(super) fn certify(
     }
     if pending.drops_replorigin {
         // The last transactions with this origin must not be a conflict.
-        consistency::catch_up()?;
+        barrier::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
     let claim = match claimed {
@@ -152,7 +126,7 @@ pub(super) fn certify(
     let gid = wait_verdict(&sent)?;
     backend::end_transaction_timeout();
     fairness::won();
-    passed(gid);
+    last_commit::passed(gid);
     slot().gid.store(gid.0, Ordering::SeqCst);
     set_phase(Phase::Certified);
     sequence::certified(gid);
@@ -178,7 +152,7 @@ fn last_locks(coarse: &[u32]) -> Result<Option<Claim>> {
     if claim.is_none()
         && let Some(gid) = fairness::ask_for(coarse)?
     {
-        consistency::await_visible(gid)?;
+        barrier::await_visible(gid)?;
     }
     Ok(claim)
 }
@@ -186,61 +160,14 @@ fn last_locks(coarse: &[u32]) -> Result<Option<Claim>> {
 /// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail
 /// for certain.
 fn await_disk() -> Result<()> {
-    if !disks::is_stalled() {
-        return Ok(());
-    }
-    let since = Instant::now();
-    while disks::is_stalled() && shmem::group().is_open() {
-        if is_overdue(since) {
-            return Err(closed(GroupState::Stalled));
-        }
-        latch::sleep_interruptible(
-            Some(GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_VERDICT,
-        )?;
+    if disks::is_stalled()
+        && !Wait::on(sys::WAIT_EVENT_REPLICATION_DISK)
+            .at_most(outgoing::patience())
+            .until(|| Ok(!disks::is_stalled() || !shmem::group().is_open()))?
+    {
+        return Err(errors::closed_in(GroupState::Stalled));
     }
     Ok(())
-}
-
-/// Whether a commit has waited longer than its session allows. At this point PostgreSQL's own
-/// statement timer is off.
-fn is_overdue(since: Instant) -> bool {
-    let limits = [guc::statement_timeout(), guc::commit_timeout()];
-    limits
-        .into_iter()
-        .flatten()
-        .any(|most| since.elapsed() >= most)
-}
-
-/// Whether the session wants to wait no longer for a commit that was sent at `since`.
-pub(super) fn is_impatient(since: Instant) -> bool {
-    backend::is_interrupted() || backend::is_timed_out() || is_overdue(since)
-}
-
-/// Whether the database has a group. If a group is being formed, waits for it. Without a group, the
-/// transaction commits as in an ordinary database, in a phase that START waits for.
-pub fn has_group() -> Result<bool> {
-    loop {
-        // The phase is set before the stage is read. So either START sees the phase, or this
-        // process sees the stage.
-        set_phase(Phase::Local);
-        // The stage must be read before the database, because START publishes the database before
-        // it ends the stage.
-        let stage = starting::stage();
-        if membership::is_member() {
-            set_phase(Phase::Open);
-            if stage != Stage::Forming {
-                return Ok(true);
-            }
-        } else if matches!(stage, Stage::None | Stage::Capturing) {
-            return Ok(false);
-        }
-        set_phase(Phase::Open);
-        latch::sleep_interruptible(
-            Some(GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
 }
 
 /// Waits until a helper has committed the transaction for which [`pre_commit`] returned false. The
@@ -249,18 +176,9 @@ pub fn replay_wait() -> Result<()> {
     replorigin::restore();
     let gid = REPLACED.replace(Gid::ZERO);
     let local_lost = LOCAL_LOST.take();
-    while shmem::order().shown() < gid {
-        if backend::is_interrupted() || shmem::group().has_ended() || disks::is_stalled() {
-            let message = "the transaction is committed, but this server may not show it yet";
-            elog::log(sys::WARNING, message);
-            break;
-        }
-        // No process sets this latch. The turn's wait entry of this slot belongs to the next
-        // transaction.
-        latch::sleep(
-            Some(Duration::from_millis(10)),
-            sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
-        );
+    if !barrier::await_own_commit(gid) {
+        let message = "the transaction is committed, but this server may not show it yet";
+        elog::log(sys::WARNING, message);
     }
     backend::forget_cancel();
     shmem::sessions()
@@ -293,7 +211,7 @@ fn multicast(
     claim: Option<Claim>,
 ) -> Result<Sent> {
     if !shmem::group().is_online() || !channel::has_coordinator() {
-        return Err(closed(shmem::group().state()));
+        return Err(closed());
     }
     let mut flags = if has_step { FLAG_PINS } else { 0 };
     if local_effects {
@@ -337,57 +255,6 @@ fn multicast(
     })
 }
 
-/// Counts the bytes of a changeset or fragment that was sent to the coordinator.
-pub fn count_sent(bytes: u32) {
-    let sent = &shmem::sessions().counters.changeset_bytes;
-    sent.fetch_add(bytes.into(), Ordering::Relaxed);
-}
-
-/// Creates the header of a changeset that is multicast now. `xid` is the id of its transaction.
-pub fn header(mut flags: u16, xid: u64) -> Header {
-    if membership::number() != 0 {
-        flags |= FLAG_FURTHER;
-    }
-    if shmem::group().all_have(feature::STRICT_PINS) {
-        flags |= FLAG_STRICT;
-    }
-    Header {
-        flags,
-        group: shmem::group().id(),
-        origin: shmem::group().me(),
-        incarnation: Incarnation(shmem::group().incarnation.load(Ordering::SeqCst)),
-        isolation: transaction::isolation(),
-        xid,
-        snapshot_gid: shmem::order().shown(),
-        commit_ts: backend::now(),
-        database: Oid(membership::database()),
-    }
-}
-
-/// Returns the changeset as one chain of blocks.
-pub fn finish(builder: ChainBuilder, header: Header) -> Result<Chain> {
-    let bytes = builder.total_bytes();
-    if bytes > captured::largest() {
-        return Err(captured::too_large(bytes));
-    }
-    let pool = shmem::shared().pool();
-    let mut first = ChainWriter::new(pool, Class::Local, shmem::my_slot());
-    let (head, keys, entries) = if compresses(builder.entries_bytes()) {
-        builder.finish_compressed(header)
-    } else {
-        builder.finish(header)
-    };
-    first
-        .append(&head)
-        .map_err(|_| captured::no_memory(bytes))?;
-    Ok(pool.concat(pool.concat(first.finish(), keys.finish()), entries.finish()))
-}
-
-/// Whether this session compresses entries of this size.
-pub fn compresses(bytes: usize) -> bool {
-    bytes >= COMPRESSED_FROM_BYTES && guc::compresses()
-}
-
 fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     let pool = shmem::shared().pool();
     // These are answers to earlier transactions that gave up.
@@ -410,75 +277,48 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
 }
 
 fn wait_verdict(sent: &Sent) -> Result<Gid> {
-    loop {
-        match channel::receive() {
-            Some(ToWorker::Pass { ticket, gid }) if ticket == sent.ticket => {
+    let verdict = outgoing::await_verdict(sent.incarnation, sent.since, || {
+        channel::find(|message| match message {
+            ToWorker::Pass { ticket, gid } if ticket == sent.ticket => {
                 fragments::judged();
-                return Ok(gid);
+                Some(Ok(gid))
             }
-            Some(ToWorker::Conflict {
-                ticket,
-                relation,
-                gid,
-                origin,
-            }) if ticket == sent.ticket => {
-                failed(relation, Kind::Certification);
-                fairness::lost(relation);
-                retry::lost(relation, gid);
-                return Err(lost(relation, gid, origin));
-            }
-            Some(ToWorker::Reserved {
-                ticket,
-                relation,
-                member,
-            }) if ticket == sent.ticket => {
-                failed(relation, Kind::Certification);
-                fairness::refused();
-                retry::refused(relation);
-                return Err(reserved(relation, member));
-            }
-            Some(ToWorker::BelowFloor { ticket }) if ticket == sent.ticket => {
-                failed(0, Kind::BelowFloor);
-                return Err(too_old());
-            }
-            Some(ToWorker::NotPrimary { ticket }) if ticket == sent.ticket => {
-                return Err(closed(GroupState::NoQuorum));
-            }
-            Some(ToWorker::FragmentsLost { ticket }) if ticket == sent.ticket => {
-                fragments::judged();
-                return Err(fragments::lost());
-            }
-            Some(ToWorker::Refused { ticket, reason }) if ticket == sent.ticket => {
-                let refusal = Refusal::from_bits(reason);
-                let relation = if let Refusal::Pinned(relation) = refusal {
-                    relation
-                } else {
-                    0
-                };
-                failed(relation, Kind::Certification);
-                return Err(refused(refusal));
-            }
-            Some(ToWorker::Fenced { ticket }) if ticket == sent.ticket => {
-                failed(0, Kind::Certification);
-                return Err(group_locks::lost());
-            }
-            Some(ToWorker::Busy { ticket }) if ticket == sent.ticket => return Err(busy()),
-            Some(_) => {}
-            None => {
-                if may_stop_waiting(sent) {
-                    group_locks::resign();
-                    let _ = channel::request(ToCoordinator::Abandon {
-                        ticket: sent.ticket,
-                    });
-                    backend::end_transaction_timeout();
-                    return Err(outcome::unknown(sent.xid));
-                }
-                latch::sleep(
-                    Some(GROUP_RECHECK_INTERVAL),
-                    sys::WAIT_EVENT_REPLICATION_VERDICT,
-                );
-            }
+            _ => errors::of_verdict(message, sent.ticket)
+                .inspect(|_| note_failure(message))
+                .map(Err),
+        })
+    });
+    verdict.unwrap_or_else(|| {
+        session::resign();
+        let _ = channel::request(ToCoordinator::Abandon {
+            ticket: sent.ticket,
+        });
+        backend::end_transaction_timeout();
+        Err(outcome::unknown(sent.xid))
+    })
+}
+
+/// Counts a changeset that has not passed, and prepares the next attempt.
+fn note_failure(verdict: ToWorker) {
+    match verdict {
+        ToWorker::Conflict { relation, gid, .. } => {
+            failed(relation, Kind::Certification);
+            fairness::lost(relation);
+            retry::lost(relation, gid);
         }
+        ToWorker::Reserved { relation, .. } => {
+            failed(relation, Kind::Certification);
+            fairness::refused();
+            retry::refused(relation);
+        }
+        ToWorker::Refused { reason, .. } => match Refusal::from_bits(reason) {
+            Refusal::Pinned(relation) => failed(relation, Kind::Certification),
+            _ => failed(0, Kind::Certification),
+        },
+        ToWorker::Fenced { .. } => failed(0, Kind::Certification),
+        ToWorker::BelowFloor { .. } => failed(0, Kind::BelowFloor),
+        ToWorker::FragmentsLost { .. } => fragments::judged(),
+        _ => {}
     }
 }
 
@@ -516,15 +356,15 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
     // session reads them before the transaction is visible. If a file of the queue can't be
     // written, this member commits nothing. A helper would fail in the same way.
     let (mut queued, mut is_reported) = (0, false);
-    loop {
-        let until_turn = commit_order::until_turn(turn, gid);
-        if until_turn.is_none() && prepares {
-            return true;
-        } else if until_turn.is_none() {
+    let look = || {
+        if commit_order::has_turn(turn, gid) {
+            if prepares {
+                return Some(true);
+            }
             match notify::queue_ordered(&mut queued) {
                 Ok(()) => {
                     commit_order::enter(gid, gid);
-                    return true;
+                    return Some(true);
                 }
                 Err(error) if !is_reported => {
                     is_reported = true;
@@ -544,12 +384,12 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
             || backend::is_terminated() && (!channel::has_coordinator() || is_awaited())
         {
             replaced(gid, local_effects(), 0);
-            return false;
+            return Some(false);
         }
         // A process with a lower GID may wait for one of our locks. If it asked before it noticed
         // that locks were released, it has its lock by now.
         let still_waits = |_: &bool| !gave_back || locks::is_any_awaited().unwrap_or(true);
-        let request = victim::take_abort_request().filter(still_waits);
+        let request = abort_request::take().filter(still_waits);
         match request.map(|is_firm| wait_rule::answer(gave_back, is_firm, local_effects())) {
             Some(Answer::GivesBack) => {
                 gave_back = true;
@@ -558,21 +398,18 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
                     let message = format!("could not give back locks: {error}");
                     elog::log(sys::LOG_SERVER_ONLY, &message);
                 }
-                continue;
             }
             Some(Answer::Replaced) => {
                 let relation = slot().victim_relation.load(Ordering::Relaxed);
                 replaced(gid, local_effects(), relation);
-                return false;
+                return Some(false);
             }
             Some(Answer::Stays) => slot().stays_ticket.store(sent.ticket, Ordering::Relaxed),
             None => {}
         }
-        latch::sleep(
-            until_turn.or(Some(GROUP_RECHECK_INTERVAL)),
-            sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
-        );
-    }
+        None
+    };
+    commit_order::wait_for_turn(turn, gid).find_quietly(look) == Some(true)
 }
 
 /// Records that a helper commits this transaction, which must be rolled back here.
@@ -581,137 +418,4 @@ fn replaced(gid: Gid, local_effects: bool, relation: u32) {
     LOCAL_LOST.set(local_effects);
     shmem::sessions().conflicts.count(relation, Kind::Replay);
     channel::abandon();
-}
-
-/// Whether to end the wait for a verdict. This is the case if the member has restarted, or if it
-/// lacks a majority or its disk and the session is interrupted or out of time. A worker of a
-/// subscription then ends its wait at once. Then it releases the publisher, and another member can
-/// receive the same transactions.
-fn may_stop_waiting(sent: &Sent) -> bool {
-    let is_stuck = shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
-    !is_same_incarnation(sent)
-        || is_stuck && (is_impatient(sent.since) || replorigin::is_subscriber())
-}
-
-/// Whether this member still has the incarnation that sent the changeset. A later one doesn't know
-/// what was sent to an earlier one.
-fn is_same_incarnation(sent: &Sent) -> bool {
-    shmem::group().is_open_in(sent.incarnation)
-}
-
-pub(super) fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
-    let what = if transaction::is_serializable() {
-        "data that this one had read or changed,"
-    } else {
-        "the same data"
-    };
-    let own = origin.0 == shmem::group().me().0;
-    let have_met = own || group_locks::board().is_on();
-    could_not_serialize(match own {
-        // Two writers of the same row would have met at its lock. So the conflict must be a
-        // read/write dependency.
-        _ if transaction::is_serializable() && have_met => {
-            "read/write dependencies among transactions"
-        }
-        true => "concurrent update",
-        false => ON_ANOTHER_MEMBER,
-    })
-    .detail(format!(
-        "A transaction of member {origin} (GID {gid}) concurrently changed {what} of {}.",
-        described(relation)
-    ))
-}
-
-/// This error doesn't count as a loss, because the session with the reservation has lost more
-/// often.
-pub(super) fn reserved(relation: u32, member: MemberId) -> PgError {
-    serialization().detail(format!(
-        "{} is reserved by member {member} for another transaction.",
-        capitalized(&described(relation))
-    ))
-}
-
-/// The error for a changeset that does not agree with the prepared transactions.
-pub(super) fn refused(refusal: Refusal) -> PgError {
-    match refusal {
-        Refusal::Pinned(relation) => could_not_serialize("a prepared transaction").detail(format!(
-            "A transaction that is prepared, or that commits on a foreign server, has used the same data of {}.",
-            described(relation)
-        )),
-        Refusal::NameInUse => PgError::new("42710", "transaction identifier is already in use"),
-        Refusal::TooMany => PgError::new("53200", "maximum number of prepared transactions reached")
-            .hint("Increase \"max_prepared_transactions\" on the members that have the least."),
-        Refusal::TooLarge => PgError::new("53200", "the prepared transactions of the replication group have too many keys")
-            .hint("Finish some of them first."),
-        Refusal::NotPrepared => PgError::new("42704", "prepared transaction does not exist"),
-        Refusal::Unseen => serialization(),
-    }
-}
-
-fn capitalized(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| {
-        first.to_uppercase().chain(letters).collect()
-    })
-}
-
-/// The error of a transaction that lost against one of another member, before or in certification.
-pub fn serialization() -> PgError {
-    could_not_serialize(ON_ANOTHER_MEMBER)
-}
-
-/// The error if another member has already applied this transaction of a subscription, and this
-/// member didn't know it yet.
-fn applied_already(replorigin: ReplOrigin<'_>) -> PgError {
-    serialization().detail(format!(
-        "Another member has applied this transaction of replication origin \"{}\", or a later one.",
-        replorigin.name.to_string_lossy()
-    ))
-}
-
-const ON_ANOTHER_MEMBER: &str = "concurrent update on another member";
-
-fn could_not_serialize(why: &str) -> PgError {
-    PgError::new("40001", format!("could not serialize access due to {why}"))
-        .hint("The transaction might succeed if retried.")
-}
-
-pub(super) fn too_old() -> PgError {
-    PgError::new(
-        "40001",
-        "could not serialize access: the transaction ran for too long",
-    )
-    .detail("The group no longer remembers all changes since it began.")
-    .hint("The transaction might succeed if retried.")
-}
-
-/// The error if too many transactions wait for the group.
-pub fn busy() -> PgError {
-    PgError::new(
-        "53000",
-        "too many transactions of this member are waiting for the group",
-    )
-    .hint("Retry the transaction; consider fewer connections.")
-}
-
-/// The error for a write while the group accepts none.
-pub fn closed(state: GroupState) -> PgError {
-    refused_now("cannot commit writes of a replicated database now", state)
-}
-
-/// The same with another message.
-pub fn refused_now(message: &str, state: GroupState) -> PgError {
-    // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
-    let error = PgError::new("25006", message);
-    match state {
-        GroupState::NoQuorum => error
-            .detail("This member does not reach a majority of the members of its replication group.")
-            .hint("Reads work. Writes work again when a majority is back, or on a member that has one."),
-        GroupState::Stalled => error
-            .detail(format!("{}.", capitalized(&disks::problem())))
-            .hint("The transaction was rolled back. Connect to another member of the group."),
-        state => error
-            .detail(format!("The state of the replication group on this member is \"{}\".", state.name()))
-            .hint("See pg_stat_replication_group and this server's log."),
-    }
 }

@@ -1,44 +1,36 @@
 //! `replication_consistency`. A transaction can wait until it sees everything that the group
 //! acknowledged before. A commit can wait until all members show it.
 
-use super::commit::{closed, last_gid as last_committed, serialization};
-use super::{fairness, fresh, locks, retry, victim};
+use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
+use super::errors::serialization;
+use super::locks::session;
+use super::{abort_request, fairness, fresh, retry};
 use crate::capture::change;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, latch, query, replorigin, shmem, sys, transaction};
-use crate::process::channel::{self, slot};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::pg::{backend, elog, query, replorigin, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
 use crate::process::starting::{self, Stage};
-use crate::process::{lag_bound, membership};
-use crate::shmem::clock::{self, since_boot};
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use std::cell::{Cell, RefCell};
-use std::ffi::c_char;
-use std::io::Write;
+use crate::process::wait::{self, Topic, Wait};
+use crate::process::{channel, lag_bound, membership};
+use crate::shmem::clock;
+use crate::shmem::imsg::message::ToCoordinator;
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-
-/// First number for waits. The numbers of transactions are lower.
-const WAITS: u64 = 1 << 63;
 
 /// How long a transaction waits before it tries again to change a table whose unique index is being
 /// built.
 const INDEX_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often a session that pauses looks for interrupts.
-const PAUSE_RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
 
 thread_local! {
-    static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
     /// GID of this session's commit that must become visible on all members.
     static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
     /// GID of this session's commit that statements on all members must see.
     static UNACKNOWLEDGED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Text of `replication_last_gid`, as a C string.
-    static LAST_GID: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Begin of the commit after which the session pauses.
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
@@ -72,11 +64,11 @@ pub fn before_snapshot() -> Result<()> {
         query::set_waited(true);
         return Ok(());
     }
-    locks::takes_part();
+    session::takes_part();
     channel::attach(false);
     if let Some(gid) = retry::winner()? {
         // If the group ends meanwhile, the code below reports it.
-        await_visible(gid)?;
+        await_visible_unless(gid, EVENT, || false)?;
     }
     if reads_after {
         read_after()?;
@@ -101,7 +93,10 @@ pub fn before_later_snapshot() -> Result<()> {
         fresh::reads()
     };
     let reads_after = backend::reads_after();
-    if !(reads != Reads::Eventual || reads_after) || !is_client_of_group() || defers_abort() {
+    if !(reads != Reads::Eventual || reads_after)
+        || !is_client_of_group()
+        || abort_request::is_deferred()
+    {
         return Ok(());
     }
     channel::attach(false);
@@ -117,15 +112,12 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
     let gid = match reads {
         Reads::Eventual | Reads::Auto => return Ok(()),
         Reads::Before => Some(last_acknowledged()?),
-        Reads::Fresh => match locks::board().fresh_from(since_boot()) {
-            None => ask_unless(|ticket| ToCoordinator::ReadBarrier { ticket }, is_stalled)?,
-            promised => promised,
-        },
+        Reads::Fresh => barrier::acknowledged(reads, is_stalled)?,
     };
     let lacks = |gid: &Gid| *gid > shmem::order().shown();
     // A member whose disk stands still applies nothing more, and serves what it has.
     let is_stuck = match gid.filter(|gid| reads == Reads::Fresh && lacks(gid)) {
-        Some(gid) => !await_visible_unless(gid, is_hopeless)? && is_stalled(),
+        Some(gid) => !await_visible_unless(gid, EVENT, abort_request::is_hopeless)? && is_stalled(),
         None => false,
     };
     let gid = gid.filter(|_| !is_stuck);
@@ -150,22 +142,10 @@ fn last_acknowledged() -> Result<Gid> {
     ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(unordered)
 }
 
-/// Whether a helper waits for this transaction, which aborts only later: after the deferred
-/// triggers of its COMMIT, or after the statement is prepared. To wait for that helper would be a
-/// deadlock.
-pub fn defers_abort() -> bool {
-    (backend::is_ending() || backend::is_preparing()) && victim::abort_requested()
-}
-
-/// Whether a wait for a GID would last as long as the session does, or as a fault of the disk.
-pub fn is_hopeless() -> bool {
-    defers_abort() || is_stalled()
-}
-
 /// Waits until a GID is visible here. Returns false if the transaction is about to abort instead.
 fn await_for_statement(gid: Gid) -> Result<bool> {
-    let is_visible = await_visible_unless(gid, defers_abort)?;
-    if is_visible || defers_abort() {
+    let is_visible = await_visible_unless(gid, EVENT, abort_request::is_deferred)?;
+    if is_visible || abort_request::is_deferred() {
         Ok(is_visible)
     } else {
         Err(unordered())
@@ -195,31 +175,14 @@ fn read_after() -> Result<()> {
     Ok(())
 }
 
-/// `replication_last_gid` as PostgreSQL shows it. The pointer is valid until the next call.
-pub fn last_gid() -> *const c_char {
-    LAST_GID.with_borrow_mut(|text| {
-        text.clear();
-        if let Gid(gid @ 1..) = last_committed() {
-            write!(text, "{gid}").expect("a vector takes everything");
-        }
-        text.push(0);
-        text.as_ptr().cast()
-    })
-}
-
 /// Waits for a while until the background process has built all indexes. The session holds nothing
 /// yet for which that process could wait.
 fn await_index_builds() -> Result<()> {
-    let begun = Instant::now();
-    while shmem::chores().rebuilding.load(Ordering::Relaxed) != 0
-        && begun.elapsed() < INDEX_PATIENCE
-    {
-        latch::sleep_interruptible(
-            Some(GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
-        )?;
-    }
-    Ok(())
+    Wait::on(sys::WAIT_EVENT_REPLICATION_INDEX_BUILD)
+        .woken_by(Topic::Chores)
+        .at_most(INDEX_PATIENCE)
+        .until(|| Ok(shmem::chores().rebuilding.load(Ordering::Relaxed) == 0))
+        .map(drop)
 }
 
 /// Called when a worker of a subscription begins, at position `start` of its replication origin (0
@@ -237,77 +200,6 @@ pub fn before_subscription(start: u64) -> Result<()> {
         ));
     }
     Ok(())
-}
-
-/// Waits until this member shows everything that the group has committed by now.
-pub fn catch_up() -> Result<()> {
-    let gid = ask(|ticket| ToCoordinator::ReadBarrier { ticket })?
-        .ok_or_else(|| closed(shmem::group().state()))?;
-    if await_visible(gid)? {
-        Ok(())
-    } else {
-        Err(closed(shmem::group().state()))
-    }
-}
-
-/// Waits until a GID is visible here. Returns false if this member leaves the group first. If the
-/// transaction blocks others, an interrupt can abort it meanwhile.
-pub fn await_visible(gid: Gid) -> Result<bool> {
-    await_visible_unless(gid, || false)
-}
-
-/// The same, but returns false as soon as the session `gives_up`.
-pub fn await_visible_unless(gid: Gid, gives_up: impl Fn() -> bool) -> Result<bool> {
-    let (readers, wants) = (&shmem::order().readers, &slot().wants_gid);
-    let mut there = readers.wait(wants, gid, &shmem::order().visible);
-    let _wait = Waiting;
-    while !there {
-        if gives_up() {
-            return Ok(false);
-        }
-        latch::sleep_interruptible(
-            Some(GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-        )?;
-        if shmem::group().has_ended() {
-            return Ok(false);
-        }
-        there = shmem::order().shown() >= gid;
-    }
-    Ok(true)
-}
-
-/// Sends a request that needs a message of this member in the total order. Returns the highest GID
-/// that can have been acknowledged when the message was sent, or `None` if messages can't be
-/// ordered now.
-pub fn ask(question: impl FnOnce(u64) -> ToCoordinator) -> Result<Option<Gid>> {
-    ask_unless(question, || false)
-}
-
-/// The same, but returns `None` as soon as the session `gives_up`.
-pub(super) fn ask_unless(
-    question: impl FnOnce(u64) -> ToCoordinator,
-    gives_up: impl Fn() -> bool,
-) -> Result<Option<Gid>> {
-    let wanted = next_wait();
-    let is_open = || shmem::group().is_online() && channel::has_coordinator() && !gives_up();
-    if !is_open() || channel::request(question(wanted)).is_err() {
-        return Ok(None);
-    }
-    loop {
-        match channel::receive() {
-            Some(ToWorker::BarrierReached { ticket, gid }) if ticket == wanted => {
-                return Ok(Some(gid));
-            }
-            Some(ToWorker::NotPrimary { ticket }) if ticket == wanted => return Ok(None),
-            Some(_) => {}
-            None if !is_open() => return Ok(None),
-            None => {
-                let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-                latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
-            }
-        }
-    }
 }
 
 /// Makes the session wait after its commit until `gid` is visible on all members.
@@ -336,8 +228,10 @@ fn pause(longest: Duration) {
         && pacer.is_on()
         && !backend::is_interrupted()
     {
-        let time = Duration::from_micros(left).min(PAUSE_RECHECK_INTERVAL);
-        latch::pause(time, sys::WAIT_EVENT_REPLICATION_CONSISTENCY);
+        wait::pause(
+            Duration::from_micros(left),
+            sys::WAIT_EVENT_REPLICATION_THROTTLE,
+        );
     }
 }
 
@@ -362,56 +256,6 @@ pub fn after_commit() {
         sys::WARNING,
         "the transaction is committed, but some members of the replication group may not show it yet",
     );
-}
-
-/// Waits until all members show a GID. Returns false if that can't be known, or the session was
-/// interrupted.
-fn await_shown(gid: Gid) -> bool {
-    let wanted = next_wait();
-    let message = ToCoordinator::AwaitVisibleEverywhere {
-        ticket: wanted,
-        gid,
-    };
-    let mut asked = channel::has_coordinator() && channel::request(message).is_ok();
-    while asked {
-        match channel::receive() {
-            Some(ToWorker::BarrierReached { ticket, .. }) if ticket == wanted => return true,
-            Some(ToWorker::NotPrimary { ticket }) if ticket == wanted => asked = false,
-            Some(_) => {}
-            None if backend::is_interrupted()
-                || shmem::group().has_ended()
-                || !channel::has_coordinator() =>
-            {
-                asked = false;
-            }
-            None => latch::sleep(
-                Some(GROUP_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-            ),
-        }
-    }
-    false
-}
-
-/// Ends the wait of [`await_visible`] when it is dropped.
-struct Waiting;
-
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        leave();
-    }
-}
-
-/// Records that this process no longer waits for a GID to become visible.
-pub fn leave() {
-    if slot().wants_gid.load(Ordering::Relaxed) != 0 {
-        shmem::order().readers.done(&slot().wants_gid);
-    }
-}
-
-fn next_wait() -> u64 {
-    LAST_WAIT.set(LAST_WAIT.get() + 1);
-    LAST_WAIT.get()
 }
 
 fn unordered() -> PgError {

@@ -1,22 +1,21 @@
 //! Changesets that belong to no transaction. Helpers commit them on every member, this one
 //! included.
 
-use super::{commit, locks};
+use super::{errors, outgoing};
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::certifier::pins::{self, Refusal, Step};
+use crate::certifier::pins::{self, Step};
 use crate::changeset::Key;
 use crate::changeset::header::{FLAG_DETACHED, FLAG_FURTHER, FLAG_PINS, FLAG_SCHEMA, Header};
 use crate::changeset::schema::SchemaStep;
 use crate::changeset::sink::Full;
-use crate::group_state::GroupState;
 use crate::ids::{Gid, Oid};
 use crate::locks::codec::Codec;
 use crate::locks::directory::Claim;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{elog, latch, shmem, sys};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
-use crate::process::{channel, databases, disks};
+use crate::pg::{elog, shmem, sys};
+use crate::process::wait::{Standing, Wait};
+use crate::process::{channel, databases};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::shmem::ranges::Ranges;
 use crate::shmem::{ChainWriter, Class};
@@ -32,59 +31,38 @@ pub struct Sent {
 impl Sent {
     /// Returns the GID of the changeset once it is ordered.
     pub fn ordered(&self) -> Result<Option<Gid>> {
-        while let Some(message) = channel::receive() {
-            match message {
-                ToWorker::BarrierReached { ticket, gid } if ticket == self.ticket => {
-                    return Ok(Some(gid));
-                }
-                ToWorker::NotPrimary { ticket } if ticket == self.ticket => {
-                    return Err(commit::closed(GroupState::NoQuorum));
-                }
-                ToWorker::Conflict {
-                    ticket,
-                    relation,
-                    gid,
-                    origin,
-                } if ticket == self.ticket => {
-                    return Err(commit::lost(relation, gid, origin));
-                }
-                ToWorker::Reserved {
-                    ticket,
-                    relation,
-                    member,
-                } if ticket == self.ticket => {
-                    return Err(commit::reserved(relation, member));
-                }
-                ToWorker::Refused { ticket, reason } if ticket == self.ticket => {
-                    return Err(commit::refused(Refusal::from_bits(reason)));
-                }
-                ToWorker::BelowFloor { ticket } if ticket == self.ticket => {
-                    return Err(commit::too_old());
-                }
-                ToWorker::Fenced { ticket } if ticket == self.ticket => return Err(locks::lost()),
-                ToWorker::Busy { ticket } if ticket == self.ticket => return Err(commit::busy()),
-                _ => {}
-            }
-        }
-        Ok(None)
+        channel::find(|message| match message {
+            ToWorker::BarrierReached { ticket, gid } if ticket == self.ticket => Some(Ok(gid)),
+            _ => errors::of_verdict(message, self.ticket).map(Err),
+        })
+        .transpose()
     }
 
     /// Waits for the verdict, and serves no interrupts. `None` if it can't be awaited.
     pub fn verdict(&self) -> Result<Option<Gid>> {
-        let since = Instant::now();
-        loop {
-            let is_stuck = shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
-            match self.ordered()? {
-                None if !self.is_same_incarnation() || is_stuck && commit::is_impatient(since) => {
-                    return Ok(None);
-                }
-                None => latch::sleep(
-                    Some(GROUP_RECHECK_INTERVAL),
-                    sys::WAIT_EVENT_REPLICATION_VERDICT,
-                ),
-                gid => return Ok(gid),
-            }
-        }
+        outgoing::await_verdict(self.incarnation, Instant::now(), || {
+            self.ordered().transpose()
+        })
+        .transpose()
+    }
+
+    /// Waits for the verdict where a cancel does no harm. `None` if the member has restarted. It
+    /// fails if the member is not online.
+    pub fn await_order(&self, event: u32) -> Result<Option<Gid>> {
+        let look = || {
+            Ok(self.ordered()?.map(Some).or_else(|| {
+                (!self.is_same_incarnation() && shmem::group().is_online()).then_some(None)
+            }))
+        };
+        Wait::on(event)
+            .while_member(Standing::Online)
+            .find(look)?
+            .ok_or_else(errors::closed)
+    }
+
+    /// What the member must be, for a verdict to come.
+    pub const fn standing(&self) -> Standing {
+        Standing::OpenIn(self.incarnation)
     }
 
     /// Whether this member has been in the group since the changeset was sent.
@@ -100,7 +78,7 @@ pub fn send(
     ticket: u64,
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
-    send_claimed(commit::header(flags, 0), ticket, None, add)
+    send_claimed(outgoing::header(flags, 0), ticket, None, add)
 }
 
 /// Sends a message that concerns the whole server. It travels under number 0, whose helpers handle
@@ -117,7 +95,7 @@ pub fn send_to(
     content: &[u8],
     keys: &[Key],
 ) -> Result<Sent> {
-    let own = commit::header(flags, 0);
+    let own = outgoing::header(flags, 0);
     let header = Header {
         flags: own.flags & !FLAG_FURTHER | if number == 0 { 0 } else { FLAG_FURTHER },
         database: Oid(databases::oid(number)),
@@ -132,7 +110,7 @@ pub fn send_to(
 /// Sends a changeset with a step for the pins, and these keys.
 pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
     send_claimed(
-        commit::header(FLAG_PINS, 0),
+        outgoing::header(FLAG_PINS, 0),
         with_ranges(Ranges::ticket),
         claim,
         |builder, _| {
@@ -149,14 +127,14 @@ fn send_claimed(
     add: impl FnOnce(&mut ChainBuilder, &Header) -> std::result::Result<(), Full>,
 ) -> Result<Sent> {
     if !shmem::group().is_online() || !channel::has_coordinator() {
-        return Err(commit::closed(shmem::group().state()));
+        return Err(errors::closed());
     }
     header.flags |= FLAG_DETACHED;
     let sink = || ChainWriter::new(shmem::shared().pool(), Class::Local, shmem::my_slot());
     let mut builder = ChainBuilder::new(sink(), sink());
     add(&mut builder, &header).map_err(|Full| captured::no_memory(builder.total_bytes()))?;
     let incarnation = header.incarnation.0;
-    let changeset = commit::finish(builder, header)?;
+    let changeset = outgoing::finish(builder, header)?;
     let pool = shmem::shared().pool();
     let changeset = pool.post(changeset);
     if channel::request(ToCoordinator::Multicast {
@@ -167,12 +145,19 @@ fn send_claimed(
     .is_err()
     {
         pool.free(changeset);
-        return Err(commit::busy());
+        return Err(errors::busy());
     }
-    commit::count_sent(changeset.len);
+    outgoing::count_sent(changeset.len);
     Ok(Sent {
         ticket,
         incarnation,
+    })
+}
+
+/// Sends one step of a schema change.
+pub fn send_schema(step: SchemaStep<'_>) -> Result<Sent> {
+    send(FLAG_SCHEMA, with_ranges(Ranges::ticket), |builder, _| {
+        builder.schema(step)
     })
 }
 
@@ -181,8 +166,7 @@ fn send_claimed(
 pub fn answer(step: SchemaStep<'_>) {
     // These are about earlier answers.
     while channel::receive().is_some() {}
-    let ticket = with_ranges(Ranges::ticket);
-    if let Err(error) = send(FLAG_SCHEMA, ticket, |builder, _| builder.schema(step)) {
+    if let Err(error) = send_schema(step) {
         elog::log(
             sys::LOG,
             &format!("could not answer another member: {error}"),

@@ -5,7 +5,7 @@
 //! A group that locks across members has no reservations, because they would fail transactions that
 //! have their locks. There a session that keeps losing waits for its rows.
 
-use super::{consistency, fragments, locks, retry};
+use super::{barrier, fragments, retry};
 use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
@@ -97,7 +97,7 @@ pub fn overtaken() {
 pub fn expect(relations: &[u32]) {
     let mut record = RECORD.get();
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if relations.is_empty() || is_late || record.holds || locks::board().is_on() {
+    if relations.is_empty() || is_late || record.holds || shmem::board().is_on() {
         return;
     }
     for relation in relations {
@@ -111,7 +111,7 @@ pub fn expect(relations: &[u32]) {
 /// must not wait for what other members have left to do of earlier statements.
 pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
     let mut record = RECORD.get();
-    if relations.is_empty() || !locks::board().is_on() || record.asked == transaction::local_id() {
+    if relations.is_empty() || !shmem::board().is_on() || record.asked == transaction::local_id() {
         return Ok(());
     }
     record.asked = transaction::local_id();
@@ -125,7 +125,7 @@ pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
 pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
     let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
     if relations.is_empty()
-        || locks::board().is_on()
+        || shmem::board().is_on()
         || keeps_losing()
         || Duration::from_micros(quiet) < QUIET
         || shmem::reports().apply_queue.load(Ordering::Relaxed) > 0
@@ -158,7 +158,7 @@ pub fn wants() -> bool {
         && record.relations[0] != 0
         && record.asked != transaction::local_id()
         && !transaction::is_read_only()
-        && !locks::board().is_on()
+        && !shmem::board().is_on()
 }
 
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.
@@ -172,7 +172,7 @@ pub fn ask() -> Result<Option<Gid>> {
     record.holds = true;
     RECORD.set(record);
     let relations = record.relations;
-    consistency::ask(|ticket| ToCoordinator::Reserve {
+    barrier::ask(|ticket| ToCoordinator::Reserve {
         ticket,
         relations,
         waits: true,
@@ -190,11 +190,11 @@ fn await_in_step() -> Result<()> {
         return Ok(());
     }
     for _ in 0..CATCH_UP_ROUNDS {
-        let Some(gid) = consistency::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
+        let Some(gid) = barrier::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
             break;
         };
         let begun = Instant::now();
-        if !consistency::await_visible(gid)? || begun.elapsed() < IN_STEP {
+        if !barrier::await_visible(gid)? || begun.elapsed() < IN_STEP {
             break;
         }
     }
@@ -216,7 +216,7 @@ pub fn ask_for(relations: &[u32]) -> Result<Option<Gid>> {
     RECORD.set(record);
     let relations = wanted;
     // The transaction holds locks, so it does not wait.
-    let answer = consistency::ask(|ticket| ToCoordinator::Reserve {
+    let answer = barrier::ask(|ticket| ToCoordinator::Reserve {
         ticket,
         relations,
         waits: false,

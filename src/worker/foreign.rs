@@ -5,8 +5,8 @@
 //! lose, both sides roll back. If the foreign server fails, both do, too. Otherwise the changeset
 //! follows, and can't lose any more.
 
-use super::locks::{self, ask};
-use super::{commit, detached, fragments, fresh};
+use super::locks::{self, ask, session};
+use super::{detached, errors, fragments, fresh, outgoing};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
 use crate::certifier::pins::Step;
@@ -51,9 +51,9 @@ pub fn before_write(name: &str) -> Result<()> {
 /// Called before the foreign servers commit. Afterwards the transaction loses against no other.
 pub fn hold() -> Result<()> {
     if captured::extent() != Extent::Changes {
-        return locks::check().and_then(|()| serializable::check_uncaptured());
+        return session::check().and_then(|()| serializable::check_uncaptured());
     }
-    if !commit::has_group()? {
+    if !outgoing::has_group()? {
         set_phase(Phase::Open);
         return serializable::check_alone();
     }
@@ -66,7 +66,7 @@ pub fn hold() -> Result<()> {
     let xid = transaction::xid()?;
     SENT.set(Some(xid));
     let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
-    ask::await_grant(gid.ok_or_else(|| commit::closed(shmem::group().state()))?)?;
+    ask::await_grant(gid.ok_or_else(errors::closed)?)?;
     guard::check_interrupts()?;
     slot()
         .stays_ticket

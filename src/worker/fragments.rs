@@ -2,14 +2,15 @@
 //! at any time. So they need little memory, and transactions of other sessions can be ordered
 //! between them.
 
-use super::commit::{self, closed};
+use super::errors::{closed, fragments_lost};
+use super::outgoing;
 use crate::changeset::encode::Taken;
 use crate::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
 use crate::changeset::sink::Sink;
 use crate::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{latch, shmem, sys};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::pg::{shmem, sys};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, log_dir, membership};
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::{ChainWriter, Class};
@@ -97,16 +98,7 @@ pub fn put(taken: Taken<ChainWriter<'static>>) {
 /// Sends all waiting entries, as fast as the group orders them. Serves interrupts.
 pub fn send() -> Result<()> {
     while are_left() {
-        look()?;
-        if with(|ahead| {
-            ahead
-                .as_ref()
-                .is_some_and(|a| a.unordered >= FRAGMENTS_AHEAD)
-        }) {
-            let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-            latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
-            continue;
-        }
+        await_unordered(FRAGMENTS_AHEAD - 1)?;
         send_next()?;
     }
     look()
@@ -116,12 +108,15 @@ pub fn send() -> Result<()> {
 /// other transactions would have to wait for that work at the commit. Serves interrupts.
 pub fn settle() -> Result<()> {
     send()?;
-    while with(|ahead| ahead.as_ref().is_some_and(|a| a.unordered > 0)) {
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
-        look()?;
-    }
-    Ok(())
+    await_unordered(0)
+}
+
+/// Waits until at most so many fragments are not ordered.
+fn await_unordered(most: u32) -> Result<()> {
+    let are_few = || with(|ahead| ahead.as_ref().is_none_or(|a| a.unordered <= most));
+    Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS)
+        .until(|| look().map(|()| are_few()))
+        .map(drop)
 }
 
 /// Counts the fragments that have been ordered.
@@ -144,8 +139,8 @@ fn look() -> Result<()> {
     let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
     match with(|a| a.as_ref().map(|a| a.lost || a.incarnation != incarnation)) {
         None => Ok(()),
-        _ if !has_group() => Err(closed(shmem::group().state())),
-        Some(true) => Err(lost()),
+        _ if !has_group() => Err(closed()),
+        Some(true) => Err(fragments_lost()),
         Some(false) => Ok(()),
     }
 }
@@ -158,7 +153,7 @@ fn send_next() -> Result<()> {
         let rest = ahead.rest.as_mut()?;
         let (head, range) = rest.taken.fragment(rest.sent, ahead.of);
         let bytes = rest.next.take().unwrap_or_else(|| {
-            let compresses = commit::compresses(range.len());
+            let compresses = outgoing::compresses(range.len());
             rest.taken.written(range, compresses)
         });
         Some((ahead.of.ticket, head, bytes))
@@ -185,10 +180,13 @@ fn send_next() -> Result<()> {
                 waiting.next = Some(rest);
             }
         });
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        return latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event);
+        let has_room = || look().map(|()| channel::slot().requests_up.room() > 0);
+        return Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY)
+            .woken_by(Topic::Room)
+            .until(has_room)
+            .map(drop);
     }
-    commit::count_sent(bytes as u32);
+    outgoing::count_sent(bytes as u32);
     with(|ahead| {
         let Some(ahead) = ahead else { return };
         ahead.unordered += 1;
@@ -231,13 +229,6 @@ pub fn end() {
 /// `None` means that the free space is unknown.
 fn fits_on_disk(free: Option<u64>, bytes: usize) -> bool {
     free.is_none_or(|free| free >= LOG_RESERVE_BYTES + bytes as u64)
-}
-
-/// The error if the group did not keep all fragments.
-pub fn lost() -> PgError {
-    PgError::new("40001", "could not serialize access: the group lost a part of the transaction")
-        .detail("The group did not keep what this large transaction had sent ahead of its commit.")
-        .hint("Retry it when no other large transaction has been open for long, and the member reaches a majority.")
 }
 
 fn disk_full() -> PgError {

@@ -1,46 +1,30 @@
 //! `replication_consistency = fresh`. A statement relies on its member's read lease, and a commit
 //! waits for the members that have one (`src/locks/manager/promises.rs`).
 
-use super::locks::{ask, board, is_closed};
+use super::locks::ask;
 use crate::ids::Gid;
 use crate::locks::request::Question;
 use crate::pg::guard::Result;
 use crate::pg::guc::{self, Reads};
-use crate::pg::{backend, elog, latch, shmem, sys};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::pg::{backend, elog, shmem, sys};
 use crate::process::disks::is_stalled;
+use crate::process::membership::is_repairing;
+use crate::process::wait::{self, Standing, Topic, Wait};
 use crate::process::{channel, left};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-const INVALIDATION_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// Whether the session was told that it may read old data, and has read nothing fresh since.
     static IS_WARNED: Cell<bool> = const { Cell::new(false) };
-    /// Whether an administrator has begun this session while the member was closed.
-    static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
     /// The GID whose invalidations this helper has announced, or 0.
     static ANNOUNCED: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Lets this session read what its member has, until that is online.
-pub fn begin_repairs() {
-    IS_FOR_REPAIRS.set(true);
-}
-
-/// Whether the session has begun while the member was closed, and that still is.
-pub(super) fn is_repairing() -> bool {
-    let is_closed = || !shmem::group().is_online();
-    IS_FOR_REPAIRS.set(IS_FOR_REPAIRS.get() && is_closed());
-    IS_FOR_REPAIRS.get()
 }
 
 /// What statements of this session wait for now.
 #[must_use]
 pub fn reads() -> Reads {
-    match (guc::reads(), board().is_on()) {
+    match (guc::reads(), shmem::board().is_on()) {
         _ if is_repairing() => Reads::Eventual,
         (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
         (Reads::Auto, false) => Reads::Eventual,
@@ -53,7 +37,7 @@ pub fn reads() -> Reads {
 /// Whether commits of this session wait until statements on all members see them.
 #[must_use]
 pub fn is_awaited() -> bool {
-    board().is_on()
+    shmem::board().is_on()
         && backend::is_client()
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
@@ -100,48 +84,45 @@ pub fn end_invalidations() {
             Ordering::SeqCst,
             Ordering::SeqCst,
         );
+        wait::notify(Topic::Invalidations);
     }
 }
 
 /// Waits until a helper has told all sessions of the schema change that it has just made visible.
 pub fn await_invalidations() -> Result<()> {
-    loop {
+    let are_told = || {
         let gid = shmem::order().invalidating.load(Ordering::SeqCst);
-        if gid == 0 || Gid(gid) > shmem::order().shown() || is_stalled() {
-            return Ok(());
-        }
-        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-        latch::sleep_interruptible(Some(INVALIDATION_RECHECK_INTERVAL), event)?;
+        gid == 0 || Gid(gid) > shmem::order().shown() || is_stalled()
+    };
+    if !are_told() {
+        Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
+            .woken_by(Topic::Invalidations)
+            .until(|| Ok(are_told()))?;
     }
+    Ok(())
 }
 
 fn is_acknowledged(gid: Gid) -> bool {
-    board().acknowledged() >= gid || !board().is_on()
+    shmem::board().acknowledged() >= gid || !shmem::board().is_on()
 }
 
 /// Waits until statements on all members see the session's commit. Returns false if that can't be
 /// known, or the session was interrupted.
 pub fn await_commit(gid: Gid) -> bool {
-    while !is_acknowledged(gid) {
-        if backend::is_interrupted() || is_closed() || !channel::has_coordinator() {
-            return false;
-        }
-        latch::sleep(
-            Some(GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-        );
-    }
-    true
+    Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
+        .while_member(Standing::Granting)
+        .or_interrupt()
+        .until_quietly(|| is_acknowledged(gid) || !channel::has_coordinator());
+    is_acknowledged(gid)
 }
 
 /// Likewise for any GID that this member has, if the session's commits would wait.
 pub fn spread(gid: Gid) {
     if is_awaited() && !is_acknowledged(gid) {
         channel::attach(false);
-        let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-        let gives_up =
-            || backend::is_interrupted() || is_acknowledged(gid) || !channel::has_coordinator();
-        ask::ask_quietly(Question::Spread { gid }, event, gives_up);
+        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY).or_interrupt();
+        let gives_up = || is_acknowledged(gid) || !channel::has_coordinator();
+        ask::ask_quietly(Question::Spread { gid }, wait, gives_up);
     }
 }
 

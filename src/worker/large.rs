@@ -3,12 +3,12 @@
 use super::fragments;
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
-use crate::pg::{latch, sys};
-use std::time::{Duration, Instant};
+use crate::pg::sys;
+use crate::process::wait::{Topic, Wait};
+use std::time::Duration;
 
 /// How long a transaction waits for memory before it fails.
 const PATIENCE: Duration = Duration::from_secs(2);
-const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Makes room before anything more is captured. If the changes need too much memory, sends entries
 /// ahead and replaces keys by keys of whole relations.
@@ -57,12 +57,11 @@ pub fn send_schema_change(pending: &mut Pending) -> Result<()> {
 /// Waits for a while for memory. What the coordinator has not read yet will be free soon. What idle
 /// transactions hold will not.
 fn await_room() -> Result<()> {
-    let begun = Instant::now();
-    while captured::lacks_room() && begun.elapsed() < PATIENCE {
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        latch::sleep_interruptible(Some(RECHECK_INTERVAL), event)?;
-    }
-    Ok(())
+    Wait::on(sys::WAIT_EVENT_REPLICATION_BUFFERS)
+        .woken_by(Topic::Room)
+        .at_most(PATIENCE)
+        .until(|| Ok(!captured::lacks_room()))
+        .map(drop)
 }
 
 /// Sends the remaining fragments and completes the changeset. Returns the relations whose keys were

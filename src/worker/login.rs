@@ -3,15 +3,13 @@
 //! It reads only a few catalogs before its first snapshot. So it waits for the last change of
 //! these, and not for a backlog of other work.
 
-use super::{consistency, fresh, locks};
+use super::{barrier, fresh};
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
-use crate::pg::{login, shmem, transaction};
+use crate::pg::{login, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::disks::is_stalled;
-use crate::shmem::clock::since_boot;
-use crate::shmem::imsg::message::ToCoordinator;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -25,18 +23,12 @@ pub fn before_login() -> Result<()> {
     // A member that can't tell what was acknowledged, or can't apply it, serves what it has.
     let gives_up = || is_stalled() || Instant::now() > deadline;
     channel::attach(false);
-    let acknowledged = match locks::board()
-        .fresh_from(since_boot())
-        .filter(|_| reads == Reads::Fresh)
-    {
-        None => consistency::ask_unless(|ticket| ToCoordinator::ReadBarrier { ticket }, gives_up)?,
-        promised => promised,
-    };
+    let acknowledged = barrier::acknowledged(reads, gives_up)?;
     // The coordinator has delivered that GID, so it has noted all changes up to it.
     let last_change = Gid(shmem::reports().login_gid.load(Ordering::SeqCst));
     let wanted = acknowledged.unwrap_or_default().min(last_change);
     if wanted > shmem::order().shown() {
-        consistency::await_visible_unless(wanted, gives_up)?;
+        barrier::await_visible_unless(wanted, sys::WAIT_EVENT_REPLICATION_CONSISTENCY, gives_up)?;
     }
     if Instant::now() > deadline {
         return Err(PgError::new("57P03", "this member has not caught up with the roles and databases of its replication group")

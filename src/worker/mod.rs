@@ -6,11 +6,17 @@ pub mod retry_buffer;
 pub mod demand;
 
 #[cfg(feature = "server")]
+pub mod abort_request;
+#[cfg(feature = "server")]
+pub mod barrier;
+#[cfg(feature = "server")]
 pub mod commit;
 #[cfg(feature = "server")]
 pub mod consistency;
 #[cfg(feature = "server")]
 pub mod detached;
+#[cfg(feature = "server")]
+pub mod errors;
 #[cfg(feature = "server")]
 pub mod fairness;
 #[cfg(feature = "server")]
@@ -20,13 +26,19 @@ pub mod fragments;
 #[cfg(feature = "server")]
 pub mod fresh;
 #[cfg(feature = "server")]
+pub mod inquiry;
+#[cfg(feature = "server")]
 pub mod large;
+#[cfg(feature = "server")]
+pub mod last_commit;
 #[cfg(feature = "server")]
 pub mod locks;
 #[cfg(feature = "server")]
 pub mod login;
 #[cfg(feature = "server")]
 pub mod outcome;
+#[cfg(feature = "server")]
+pub mod outgoing;
 #[cfg(feature = "server")]
 pub mod preparing;
 #[cfg(feature = "server")]

@@ -1,6 +1,6 @@
 //! The result of a transaction: errors for clients that can't wait for it, and `pg_xact_status`.
 
-use super::consistency;
+use super::barrier;
 use crate::datadir::replayed;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::shmem;
@@ -69,9 +69,9 @@ pub fn of_aborted(xid: u64) -> Result<&'static CStr> {
         return Ok(c"aborted");
     }
     // All earlier messages of this member are ordered before the answer to this request.
-    let ordered = consistency::ask(|ticket| ToCoordinator::OrderBarrier { ticket })?;
+    let ordered = barrier::ask(|ticket| ToCoordinator::OrderBarrier { ticket })?;
     let is_decided = match ordered {
-        Some(gid) => consistency::await_visible(gid)?,
+        Some(gid) => barrier::await_visible(gid)?,
         None => false,
     };
     Ok(if is_committed(xid) {

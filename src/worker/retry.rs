@@ -9,7 +9,7 @@
 //! its Sync was read may lose again with it. The retry begins when the winning transaction is
 //! visible here. Otherwise the statement would lose again.
 
-use super::consistency;
+use super::barrier;
 use super::retry_buffer::{Batch, Kept};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
@@ -178,7 +178,7 @@ pub fn winner() -> Result<Option<Gid>> {
         None => Ok(None),
         Some((_, Winner::At(gid))) => Ok(Some(gid)),
         Some((relation, Winner::Holder)) => {
-            consistency::ask(|ticket| ToCoordinator::AwaitFree { ticket, relation })
+            barrier::ask(|ticket| ToCoordinator::AwaitFree { ticket, relation })
         }
     }
 }

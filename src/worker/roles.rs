@@ -5,7 +5,8 @@
 //! have roles of its own. So when a member first stores a role, it asks the others, and remembers
 //! their answers. It finds the role of another member's session in the same way.
 
-use super::{commit, consistency, detached};
+use super::inquiry::{self, Poll, Silence};
+use super::{abort_request, detached, errors};
 use crate::capture::message::ROLES;
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::role_names::{self, Named};
@@ -13,25 +14,28 @@ use crate::changeset;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::coordinator::message::feature;
 use crate::group_state::MemberRole;
-use crate::ids::MemberId;
+use crate::ids::{Gid, MemberId};
 use crate::locks::codec::Codec;
 use crate::locks::survey::Login;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::schema::{self, Object};
-use crate::pg::{elog, latch, roles, shmem, sys};
+use crate::pg::{elog, roles, shmem, sys};
 use crate::process::{channel, view};
+use crate::shmem::answers::{Answer, Subject};
 use crate::shmem::clock;
 use crate::shmem::members::MemberRow;
 use crate::shmem::role_oids::{Agreement, Key};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// A member that needs longer counts as away. A minority must not stop writes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const MICROSECONDS_PER_MINUTE: u64 = 60_000_000;
+
+/// Stands for the other OID in a question about a stored role, which may not be committed yet.
+const STORED: u32 = 0;
 
 /// Kinds of messages; see `changeset/FORMAT.md`.
 const QUESTION: u8 = 1;
@@ -63,7 +67,7 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
     }
     let (cache, members) = (&shmem::applied().role_oids, view::members());
     for role in roles {
-        let is_open = |member: &&MemberRow| match cache.get(key(member.id, role)) {
+        let is_open = |member: &&MemberRow| match cache.get(key(member.id, role).under(STORED)) {
             _ if member.id == shmem::group().me() || member.role == MemberRole::Witness => false,
             Agreement::Same => false,
             Agreement::Silent => can_answer(member) && cache.takes_reminder(minute()),
@@ -82,10 +86,6 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
 }
 
 fn ask(role: u32, name: &CStr, members: &[&MemberRow]) -> Result<()> {
-    let cache = &shmem::applied().role_oids;
-    for member in members.iter().filter(|member| can_answer(member)) {
-        cache.set(key(member.id, role), Agreement::Unknown);
-    }
     let sent = send(
         QUESTION,
         roles::is_written(role)?,
@@ -93,37 +93,49 @@ fn ask(role: u32, name: &CStr, members: &[&MemberRow]) -> Result<()> {
         name.to_bytes(),
         &[],
     )?;
-    let begun = Instant::now();
-    for member in members {
-        if await_answer(key(member.id, role), member, &sent, begun)? == Agreement::Differs {
-            return Err(differs(name, member.id));
-        }
-    }
-    Ok(())
+    let said = gather(inquiry::ordered(&sent)?, (role, STORED), members)?;
+    let other = said.answers.values().find(|answer| answer.value[0] == 0);
+    other.map_or(Ok(()), |answer| Err(differs(name, answer.member)))
 }
 
-fn await_answer(
-    key: Key,
-    member: &MemberRow,
-    sent: &detached::Sent,
-    begun: Instant,
-) -> Result<Agreement> {
-    let cache = &shmem::applied().role_oids;
-    while cache.get(key) == Agreement::Unknown {
-        if !can_answer(member) || begun.elapsed() > ANSWER_TIMEOUT {
-            cache.set(key, Agreement::Silent);
-            break;
+/// Waits until these members have said whether the role `own` is `theirs`. The others among them
+/// are remembered as silent.
+fn gather(question: Gid, (own, theirs): (u32, u32), members: &[&MemberRow]) -> Result<Poll> {
+    let is_enough = |poll: &Poll| {
+        if abort_request::is_deferred() {
+            return Err(errors::serialization());
         }
-        if consistency::defers_abort() {
-            return Err(commit::serialization());
-        }
-        sent.ordered()?;
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_CONSISTENCY,
-        )?;
+        Ok(!members
+            .iter()
+            .any(|member| can_answer(member) && poll.awaited.contains(&member.id)))
+    };
+    let silence = Silence::Consents(ANSWER_TIMEOUT, "it has the same OID for a role");
+    let poll = inquiry::gather(Subject::Role(own, theirs), question, silence, is_enough)?;
+    for member in members
+        .iter()
+        .filter(|member| !poll.answers.contains_key(&member.id))
+    {
+        shmem::applied()
+            .role_oids
+            .set(key(member.id, own).under(theirs), Agreement::Silent);
     }
-    Ok(cache.get(key))
+    Ok(poll)
+}
+
+/// Called in a helper for an answer, which may come long after its session has given up.
+fn record(member: MemberId, (own, theirs): (u32, u32), is_same: bool) {
+    let agreement = if is_same {
+        Agreement::Same
+    } else {
+        Agreement::Differs
+    };
+    shmem::applied()
+        .role_oids
+        .set(key(member, own).under(theirs), agreement);
+    inquiry::record(
+        Subject::Role(own, theirs),
+        &Answer::new(member, shmem::order().shown(), [is_same.into(), 0]),
+    );
 }
 
 /// This member's OID for the role of a session; 0 if that is not known for sure.
@@ -147,7 +159,7 @@ fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
     let (cache, key) = (&shmem::applied().role_oids, key(member, own).under(theirs));
     match cache.get(key) {
         Agreement::Unknown => {}
-        Agreement::Silent if cache.takes_reminder(minute()) => cache.set(key, Agreement::Unknown),
+        Agreement::Silent if cache.takes_reminder(minute()) => {}
         known => return Ok(known == Agreement::Same),
     }
     let members = view::members();
@@ -162,13 +174,14 @@ fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
     let rest = [own.encoded(), name.into_bytes()].concat();
     let sent = send(PAIR_QUESTION, false, theirs, &rest, &[guard]);
     // The question fails without a majority, or if the role is renamed again.
-    match sent
-        .ok()
-        .filter(|sent| matches!(sent.verdict(), Ok(Some(_))))
-    {
-        Some(sent) => Ok(await_answer(key, member, &sent, Instant::now())? == Agreement::Same),
-        None => Ok(false),
-    }
+    let Ok(Some(question)) = sent.and_then(|sent| sent.verdict()) else {
+        return Ok(false);
+    };
+    let said = gather(question, (own, theirs), &[member])?;
+    Ok(said
+        .answers
+        .get(&member.id)
+        .is_some_and(|answer| answer.value[0] != 0))
 }
 
 fn differs(name: &CStr, member: MemberId) -> PgError {
@@ -202,11 +215,6 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
         return Ok(());
     };
     let role = u32::from_le_bytes(role);
-    let agreement = if flag != 0 {
-        Agreement::Same
-    } else {
-        Agreement::Differs
-    };
     match kind {
         QUESTION if sender != shmem::group().me() => {
             answer(
@@ -217,7 +225,7 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
             )?;
         }
         ANSWER if rest == shmem::group().me().0.to_le_bytes() => {
-            shmem::applied().role_oids.set(key(sender, role), agreement);
+            record(sender, (role, STORED), flag != 0);
         }
         PAIR_QUESTION if sender != shmem::group().me() => {
             if let Some((own, name)) = rest.split_first_chunk() {
@@ -234,9 +242,7 @@ pub fn handle(content: &[u8], sender: MemberId) -> Result<()> {
             if let Some((asker, own)) = <(MemberId, u32)>::decoded(rest)
                 && asker == shmem::group().me()
             {
-                shmem::applied()
-                    .role_oids
-                    .set(key(sender, own).under(role), agreement);
+                record(sender, (own, role), flag != 0);
             }
         }
         _ => {}

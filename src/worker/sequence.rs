@@ -2,13 +2,12 @@
 
 use super::demand::Demand;
 use super::detached::{self, Sent};
-use super::locks::{self, ask};
-use super::{commit, consistency, fresh, outcome};
+use super::locks::{ask, session};
+use super::{barrier, consistency, errors, fresh, outcome, outgoing};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::changeset::entry::SequenceChange;
 use crate::changeset::header::FLAG_AWAITED;
 use crate::changeset::{Key, LockMode};
-use crate::group_state::GroupState;
 use crate::ids::{Gid, Oid};
 use crate::limits::READ_LEASE;
 use crate::locks::key::Space;
@@ -18,10 +17,10 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
-use crate::pg::{backend, extensions, guc, latch, shmem, sys, transaction};
+use crate::pg::{backend, extensions, guc, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::process::phase::Phase;
+use crate::process::wait::{Standing, Wait};
 use crate::process::{left, membership};
 use crate::sequence::{Rule, State, advance};
 use crate::shmem::clock::since_boot;
@@ -33,6 +32,7 @@ use std::ffi::c_char;
 use std::mem::ManuallyDrop;
 use std::time::Instant;
 
+const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
 const DEMANDS_KEPT: usize = 16;
 /// Least number of values in a request, unless `replication_sequence_range` is set.
 const RANGE: u32 = 32;
@@ -86,7 +86,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
 /// Gets the next value from the sequence's home, so that values rise over all members. `None` if
 /// this member takes ranges for itself.
 fn from_home(rel: Handle) -> Result<Option<i64>> {
-    if !locks::board().is_on() || guc::sequence_range().is_some() || !membership::is_member() {
+    if !shmem::board().is_on() || guc::sequence_range().is_some() || !membership::is_member() {
         return Ok(None);
     }
     let oid = relation::oid(rel);
@@ -96,8 +96,8 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     }
     channel::attach(false);
     let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
-    while let Some(tenure) = locks::await_tenure()? {
-        let is_confirmed = locks::board().is_confirmed(since_boot(), READ_LEASE);
+    while let Some(tenure) = session::await_tenure()? {
+        let is_confirmed = shmem::board().is_confirmed(since_boot(), READ_LEASE);
         let (own, last_set) = with_table(|table| {
             (
                 is_confirmed.then(|| table.next_value(space)).flatten(),
@@ -134,8 +134,8 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
             _ => {}
         }
     }
-    if locks::board().is_on() {
-        Err(locks::unavailable())
+    if shmem::board().is_on() {
+        Err(errors::unavailable())
     } else {
         Ok(None)
     }
@@ -154,16 +154,10 @@ fn restock(oid: u32) -> Result<Option<Gid>> {
         },
         ticket,
     )?;
-    loop {
-        if let Some(gid) = sent.ordered()? {
-            return Ok(consistency::await_visible(gid)?.then_some(gid));
-        }
-        match shmem::group().state() {
-            GroupState::Online if sent.is_same_incarnation() => sleep()?,
-            GroupState::Online => return Ok(None),
-            state => return Err(commit::closed(state)),
-        }
-    }
+    let Some(gid) = sent.await_order(EVENT)? else {
+        return Ok(None);
+    };
+    Ok(barrier::await_visible_unless(gid, EVENT, || false)?.then_some(gid))
 }
 
 /// Number of values that this session requests, at least `least`.
@@ -202,17 +196,11 @@ pub fn setval(rel: Handle, to: State) -> Result<()> {
     let change = SequenceChange::Set { last, called };
     let ticket = with_ranges(Ranges::ticket);
     let sent = send(relation::oid(rel), change, ticket)?;
-    let gid = loop {
-        if let Some(gid) = sent.ordered()? {
-            break gid;
-        }
-        if !sent.is_same_incarnation() {
-            return Err(outcome::unknown_sequence(&relation::name(rel)));
-        }
-        sleep()?;
-    };
-    if !consistency::await_visible(gid)? {
-        return Err(outcome::unknown_sequence(&relation::name(rel)));
+    let unknown = || outcome::unknown_sequence(&relation::name(rel));
+    let wait = Wait::on(EVENT).while_member(sent.standing());
+    let gid = wait.find(|| sent.ordered())?.ok_or_else(unknown)?;
+    if !barrier::await_visible(gid)? {
+        return Err(unknown());
     }
     fresh::spread(gid);
     if guc::consistent_after() {
@@ -308,7 +296,7 @@ fn set_here(rel: Handle, to: State) -> Result<()> {
 /// Runs `work` on a sequence if its database has no group. START waits for it as for a commit.
 fn without_group<T>(work: impl FnOnce() -> Result<T>) -> Result<Option<T>> {
     channel::attach(false);
-    if commit::has_group()? {
+    if outgoing::has_group()? {
         return Ok(None);
     }
     let done = work();
@@ -344,24 +332,17 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
         ticket,
     };
     let sent = send(oid, change, ticket)?;
-    let mut ordered = None;
-    loop {
-        // The order matters: if there is an answer, it comes before the GID is visible.
-        let visible = ordered.is_some_and(|gid| shmem::order().shown() >= gid);
-        if grant.is_answered() || visible {
-            break;
-        }
-        if ordered.is_none() {
-            ordered = sent.ordered()?;
-            if ordered.is_some() {
-                continue;
-            }
-        }
-        match shmem::group().state() {
-            GroupState::Online if sent.is_same_incarnation() => sleep()?,
-            GroupState::Online => return Ok(Taken::Lost),
-            state => return Err(commit::closed(state)),
-        }
+    let Some(gid) = sent.await_order(EVENT)? else {
+        return Ok(Taken::Lost);
+    };
+    // If there is an answer, it comes before the GID is visible.
+    let is_over = || Ok(shmem::order().shown() >= gid || grant.is_answered());
+    if !Wait::on(EVENT)
+        .woken_at(gid)
+        .while_member(Standing::Online)
+        .until(is_over)?
+    {
+        return Err(errors::closed());
     }
     Ok(with_ranges(|ranges| match grant.end() {
         Some(Granted::Values(_, values)) if want == 1 => Taken::Value(values.first),
@@ -418,13 +399,6 @@ fn send(oid: u32, change: SequenceChange, ticket: u64) -> Result<Sent> {
         })?;
         builder.sequence(Oid(oid), change)
     })
-}
-
-fn sleep() -> Result<()> {
-    latch::sleep_interruptible(
-        Some(GROUP_RECHECK_INTERVAL),
-        sys::WAIT_EVENT_REPLICATION_SEQUENCE,
-    )
 }
 
 /// Value of `relpersistence` for permanent relations.

@@ -4,7 +4,7 @@
 //! turn every member prepares the transaction, and a helper then passes the turn. COMMIT PREPARED
 //! and ROLLBACK PREPARED are detached changesets, so any member can send them.
 
-use super::{commit, consistency, detached, fresh, locks, outcome};
+use super::{barrier, commit, detached, fresh, last_commit, locks, outcome, outgoing};
 use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
 use crate::certifier::pins::Step;
 use crate::changeset::{Key, LockMode};
@@ -12,8 +12,8 @@ use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
-use crate::pg::{backend, elog, latch, replorigin, shmem, sys, transaction};
-use crate::process::{channel, disks, failover, membership, refused};
+use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
+use crate::process::{channel, failover, membership, refused};
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::Cell;
@@ -61,7 +61,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
     guard::check_interrupts()?;
     let advisory = locks::advisory_of_transaction();
-    if !commit::has_group()?
+    if !outgoing::has_group()?
         || !is_ordered()
         || replorigin::current()?.is_some()
         || serializable::check_snapshot().is_err()
@@ -154,24 +154,8 @@ pub fn prepared() {
         .counters
         .commits
         .fetch_add(1, Ordering::Relaxed);
-    await_shown(gid);
+    barrier::await_own_commit(gid);
     backend::forget_cancel();
-}
-
-/// Waits until this member shows a GID, and serves no interrupts. Returns false if it gives up.
-fn await_shown(gid: Gid) -> bool {
-    let (readers, wants) = (&shmem::order().readers, &channel::slot().wants_gid);
-    let gives_up =
-        || backend::is_interrupted() || shmem::group().has_ended() || disks::is_stalled();
-    readers.wait(wants, gid, &shmem::order().visible);
-    while shmem::order().shown() < gid && !gives_up() {
-        latch::sleep(
-            Some(crate::process::commit_order::GROUP_RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COMMIT_TURN,
-        );
-    }
-    consistency::leave();
-    shmem::order().shown() >= gid
 }
 
 /// COMMIT PREPARED or ROLLBACK PREPARED. Returns false if the transaction is this server's alone,
@@ -186,7 +170,7 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
         commits,
     };
     loop {
-        consistency::catch_up()?;
+        barrier::catch_up()?;
         let found = check_decision(name, is_superuser)?;
         // If it has just been finished, it no longer looks like one of the group.
         if !two_phase::is_of_group(found)? && two_phase::find(name) == Some(found) {
@@ -195,8 +179,8 @@ pub fn finish(name: &CStr, commits: bool, is_superuser: bool) -> Result<bool> {
         let _held = backend::HeldInterrupts::new();
         match detached::send_step(&step, &[key(name)], None)?.verdict() {
             Ok(Some(gid)) => {
-                commit::passed(gid);
-                if !await_shown(gid) {
+                last_commit::passed(gid);
+                if !barrier::await_own_commit(gid) {
                     elog::log(
                         sys::WARNING,
                         "the prepared transaction is finished, but this server may not show that yet",

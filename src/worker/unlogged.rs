@@ -4,16 +4,15 @@
 //! the change fails certification. Otherwise the change is applied before the writer goes on.
 
 use super::detached::{self, Sent};
-use super::{commit, consistency};
+use super::{barrier, errors};
 use crate::capture::unlogged;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::Oid;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{backend, latch, shmem, sys};
+use crate::pg::{backend, shmem, sys};
 use crate::process::channel;
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
 use crate::shmem::ranges::Ranges;
 use crate::writeset::key::KEY_BLIND;
 
@@ -41,18 +40,10 @@ pub fn before_write(table: u32) -> Result<()> {
         report(table)?;
     } else {
         channel::attach(false);
-        let sent = report(table)?;
-        let gid = loop {
-            if let Some(gid) = sent.ordered()? {
-                break gid;
-            }
-            if !shmem::group().is_online() || !sent.is_same_incarnation() {
-                return Err(commit::closed(shmem::group().state()));
-            }
-            let event = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
-            latch::sleep_interruptible(Some(GROUP_RECHECK_INTERVAL), event)?;
-        };
-        consistency::await_visible(gid)?;
+        let gid = report(table)?
+            .await_order(sys::WAIT_EVENT_REPLICATION_VERDICT)?
+            .ok_or_else(errors::closed)?;
+        barrier::await_visible(gid)?;
     }
     shmem::applied().unlogged.unwatch(table);
     Ok(())

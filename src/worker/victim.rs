@@ -4,8 +4,8 @@
 //! only triggers a check. So a request has no effect on a later transaction, or on one that was
 //! already multicast.
 
-use super::commit::serialization;
-use super::{fairness, foreign, preparing, retry};
+use super::errors::serialization;
+use super::{abort_request, fairness, foreign, preparing, retry};
 use crate::capture::relation::described;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
@@ -35,29 +35,12 @@ pub fn handle_signal() {
     backend::want_interrupt();
 }
 
-/// Whether the current transaction was told to abort.
-pub fn abort_requested() -> bool {
-    let ticket = slot().victim_ticket.load(Ordering::Acquire);
-    ticket != 0 && ticket == u64::from(transaction::local_id())
-}
-
-/// Takes a new request to abort the current transaction. The value tells whether the other
-/// transaction can't continue otherwise.
-pub fn take_abort_request() -> Option<bool> {
-    let (slot, id) = (slot(), u64::from(transaction::local_id()));
-    let asked = slot.victim_ticket.load(Ordering::Acquire) == id
-        && (slot.victim_ticket)
-            .compare_exchange(id, 0, Ordering::AcqRel, Ordering::Relaxed)
-            .is_ok();
-    asked.then(|| slot.victim_firm.load(Ordering::Relaxed) != 0)
-}
-
 /// Serves the interrupt.
 pub fn serve() -> Result<()> {
     backend::clear_interrupt();
     super::locks::end_if_lost();
     let id = transaction::local_id();
-    if id == 0 || !abort_requested() && DOOMED.get() != id {
+    if id == 0 || !abort_request::is_made() && DOOMED.get() != id {
         return Ok(());
     }
     if (channel::phase() != Phase::Open || foreign::held().is_some()) && !backend::is_helper() {
@@ -78,7 +61,7 @@ pub fn serve() -> Result<()> {
     let for_log = slot().victim_gid.load(Ordering::Relaxed) == Cause::LOG.gid.0;
     if for_log && !backend::is_idle() {
         // The session will get another request when it is idle.
-        take_abort_request();
+        abort_request::take();
         return Ok(());
     }
     IDLE.set(for_log);

@@ -163,7 +163,7 @@ fn a_member_that_lags_catches_up_before_it_reserves() {
         let migration = std::thread::spawn(move || {
             client.batch_execute("ALTER TABLE hot ADD COLUMN more int4")
         });
-        let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationConsistency'";
+        let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationReservation'";
         group.await_value(&group.servers[0], waits, 1);
         stream.await_turns(100);
         assert_eq!(stream.refused.load(Relaxed), 0);
@@ -223,11 +223,11 @@ fn a_refused_statement_is_retried_when_the_reservation_is_over() {
             .expect("set");
         let refused = std::thread::spawn(move || client.execute(update, &[]));
         let waiting =
-            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'";
+            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ReplicationReservation'";
         group.await_value(second, waiting, 1);
         if is_cancelled {
             cancel
-                .batch_execute("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'")
+                .batch_execute("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'ReplicationReservation'")
                 .expect("cancel");
             let error = refused.join().expect("session").expect_err("cancelled");
             assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED), "{error:?}");

@@ -149,7 +149,7 @@ fn sessions_pause_while_a_member_falls_behind() {
                 }
             });
         }
-        let pauses = "SELECT least(count(*), 1) FROM pg_stat_activity WHERE wait_event = 'ReplicationConsistency'";
+        let pauses = "SELECT least(count(*), 1) FROM pg_stat_activity WHERE wait_event = 'ReplicationThrottle'";
         let first = group.member(1).expect("member");
         group.await_value(first, pauses, 1);
         group.execute(1, "ALTER SYSTEM SET replication_max_lag = '1s'");

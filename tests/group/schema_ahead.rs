@@ -76,7 +76,7 @@ fn a_table_is_not_locked_while_members_work_on_earlier_statements() {
     group.await_value(&group.servers[1], builds, 1);
     let alters =
         std::thread::spawn(move || client.batch_execute("ALTER TABLE small ADD more int4; COMMIT"));
-    let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationCoordinatorReply'";
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationFragments'";
     group.await_value(&group.servers[0], waits, 1);
     for number in [2, 1] {
         group.execute(

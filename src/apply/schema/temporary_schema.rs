@@ -4,10 +4,10 @@
 //! may know that OID when the new schema is committed.
 
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, latch, local, relation, sys, transaction, victim};
-use std::time::{Duration, Instant};
+use crate::pg::{elog, local, relation, sys, transaction, victim};
+use crate::process::wait::Wait;
+use std::time::Duration;
 
-const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The session may need a lock of this helper to end. It gets it when the helper rolls back and
 /// tries again.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,18 +33,14 @@ fn end_process(schema: u32) -> Result<()> {
     );
     elog::log(sys::LOG, &message);
     victim::terminate(pid);
-    let begun = Instant::now();
-    while local::slot_process(schema)? == Some(pid) {
-        if begun.elapsed() > EXIT_TIMEOUT {
-            return Err(PgError::new(
-                "55006",
-                format!("process {pid} still has temporary schema {schema}"),
-            ));
-        }
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_DEPENDENCY,
-        )?;
+    let wait = Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION)
+        .polling()
+        .at_most(EXIT_TIMEOUT);
+    if !wait.until(|| Ok(local::slot_process(schema)? != Some(pid)))? {
+        return Err(PgError::new(
+            "55006",
+            format!("process {pid} still has temporary schema {schema}"),
+        ));
     }
     Ok(())
 }

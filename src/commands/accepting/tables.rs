@@ -1,10 +1,11 @@
 //! Copies the rows of all tables. Several processes take one table after the other.
 
-use super::{RECHECK_INTERVAL, Stream, damaged};
+use super::{Stream, damaged};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context, Slot, internal};
 use crate::pg::tuple::{TupleBuffer, check, has_varwidth};
-use crate::pg::{copy, guc, latch, query, rebuild, relation, shmem, sys, transaction};
+use crate::pg::{copy, guc, query, rebuild, relation, shmem, sys, transaction};
+use crate::process::wait::{self, Topic, Wait};
 use crate::row::layout::{Attrs, Span};
 use crate::row::packed::Rows;
 use crate::shmem::table_sync::Incomplete;
@@ -22,6 +23,7 @@ thread_local! {
 
 extern "C" fn ended(_code: c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| shmem::chores().copying.leave(DONE.get()));
+    guard::boundary_nofail(|| wait::notify(Topic::Chores));
 }
 
 /// Ends the copy, whatever happens to the session.
@@ -53,15 +55,15 @@ pub(super) fn copy_all(database: u32, snapshot: &str) -> Result<()> {
             PgError::new("53000", message).hint("Consider a higher \"max_worker_processes\".")
         );
     }
-    while !copying.is_complete().map_err(|Incomplete| {
-        PgError::new("58000", "could not copy all tables").hint("See the log of this server.")
-    })? {
-        latch::sleep_interruptible(
-            Some(RECHECK_INTERVAL),
-            sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-        )?;
-    }
-    Ok(())
+    let is_complete = || {
+        copying.is_complete().map_err(|Incomplete| {
+            PgError::new("58000", "could not copy all tables").hint("See the log of this server.")
+        })
+    };
+    Wait::on(sys::WAIT_EVENT_REPLICATION_COPY)
+        .woken_by(Topic::Chores)
+        .until(is_complete)
+        .map(drop)
 }
 
 /// The table that follows another one in the order of OIDs.

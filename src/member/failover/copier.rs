@@ -1,7 +1,6 @@
 //! The process that makes this member's copy of a failover slot. It waits for open transactions,
 //! as the creation of any logical slot does, so the keeper can't do that itself.
 
-use crate::changeset::schema::SchemaStep;
 use crate::failover::mark::Mark;
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::ids::Oid;
@@ -9,8 +8,8 @@ use crate::pg::guard::{self, Result};
 use crate::pg::heap::c_string;
 use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
 use crate::process::failover;
-use crate::worker::detached;
-use std::ffi::{CString, c_int};
+use crate::worker::inquiry;
+use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Main function of the process.
@@ -24,7 +23,7 @@ pub fn main() -> Result<()> {
     };
     transaction::begin()?;
     let failure = copy(&slot).err();
-    let failure = failure.map(|error| (guard::pack_sqlstate(&error.sqlstate()), error.message()));
+    let failure = failure.map(|error| (error.sqlstate(), error.message()));
     match failure {
         None => transaction::commit()?,
         Some(_) => transaction::abort()?,
@@ -36,14 +35,7 @@ pub fn main() -> Result<()> {
         elog::log(sys::WARNING, &news);
     }
     if slot.is_announced() {
-        let (sqlstate, why) = failure.unwrap_or_default();
-        detached::answer(SchemaStep::Answer {
-            task: Oid(slot.task),
-            member: shmem::group().me().0,
-            since: slot.id,
-            sqlstate,
-            message: &CString::new(why).unwrap_or_default(),
-        });
+        inquiry::reply(Oid(slot.task), slot.id, failure);
     }
     Ok(())
 }

@@ -12,7 +12,8 @@ use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{self, decoding, elog, group_locks, guc, latch, schema, shmem, sys, transaction};
+use crate::pg::{self, decoding, elog, group_locks, guc, schema, shmem, sys, transaction};
+use crate::process::wait::{self, Topic, Wait};
 use crate::process::{databases, disks, failover};
 use crate::worker::detached::Sent;
 use std::cell::Cell;
@@ -24,8 +25,6 @@ use std::time::{Duration, Instant};
 /// How often the group is told what consumers have confirmed, and the shortest pause between two
 /// moves of a copy.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often the keeper looks whether this member has applied its requests.
-const APPLY_RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// A move decodes from the slot's `restart_lsn` again. The pause after it is so many times as long.
 const PAUSE_FACTOR: u32 = 20;
 /// The longest pause after a move, or after a failure to make a copy.
@@ -99,11 +98,11 @@ pub fn main() -> Result<()> {
             GroupState::Off | GroupState::Recovering | GroupState::Joining | GroupState::Left => {}
             _ => dismiss_consumers(&slots, &copies),
         }
-        let pause = match keeper.pending {
-            Some((_, Some(_))) => APPLY_RECHECK_INTERVAL,
-            _ => INTERVAL,
-        };
-        latch::sleep_interruptible(Some(pause), sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)?;
+        let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
+        match keeper.pending {
+            Some((_, Some(gid))) => wait.woken_at(gid).rest(INTERVAL)?,
+            _ => wait.rest(INTERVAL)?,
+        }
     }
     Ok(())
 }
@@ -331,6 +330,7 @@ fn with_acquired(
     };
     let Err(error) = attempt() else {
         slots::release()?;
+        wait::notify(Topic::Slots);
         return transaction::commit();
     };
     if ["40001", "42704", "55006"].contains(&&*error.sqlstate()) {

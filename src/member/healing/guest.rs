@@ -10,7 +10,8 @@ use crate::datadir::group_file::State;
 use crate::datadir::new_copy::{self, Successor, Terms};
 use crate::gcs::TICK_MS;
 use crate::ids::{Gid, GroupId};
-use crate::pg::{latch, shmem, sys};
+use crate::pg::{shmem, sys};
+use crate::process::wait::Wait;
 use crate::runtime::join::Guest;
 use crate::runtime::start::Site;
 use std::path::Path;
@@ -74,16 +75,16 @@ fn describe(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<
 
 /// Waits until it is known that this server has nothing to lose.
 pub fn await_verdict(search: &mut Search, go_on: GoOn<'_>) -> Result<(), String> {
-    loop {
-        check(go_on, None)?;
-        match search.poll() {
-            Verdict::Pending => {
-                latch::sleep(Some(TICK), sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)
-            }
-            Verdict::Replaceable => return Ok(()),
-            Verdict::Kept(why) => return Err(format!("this server keeps its data, because {why}")),
-        }
-    }
+    let look = || match check(go_on, None).map(|()| search.poll()) {
+        Ok(Verdict::Pending) => None,
+        Ok(Verdict::Replaceable) => Some(Ok(())),
+        Ok(Verdict::Kept(why)) => Some(Err(format!("this server keeps its data, because {why}"))),
+        Err(why) => Some(Err(why)),
+    };
+    Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)
+        .every(TICK)
+        .find_quietly(look)
+        .expect("this wait does not give up")
 }
 
 /// Copies the member at `seed`, and restarts the server with the copy. Returns only with the reason

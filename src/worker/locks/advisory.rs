@@ -1,52 +1,31 @@
 //! Advisory locks also guard things outside the database. So a session that may have lost one is
 //! ended, by a timer of its own, before the home gives the lock to another one.
 
-use super::{await_tenure, board, check_alone, is_closed, objects, unavailable, with};
-use crate::limits::{ADVISORY_CHECK_INTERVAL, READ_LEASE};
-use crate::locks::key::Lock;
-use crate::locks::request::Patience;
+use crate::limits::ADVISORY_CHECK_INTERVAL;
 use crate::pg::guard::Result;
-use crate::pg::{backend, group_locks, latch, sys};
+use crate::pg::{backend, group_locks, shmem};
 use crate::process::{databases, left};
 use crate::shmem::clock::since_boot;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
-const CONFIRMATION_RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The tenure of the session's advisory locks; 0 while it has none. A signal handler reads it.
 static TENURE: AtomicU64 = AtomicU64::new(0);
 
-/// Gets an advisory lock from the group. Returns false if it is not free and `patience` doesn't
-/// wait.
-pub(super) fn acquire(lock: Lock, patience: Patience) -> Result<bool> {
-    // A member that is cut off would grant the lock, only to end the session.
-    while await_tenure()?.is_some() && !board().is_confirmed(since_boot(), READ_LEASE) {
-        if is_closed() {
-            return Err(unavailable());
-        }
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        latch::sleep_interruptible(Some(CONFIRMATION_RECHECK_INTERVAL), event)?;
+/// Notes that the session has an advisory lock of this tenure.
+pub(super) fn guard(tenure: u64) -> Result<()> {
+    if TENURE.load(Ordering::Relaxed) == 0 {
+        group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))?;
     }
-    let is_granted = objects::strong(lock, patience)?;
-    if let Some(tenure) = with(|s| s.objects.contains(&lock).then_some(s.tenure)) {
-        if TENURE.load(Ordering::Relaxed) == 0 {
-            group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))?;
-        }
-        TENURE.store(tenure, Ordering::Relaxed);
-        end_if_lost();
-    } else {
-        // The server may have left meanwhile.
-        check_alone()?;
-    }
-    Ok(is_granted)
+    TENURE.store(tenure, Ordering::Relaxed);
+    end_if_lost();
+    Ok(())
 }
 
 fn is_lost() -> bool {
     let tenure = TENURE.load(Ordering::Relaxed);
     // A server that has left one group may be in another one, with another database.
     let has_left = left::database() != 0 && !databases::has_group();
-    tenure != 0 && (has_left || !board().keeps_advisory(tenure, since_boot()))
+    tenure != 0 && (has_left || !shmem::board().keeps_advisory(tenure, since_boot()))
 }
 
 extern "C" fn look() {

@@ -1,6 +1,6 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
-use super::{board, is_closed, me, unavailable, with};
+use super::session::{me, with};
 use crate::ids::{Gid, MemberId};
 use crate::locks::key::{Key, Lock};
 use crate::locks::request::{Acquire, Answer, Patience, Question};
@@ -8,12 +8,12 @@ use crate::locks::survey::{Findings, Scope};
 use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, latch, shmem, sys, victim};
+use crate::pg::{backend, shmem, sys, victim};
 use crate::process::channel::{self, slot};
-use crate::process::commit_order::GROUP_RECHECK_INTERVAL;
+use crate::process::wait::{LOOK_INTERVAL, Standing, Wait};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::worker::commit::{busy, serialization};
-use crate::worker::consistency;
+use crate::worker::errors::{busy, serialization, unavailable};
+use crate::worker::{abort_request, barrier};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ pub fn tell(question: Question) -> Result<()> {
 }
 
 fn answer(wanted: u64) -> Option<Answer> {
-    std::iter::from_fn(channel::receive).find_map(|message| match message {
+    channel::find(|message| match message {
         ToWorker::Locks { number, answer } if number == wanted => Some(answer),
         _ => None,
     })
@@ -75,47 +75,42 @@ pub(super) fn wake_manager() {
 pub(super) fn flush() {
     let released = with(|s| std::mem::take(&mut s.released));
     if released == Released::Elsewhere {
-        let begun = Instant::now();
-        let event = sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY;
-        ask_quietly(Question::Flush {}, event, || {
-            begun.elapsed() >= FLUSH_PATIENCE
-        });
+        ask_quietly(
+            Question::Flush {},
+            Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(FLUSH_PATIENCE),
+            || false,
+        );
     } else if slot().seat.take_watch() || released == Released::Awaited {
         wake_manager();
     }
 }
 
-/// Waits for an answer, and serves no interrupts. `None` if the group or the session `gives_up`.
-pub fn ask_quietly(question: Question, event: u32, gives_up: impl Fn() -> bool) -> Option<Answer> {
+/// Waits for the answer, unless the session `gives_up`. Serves no interrupts.
+pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) {
     let number = next_number();
-    if !channel::has_coordinator() || !send(number, question) {
-        return None;
-    }
-    loop {
-        match answer(number) {
-            None if is_closed() || gives_up() || backend::is_terminated() => return None,
-            None => latch::sleep(Some(GROUP_RECHECK_INTERVAL), event),
-            answer => return answer,
-        }
+    if channel::has_coordinator() && send(number, question) {
+        wait.while_member(Standing::Granting)
+            .until_quietly(|| answer(number).is_some() || gives_up() || backend::is_terminated());
     }
 }
 
-/// Asks for a value of a sequence. [`Answer::Lost`] also stands for the end of the tenure.
+/// The answer, if there is one. [`Answer::Lost`] also stands for the end of the tenure.
+fn answer_in(tenure: u64, number: u64) -> Result<Option<Answer>> {
+    match answer(number) {
+        None if shmem::board().tenure() != tenure => Ok(Some(Answer::Lost {})),
+        None if abort_request::is_deferred() => Err(serialization()),
+        answer => Ok(answer),
+    }
+}
+
+/// Asks for a value of a sequence.
 pub fn ask_for_value(question: Question, tenure: u64) -> Result<Answer> {
     let number = next_number();
     send(number, question).then_some(()).ok_or_else(busy)?;
-    loop {
-        match answer(number) {
-            Some(answer) => return Ok(answer),
-            None if board().tenure() != tenure => return Ok(Answer::Lost {}),
-            None if is_closed() => return Err(unavailable()),
-            None if consistency::defers_abort() => return Err(serialization()),
-            None => latch::sleep_interruptible(
-                Some(GROUP_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_SEQUENCE,
-            )?,
-        }
-    }
+    Wait::on(sys::WAIT_EVENT_REPLICATION_SEQUENCE)
+        .while_member(Standing::Granting)
+        .find(|| answer_in(tenure, number))?
+        .ok_or_else(unavailable)
 }
 
 /// What came of a question for a lock.
@@ -165,35 +160,35 @@ pub(super) fn ask(
 }
 
 fn wait(number: u64, lock: Lock, tenure: u64, timeout: Option<Duration>) -> Result<Outcome> {
-    let (event, mut begun) = (group_locks::wait_event(lock.key), None);
-    let mut search = victim::deadlock_timeout();
+    let wait = Wait::on(group_locks::wait_event(lock.key)).while_member(Standing::Granting);
+    let (begun, mut until_search) = (Instant::now(), victim::deadlock_timeout());
+    let left = || {
+        timeout.map_or(Duration::MAX, |timeout| {
+            timeout.saturating_sub(begun.elapsed())
+        })
+    };
     loop {
-        match answer(number) {
+        match wait
+            .at_most(until_search.min(left()))
+            .find(|| answer_in(tenure, number))?
+        {
             Some(Answer::Granted { gid }) => return Ok(Outcome::Granted(gid)),
             Some(Answer::Deadlock { member, pid }) => return Err(deadlock(lock, member, pid)),
             Some(Answer::Again {}) => return Ok(Outcome::Again),
             Some(Answer::Lost {}) => return Ok(Outcome::Lost),
             Some(Answer::Busy {} | Answer::Value { .. }) => return Ok(Outcome::Busy),
-            None if board().tenure() != tenure => return Ok(Outcome::Lost),
-            None if is_closed() => return Ok(Outcome::Closed),
-            None if consistency::defers_abort() => return Err(serialization()),
+            None if !Standing::Granting.holds() => return Ok(Outcome::Closed),
+            None if left().is_zero() => {
+                return Err(PgError::new(
+                    "55P03",
+                    "canceling statement due to lock timeout",
+                ));
+            }
             None => {}
         }
-        let waited = begun.get_or_insert_with(Instant::now).elapsed();
-        if timeout.is_some_and(|timeout| waited >= timeout) {
-            return Err(PgError::new(
-                "55P03",
-                "canceling statement due to lock timeout",
-            ));
-        }
-        if waited >= search {
-            // A later wait in the lock manager of any member may close a cycle.
-            search = waited + victim::deadlock_timeout().max(GROUP_RECHECK_INTERVAL);
-            send(number, Question::Search {});
-        }
-        let until = timeout.map_or(search, |timeout| timeout.min(search)) - waited;
-        let rounded_up = until + Duration::from_micros(999);
-        latch::sleep_interruptible(Some(rounded_up.min(GROUP_RECHECK_INTERVAL)), event)?;
+        send(number, Question::Search {});
+        // A later wait in the lock manager of any member may close a cycle.
+        until_search = victim::deadlock_timeout().max(LOOK_INTERVAL);
     }
 }
 
@@ -228,10 +223,14 @@ fn describe(key: Key) -> String {
 /// Waits until this member shows the GID of a grant.
 pub fn await_grant(gid: Gid) -> Result<()> {
     if shmem::order().shown() >= gid
-        || consistency::await_visible_unless(gid, consistency::is_hopeless)?
+        || barrier::await_visible_unless(
+            gid,
+            sys::WAIT_EVENT_REPLICATION_APPLY,
+            abort_request::is_hopeless,
+        )?
     {
         Ok(())
-    } else if consistency::defers_abort() {
+    } else if abort_request::is_deferred() {
         Err(serialization())
     } else {
         Err(unavailable())
@@ -241,30 +240,28 @@ pub fn await_grant(gid: Gid) -> Result<()> {
 /// Asks all members that answer soon about their sessions. `None` if this member can't.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     channel::attach(false);
-    let (wanted, begun) = (next_number(), Instant::now());
-    if board().tenure() == 0 || !send(wanted, Question::Survey { scope }) {
+    let (wanted, is_lost) = (next_number(), || shmem::board().tenure() == 0);
+    if is_lost() || !send(wanted, Question::Survey { scope }) {
         return Ok(None);
     }
+    let answer = |message| match message {
+        ToWorker::Findings { number, findings } if number == wanted => Some(Some(findings)),
+        ToWorker::Locks { number, .. } if number == wanted => Some(None),
+        _ => None,
+    };
+    let found = Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER)
+        .at_most(SURVEY_PATIENCE)
+        .find(|| Ok(channel::find(answer).or_else(|| is_lost().then_some(None))))?;
     let pool = shmem::shared().pool();
-    loop {
-        match channel::receive() {
-            Some(ToWorker::Findings { number, findings }) if number == wanted => {
-                let Some(chain) = pool.accept(findings, shmem::my_slot()) else {
-                    return Ok(None);
-                };
-                let bytes = pool.copy(chain);
-                pool.free(chain);
-                return Ok(Findings::decode(&bytes));
-            }
-            Some(ToWorker::Locks { number, .. }) if number == wanted => return Ok(None),
-            Some(_) => {}
-            None if board().tenure() == 0 || begun.elapsed() >= SURVEY_PATIENCE => return Ok(None),
-            None => latch::sleep_interruptible(
-                Some(GROUP_RECHECK_INTERVAL),
-                sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY,
-            )?,
-        }
-    }
+    let Some(chain) = found
+        .flatten()
+        .and_then(|chain| pool.accept(chain, shmem::my_slot()))
+    else {
+        return Ok(None);
+    };
+    let bytes = pool.copy(chain);
+    pool.free(chain);
+    Ok(Findings::decode(&bytes))
 }
 
 /// Asks for locks at their home, unless the session can take them by itself. `lock_timeout` counts

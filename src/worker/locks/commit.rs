@@ -1,23 +1,19 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
-use super::{
-    Cover, ask, board, check, is_closed, me, objects, rows, takes_part, unavailable, with,
-};
+use super::session::{Cover, check, me, takes_part, with};
+use super::{ask, objects, rows};
 use crate::capture::relation::described;
 use crate::locks::directory::Claim;
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
-use crate::pg::{group_locks, latch, shmem, sys};
+use crate::pg::{group_locks, shmem, sys};
 use crate::process::membership;
+use crate::process::wait::{Standing, Topic, Wait};
 use crate::shmem::conflicts::Kind;
-use crate::worker::commit::serialization;
+use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// How often a commit looks whether that of an equal row has its verdict.
-const TWIN_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Takes the last locks before the multicast. `is_coarse`: the changeset has keys of whole
 /// relations. Returns `None` if the group doesn't lock across members.
@@ -25,7 +21,7 @@ const TWIN_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Such keys meet every changeset of these relations that is under way at the same time. So none
 /// may be.
 pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Claim>> {
-    if !board().is_on() {
+    if !shmem::board().is_on() {
         return Ok(None);
     }
     if !takes_part() {
@@ -82,7 +78,7 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
     check()?;
     Ok(Some(with(|s| {
         let since = match s.transaction.cover {
-            Cover::Since(tenure, gid) if tenure == board().tenure() => Some((tenure, gid)),
+            Cover::Since(tenure, gid) if tenure == shmem::board().tenure() => Some((tenure, gid)),
             _ => None,
         };
         // The worker of such a transaction has let go of locks that its helper doesn't take.
@@ -108,15 +104,14 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
 /// Waits for the commits of this member that have a key of this transaction, for an equal row.
 /// Certification would take the two rows for one, unless the snapshot GID covers the first commit.
 fn await_twins() -> Result<()> {
-    loop {
-        check()?;
-        if let Some(gid) = group_locks::with_table(|table| table.begin_commit(me())) {
-            return ask::await_grant(gid);
-        }
-        if is_closed() {
-            return Err(unavailable());
-        }
-        let event = sys::WAIT_EVENT_REPLICATION_COMMIT_TURN;
-        latch::sleep_interruptible(Some(TWIN_RECHECK_INTERVAL), event)?;
-    }
+    let look = || check().map(|()| group_locks::with_table(|table| table.begin_commit(me())));
+    // The coordinator notes a verdict, and a session that has failed ends its transaction.
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
+        .woken_by(Topic::Room)
+        .woken_by(Topic::Transactions);
+    ask::await_grant(
+        wait.while_member(Standing::Granting)
+            .find(look)?
+            .ok_or_else(unavailable)?,
+    )
 }

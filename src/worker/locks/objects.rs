@@ -1,11 +1,10 @@
 //! The locks of PostgreSQL's lock manager: those of relations and other objects, and advisory ones.
 
+use super::advisory;
 use super::ask::{self, Outcome};
-use super::{
-    Cover, advisory, await_tenure, begin, board, check_alone, is_closed, lost, takes_part,
-    unavailable, with,
-};
+use super::session::{Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with};
 use crate::capture::scope::{self, Scope};
+use crate::limits::READ_LEASE;
 use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};
 use crate::pg::group_locks::{self, is_held};
@@ -14,6 +13,9 @@ use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
 use crate::process::phase::Phase;
+use crate::process::wait::Standing;
+use crate::shmem::clock::since_boot;
+use crate::worker::errors::{locks_lost, unavailable};
 use std::ffi::c_int;
 
 fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
@@ -36,7 +38,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         Patience::Try {}
     };
     let is_advisory = lock.key.space.is_advisory();
-    if !board().is_on() {
+    if !shmem::board().is_on() {
         if is_advisory {
             check_alone()?;
         }
@@ -48,7 +50,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         if !is_session {
             with(|s| s.transaction.advisory.insert(lock));
         }
-        Ok(is_held(tag, mode) || advisory::acquire(lock, patience)?)
+        Ok(is_held(tag, mode) || acquire_advisory(lock, patience)?)
     } else if lock.mode.is_weak() {
         weak(lock.as_bar(), patience, || is_held(tag, mode))
     } else if is_held(tag, mode) || !concerns_others(tag)? {
@@ -65,7 +67,7 @@ fn is_maintenance() -> bool {
 }
 
 fn has_group() -> bool {
-    board().tenure() != 0 && !is_closed()
+    shmem::board().tenure() != 0 && Standing::Granting.holds()
 }
 
 /// Takes turns with the schema changes of other members. Maintenance changes only this member, so
@@ -97,14 +99,14 @@ fn concerns_others(tag: &sys::LOCKTAG) -> Result<bool> {
 pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
-        let tenure = match board().tenure() {
+        let tenure = match shmem::board().tenure() {
             0 if writes => await_tenure()?.unwrap_or(0),
             tenure => tenure,
         };
         if writes {
             with(|s| s.transaction.locks_in(tenure));
         }
-        let outcome = match board().admit(&slot().seat, lock) {
+        let outcome = match shmem::board().admit(&slot().seat, lock) {
             Some(gid) if gid <= shmem::order().shown() => return Ok(true),
             _ if tenure == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
@@ -113,7 +115,7 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
             })?,
         };
         match outcome {
-            Outcome::Granted(gid) if !is_closed() => {
+            Outcome::Granted(gid) if Standing::Granting.holds() => {
                 // Helpers apply the change that the strong lock was for. They would abort a reader.
                 return ask::await_grant(gid).map(|()| true);
             }
@@ -155,7 +157,9 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
         match outcome {
             Outcome::Busy => return Ok(false),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if had_locks && board().has_lost(tenure) => return Err(lost()),
+            Outcome::Lost if had_locks && shmem::board().has_lost(tenure) => {
+                return Err(locks_lost());
+            }
             _ => {}
         }
     }
@@ -256,7 +260,7 @@ pub(super) fn subtransaction_aborted() {
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // A concurrent statement does its local work under a lock of the group.
     let is_own = scope::current() == Scope::Local && !(has_group() && with(|s| s.has_locks()));
-    let Some(lock) = lock_of(tag, mode).filter(|_| board().is_on() && !is_own) else {
+    let Some(lock) = lock_of(tag, mode).filter(|_| shmem::board().is_on() && !is_own) else {
         return Ok(());
     };
     while let Some(tenure) = begin()? {
@@ -267,4 +271,23 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Gets an advisory lock from the group. Returns false if it is not free and `patience` doesn't
+/// wait.
+fn acquire_advisory(lock: Lock, patience: Patience) -> Result<bool> {
+    // A member that is cut off would grant the lock, only to end the session.
+    let is_confirmed =
+        || Ok(await_tenure()?.is_none() || shmem::board().is_confirmed(since_boot(), READ_LEASE));
+    if !is_confirmed()? && !TENURE_WAIT.until(is_confirmed)? {
+        return Err(unavailable());
+    }
+    let is_granted = strong(lock, patience)?;
+    if let Some(tenure) = with(|s| s.objects.contains(&lock).then_some(s.tenure)) {
+        advisory::guard(tenure)?;
+    } else {
+        // The server may have left meanwhile.
+        check_alone()?;
+    }
+    Ok(is_granted)
 }

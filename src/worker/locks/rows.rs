@@ -1,7 +1,7 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
-use super::{Cover, begin, board, lost, me, takes_part, unavailable, with};
+use super::session::{Cover, begin, me, takes_part, with};
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::{catalog_locks, prepare, transaction as captured};
@@ -16,8 +16,10 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guc, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
+use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness;
 use crate::writeset::key::KEY_WRITES_ONLY;
+use smallvec::smallvec;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -43,7 +45,7 @@ fn is_optimistic() -> bool {
 }
 
 fn waits() -> bool {
-    board().is_on() && takes_part() && !is_optimistic()
+    shmem::board().is_on() && takes_part() && !is_optimistic()
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
@@ -177,7 +179,7 @@ pub(super) fn release(kept: u32) {
 
 /// Runs `capture`, and gets the locks for its keys.
 pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
-    if !(board().is_on() && takes_part()) {
+    if !(shmem::board().is_on() && takes_part()) {
         with(|s| s.transaction.cover = Cover::Broken);
         return capture();
     }
@@ -288,8 +290,8 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
         match outcome? {
             Outcome::Busy => return Ok(None),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if with(|s| s.has_locks()) && board().has_lost(tenure) => {
-                return Err(lost());
+            Outcome::Lost if with(|s| s.has_locks()) && shmem::board().has_lost(tenure) => {
+                return Err(locks_lost());
             }
             _ => ask::flush(),
         }

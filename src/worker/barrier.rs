@@ -1,0 +1,123 @@
+//! Barriers in the total order, and the wait until this member shows a GID.
+
+use super::errors::closed;
+use crate::ids::Gid;
+use crate::pg::guard::Result;
+use crate::pg::guc::Reads;
+use crate::pg::{shmem, sys};
+use crate::process::channel;
+use crate::process::wait::{Standing, Wait};
+use crate::shmem::clock::since_boot;
+use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use std::cell::Cell;
+
+/// First number for waits. The numbers of transactions are lower.
+const WAITS: u64 = 1 << 63;
+
+thread_local! {
+    static LAST_WAIT: Cell<u64> = const { Cell::new(WAITS) };
+}
+
+/// Waits until this member shows everything that the group has committed by now.
+pub fn catch_up() -> Result<()> {
+    let gid = ask(|ticket| ToCoordinator::ReadBarrier { ticket })?.ok_or_else(closed)?;
+    if await_visible(gid)? {
+        Ok(())
+    } else {
+        Err(closed())
+    }
+}
+
+/// Waits until a GID is visible here. Returns false if this member leaves the group first. If the
+/// transaction blocks others, an interrupt can abort it meanwhile.
+pub fn await_visible(gid: Gid) -> Result<bool> {
+    await_visible_unless(gid, sys::WAIT_EVENT_REPLICATION_APPLY, || false)
+}
+
+/// The same under another wait event. It returns false as soon as the session `gives_up`.
+pub fn await_visible_unless(gid: Gid, event: u32, gives_up: impl Fn() -> bool) -> Result<bool> {
+    let is_visible = || shmem::order().shown() >= gid;
+    Wait::on(event)
+        .woken_at(gid)
+        .while_member(Standing::InGroup)
+        .until(|| Ok(is_visible() || gives_up()))?;
+    Ok(is_visible())
+}
+
+/// The same for what this session has had committed, when nothing may be raised any more.
+pub(super) fn await_own_commit(gid: Gid) -> bool {
+    Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
+        .woken_at(gid)
+        .while_member(Standing::Applying)
+        .or_interrupt()
+        .until_quietly(|| shmem::order().shown() >= gid)
+}
+
+/// Sends a request that needs a message of this member in the total order. Returns the highest GID
+/// that can have been acknowledged when the message was sent, or `None` if messages can't be
+/// ordered now.
+pub fn ask(question: impl FnOnce(u64) -> ToCoordinator) -> Result<Option<Gid>> {
+    ask_unless(question, || false)
+}
+
+/// The same, but returns `None` as soon as the session `gives_up`.
+pub(super) fn ask_unless(
+    question: impl FnOnce(u64) -> ToCoordinator,
+    gives_up: impl Fn() -> bool,
+) -> Result<Option<Gid>> {
+    let wanted = next_wait();
+    let question = question(wanted);
+    let wait = match question {
+        ToCoordinator::Reserve { .. } | ToCoordinator::AwaitFree { .. } => {
+            Wait::on(sys::WAIT_EVENT_REPLICATION_RESERVATION)
+        }
+        _ => Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY),
+    };
+    if !shmem::group().is_online() || gives_up() || !send(question) {
+        return Ok(None);
+    }
+    let look = || Ok(answer(wanted).or_else(|| gives_up().then_some(None)));
+    Ok(wait.while_member(Standing::Online).find(look)?.flatten())
+}
+
+fn send(question: ToCoordinator) -> bool {
+    channel::has_coordinator() && channel::request(question).is_ok()
+}
+
+/// `None` while the answer may still come.
+fn answer(wanted: u64) -> Option<Option<Gid>> {
+    let answer = channel::find(|message| match message {
+        ToWorker::BarrierReached { ticket, gid } if ticket == wanted => Some(Some(gid)),
+        ToWorker::NotPrimary { ticket } if ticket == wanted => Some(None),
+        _ => None,
+    });
+    answer.or_else(|| (!channel::has_coordinator()).then_some(None))
+}
+
+/// The highest GID that any member can have acknowledged by now. A read lease tells that, if the
+/// session's `reads` may rely on one.
+pub(super) fn acknowledged(reads: Reads, gives_up: impl Fn() -> bool) -> Result<Option<Gid>> {
+    match (reads == Reads::Fresh)
+        .then(|| shmem::board().fresh_from(since_boot()))
+        .flatten()
+    {
+        None => ask_unless(|ticket| ToCoordinator::ReadBarrier { ticket }, gives_up),
+        promised => Ok(promised),
+    }
+}
+
+/// Waits until all members show a GID. Returns false if that can't be known, or the session was
+/// interrupted.
+pub(super) fn await_shown(gid: Gid) -> bool {
+    let ticket = next_wait();
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
+        .while_member(Standing::InGroup)
+        .or_interrupt();
+    send(ToCoordinator::AwaitVisibleEverywhere { ticket, gid })
+        && wait.find_quietly(|| answer(ticket)).flatten().is_some()
+}
+
+fn next_wait() -> u64 {
+    LAST_WAIT.set(LAST_WAIT.get() + 1);
+    LAST_WAIT.get()
+}

@@ -1,0 +1,210 @@
+//! The one way to ask other members through the total order.
+//!
+//! A question is a detached changeset. The helper of each member answers with another one, and this
+//! member's helper records that (`shmem/answers.rs`). [`Silence`] says what it means if none comes.
+
+use super::detached::{self, Sent};
+use super::errors;
+use crate::capture::relation::FIRST_NORMAL_OID;
+use crate::changeset::schema::SchemaStep;
+use crate::failover::registry::TASK_MAX;
+use crate::ids::{Gid, MemberId, Oid};
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::{elog, shmem, sys};
+use crate::process::membership;
+use crate::process::view::others;
+use crate::process::wait::{self, Standing, Topic, Wait};
+use crate::shmem::answers::{Answer, Subject};
+use crate::shmem::members::MemberRow;
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::time::Duration;
+
+/// The task that a question names. Releases before 0.4.0 keep answers under it, and need a number
+/// between those of slots and of indexes.
+pub const TASK: Oid = Oid(FIRST_NORMAL_OID - 1);
+
+/// A connection that is lost for a shorter time is made again.
+const AWAY: Duration = Duration::from_secs(5);
+
+/// What it means if a member does not answer.
+#[derive(Clone, Copy)]
+pub enum Silence<'a> {
+    /// A minority must not stop the statement. It goes on without members that are away, and with a
+    /// WARNING without those that take longer than this to say whether (the text) is so.
+    Consents(Duration, &'a str),
+    /// The statement fails if a member is away, or takes longer than this.
+    Forbids(Duration, Need<'a>),
+    /// An answer takes as long as the member's work. The statement waits for these members.
+    Works(&'a dyn Fn(&MemberRow) -> bool),
+}
+
+/// What a statement can't do without all members.
+#[derive(Clone, Copy)]
+pub struct Need<'a> {
+    /// That, for the message.
+    pub what: &'a str,
+    /// What else can be done, for the hint.
+    pub instead: &'a str,
+}
+
+impl Need<'_> {
+    /// Fails if a member is away.
+    pub fn check_present(self) -> Result<()> {
+        let away = || others().into_iter().find(|member| !member.answers());
+        Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
+            .woken_by(Topic::Group)
+            .at_most(AWAY)
+            .until(|| Ok(away().is_none()))?;
+        let (Some(away), Need { what, instead }) = (away(), self) else {
+            return Ok(());
+        };
+        Err(PgError::new(
+            "55000",
+            format!("cannot {what} while a member of the replication group is away"),
+        )
+        .detail(format!(
+            "Member {} is not connected, or has failed.",
+            away.id
+        ))
+        .hint(format!("Start that member, or {instead}.")))
+    }
+}
+
+/// What the other members have said so far.
+#[derive(Default)]
+pub struct Poll {
+    /// The last answer of each.
+    pub answers: BTreeMap<MemberId, Answer>,
+    /// The members without one that are waited for.
+    pub awaited: Vec<MemberId>,
+}
+
+impl Poll {
+    /// An objection, if there is any.
+    #[must_use]
+    pub fn objection(&self) -> Option<&Answer> {
+        self.answers.values().find(|answer| answer.sqlstate != 0)
+    }
+}
+
+/// Waits for the answers to a question that was sent, or for the first objection.
+pub fn ask(question: &Sent, silence: Silence<'_>) -> Result<Poll> {
+    let gid = ordered(question)?;
+    gather(Subject::Question(gid), Gid::ZERO, silence, |poll| {
+        Ok(poll.objection().is_some())
+    })
+}
+
+/// Waits for the GID of a question.
+pub fn ordered(question: &Sent) -> Result<Gid> {
+    question
+        .await_order(sys::WAIT_EVENT_REPLICATION_ANSWER)?
+        .ok_or_else(errors::closed)
+}
+
+/// Waits for answers as of `since` or later, until nobody is awaited or the poll `is_enough`. Fails
+/// if this member does.
+pub fn gather(
+    subject: Subject,
+    since: Gid,
+    silence: Silence<'_>,
+    mut is_enough: impl FnMut(&Poll) -> Result<bool>,
+) -> Result<Poll> {
+    let (patience, awaits): (_, &dyn Fn(&MemberRow) -> bool) = match silence {
+        Silence::Consents(patience, _) => (Some(patience), &MemberRow::answers),
+        Silence::Forbids(patience, _) => (Some(patience), &|_| true),
+        Silence::Works(awaits) => (None, awaits),
+    };
+    let wait = match subject {
+        Subject::Index(..) => Wait::on(sys::WAIT_EVENT_REPLICATION_INDEX_BUILD),
+        _ => Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER),
+    };
+    let wait = wait
+        .woken_by(Topic::Answers)
+        .woken_by(Topic::Group)
+        .while_member(Standing::InGroup);
+    let mut poll = Poll::default();
+    let is_complete = wait.at_most(patience).until(|| {
+        if let Silence::Forbids(_, need) = silence {
+            need.check_present()?;
+        }
+        let new = shmem::shared()
+            .answers()
+            .about(subject)
+            .filter(|answer| answer.since >= since && answer.member != shmem::group().me());
+        poll.answers
+            .extend(new.map(|answer| (answer.member, answer)));
+        let awaited = others().into_iter().filter(awaits).map(|member| member.id);
+        poll.awaited = awaited
+            .filter(|id| !poll.answers.contains_key(id))
+            .collect();
+        Ok(is_enough(&poll)? || poll.awaited.is_empty())
+    })?;
+    match silence {
+        _ if is_complete => Ok(poll),
+        Silence::Consents(_, whether) if Standing::InGroup.holds() => {
+            for member in &poll.awaited {
+                elog::log(
+                    sys::WARNING,
+                    &format!(
+                        "member {member} of the replication group has not said whether {whether}"
+                    ),
+                );
+            }
+            Ok(poll)
+        }
+        Silence::Forbids(_, need) if Standing::InGroup.holds() => {
+            Err(PgError::new("55000", format!("cannot {} now", need.what))
+                .detail(format!(
+                    "Member {} of the replication group does not answer.",
+                    poll.awaited[0]
+                ))
+                .hint("Try again when all members are online."))
+        }
+        _ => Err(errors::closed()),
+    }
+}
+
+/// The SQLSTATE of an objection, if it is among those that mean the same here.
+#[must_use]
+pub fn sqlstate(objection: &Answer, known: &[&'static str]) -> &'static str {
+    let said = guard::unpack_sqlstate(objection.sqlstate);
+    known.iter().find(|code| **code == said).unwrap_or(&"55000")
+}
+
+/// Sends this member's consent, or the SQLSTATE and the message of its objection.
+pub fn reply(task: Oid, since: Gid, objection: Option<(String, String)>) {
+    let (sqlstate, message) = objection.map_or_else(Default::default, |(code, message)| {
+        (guard::pack_sqlstate(&code), message)
+    });
+    let (member, message) = (
+        shmem::group().me().0,
+        &CString::new(message).unwrap_or_default(),
+    );
+    detached::answer(SchemaStep::Answer {
+        task,
+        member,
+        since,
+        sqlstate,
+        message,
+    });
+}
+
+/// What a [`SchemaStep::Answer`] is about.
+#[must_use]
+pub fn subject(task: Oid, since: Gid) -> Subject {
+    match task.0 {
+        index @ FIRST_NORMAL_OID.. => Subject::Index(membership::number(), index),
+        // A slot is copied after the GID that announces it.
+        ..=TASK_MAX => Subject::Question(since),
+        // A helper answers at the question's turn.
+        _ => Subject::Question(since.next()),
+    }
+}
+
+/// Called in a helper for the answer of a member.
+pub fn record(subject: Subject, answer: &Answer) {
+    shmem::shared().answers().record(subject, answer);
+    wait::notify(Topic::Answers);
+}

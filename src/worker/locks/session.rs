@@ -1,0 +1,228 @@
+//! The locks that a session has from the group, and the tenure in which it has them.
+
+use super::advisory::{self, end_if_lost};
+use crate::capture::savepoints::Savepoints;
+use crate::group_state::GroupState;
+use crate::ids::Gid;
+use crate::locks::key::Lock;
+use crate::locks::table::{Released, Table};
+use crate::pg::group_locks::{self, with_table};
+use crate::pg::guard::Result;
+use crate::pg::{shmem, sys};
+use crate::process::channel::{self, slot};
+use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::{left, membership};
+use crate::worker::errors::{locks_lost, unavailable};
+use crate::worker::last_commit;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::mem::ManuallyDrop;
+use std::sync::atomic::Ordering;
+
+/// Whether the group knows of all locks under which the transaction writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cover {
+    /// It has none yet.
+    Unused,
+    /// It took the first in this tenure, when this GID was visible.
+    Since(u64, Gid),
+    /// It took some without the group.
+    Broken,
+}
+
+/// What the session has from the group. Borrowed only while no PostgreSQL code runs.
+pub(super) struct Session {
+    /// The tenure of its locks. It counts only while there are any.
+    pub(super) tenure: u64,
+    /// Advisory locks and strong locks. The lock manager says how long they last.
+    pub(super) objects: BTreeSet<Lock>,
+    /// The last of them, which the lock manager may not have granted.
+    pub(super) newest: Option<Lock>,
+    /// What the manager must be told.
+    pub(super) released: Released,
+    pub(super) transaction: Transaction,
+}
+
+/// The part of [`Session`] that ends with a transaction.
+pub(super) struct Transaction {
+    pub(super) cover: Cover,
+    /// Its round, once it has asked for a row.
+    pub(super) round: Option<u32>,
+    /// Number of its row locks, also at the beginning of subtransactions.
+    pub(super) rows: u32,
+    pub(super) marks: Savepoints<u32>,
+    /// That number before the locks of the row that the heap is working on.
+    pub(super) tried: Option<u32>,
+    /// Whether it has stopped to record the rows of some relation.
+    pub(super) has_overflowed: bool,
+    /// Row locks that it asks for at COMMIT.
+    pub(super) claims: Vec<Lock>,
+    /// Relations whose writers commit one at a time.
+    pub(super) exclusive: BTreeSet<u32>,
+    /// Whether it has keys that equal rows share.
+    pub(super) has_twins: bool,
+    /// The advisory locks that it has asked for, and that end with it.
+    pub(super) advisory: BTreeSet<Lock>,
+}
+
+impl Transaction {
+    pub(super) const fn new() -> Transaction {
+        Transaction {
+            cover: Cover::Unused,
+            round: None,
+            rows: 0,
+            marks: Savepoints::new(),
+            tried: None,
+            has_overflowed: false,
+            claims: Vec::new(),
+            exclusive: BTreeSet::new(),
+            has_twins: false,
+            advisory: BTreeSet::new(),
+        }
+    }
+
+    /// Notes that it takes a lock in this tenure; 0 for one without the group.
+    pub(super) fn locks_in(&mut self, tenure: u64) {
+        self.cover = match self.cover {
+            Cover::Unused if tenure != 0 => Cover::Since(tenure, shmem::order().shown()),
+            Cover::Since(first, gid) if first == tenure => Cover::Since(first, gid),
+            _ => Cover::Broken,
+        };
+    }
+}
+
+impl Session {
+    pub(super) fn has_locks(&self) -> bool {
+        self.transaction.rows > 0 || !self.objects.is_empty()
+    }
+
+    /// Runs `body` on the table, if that still has the session's locks and they may be released.
+    pub(super) fn release(&mut self, body: impl FnOnce(&mut Table<'_>, u32, Gid) -> Released) {
+        let (tenure, gid) = (
+            self.tenure,
+            shmem::order().shown().max(last_commit::gid_in_group()),
+        );
+        if shmem::board().tenure() == tenure {
+            let released = with_table(|t| (t.tenure() == tenure).then(|| body(t, me(), gid)));
+            self.released = self.released.max(released.unwrap_or_default());
+        }
+    }
+}
+
+thread_local! {
+    static SESSION: ManuallyDrop<RefCell<Session>> = const {
+        ManuallyDrop::new(RefCell::new(Session {
+            tenure: 0,
+            objects: BTreeSet::new(),
+            newest: None,
+            released: Released::Quietly,
+            transaction: Transaction::new(),
+        }))
+    };
+    /// Whether this process takes part; `None` until that is known.
+    pub(super) static TAKES_PART: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+pub(super) fn with<T>(body: impl FnOnce(&mut Session) -> T) -> T {
+    SESSION.with(|session| body(&mut session.borrow_mut()))
+}
+
+pub(super) fn me() -> u32 {
+    shmem::my_slot().0
+}
+
+/// Makes this session known to the views and signals of other members.
+pub fn introduce() {
+    channel::attach(false);
+    let (pid, user) = group_locks::identity();
+    slot().user.set(&user);
+    slot().pid.store(pid.cast_unsigned(), Ordering::SeqCst);
+}
+
+/// Whether this process takes the group's locks. Helpers and parallel workers don't, because they
+/// work for a session that has them.
+pub fn takes_part() -> bool {
+    TAKES_PART.get().unwrap_or_else(|| {
+        let takes_part = group_locks::is_session();
+        if takes_part {
+            introduce();
+            group_locks::set_takes_locks();
+        }
+        TAKES_PART.set(Some(takes_part));
+        takes_part
+    })
+}
+
+/// Called before a session takes a lock without the group. Fails if sessions of other servers may
+/// hold that lock from a group of which this one knows nothing now.
+pub(super) fn check_alone() -> Result<()> {
+    // A server notes that it has left before its state ends.
+    if shmem::group().state() == GroupState::Left || membership::is_repairing() {
+        return Err(unavailable());
+    }
+    left::check_locks()
+}
+
+/// The member's tenure, for which this waits. `None` if the group doesn't lock across members, or
+/// if this member grants nothing.
+pub fn await_tenure() -> Result<Option<u64>> {
+    let board = shmem::board();
+    let look = || match (board.is_on(), board.tenure()) {
+        (true, 0) => None,
+        (is_on, tenure) => Some(is_on.then_some(tenure)),
+    };
+    look().map_or_else(|| Ok(TENURE_WAIT.find(|| Ok(look()))?.flatten()), Ok)
+}
+
+/// The wait for a tenure, or for the news that it still lasts.
+pub(super) const TENURE_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEASE)
+    .woken_by(Topic::Group)
+    .while_member(Standing::Granting);
+
+/// Fails if the session's locks may be given to others. Forgets them if nobody needs them any more.
+pub fn check() -> Result<()> {
+    let tenure = with(|s| s.has_locks().then_some(s.tenure));
+    match tenure.filter(|tenure| *tenure != shmem::board().tenure()) {
+        Some(tenure) if shmem::board().has_lost(tenure) => {
+            end_if_lost();
+            Err(locks_lost())
+        }
+        Some(_) => {
+            with(|s| {
+                s.objects.clear();
+                s.transaction = Transaction {
+                    cover: Cover::Broken,
+                    ..Transaction::new()
+                };
+            });
+            advisory::forget();
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// The tenure in which the session takes another lock. `None` if it needs none from the group.
+pub(super) fn begin() -> Result<Option<u64>> {
+    check()?;
+    let tenure = await_tenure()?;
+    if tenure.is_none() && shmem::board().is_on() {
+        return Err(unavailable());
+    }
+    check()?;
+    with(|s| {
+        s.transaction.locks_in(tenure.unwrap_or(0));
+        if !s.has_locks() {
+            s.tenure = tenure.unwrap_or(0);
+        }
+    });
+    Ok(tenure)
+}
+
+/// Has all of the member's locks end in the total order. The session can't wait for its verdict,
+/// and nobody may get its locks before that.
+pub fn resign() {
+    if let Some(tenure) = with(|s| s.has_locks().then_some(s.tenure)) {
+        shmem::board().resign(tenure);
+    }
+}

@@ -1,0 +1,126 @@
+//! What all that a process sends to its group needs: a group, a header, blocks and patience.
+
+use crate::capture::transaction::{self as captured, ChainBuilder};
+use crate::changeset::header::{FLAG_FURTHER, FLAG_STRICT, Header};
+use crate::changeset::sink::Sink;
+use crate::coordinator::message::feature;
+use crate::group_state::GroupState;
+use crate::ids::{Incarnation, Oid};
+use crate::limits::COMPRESSED_FROM_BYTES;
+use crate::pg::guard::Result;
+use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
+use crate::process::channel::set_phase;
+use crate::process::phase::Phase;
+use crate::process::starting::{self, Stage};
+use crate::process::wait::{Standing, Wait};
+use crate::process::{disks, membership};
+use crate::shmem::{Chain, ChainWriter, Class};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Whether the database has a group. If a group is being formed, waits for it. Without a group, the
+/// transaction commits as in an ordinary database, in a phase that START waits for.
+pub fn has_group() -> Result<bool> {
+    let look = || {
+        // The phase is set before the stage is read. So either START sees the phase, or this
+        // process sees the stage.
+        set_phase(Phase::Local);
+        // The stage must be read before the database, because START publishes the database before
+        // it ends the stage.
+        let stage = starting::stage();
+        if membership::is_member() {
+            set_phase(Phase::Open);
+            if stage != Stage::Forming {
+                return Ok(Some(true));
+            }
+        } else if matches!(stage, Stage::None | Stage::Capturing) {
+            return Ok(Some(false));
+        }
+        set_phase(Phase::Open);
+        Ok(None)
+    };
+    Ok(Wait::on(sys::WAIT_EVENT_REPLICATION_START).find(look)? == Some(true))
+}
+
+/// Creates the header of a changeset that is multicast now. `xid` is the id of its transaction.
+pub fn header(mut flags: u16, xid: u64) -> Header {
+    if membership::number() != 0 {
+        flags |= FLAG_FURTHER;
+    }
+    if shmem::group().all_have(feature::STRICT_PINS) {
+        flags |= FLAG_STRICT;
+    }
+    Header {
+        flags,
+        group: shmem::group().id(),
+        origin: shmem::group().me(),
+        incarnation: Incarnation(shmem::group().incarnation.load(Ordering::SeqCst)),
+        isolation: transaction::isolation(),
+        xid,
+        snapshot_gid: shmem::order().shown(),
+        commit_ts: backend::now(),
+        database: Oid(membership::database()),
+    }
+}
+
+/// Returns the changeset as one chain of blocks.
+pub fn finish(builder: ChainBuilder, header: Header) -> Result<Chain> {
+    let bytes = builder.total_bytes();
+    if bytes > captured::largest() {
+        return Err(captured::too_large(bytes));
+    }
+    let pool = shmem::shared().pool();
+    let mut first = ChainWriter::new(pool, Class::Local, shmem::my_slot());
+    let (head, keys, entries) = if compresses(builder.entries_bytes()) {
+        builder.finish_compressed(header)
+    } else {
+        builder.finish(header)
+    };
+    first
+        .append(&head)
+        .map_err(|_| captured::no_memory(bytes))?;
+    Ok(pool.concat(pool.concat(first.finish(), keys.finish()), entries.finish()))
+}
+
+/// Whether this session compresses entries of this size.
+pub fn compresses(bytes: usize) -> bool {
+    bytes >= COMPRESSED_FROM_BYTES && guc::compresses()
+}
+
+/// Counts the bytes of a changeset or fragment that was sent to the coordinator.
+pub fn count_sent(bytes: u32) {
+    let sent = &shmem::sessions().counters.changeset_bytes;
+    sent.fetch_add(bytes.into(), Ordering::Relaxed);
+}
+
+/// Whether the session wants to wait no longer for a commit that was sent at `since`.
+pub(super) fn is_impatient(since: Instant) -> bool {
+    backend::is_interrupted()
+        || backend::is_timed_out()
+        || patience().is_some_and(|most| since.elapsed() >= most)
+}
+
+/// How long the session lets a commit wait. PostgreSQL's own statement timer is off by then.
+pub(super) fn patience() -> Option<Duration> {
+    [guc::statement_timeout(), guc::commit_timeout()]
+        .into_iter()
+        .flatten()
+        .min()
+}
+
+/// Waits for the verdict on what an incarnation has sent, and serves no interrupts.
+///
+/// It gives up if the member restarts, or lacks a majority or its disk while the session is
+/// impatient. The worker of a subscription always is: it must release the publisher, so that
+/// another member can receive the same transactions.
+pub(super) fn await_verdict<T>(
+    incarnation: u32,
+    since: Instant,
+    mut verdict: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    let is_stuck = || shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
+    let gives_up = || is_stuck() && (is_impatient(since) || replorigin::is_subscriber());
+    let wait =
+        Wait::on(sys::WAIT_EVENT_REPLICATION_VERDICT).while_member(Standing::OpenIn(incarnation));
+    wait.find_quietly(|| verdict().map(Some).or_else(|| gives_up().then_some(None)))?
+}
