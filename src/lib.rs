@@ -10,6 +10,7 @@ compile_error!(
 pub mod capture;
 pub mod certifier;
 pub mod changeset;
+pub mod codec;
 pub mod coordinator;
 pub mod datadir;
 pub mod failover;

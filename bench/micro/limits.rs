@@ -16,7 +16,7 @@ use postgres_r::group_state::GroupState;
 use postgres_r::limits::{
     CERTIFIER_KEYS_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, KEYS_EXACT_MAX,
 };
-use postgres_r::runtime::backend::Choice;
+use postgres_r::runtime::choice::Choice;
 
 /// Two members that commit, and one that is stopped at times.
 struct Bench {

@@ -10,7 +10,7 @@ mod memory_group;
 mod server;
 
 use memory_group::MemoryGroup;
-use postgres_r::runtime::backend::{Choice, open};
+use postgres_r::runtime::choice::{Choice, open};
 use std::time::{Duration, Instant};
 
 const PAYLOAD_BYTES: usize = 1024;

@@ -4,16 +4,13 @@ pub(super) mod index_oids;
 
 use super::applier::Applier;
 use super::current::set_relation;
-use super::databases;
-use super::failover;
 use super::mailbox::Request;
 use super::new_version::Update;
 use super::read_ahead::Window;
 use super::row_change::{Change, Run};
-use super::row_check;
 use super::rows::NewRow;
-use super::sequences;
 use super::tables::BATCH_ROWS;
+use super::{databases, failover, row_check, sequences};
 use crate::capture::message::{CHECKS, DATABASES, FAILOVER_SLOTS, INDEX_OIDS, ROLES};
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
@@ -23,8 +20,8 @@ use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::Header;
 use crate::ids::{Gid, Oid};
-use crate::pg::guard::Result;
-use crate::pg::heap::{Context, PerRow, internal};
+use crate::pg::guard::{Result, internal};
+use crate::pg::heap::{Context, PerRow};
 use crate::pg::{large_object, notify, transaction};
 use crate::worker::roles;
 

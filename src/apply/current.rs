@@ -2,8 +2,7 @@
 
 use super::mailbox;
 use crate::ids::Gid;
-use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::internal;
+use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::victim::Cause;
 use std::cell::Cell;
 

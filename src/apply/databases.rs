@@ -6,15 +6,15 @@
 use super::failover;
 use super::sequences::is_ours;
 use crate::changeset::header::Header;
+use crate::codec::Codec;
 use crate::ids::Oid;
-use crate::locks::codec::Codec;
 use crate::member::databases::{Change, Message, check_disks, close, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
 use crate::pg::databases::{self as pg, Plan};
 use crate::pg::group_locks::with_table;
-use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::{c_string, internal};
+use crate::pg::guard::{PgError, Result, internal};
+use crate::pg::heap::c_string;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, latch, names, roles, shmem, sys};
 use crate::process::databases;

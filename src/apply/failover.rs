@@ -5,11 +5,11 @@
 
 use super::visible;
 use crate::changeset::header::Header;
+use crate::codec::Codec;
 use crate::failover::registry::{self, Request, Slot};
 use crate::ids::Gid;
-use crate::locks::codec::Codec;
-use crate::pg::guard::Result;
-use crate::pg::heap::{c_string, internal};
+use crate::pg::guard::{Result, internal};
+use crate::pg::heap::c_string;
 use crate::pg::{latch, shmem, slots, transaction};
 use crate::process::{databases, failover};
 use std::collections::HashMap;

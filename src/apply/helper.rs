@@ -15,8 +15,8 @@ use crate::ids::Gid;
 use crate::member::healing::inherited;
 use crate::member::helpers::system_views;
 use crate::member::prepared;
-use crate::pg::guard::{self, Result};
-use crate::pg::heap::{Context, internal};
+use crate::pg::guard::{self, Result, internal};
+use crate::pg::heap::Context;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
 use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
@@ -36,7 +36,6 @@ const LACK_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
-    guard::install_panic_hook();
     let wanted = pg::databases::of_worker();
     let Some(database) = choose_database(number, wanted)? else {
         return Ok(());
@@ -153,7 +152,7 @@ fn choose_database(helper: u32, number: u32) -> Result<Option<u32>> {
             .cycle()
             .nth(attempt));
     }
-    let is_there = pg::databases::mortal(await_marks)? && databases::is_usable(number);
+    let is_there = await_marks()? && databases::is_usable(number);
     Ok(is_there
         .then(|| databases::oid(number))
         .or_else(databases::any))

@@ -1,8 +1,7 @@
 //! A helper's messages from and to the coordinator.
 
 use crate::ids::Gid;
-use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::internal;
+use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::{elog, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Topic, Wait};

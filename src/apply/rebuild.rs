@@ -125,10 +125,8 @@ impl Failures {
 
 /// Main function of that process. It ends when all indexes are built.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
     index_builder::begun();
     transaction::before_exit(ended)?;
-    rebuild::start()?;
     // A member that is catching up lets nobody in.
     Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
         .woken_by(Topic::Group)

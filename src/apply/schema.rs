@@ -20,13 +20,12 @@ use crate::ids::MemberId;
 use crate::limits::INDEX_BUILD_PAGES_MAX;
 use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::catalog::{self, Row};
-use crate::pg::guard::Result;
-use crate::pg::heap::{self, internal};
+use crate::pg::guard::{Result, internal};
 use crate::pg::index::Info;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
-use crate::pg::{library, local, rebuild, replorigin, roles, shmem, sys};
+use crate::pg::{heap, library, local, names, rebuild, replorigin, roles, shmem, sys};
 use crate::process::membership;
 use crate::row::tuple::TupleBytes;
 use crate::shmem::answers::{Answer, Subject};
@@ -235,7 +234,7 @@ impl Applier<'_> {
             } else if oid == sys::AuthIdRelationId {
                 change
                     .local
-                    .before_drop_role(schema::server_object_oid(oid, row.raw_name())?)?;
+                    .before_drop_role(names::server_object_oid(oid, row.raw_name())?)?;
             } else if !relation::form(catalog).relisshared {
                 change.local.before_delete(&row)?;
             }
@@ -410,7 +409,7 @@ impl Applier<'_> {
                 name,
             } => {
                 roles::forget_cached()?;
-                let local = schema::server_object_oid(class.0, name)?;
+                let local = names::server_object_oid(class.0, name)?;
                 if local != object.0 {
                     let (class, oid) = (class.0, object.0);
                     let origin = Object { class, oid };

@@ -7,16 +7,14 @@
 
 use super::sorted_entries::SortedEntries;
 use crate::capture::relation::takes_rows;
-use crate::pg::extensions;
-use crate::pg::guard::Result;
-use crate::pg::guc;
-use crate::pg::heap::{self, Context, Slot, Snapshot, internal};
+use crate::pg::guard::{Result, internal};
+use crate::pg::heap::{self, Context, Slot, Snapshot};
 use crate::pg::index::{self, Computer, Info, RowValues};
 use crate::pg::owner::Owner;
 use crate::pg::relation::{self, Handle};
 use crate::pg::scan::{Finger, Search};
-use crate::pg::sys;
 use crate::pg::trigger::{self, Triggers};
+use crate::pg::{extensions, guc, sys};
 use crate::row::computed::{Place, Shape};
 use crate::row::layout::Attrs;
 use std::cell::Cell;

@@ -3,11 +3,10 @@
 use super::applier::Applier;
 use crate::capture::relation::is_truncated;
 use crate::changeset::entry::TruncateOptions;
-use crate::pg::guard::Result;
-use crate::pg::heap::{self, internal};
+use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
-use crate::pg::sys;
 use crate::pg::trigger::{self, When};
+use crate::pg::{heap, sys};
 
 impl Applier<'_> {
     /// Truncates relations together.

@@ -11,10 +11,10 @@ use super::search::{self, Sought};
 use super::serializable::{self, Snapshot, with};
 use super::transaction as captured;
 use crate::changeset::LockMode;
-use crate::pg::guard::{PgError, Result};
+use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation::{self as pg_relation, Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
-use crate::pg::{backend, heap, shmem, sys, transaction};
+use crate::pg::{backend, shmem, sys, transaction};
 use crate::process::membership;
 use crate::process::starting::{self, Stage};
 use crate::writeset::range::SEARCH;
@@ -164,7 +164,7 @@ fn of_index(index: Handle) -> Result<std::rc::Rc<Relation>> {
     let table = pg_relation::index_form(index).indrelid;
     // The backend that searches the index holds locks on both.
     let rel = pg_relation::open(table, 0)?
-        .ok_or_else(|| heap::internal(format!("index of a missing relation {table}")))?;
+        .ok_or_else(|| guard::internal(format!("index of a missing relation {table}")))?;
     let relation = relation::lookup(rel)?;
     pg_relation::close(rel, 0)?;
     Ok(relation)

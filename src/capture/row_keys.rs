@@ -3,10 +3,9 @@
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{Relation, Source, Unique};
 use crate::changeset::LockMode;
-use crate::pg::guard::Result;
-use crate::pg::heap::{self, internal};
+use crate::pg::guard::{Result, internal};
 use crate::pg::relation::Tuple;
-use crate::pg::shmem;
+use crate::pg::{heap, shmem};
 use crate::row::layout::Span;
 use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use smallvec::SmallVec;

@@ -1,8 +1,8 @@
 //! Working memory in which capture takes rows apart.
 
 use super::relation::Relation;
-use crate::pg::guard::Result;
-use crate::pg::heap::{self, Context, internal};
+use crate::pg::guard::{Result, internal};
+use crate::pg::heap::{self, Context};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::tuple::{self, Row};
 use crate::row::layout::{self, Span, Writer};

@@ -23,10 +23,12 @@ use super::history::History;
 use super::index::{GID_MAX, Index, Slot};
 use super::reservation::{Reservations, Turn};
 use super::{Certifier, Config};
+use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::slice::ChunksExact;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PGRS");
 const VERSION: u32 = 2;
@@ -125,24 +127,24 @@ impl Certifier {
         if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
             return Err(Damaged);
         }
-        let mut input = Input(body);
-        if input.u32()? != MAGIC {
+        let mut input = body;
+        if number::<u32>(&mut input)? != MAGIC {
             return Err(Damaged);
         }
-        let version = input.u32()?;
+        let version = number::<u32>(&mut input)?;
         if version != VERSION {
             return Err(Version(version));
         }
-        let bound = input.u64()?;
+        let bound = number::<u64>(&mut input)?;
         if bound != config.keys_max as u64 {
             return Err(Bound(bound));
         }
-        let last = Gid(input.u64()?);
-        let floor = Gid(input.u64()?);
-        let digest = input.u64()?;
-        let members = input.u64()?;
-        let entries = input.u64()?;
-        let turns = input.u64()?;
+        let last = Gid(number::<u64>(&mut input)?);
+        let floor = Gid(number::<u64>(&mut input)?);
+        let digest = number::<u64>(&mut input)?;
+        let members = number::<u64>(&mut input)?;
+        let entries = number::<u64>(&mut input)?;
+        let turns = number::<u64>(&mut input)?;
         if floor > last || last > GID_MAX {
             return Err(Inconsistent("floor and last GID"));
         }
@@ -152,11 +154,11 @@ impl Certifier {
         }
 
         let mut horizons = BTreeMap::new();
-        let members = input.rows::<MEMBER_BYTES>(members)?;
-        for mut row in members.map(Input) {
-            let member =
-                u16::try_from(row.u64()?).map_err(|_| Inconsistent("the number of a member"))?;
-            let horizon = Gid(row.u64()?);
+        let members = rows(&mut input, MEMBER_BYTES, members)?;
+        for mut row in members {
+            let member = u16::try_from(number::<u64>(&mut row)?)
+                .map_err(|_| Inconsistent("the number of a member"))?;
+            let horizon = Gid(number::<u64>(&mut row)?);
             if horizon > last {
                 return Err(Inconsistent("a member reported more than there is"));
             }
@@ -176,31 +178,29 @@ impl Certifier {
             return Err(Inconsistent("the floor is below all reports"));
         }
 
-        let turns = input.rows::<TURN_BYTES>(turns)?;
-        let turns = turns
-            .map(|row| decode_turn(Input(row)))
-            .collect::<Result<_, _>>()?;
+        let turns = rows(&mut input, TURN_BYTES, turns)?;
+        let turns = turns.map(decode_turn).collect::<Result<_, _>>()?;
         let reservations =
             Reservations::from_turns(turns).ok_or(Inconsistent("the reservations"))?;
 
-        let commits = input.rows::<COMMIT_BYTES>(gids)?;
-        let mut hashes = input.rows::<8>(entries)?;
-        let mut slots = input.rows::<1>(entries)?;
-        if !input.0.is_empty() {
+        let commits = rows(&mut input, COMMIT_BYTES, gids)?;
+        let mut hashes = rows(&mut input, 8, entries)?;
+        let mut slots = rows(&mut input, 1, entries)?;
+        if !input.is_empty() {
             return Err(Damaged);
         }
         let mut history = History::new(floor);
         let mut index = Index::with_capacity(entries as usize);
-        for mut row in commits.map(Input) {
-            let origin =
-                u16::try_from(row.u32()?).map_err(|_| Inconsistent("the number of an origin"))?;
-            let count = row.u32()?;
+        for mut row in commits {
+            let origin = u16::try_from(number::<u32>(&mut row)?)
+                .map_err(|_| Inconsistent("the number of an origin"))?;
+            let count = number::<u32>(&mut row)?;
             let gid = history.last().next();
             for _ in 0..count {
                 let (Some(hash), Some([slot])) = (hashes.next(), slots.next()) else {
                     return Err(Inconsistent("fewer entries than the GIDs have"));
                 };
-                let hash = Input(hash).u64()?;
+                let hash = number::<u64>(&mut &hash[..])?;
                 let slot = Slot::from_byte(*slot).ok_or(Inconsistent("a slot"))?;
                 if !index.set(hash, slot, gid) {
                     return Err(Inconsistent("an entry twice under one GID"));
@@ -244,14 +244,14 @@ fn encode_turn(member: MemberId, turn: &Turn, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_turn(mut row: Input<'_>) -> Result<(MemberId, Turn), DecodeError> {
+fn decode_turn(mut row: &[u8]) -> Result<(MemberId, Turn), DecodeError> {
     let wrong = DecodeError::Inconsistent("a reservation");
-    let member = u16::try_from(row.u64()?).map_err(|_| wrong)?;
-    let (position, count) = (row.u64()?, row.u32()?);
-    let length = row.u32()? as usize;
+    let member = u16::try_from(number::<u64>(&mut row)?).map_err(|_| wrong)?;
+    let (position, count) = (number::<u64>(&mut row)?, number::<u32>(&mut row)?);
+    let length = number::<u32>(&mut row)? as usize;
     let mut relations = Vec::new();
     for i in 0..RESERVED_RELATIONS_MAX {
-        match row.u32()? {
+        match number::<u32>(&mut row)? {
             relation if i < length => relations.push(relation),
             0 => {}
             _ => return Err(wrong),
@@ -269,35 +269,19 @@ fn decode_turn(mut row: Input<'_>) -> Result<(MemberId, Turn), DecodeError> {
     Ok((MemberId(member), turn))
 }
 
-/// Reads from the front, never beyond the end.
-struct Input<'a>(&'a [u8]);
+fn number<T: Codec>(input: &mut &[u8]) -> Result<T, DecodeError> {
+    T::get(input).ok_or(DecodeError::Damaged)
+}
 
-impl<'a> Input<'a> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (head, rest) = self.0.split_first_chunk().ok_or(DecodeError::Damaged)?;
-        self.0 = rest;
-        Ok(*head)
-    }
-
-    fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.take().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.take().map(u64::from_le_bytes)
-    }
-
-    /// The next `count` rows of `N` bytes each. All of them must be present.
-    fn rows<const N: usize>(
-        &mut self,
-        count: u64,
-    ) -> Result<std::slice::ChunksExact<'a, u8>, DecodeError> {
-        let bytes = usize::try_from(count)
-            .ok()
-            .and_then(|count| count.checked_mul(N))
-            .ok_or(DecodeError::Damaged)?;
-        let (rows, rest) = self.0.split_at_checked(bytes).ok_or(DecodeError::Damaged)?;
-        self.0 = rest;
-        Ok(rows.chunks_exact(N))
-    }
+/// The next `count` rows of so many bytes each. All of them must be present.
+fn rows<'a>(
+    input: &mut &'a [u8],
+    each: usize,
+    count: u64,
+) -> Result<ChunksExact<'a, u8>, DecodeError> {
+    let bytes = usize::try_from(count)
+        .ok()
+        .and_then(|count| count.checked_mul(each));
+    let rows = bytes.and_then(|bytes| input.split_off(..bytes));
+    Ok(rows.ok_or(DecodeError::Damaged)?.chunks_exact(each))
 }

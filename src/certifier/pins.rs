@@ -10,9 +10,9 @@ use crate::changeset::decode::Changeset;
 use crate::changeset::entry::Entry;
 use crate::changeset::header::{FLAG_PINS, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE};
 use crate::changeset::{Key, LockMode};
+use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::FOREIGN_COMMIT_MICROS;
-use crate::locks::codec::{Codec, fields, variants};
 use crate::locks::key::Lock;
 use crate::writeset::database::existence;
 use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
@@ -139,8 +139,8 @@ struct Pin {
 fields!(Pin { hash, mode, flags });
 
 impl Codec for LockMode {
-    fn put(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        out.put_u8(*self as u8);
     }
 
     fn get(bytes: &mut &[u8]) -> Option<Self> {
@@ -433,7 +433,7 @@ impl Pins {
 }
 
 impl Codec for Pins {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl bytes::BufMut) {
         (self.holders.len() as u32).put(out);
         for (gid, pinned) in &self.holders {
             gid.put(out);

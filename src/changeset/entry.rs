@@ -223,23 +223,21 @@ pub enum SequenceChange {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Cursor<'a> {
-    bytes: &'a [u8],
-    at: usize,
-}
+struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let end = self.at.checked_add(count)?;
-        let taken = self.bytes.get(self.at..end)?;
-        self.at = end;
-        Some(taken)
+        self.0.split_off(..count)
+    }
+
+    /// What was read from here up to a `later` cursor.
+    fn until(self, later: Cursor<'a>) -> Cursor<'a> {
+        Cursor(&self.0[..self.0.len() - later.0.len()])
     }
 
     fn varint(&mut self) -> Option<u64> {
-        let bytes = &self.bytes[self.at..];
-        let (value, rest) = varint::read(bytes)?;
-        self.at += bytes.len() - rest.len();
+        let (value, rest) = varint::read(self.0)?;
+        self.0 = rest;
         Some(value)
     }
 
@@ -320,17 +318,14 @@ impl<'a> Cursor<'a> {
             ENTRY_DELETE => Entry::Delete(self.tuple(natts)?),
             ENTRY_BATCH => {
                 let count = self.varint()?;
-                let start = self.at;
+                let start = *self;
                 // Each tuple has at least one byte, so the loop ends with the bytes even if the
                 // count is wrong.
                 for _ in 0..count {
                     self.tuple(natts)?;
                 }
                 Entry::Batch(Rows {
-                    cursor: Cursor {
-                        bytes: &self.bytes[start..self.at],
-                        at: 0,
-                    },
+                    cursor: start.until(*self),
                     natts,
                     left: count,
                 })
@@ -360,14 +355,11 @@ impl<'a> Cursor<'a> {
 
     fn truncate(&mut self, options: TruncateOptions) -> Option<Entry<'a>> {
         let count = self.varint()?;
-        let start = self.at;
+        let start = *self;
         for _ in 0..count {
             self.oid()?;
         }
-        let cursor = Cursor {
-            bytes: &self.bytes[start..self.at],
-            at: 0,
-        };
+        let cursor = start.until(*self);
         (count > 0).then_some(Entry::Truncate(Oids(cursor), options))
     }
 
@@ -407,8 +399,8 @@ impl<'a> Cursor<'a> {
 
     /// Reads a C string.
     fn text(&mut self) -> Option<&'a CStr> {
-        let text = CStr::from_bytes_until_nul(&self.bytes[self.at..]).ok()?;
-        self.at += text.count_bytes() + 1;
+        let text = CStr::from_bytes_until_nul(self.0).ok()?;
+        self.take(text.count_bytes() + 1)?;
         Some(text)
     }
 
@@ -481,19 +473,21 @@ pub struct Entries<'a> {
     /// Number of attributes of the current relation.
     natts: Option<u16>,
     failed: bool,
+    bytes: usize,
 }
 
 impl<'a> Entries<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Entries<'a> {
         Entries {
-            cursor: Cursor { bytes, at: 0 },
+            cursor: Cursor(bytes),
+            bytes: bytes.len(),
             natts: None,
             failed: false,
         }
     }
 
     pub(super) fn bytes_left(&self) -> usize {
-        self.cursor.bytes.len() - self.cursor.at
+        self.cursor.0.len()
     }
 }
 
@@ -501,8 +495,8 @@ impl<'a> Iterator for Entries<'a> {
     type Item = Result<Entry<'a>, DecodeError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let at = self.cursor.at;
-        if self.failed || at == self.cursor.bytes.len() {
+        let at = self.bytes - self.bytes_left();
+        if self.failed || at == self.bytes {
             return None;
         }
         let kind = self.cursor.take(1)?[0];
@@ -511,8 +505,7 @@ impl<'a> Iterator for Entries<'a> {
             self.natts = Some(natts);
         }
         self.failed = entry.is_none();
-        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_SEQUENCE | ENTRY_NOTIFY..=ENTRY_MESSAGE)
-        {
+        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_TRUNCATE_WITH) {
             DecodeError::Entry(at)
         } else {
             DecodeError::Kind(kind, at)

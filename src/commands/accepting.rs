@@ -6,34 +6,28 @@
 //! nobody can connect to the database. What belongs to the whole server, such as roles, is taken
 //! over by its name. Then the server joins the group as any other copy does.
 
-use super::provider;
 use super::start_stop::{self, Claim};
 use crate::coordinator::message::feature;
 use crate::datadir::database_list::List;
 use crate::datadir::group_file::State;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, GroupId, Oid};
-use crate::member::{collations, coordinator, no_data};
+use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::Context;
 use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys};
 use crate::process::databases;
 use crate::process::wait::{Topic, Wait};
-use crate::row::packed::{self, Rows};
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
+use stream::{Stream, connect};
 
 mod catalogs;
 mod roles;
+mod stream;
 mod tables;
 
 pub use tables::main as copier;
-
-/// What a session at the provider needs, whatever is configured there.
-const SETTINGS: &str =
-    "SET search_path = pg_catalog; SET statement_timeout = 0; SET lock_timeout = 0;
-    SET transaction_timeout = 0; SET idle_in_transaction_session_timeout = 0";
 
 /// What must be the same for indexes and values to agree, and so decides how the database must be
 /// created.
@@ -57,72 +51,6 @@ const CONTENT: &str = "SELECT coalesce(
     (SELECT 'type ' || oid::regtype FROM pg_type WHERE oid >= 16384 LIMIT 1),
     (SELECT 'schema ' || quote_ident(nspname) FROM pg_namespace WHERE oid >= 16384 LIMIT 1),
     (SELECT 'extension ' || quote_ident(extname) FROM pg_extension WHERE oid >= 16384 LIMIT 1))";
-
-/// Adds the name of the database to a connection string, which may be a URI.
-fn with_database(conninfo: &str, database: &str) -> String {
-    if conninfo.starts_with("postgresql://") || conninfo.starts_with("postgres://") {
-        let encode = |b: u8| match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' => char::from(b).to_string(),
-            _ => format!("%{b:02X}"),
-        };
-        let name: String = database.bytes().map(encode).collect();
-        let mark = if conninfo.contains('?') { '&' } else { '?' };
-        return format!("{conninfo}{mark}dbname={name}");
-    }
-    let name = database.replace('\\', "\\\\").replace('\'', "\\'");
-    format!("{conninfo} dbname='{name}'")
-}
-
-/// Connects to the database of this session at a member that `replication_provider` names.
-fn connect() -> Result<Remote> {
-    let conninfo = guc::provider().ok_or_else(|| {
-        PgError::new("55000", "\"replication_provider\" names no member to copy")
-            .hint("Set it to a connection string, for example 'host=10.0.0.1 user=postgres'.")
-    })?;
-    let database = query::first("SELECT current_database()")?.unwrap_or_default();
-    let remote = Remote::connect(&with_database(&conninfo, &database))?;
-    remote.run(SETTINGS)?;
-    Ok(remote)
-}
-
-fn damaged() -> PgError {
-    PgError::new("XX001", "a member has sent damaged rows")
-}
-
-/// A connection that shows the provider's database as of the GID of the copy.
-struct Stream(Remote);
-
-impl Stream {
-    fn open(snapshot: &str) -> Result<Stream> {
-        let remote = connect()?;
-        remote.run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
-        remote.run(&format!("SET TRANSACTION SNAPSHOT '{snapshot}'"))?;
-        Ok(Stream(remote))
-    }
-
-    /// Calls `take` with the rows of a relation, piece by piece. The memory is reset for each
-    /// piece.
-    fn each(
-        &self,
-        relation: u32,
-        memory: &Context,
-        mut take: impl FnMut(Rows<'_>) -> Result<()>,
-    ) -> Result<()> {
-        let mut after = 0;
-        while after != provider::END {
-            memory.reset();
-            after = memory.within(|| {
-                let sql = format!("SELECT pg_replication_copy_rows({relation}, {after})");
-                let piece = self.0.bytes(&sql)?;
-                let (position, rows) = piece.split_first_chunk().ok_or_else(damaged)?;
-                let rows = packed::decompress(rows).map_err(|_| damaged())?;
-                take(Rows(&rows))?;
-                Ok::<_, PgError>(u64::from_le_bytes(*position))
-            })?;
-        }
-        Ok(())
-    }
-}
 
 /// What the provider says when a copy begins.
 struct Begun {
@@ -241,7 +169,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     let database = start_stop::current_database(name, "is accepted")?;
     start_stop::configured()?;
     start_stop::check_wal_level()?;
-    coordinator::check_seeds().map_err(|why| {
+    site::check_seeds().map_err(|why| {
         PgError::new("55000", why)
             .hint("Name a member, as in 'egcs:listen=10.0.0.4:7501;seeds=10.0.0.1:7501'.")
     })?;
@@ -300,7 +228,7 @@ fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
 
 fn enter(begun: &Begun) -> Result<()> {
     let list = List::of_one(begun.state.group, begun.state.database.0);
-    coordinator::enter(&begun.state, &list, Some(&begun.invitation))
+    admission::enter(&begun.state, &list, Some(&begun.invitation))
 }
 
 /// Copies the rows of all tables. `remote` has begun the copy, and ends it.

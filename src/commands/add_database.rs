@@ -5,31 +5,18 @@
 
 use super::local_objects;
 use super::start_stop::{self, Claim, suitable};
-use crate::capture::scope::{self, Scope};
+use super::visit::{self, DONE};
 use crate::coordinator::message::feature;
 use crate::member::databases::{self as messages, Change};
 use crate::member::healing::own_data;
 use crate::member::helpers::system_views;
 use crate::pg::backend::{self, HeldInterrupts};
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{databases as pg, query, rebuild, schema, shmem, sys, transaction};
+use crate::pg::background::Background;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{databases as pg, query, rebuild, shmem, transaction};
 use crate::process::{databases, starting};
 use crate::worker::{barrier, outcome};
 use std::ffi::CStr;
-
-/// Argument of a helper's main function that checks a database instead.
-pub const CHECKS: u32 = u32::MAX - 8;
-/// The same for the process that adds one.
-pub const ADDS: u32 = u32::MAX - 9;
-/// The same for the one that lists its unlogged tables.
-pub const LISTS: u32 = u32::MAX - 12;
-/// The same for the one that looks whether it is empty.
-pub const INSPECTS: u32 = u32::MAX - 13;
-
-/// No database has this OID. Its lock guards the one place for the answers of visitors.
-const ANSWER_LOCK: u32 = 2;
-/// What a visitor leaves in place of a SQLSTATE if it succeeds.
-const DONE: &str = "00000";
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`], up to the databases that exist.
 /// It can be repeated after an error.
@@ -60,7 +47,7 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     }
     wanted
         .iter()
-        .try_for_each(|oid| visit(CHECKS, *oid).map(drop))?;
+        .try_for_each(|oid| visit::run(Background::DatabaseChecker, *oid).map(drop))?;
     if is_new {
         start_stop::start_group(backend::database(), &group)?;
     }
@@ -70,39 +57,20 @@ pub fn add_all(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
         if oid == backend::database() {
             add_current()
         } else {
-            visit(ADDS, oid).map(drop)
+            visit::run(Background::DatabaseAdder, oid).map(drop)
         }?;
     }
     Ok(())
 }
 
-/// Has a process do its work in a database, and returns its answer.
-pub fn visit(work: u32, database: u32) -> Result<String> {
-    scope::within(Scope::Local, || {
-        schema::lock(pg::object(ANSWER_LOCK), sys::ExclusiveLock as i32)
-    })?;
-    let (sqlstate, message) = &shmem::applied().databases.answer;
-    sqlstate.set("");
-    databases::visit(work, database)?;
-    let (sqlstate, message) = (sqlstate.get(), message.get());
-    let name = pg::name(database)?.unwrap_or_default();
-    let name = name.to_string_lossy();
-    match sqlstate.as_str() {
-        DONE => Ok(message),
-        code => Err(PgError::new(if code == "0A000" { "0A000" } else { "55000" }, format!("cannot replicate database \"{name}\": {}", if code.is_empty() { "see the server's log" } else { &message }))
-            .hint(format!("ALTER DATABASE \"{name}\" START REPLICATION in that database tells more. To leave it out, name it in \"replication_local_databases\"."))),
-    }
-}
-
 /// Main function of such a process.
-pub fn visitor(work: u32) -> Result<()> {
-    guard::install_panic_hook();
+pub fn visitor(work: Background) -> Result<()> {
     rebuild::connect(pg::of_worker())?;
     transaction::begin()?;
     let done = match work {
-        ADDS => add_current().map(|()| String::new()),
-        CHECKS => check().map(|()| String::new()),
-        LISTS => local_objects::unlogged_tables(),
+        Background::DatabaseAdder => add_current().map(|()| String::new()),
+        Background::DatabaseChecker => check().map(|()| String::new()),
+        Background::UnloggedLister => local_objects::unlogged_tables(),
         _ => own_data::content().map(Option::unwrap_or_default),
     };
     let (sqlstate, message) = &shmem::applied().databases.answer;

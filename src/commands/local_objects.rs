@@ -1,6 +1,7 @@
 //! Names what stays on each server when replication starts.
 
-use super::add_database;
+use super::visit;
+use crate::pg::background::Background;
 use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::Result;
 use crate::pg::{backend, elog, query, sys};
@@ -30,7 +31,7 @@ pub fn warn() -> Result<()> {
         }
         let tables = match oid == backend::database() {
             true => unlogged_tables()?,
-            false => add_database::visit(add_database::LISTS, oid)?,
+            false => visit::run(Background::UnloggedLister, oid)?,
         };
         if !tables.is_empty() {
             let message = format!(

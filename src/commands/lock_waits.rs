@@ -4,9 +4,9 @@
 //! number above the 22 bits of a PID on Linux.
 
 use super::stat::{Rows, null, some};
+use crate::codec::Codec;
 use crate::coordinator::message::feature;
 use crate::ids::MemberId;
-use crate::locks::codec::Codec;
 use crate::locks::key::{Lock, Owner};
 use crate::locks::request::Question;
 use crate::locks::survey::{Activity, Findings, Login, Scope};

@@ -12,3 +12,4 @@ pub mod set_leader;
 pub mod set_locks;
 pub mod start_stop;
 pub mod stat;
+pub mod visit;

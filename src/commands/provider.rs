@@ -8,8 +8,8 @@
 use super::stat::{Rows, null, some};
 use crate::coordinator::row_check::Content;
 use crate::ids::Gid;
-use crate::member::{backup, coordinator, row_check};
-use crate::pg::guard::{PgError, Result};
+use crate::member::{backup, row_check, site};
+use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
 use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple};
@@ -71,7 +71,7 @@ pub unsafe fn start(
         true => begin_in_order(prepare)?,
         false => (shmem::order().shown(), Begun::default()),
     };
-    let secret = coordinator::secret_file().map_err(|why| PgError::new("55000", why))?;
+    let secret = site::secret_file().map_err(|why| PgError::new("55000", why))?;
     rows.add(&[
         some(shmem::group().group_name.get()),
         some(shmem::group().id().0.cast_signed()),
@@ -165,7 +165,7 @@ pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
     check_superuser()?;
     let mode = sys::AccessShareLock as i32;
     let Some(rel) = relation::open(relation, mode)? else {
-        return Err(heap::internal(format!(
+        return Err(guard::internal(format!(
             "relation {relation} does not exist"
         )));
     };

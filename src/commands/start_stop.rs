@@ -6,7 +6,7 @@ use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId};
 use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::member::helpers::system_views;
-use crate::member::{coordinator, subscription};
+use crate::member::{admission, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::{self, Tuple};
@@ -16,7 +16,7 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
 use crate::runtime::resolve;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::{CStr, c_int};
 use std::io;
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
@@ -76,7 +76,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
 
     let claim = Claim::take()?;
     check_no_group()?;
-    if let Some(place) = coordinator::answers_elsewhere(group) {
+    if let Some(place) = site::answers_elsewhere(group) {
         return Err(PgError::new("55000", format!("this server has left replication group \"{group}\", which goes on without it"))
             .detail(format!("A member of it answers at {place}."))
             .hint(format!("To take part again, replace this server's data directory by a base backup of a member, set \"seeds={place}\" in \"replication_gcs\" and start it. For a group of its own choose another name.")));
@@ -102,7 +102,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
         .woken_by(Topic::Group)
         .until(|| Ok(starting::stage() == Stage::None && !coordinator::is_busy()))?;
     // Captured changes refer to these positions.
-    coordinator::begin_at(
+    admission::begin_at(
         GroupId(id),
         group,
         Gid::ZERO,
@@ -525,14 +525,4 @@ impl Drop for Claim {
     fn drop(&mut self) {
         shmem::server().command_pid.store(0, Ordering::SeqCst);
     }
-}
-
-/// Returns the C string of a pointer that may be null.
-///
-/// # Safety
-/// `text` is null or a C string that lives as long as the result is used.
-#[must_use]
-pub unsafe fn optional<'a>(text: *const c_char) -> Option<&'a CStr> {
-    // SAFETY: by the caller.
-    (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) })
 }

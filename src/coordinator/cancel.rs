@@ -4,17 +4,15 @@
 //! A frame is [`FIRST_BYTE`] and a ticket u64. The request adds the process i32 and its secret key;
 //! the answer has no more. Earlier releases drop them.
 
-use crate::shmem::cancels::{KEY_BYTES_MAX, Request};
+use super::vitals::Time;
+use crate::gcs::side::Side;
+use crate::ids::MemberId;
+use crate::shmem::cancels::{Cancels, KEY_BYTES_MAX, Request};
 use bytes::{Buf, BufMut, Bytes};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-/// No other frame begins with this byte.
-const FIRST_BYTE: u8 = 0xC3;
-
-/// Whether a frame of a connection is about a cancel request.
-#[must_use]
-pub fn is_frame(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&FIRST_BYTE)
-}
+const FIRST_BYTE: u8 = Side::Cancel as u8;
 
 /// Encodes a request, or without one the answer to it.
 #[must_use]
@@ -41,6 +39,57 @@ pub fn decode(bytes: &[u8]) -> Option<(u64, Option<Request>)> {
         .contains(&rest.len())
         .then(|| rest.to_vec())?;
     Some((ticket, Some(Request { pid, key })))
+}
+
+/// Longest wait for the other members.
+pub const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Passes this server's requests on, and answers those of other members.
+#[derive(Debug, Default)]
+pub struct Forwarder {
+    /// The number of requests at the last look.
+    posted: u64,
+    /// The requests that were sent on, and the members that have not answered.
+    open: BTreeMap<u64, (Time, BTreeSet<MemberId>)>,
+    answers: Vec<(MemberId, Bytes)>,
+}
+
+impl Forwarder {
+    /// Handles a frame of another member. A request that it returns must be served at once.
+    pub fn frame(&mut self, from: MemberId, frame: &[u8]) -> Option<Request> {
+        let (ticket, request) = decode(frame)?;
+        if request.is_some() {
+            self.answers.push((from, encode(ticket, None)));
+        } else if let Some((_, left)) = self.open.get_mut(&ticket) {
+            left.remove(&from);
+        }
+        request
+    }
+
+    /// Appends the frames for the `others`, and finishes the requests that they have answered.
+    pub fn drain(
+        &mut self,
+        cancels: &Cancels,
+        others: impl Iterator<Item = MemberId> + Clone,
+        now: impl Fn() -> Time,
+        frames: &mut Vec<(MemberId, Bytes)>,
+    ) {
+        frames.append(&mut self.answers);
+        let posted = cancels.posted();
+        if std::mem::replace(&mut self.posted, posted) != posted {
+            for (ticket, request) in cancels.open() {
+                self.open.entry(ticket).or_insert_with(|| {
+                    let frame = encode(ticket, Some(&request));
+                    frames.extend(others.clone().map(|to| (to, frame.clone())));
+                    (now(), others.clone().collect())
+                });
+            }
+        }
+        let over = self.open.extract_if(.., |_, (since, left)| {
+            left.is_empty() || now() >= *since + PATIENCE
+        });
+        over.for_each(|(ticket, _)| cancels.finish(ticket));
+    }
 }
 
 #[cfg(test)]

@@ -46,8 +46,9 @@ pub fn needs(fingerprint: &str, used: ByLibrary<bool>, features: u8) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gcs::egcs::auth::{AuthError, Handshake, Local, NONCE_BYTES};
+    use crate::gcs::egcs::auth::{Handshake, Local, NONCE_BYTES};
     use crate::gcs::egcs::kind::kind;
+    use crate::gcs::egcs::secret::AuthError;
     use crate::ids::{GroupId, Incarnation, MemberId};
     use crate::limits::SECRET_BYTES;
 

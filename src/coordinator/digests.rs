@@ -12,6 +12,7 @@
 //! must leave.
 
 use super::message::DigestPoint;
+use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
 use crate::limits::{DIGEST_DECIDE_MESSAGES, DIGEST_POINTS_MAX};
 use std::collections::BTreeMap;
@@ -95,17 +96,17 @@ impl Digests {
     }
 
     /// Decodes the output of [`Digests::encode`]. Returns `None` if it is damaged.
-    pub fn decode(from: &mut super::replicated::Reader<'_>) -> Option<Digests> {
+    pub fn decode(from: &mut &[u8]) -> Option<Digests> {
         let mut points = BTreeMap::new();
-        for _ in 0..from.u32()? {
-            let gid = Gid(from.u64()?);
-            let differs_at = from.u64()?;
-            let has_winner = from.u64()? != 0;
-            let winner = Some(from.u64()?).filter(|_| has_winner);
+        for _ in 0..u32::get(from)? {
+            let gid = Gid(u64::get(from)?);
+            let differs_at = u64::get(from)?;
+            let has_winner = u64::get(from)? != 0;
+            let winner = Some(u64::get(from)?).filter(|_| has_winner);
             let mut votes = BTreeMap::new();
-            for _ in 0..from.u32()? {
-                let member = MemberId(u16::try_from(from.u64()?).ok()?);
-                votes.insert(member, from.u64()?);
+            for _ in 0..u32::get(from)? {
+                let member = MemberId(u16::try_from(u64::get(from)?).ok()?);
+                votes.insert(member, u64::get(from)?);
             }
             points.insert(
                 gid,

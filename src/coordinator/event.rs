@@ -571,3 +571,15 @@ impl Default for GroupParameters {
         }
     }
 }
+
+impl Failure {
+    /// Another attempt can't help if data is damaged. A lack of resources (class 53) passes.
+    #[must_use]
+    pub fn of(sqlstate: &str) -> Failure {
+        match sqlstate {
+            "XX001" | "XX002" => Failure::Fatal,
+            lack if lack.starts_with("53") => Failure::Lack,
+            _ => Failure::Error,
+        }
+    }
+}

@@ -24,6 +24,7 @@ mod reserving;
 pub mod row_check;
 mod step;
 mod streaming;
+pub mod supervisor;
 pub mod swap;
 pub mod transfer;
 pub mod vitals;

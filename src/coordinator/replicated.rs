@@ -10,9 +10,9 @@ use crate::certifier::{self, Certifier, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
 use crate::changeset::header::Header;
+use crate::codec::Codec;
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, MemberId, MessageId};
-use crate::locks::codec::Codec;
 use crate::locks::directory::Directory;
 use std::collections::BTreeMap;
 
@@ -372,20 +372,20 @@ impl Replicated {
         if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
             return Err("checkpoint with a wrong checksum".into());
         }
-        let mut from = Reader(body);
-        if from.u32() != Some(MAGIC) {
+        let from = &mut &body[..];
+        if u32::get(from) != Some(MAGIC) {
             return Err(damaged());
         }
         let mut places = None;
-        let version = from.u32();
+        let version = u32::get(from);
         let pins = match version.filter(|version| version & WITH_PINS != 0) {
-            Some(_) => Pins::get(&mut from.0).ok_or_else(damaged)?,
+            Some(_) => Pins::get(from).ok_or_else(damaged)?,
             None => Pins::default(),
         };
         match version.map(|version| version & !WITH_PINS) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
-                let mut word = || from.u64().ok_or_else(damaged);
+                let mut word = || u64::get(from).ok_or_else(damaged);
                 places = Some(((word()?, word()?), word()?));
             }
             other => {
@@ -395,8 +395,7 @@ impl Replicated {
             }
         }
         let size = state.len() as u64;
-        let mut replicated =
-            Self::decode_body(&mut from, size, parameters).ok_or_else(damaged)??;
+        let mut replicated = Self::decode_body(from, size, parameters).ok_or_else(damaged)??;
         if let Some((checkpoint, since)) = places {
             (replicated.checkpoint, replicated.since_checkpoint) = (checkpoint, since);
         }
@@ -404,24 +403,24 @@ impl Replicated {
     }
 
     fn decode_body(
-        from: &mut Reader<'_>,
+        from: &mut &[u8],
         size: u64,
         parameters: &GroupParameters,
     ) -> Option<Result<Replicated, String>> {
-        let seq = from.u64()?;
+        let seq = u64::get(from)?;
         let point = DigestPoint {
-            gid: Gid(from.u64()?),
-            digest: from.u64()?,
+            gid: Gid(u64::get(from)?),
+            digest: u64::get(from)?,
         };
         let mut members = BTreeMap::new();
-        for _ in 0..from.u32()? {
-            let id = MemberId(u16::try_from(from.u64()?).ok()?);
-            let [voter, role, ..] = from.u64()?.to_le_bytes();
+        for _ in 0..u32::get(from)? {
+            let id = MemberId(u16::try_from(u64::get(from)?).ok()?);
+            let [voter, role, ..] = u64::get(from)?.to_le_bytes();
             let (voter, role) = (voter != 0, Role::from(role));
             let report = Report {
-                horizon: Gid(from.u64()?),
-                committed: Gid(from.u64()?),
-                flushed: Gid(from.u64()?),
+                horizon: Gid(u64::get(from)?),
+                committed: Gid(u64::get(from)?),
+                flushed: Gid(u64::get(from)?),
             };
             members.insert(
                 id,
@@ -433,9 +432,9 @@ impl Replicated {
             );
         }
         let digests = Digests::decode(from)?;
-        let length = usize::try_from(from.u64()?).ok()?;
-        let certifier = from.take(length)?;
-        let directory = match from.0 {
+        let length = usize::try_from(u64::get(from)?).ok()?;
+        let certifier = from.split_off(..length)?;
+        let directory = match *from {
             [] => Directory::default(),
             rest => Directory::decode(rest)?,
         };
@@ -460,26 +459,5 @@ impl Replicated {
                 })
                 .map_err(|error| format!("checkpoint: {error}")),
         )
-    }
-}
-
-/// Reads numbers from the front of a byte slice.
-pub struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, n: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(n)?;
-        self.0 = rest;
-        Some(head)
-    }
-
-    /// Reads the next four bytes.
-    pub fn u32(&mut self) -> Option<u32> {
-        Some(u32::from_le_bytes(self.take(4)?.try_into().ok()?))
-    }
-
-    /// Reads the next eight bytes.
-    pub fn u64(&mut self) -> Option<u64> {
-        Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
 }

@@ -8,13 +8,13 @@
 //! endian.
 
 use crate::gcs::TICK_MS;
+use crate::gcs::side::Side;
 use crate::ids::Gid;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 
-/// No frame of an engine begins with this byte.
-const FIRST_BYTE: u8 = 0xC0;
+const FIRST_BYTE: u8 = Side::Transfer as u8;
 /// Precedes each frame of a guest. A request to join has the id of its group there, which is not 0.
 pub const GUEST_PREFIX: [u8; 8] = [0; 8];
 /// Most bytes in a frame.
@@ -38,12 +38,6 @@ pub enum Frame {
     Ack(u64),
     /// The other end has closed the transfer, for this reason.
     Close(String),
-}
-
-/// Whether a frame of a connection belongs to a transfer.
-#[must_use]
-pub fn is_frame(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&FIRST_BYTE)
 }
 
 impl Frame {
@@ -214,7 +208,9 @@ mod tests {
 
     fn over_the_wire(frame: &Frame) -> Frame {
         let bytes = frame.encode(9);
-        assert!(is_frame(&bytes) && Frame::decode(bytes.slice(..17)).is_none());
+        assert!(
+            Side::of(&bytes) == Some(Side::Transfer) && Frame::decode(bytes.slice(..17)).is_none()
+        );
         let (transfer, frame) = Frame::decode(bytes).unwrap();
         assert_eq!(transfer, 9);
         frame

@@ -12,34 +12,27 @@ mod pace;
 mod tests;
 mod writers;
 
-use crate::gcs::Leadership;
-use crate::gcs::egcs::kind::ByLibrary;
-use crate::group_state::{GroupState, MemberRole};
-use crate::ids::{Gid, MemberId};
 use bytes::{Buf, BufMut, Bytes};
 use lag::History;
 use pace::Pace;
-use std::collections::BTreeMap;
-use std::time::Duration;
 use writers::Writers;
 
-/// No frame of an engine or of a transfer begins with this byte.
-const FIRST_BYTE: u8 = 0xC1;
+use crate::gcs::Leadership;
+use crate::gcs::egcs::kind::ByLibrary;
+use crate::gcs::side::Side;
+use crate::group_state::{GroupState, MemberRole};
+use crate::ids::{Gid, MemberId};
+pub use lag::Time;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const FIRST_BYTE: u8 = Side::Vitals as u8;
 /// Time between two frames to a member, unless there is news or this one is behind.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// What a member has said counts for so long.
 const VALIDITY: Duration = Duration::from_secs(3);
 /// A member that is further behind gets no leadership for its priority.
 const LAG_MAX: Duration = Duration::from_secs(1);
-
-/// A time of this member's monotonic clock.
-pub type Time = Duration;
-
-/// Whether a frame of a connection has vitals.
-#[must_use]
-pub fn is_frame(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&FIRST_BYTE)
-}
 
 /// What a member says of itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,9 +1,9 @@
 //! The mark that makes one of PostgreSQL's slots this member's copy of a failover slot. It is a
 //! file in the slot's folder, so it comes and goes with the slot, and base backups leave it out.
 
+use crate::codec::{Codec, fields};
 use crate::datadir::group_file;
 use crate::ids::{Gid, GroupId};
-use crate::locks::codec::{Codec, fields};
 use std::io;
 use std::path::Path;
 

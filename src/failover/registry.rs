@@ -4,9 +4,9 @@
 //! part. So the list can be stored without a transaction.
 
 use super::position::Lsn;
+use crate::codec::{fields, variants};
 use crate::ids::{Gid, MemberId};
 use crate::limits::FAILOVER_SLOTS_MAX;
-use crate::locks::codec::{fields, variants};
 
 /// A member's right to create a slot, or to stream from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

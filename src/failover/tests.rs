@@ -4,9 +4,9 @@ use super::registry::{self, Hold, NO_TWO_PHASE, Request, Slot};
 use super::table_sync::{self, Presence};
 use super::trail::{STEPS_MAX, Trail};
 use super::wal::{Place, Record, Search};
+use crate::codec::Codec;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::FAILOVER_SLOTS_MAX;
-use crate::locks::codec::Codec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 mod chunks;
 pub mod egcs;
 pub mod options;
+pub mod side;
 pub mod streams;
 
 pub use chunks::Chunks;

@@ -3,7 +3,7 @@
 use crate::commands::{accepting, add_database, local_objects, start_stop};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::Handle;
-use crate::pg::{guc, sys};
+use crate::pg::{guc, sys, text};
 use crate::process::{databases, singleton};
 use crate::utility::{self, classify};
 use std::ffi::{CStr, c_char};
@@ -20,7 +20,7 @@ unsafe extern "C" fn pgr_start_replication(
         (
             CStr::from_ptr(name),
             CStr::from_ptr(group),
-            start_stop::optional(gcs),
+            text::optional(gcs),
         )
     };
     boundary(|| {

@@ -64,7 +64,7 @@ extern "C" fn pgr_do_slot_awaits(pid: c_int) -> bool {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_slot_released() {
-    boundary_nofail(failover::released);
+    boundary_nofail(consumer::released);
 }
 
 #[unsafe(no_mangle)]

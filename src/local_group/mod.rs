@@ -11,6 +11,7 @@ mod indexes;
 pub mod libpq;
 pub mod network;
 mod owner;
+pub mod report;
 pub mod scope;
 pub mod server;
 pub mod status;

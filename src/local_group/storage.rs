@@ -5,7 +5,7 @@
 //! transaction that is rolled back.
 
 use super::libpq::{Connection, Error, Row};
-use super::verify::Report;
+use super::report::Report;
 
 const DECLARE: &str = "SET LOCAL event_triggers = off;
     CREATE FUNCTION pg_temp.check_index(oid, heapallindexed bool) RETURNS void

@@ -4,6 +4,7 @@
 use super::group::quote;
 use super::libpq::{self, Connection};
 use super::owner::{NEEDS_SUPERUSER, RIGHTS, Rights};
+use super::report::Report;
 use super::server::{Server, pause_briefly};
 use super::{LocalGroup, LocalGroupError, Result, catalogs, indexes, scope, storage};
 use crate::row::text;
@@ -30,31 +31,6 @@ const SETTINGS: [(&str, &str); 12] = [
     ("lc_time", "C"),
     ("xmlbinary", "base64"),
 ];
-
-/// Result of a comparison.
-#[derive(Debug, Default)]
-pub struct Report {
-    /// GID at which all members were compared.
-    pub gid: i64,
-    /// Number of members that were compared.
-    pub members: usize,
-    /// Number of tables that were compared.
-    pub tables: usize,
-    /// Number of rows on the first member.
-    pub rows: u64,
-    /// Number of sequences that were compared.
-    pub sequences: usize,
-    /// Number of indexes that were searched on all members.
-    pub indexes: usize,
-    /// Members that were not compared, with the reason.
-    pub unreached: Vec<String>,
-    /// Checks of storage that could not be made, with the reason.
-    pub unchecked: Vec<String>,
-    /// Databases and tables that are not replicated, and so were not compared.
-    pub local: Vec<String>,
-    /// Differences, one in each line. Empty if the members are equal.
-    pub differences: Vec<String>,
-}
 
 struct Table {
     name: String,

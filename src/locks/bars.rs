@@ -7,8 +7,8 @@
 use super::frame::Ticket;
 use super::home::Answers;
 use super::key::{Key, Lock, Mode, Owner};
-use super::manager::{Server, Transaction};
 use super::request::{Answer, Patience};
+use super::server::{Server, Transaction};
 use super::survey::{Edge, Wait};
 use crate::ids::{Gid, MemberId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The part of locking that is replicated state: who may hold locks, and who grants them.
 
-use super::codec::{Codec, fields, variants};
 use super::key::Space;
+use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::LOCK_HOMES_MAX;
 use std::collections::BTreeMap;

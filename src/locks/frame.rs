@@ -2,21 +2,15 @@
 //!
 //! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, as `codec.rs` writes them.
 
-use super::codec::{Codec, fields, variants};
 use super::key::{Lock, Mode, Space};
 use super::request::{Acquire, Answer, Patience};
 use super::stock::Cursor;
 use super::survey::{Findings, Scope};
+use crate::codec::{Codec, fields, variants};
+use crate::gcs::side::Side;
 use crate::ids::{Gid, MemberId};
 
-/// No other frame begins with this byte.
-pub const FIRST_BYTE: u8 = 0xC2;
-
-/// Whether a frame of a connection is for the lock manager.
-#[must_use]
-pub fn is_frame(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&FIRST_BYTE)
-}
+const FIRST_BYTE: u8 = Side::Locks as u8;
 
 /// A question of a session of the sender, or of the receiver for an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

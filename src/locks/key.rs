@@ -1,5 +1,6 @@
 //! What is locked, in which mode, and by whom.
 
+use crate::codec::{Codec, fields};
 use crate::ids::MemberId;
 use crate::writeset::key::LockMode;
 
@@ -307,4 +308,39 @@ pub struct Owner {
     pub member: MemberId,
     /// Its process slot there.
     pub slot: u32,
+}
+
+fields!(Key { space, id });
+fields!(Lock { key, mode });
+fields!(Owner { member, slot });
+
+/// Stands before the space of a further database. It is the OID of no relation.
+const IN_DATABASE: u32 = 5;
+
+impl Codec for Space {
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        if self.1 != 0 {
+            (IN_DATABASE, self.1).put(out);
+        }
+        self.0.put(out);
+    }
+
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        match u32::get(bytes)? {
+            IN_DATABASE => {
+                let (database, oid) = Codec::get(bytes)?;
+                (database != 0).then_some(Space(oid, database))
+            }
+            oid => Some(Space(oid, 0)),
+        }
+    }
+}
+
+impl Codec for Mode {
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        out.put_u8(*self as u8);
+    }
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        Mode::from_u8(u8::get(bytes)?)
+    }
 }

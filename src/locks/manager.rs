@@ -9,60 +9,20 @@ mod tenure;
 mod ticks;
 
 use super::bars::Bars;
-use super::board::{Board, Seat};
 use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
 use super::home::{Answers, Home};
-use super::key::{Lock, Owner};
+use super::key::Owner;
 use super::link::{Link, Slice};
 use super::request::Answer;
-use super::survey::{Activity, Findings};
-use super::table::Table;
+use super::server::Server;
+use super::survey::Findings;
 use crate::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 /// Frames of tenures that this member doesn't know yet are kept up to this number. Others are sent
 /// again.
 const EARLY_FRAMES_MAX: usize = 256;
-
-/// A transaction of this member.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Transaction {
-    /// Process slot of its session.
-    pub slot: u32,
-    /// Its local id.
-    pub id: u32,
-}
-
-/// The server around a manager. No method waits for long.
-pub trait Server {
-    /// A clock that goes on while the machine sleeps.
-    fn now(&self) -> Duration;
-    /// The last GID that the server shows.
-    fn visible(&self) -> Gid;
-    /// What sessions read without a lock.
-    fn board(&self) -> &Board;
-    /// Runs `body` under the lock of the table.
-    fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
-    /// Number of process slots.
-    fn slots(&self) -> u32;
-    /// What the session in a slot tells without a message.
-    fn seat(&self, slot: u32) -> &Seat;
-    /// The current transaction in a slot.
-    fn transaction(&self, slot: u32) -> Transaction;
-    /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
-    fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
-    /// The waits in PostgreSQL's lock manager: the slot, when it began to wait, and a slot in its
-    /// way.
-    fn local_waits(&self) -> Vec<(u32, u64, u32)>;
-    /// The slots that have a session, with their processes.
-    fn processes(&self) -> Vec<(u32, i32)>;
-    /// The encoded [`Login`](super::survey::Login) of a session.
-    fn role(&self, slot: u32) -> Vec<u8>;
-    /// The slots that have a client's session in a replicated database, and what that does.
-    fn activity(&self) -> Vec<(u32, Activity)>;
-}
 
 /// What the manager is told at each tick.
 #[derive(Clone, Default, Debug)]
@@ -84,7 +44,7 @@ pub enum Output {
     Answer(Ticket, Answer),
     /// Answers its survey.
     Findings(Ticket, Findings),
-    /// Wakes the session in a slot, because [`Board::acknowledged`] covers its commit.
+    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit.
     Wake(u32),
     /// Sends a frame over the connection with a member.
     Frame(MemberId, Vec<u8>),

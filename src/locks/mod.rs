@@ -2,7 +2,6 @@
 
 mod bars;
 pub mod board;
-pub mod codec;
 mod deadlock;
 pub mod directory;
 pub mod frame;
@@ -12,6 +11,7 @@ pub mod key;
 mod link;
 pub mod manager;
 pub mod request;
+pub mod server;
 pub mod stock;
 pub mod survey;
 pub mod table;

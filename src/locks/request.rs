@@ -1,8 +1,8 @@
 //! What a session asks its manager, and the answers.
 
-use super::codec::{Codec, fields, variants};
 use super::key::{Lock, Mode, Space};
 use super::survey::Scope;
+use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, MemberId};
 
 /// Most keys in a request. They fit into one imessage.
@@ -48,7 +48,7 @@ impl std::ops::Deref for Locks {
 }
 
 impl Codec for Locks {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl bytes::BufMut) {
         (self.space(), self.count as u8).put(out);
         self.iter().for_each(|l| (l.key.id, l.mode).put(out));
     }
@@ -214,10 +214,8 @@ macro_rules! in_imessages {
             ///
             /// # Panics
             /// If there is no room.
-            pub fn write(&self, out: &mut [u8]) {
-                let mut bytes = Vec::with_capacity(out.len());
-                self.put(&mut bytes);
-                out[..bytes.len()].copy_from_slice(&bytes);
+            pub fn write(&self, mut out: &mut [u8]) {
+                self.put(&mut out);
             }
 
             /// Reads it from the front of an imessage.

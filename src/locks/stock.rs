@@ -3,8 +3,8 @@
 //! Every member learns of these values when it applies the request for them. Only the home knows
 //! how many are used. So it tells its successor, and a successor that is not told drops all it has.
 
-use super::codec::fields;
 use super::key::{Key, Space};
+use crate::codec::fields;
 use crate::ids::Gid;
 use crate::limits::SEQUENCE_STOCKS_MAX;
 use crate::sequence::Range;

@@ -1,7 +1,7 @@
 //! What members tell about their sessions, for views and for the search for deadlocks.
 
-use super::codec::{Codec, fields, variants};
 use super::key::{Lock, Mode, Owner};
+use crate::codec::{Codec, fields, variants};
 use crate::ids::Gid;
 
 /// What a survey is about.

@@ -5,8 +5,8 @@
 use super::trust;
 use crate::coordinator::message::feature;
 use crate::datadir::group_file::{self, INVITATION};
-use crate::gcs::egcs::auth::Secret;
 use crate::gcs::egcs::invitation;
+use crate::gcs::egcs::secret::Secret;
 use crate::gcs::egcs::tls::Trust;
 use crate::gcs::options;
 use crate::limits::INVITATION_SECONDS;

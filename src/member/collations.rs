@@ -9,7 +9,8 @@ use crate::coordinator::Stats;
 use crate::datadir::group_file::replace;
 use crate::gcs::egcs::kind::{ByLibrary, LIBRARIES};
 use crate::group_state::GroupState;
-use crate::pg::guard::{self, PgError, Result};
+use crate::pg::background::Background;
+use crate::pg::guard::{PgError, Result};
 use crate::pg::{self, backend, elog, query, rebuild, shmem, sys, transaction};
 use crate::shmem::databases::Chore;
 use std::cell::Cell;
@@ -18,8 +19,6 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-/// Argument of a helper's main function that starts this process instead.
-pub const NUMBER: u32 = u32::MAX - 7;
 const NAME: &str = "pg_group.collations";
 /// The libraries as the catalogs name them.
 const LETTERS: ByLibrary<char> = ['c', 'i'];
@@ -126,7 +125,6 @@ fn check(used: fn() -> Result<ByLibrary<bool>>) -> Result<()> {
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
     let (database, all) = (pg::databases::of_worker(), &shmem::applied().databases);
     rebuild::connect(database)?;
     all.take(database, Chore::Collations);
@@ -202,11 +200,7 @@ impl Surveys {
             return;
         };
         self.last = database;
-        // SAFETY: the coordinator may register workers.
-        let started = guard::call(false, |out, e| unsafe {
-            sys::pgr_shim_start_survey(NUMBER, database, out, e)
-        });
-        if let Err(error) = started {
+        if let Err(error) = Background::CollationSurvey.start(database) {
             elog::log(
                 sys::WARNING,
                 &format!("could not start the process that looks for collations: {error}"),

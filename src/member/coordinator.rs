@@ -6,50 +6,42 @@
 //! it.
 
 mod newcomer;
+mod requests;
 
-use super::host::{self, PgHost};
+use super::admission::{abandon_membership, forget_failures};
+use super::host::PgHost;
+use super::interrupts::{self, ending};
 use super::moving::{self, Moving};
 use super::renumber::{self, Way};
-use super::{
-    backup, collations, healing, health, helpers, no_data, prepared, rejoin, subscription, trust,
-};
-use crate::coordinator::message::{Capabilities, feature};
-use crate::coordinator::{GroupParameters, RecoveryAction, Ticket, compatibility};
-use crate::datadir::database_list::List;
+use super::site::{self, all_seeds, check_seeds, configured, network, site_of};
+use super::{backup, healing, health, helpers, no_data, prepared, rejoin, subscription};
+use crate::coordinator::message::feature;
+use crate::coordinator::{RecoveryAction, Ticket};
 use crate::datadir::group_file::{self, DIR, State};
-use crate::datadir::left_group::Left;
 use crate::datadir::{crashes, diverged, new_copy};
-use crate::gcs::egcs::kind;
 use crate::gcs::egcs::members::TOO_OLD;
-use crate::gcs::egcs::tls::Trust;
-use crate::gcs::options::{self, Network, Options};
-use crate::group_state::{GroupState, MemberRole};
+use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId, Oid};
-use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
+use crate::process::databases;
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Topic, Wait};
-use crate::process::{databases, left};
-use crate::runtime::backend::Choice;
 use crate::runtime::event_loop::{End, Loop};
-use crate::runtime::places::Place;
-use crate::runtime::start::{self, Site, StartError, Started};
+use crate::runtime::start::{self, Site, Started};
+use crate::runtime::start_error::StartError;
 use crate::runtime::{self, join};
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::imsg::wake;
+use crate::shmem::imsg::message::ToWorker;
 use crate::shmem::layout::{phase, role};
-use crate::shmem::ranges::Ranges;
 use crate::shmem::{Class, SlotNo};
 use crate::transport;
 use newcomer::Newcomer;
+use requests::{answer, refuse};
 use std::collections::BTreeMap;
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::c_int;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::ptr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -62,7 +54,6 @@ const WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_MAIN)
 pub fn main() -> Result<()> {
     // SAFETY: once, at the start of a background worker.
     guard::call0(|e| unsafe { sys::pgr_shim_coordinator_begin(e) })?;
-    guard::install_panic_hook();
     elog::install_tracing();
     // SAFETY: the callback may run at any time until shared memory is gone.
     guard::call0(|e| unsafe { sys::pgr_shim_on_exit(Some(on_exit), e) })?;
@@ -88,11 +79,6 @@ pub fn main() -> Result<()> {
     Ok(())
 }
 
-fn ending() -> bool {
-    // SAFETY: a flag of this process.
-    unsafe { sys::pgr_shim_shutdown_requested() }
-}
-
 /// Called when the process exits. Workers get no more answers, and helpers must end too.
 extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
@@ -115,67 +101,11 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     });
 }
 
-/// Handles requests of sessions while no incarnation of the member runs. Returns the session that
-/// has requested START REPLICATION, if any.
-fn requests() -> Option<SlotNo> {
-    let shared = shmem::shared();
-    // All slots are checked, because the marks of requests to an earlier coordinator are gone.
-    wake::take_dirty(shared, |_| ());
-    let mut start = None;
-    for (from, slot) in (0..).map(SlotNo).zip(shared.slots()) {
-        while slot.replies_up.pop().is_some() {}
-        while let Some(words) = slot.requests_up.pop() {
-            match ToCoordinator::try_from(words) {
-                Ok(ToCoordinator::StartGroup)
-                    if start.is_none() && shmem::group().database.load(Ordering::SeqCst) == 0 =>
-                {
-                    start = Some(from);
-                }
-                // The session has repeated its request before this process began.
-                Ok(ToCoordinator::StartGroup) if start == Some(from) => {}
-                Ok(ToCoordinator::StartGroup) => {
-                    refuse(from, "this server is a member of a group already")
-                }
-                Ok(ToCoordinator::StopGroup) => match abandon_membership() {
-                    Ok(()) => answer(from, ToWorker::Done),
-                    Err(e) => refuse(from, &e.to_string()),
-                },
-                Ok(ToCoordinator::Multicast {
-                    ticket, changeset, ..
-                }) => {
-                    shared.pool().free(changeset);
-                    answer(from, ToWorker::NotPrimary { ticket });
-                }
-                Ok(
-                    ToCoordinator::ReadBarrier { ticket }
-                    | ToCoordinator::OrderBarrier { ticket }
-                    | ToCoordinator::AwaitVisibleEverywhere { ticket, .. }
-                    | ToCoordinator::AwaitFree { ticket, .. }
-                    | ToCoordinator::Reserve { ticket, .. },
-                ) => answer(from, ToWorker::NotPrimary { ticket }),
-                _ => {}
-            }
-        }
-    }
-    start
-}
-
-fn answer(to: SlotNo, message: ToWorker) {
-    // The session waits only for this answer, so its queue has room.
-    let _ = shmem::shared().slot(to).replies_down.push(message.into());
-    latch::wake(to);
-}
-
-fn refuse(to: SlotNo, reason: &str) {
-    shmem::group().failure.set(reason);
-    answer(to, ToWorker::Failed);
-}
-
 /// Waits for START REPLICATION while no database is replicated.
 fn idle() -> Result<()> {
     let mut newcomer = Newcomer::new();
     let session = WAIT.find(|| {
-        host::serve_interrupts()?;
+        interrupts::serve_interrupts()?;
         if !databases::has_group() {
             newcomer.join_if_empty()?;
         }
@@ -183,7 +113,7 @@ fn idle() -> Result<()> {
         if ending() || shmem::group().database.load(Ordering::SeqCst) != 0 {
             return Ok(Some(None));
         }
-        Ok(newcomer.start.or_else(requests).map(Some))
+        Ok(newcomer.start.or_else(requests::serve).map(Some))
     })?;
     session.flatten().map_or(Ok(()), form)
 }
@@ -194,8 +124,8 @@ fn rest(pause: Option<Duration>) -> Result<()> {
     let is_over = || !databases::has_group() || ending();
     let look = || {
         if !is_over() {
-            host::serve_interrupts()?;
-            requests();
+            interrupts::serve_interrupts()?;
+            requests::serve();
         }
         Ok(is_over())
     };
@@ -203,71 +133,6 @@ fn rest(pause: Option<Duration>) -> Result<()> {
         announce(GroupState::Recovering);
     }
     Ok(())
-}
-
-/// Sets the group that this server is about to belong to, and the position of its data.
-pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
-    shmem::group().group_id.store(group.0, Ordering::Relaxed);
-    shmem::group().group_name.set(name);
-    databases::begin_with(list);
-    for turn in [&shmem::order().logged, &shmem::order().visible] {
-        turn.start(gid);
-    }
-    shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
-    with_ranges(Ranges::clear);
-    crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
-    shmem::board().forget_group();
-    shmem::order().replaced_gid.store(0, Ordering::SeqCst);
-    shmem::reports().login_gid.store(0, Ordering::SeqCst);
-    shmem::shared().answers().clear();
-    shmem::order().row_hashes.clear();
-}
-
-/// Makes this server one that has a copy of a group's database, and has not joined yet. The
-/// coordinator goes on from there.
-pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()> {
-    let data_dir = Path::new(shmem::DATA_DIR);
-    let entered = configured().and_then(|options| {
-        let failed = |e: std::io::Error| e.to_string();
-        start::forget(&data_dir.join(DIR)).map_err(|e| e.to_string())?;
-        forget_failures().map_err(failed)?;
-        if let Some(invitation) = invitation {
-            backup::accept(&options.secret, invitation).map_err(failed)?;
-        }
-        begin_at(state.group, &state.name, state.gid, list);
-        shmem::group()
-            .features
-            .store(state.features, Ordering::Relaxed);
-        shmem::with_state_lock(|| {
-            list.write(data_dir).map_err(failed)?;
-            state.write(data_dir).map_err(failed)?;
-            shmem::group()
-                .state
-                .store(GroupState::Recovering as u32, Ordering::SeqCst);
-            shmem::group()
-                .database
-                .store(state.database.0, Ordering::SeqCst);
-            Ok(())
-        })
-    });
-    entered.map_err(|e: String| {
-        PgError::new(
-            "58030",
-            format!("could not prepare this server for its group: {e}"),
-        )
-    })?;
-    announce(GroupState::Recovering);
-    Ok(())
-}
-
-/// Removes what failures in an earlier group have left.
-fn forget_failures() -> std::io::Result<()> {
-    let data_dir = Path::new(shmem::DATA_DIR);
-    diverged::remove(data_dir)?;
-    crashes::forget(data_dir)?;
-    new_copy::withdraw(data_dir)?;
-    new_copy::forget_inherited(data_dir)?;
-    new_copy::settle(data_dir)
 }
 
 /// Handles START REPLICATION: forms a group of one member.
@@ -279,24 +144,26 @@ fn form(session: SlotNo) -> Result<()> {
     let group = shmem::group().id();
     let database = Oid(starting::database());
     let has_data = no_data::set(false).map_err(|e| e.to_string());
-    let formed = has_data.and_then(|()| site(true)).and_then(|site| {
-        // Removes remains of an earlier attempt that has not written the state file.
-        start::forget(&site.dir).map_err(|e| e.to_string())?;
-        forget_failures().map_err(|e| e.to_string())?;
-        start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
-        let features = feature::ALL.into();
-        shmem::group().features.store(features, Ordering::Relaxed);
-        // This file makes the server a member, so it is written last.
-        let state = State {
-            group,
-            name: shmem::group().group_name.get(),
-            database,
-            gid: Gid::ZERO,
-            features,
-        };
-        shmem::with_state_lock(|| state.write(Path::new(shmem::DATA_DIR)))
-            .map_err(|e| format!("could not write file \"{}\": {e}", group_file::NAME))
-    });
+    let formed = has_data
+        .and_then(|()| site::describe(true))
+        .and_then(|site| {
+            // Removes remains of an earlier attempt that has not written the state file.
+            start::forget(&site.dir).map_err(|e| e.to_string())?;
+            forget_failures().map_err(|e| e.to_string())?;
+            start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
+            let features = feature::ALL.into();
+            shmem::group().features.store(features, Ordering::Relaxed);
+            // This file makes the server a member, so it is written last.
+            let state = State {
+                group,
+                name: shmem::group().group_name.get(),
+                database,
+                gid: Gid::ZERO,
+                features,
+            };
+            shmem::with_state_lock(|| state.write(Path::new(shmem::DATA_DIR)))
+                .map_err(|e| format!("could not write file \"{}\": {e}", group_file::NAME))
+        });
     if let Err(reason) = formed {
         starting::end();
         refuse(session, &reason);
@@ -437,8 +304,8 @@ fn replace_data(reason: &str) -> Result<()> {
     WAIT.until(|| {
         if !is_over() {
             newcomer.replace_data(reason)?;
-            host::serve_interrupts()?;
-            requests();
+            interrupts::serve_interrupts()?;
+            requests::serve();
         }
         Ok(is_over())
     })
@@ -470,9 +337,9 @@ pub fn is_busy() -> bool {
 fn quiesce() -> Result<BTreeMap<Gid, Ticket>> {
     let shared = shmem::shared();
     let passed = WAIT.woken_by(Topic::Transactions).find(|| {
-        host::serve_interrupts()?;
+        interrupts::serve_interrupts()?;
         // Multicasts to an earlier incarnation were not sent, so they are refused.
-        requests();
+        requests::serve();
         // This must come after handling the requests. If one of these workers gives up later, the
         // new incarnation gets its message.
         if let Some(passed) = passed_workers() {
@@ -523,7 +390,7 @@ fn begin_and_run(
     let Some(()) = fetch_secret(group)? else {
         return Ok(End::Stopped);
     };
-    let (site, network) = (site(false)?, network()?);
+    let (site, network) = (site::describe(false)?, network()?);
     shmem::reports().join_problem.set("");
     let identity = match site.identity() {
         Err(error) if error.is_loss() => {
@@ -700,8 +567,8 @@ fn ask_members<T>(
                 .join_problem
                 .set(&format!("could not join yet: {problem}"));
         }
-        requests();
-        if let Err(e) = host::serve_interrupts() {
+        requests::serve();
+        if let Err(e) = interrupts::serve_interrupts() {
             broken = Some(e.to_string());
         }
         is_late = guc::join_timeout().is_some_and(|longest| begun.elapsed() > longest);
@@ -716,180 +583,4 @@ fn ask_members<T>(
         Err(join::JoinError::Stopped) => broken.map_or(Ok(None), Err),
         Err(e) => Err(e.to_string()),
     }
-}
-
-/// Returns the address of a member of the group `name`, if this server has left that group and a
-/// member answers. So an administrator doesn't create a second group when the existing one is
-/// meant.
-pub fn answers_elsewhere(name: &str) -> Option<String> {
-    let left = Left::read(Path::new(shmem::DATA_DIR)).ok().flatten();
-    let left = left.filter(|left| left.name == name)?;
-    let options = configured().ok()?;
-    // The secret was removed when this server left.
-    let trust = trust::load(&options.secret, false).or_else(|_| trust::stranger());
-    let site = site_of(&options, trust.ok()?).ok()?;
-    let mut places = left.members.into_iter().chain(seeds(&options));
-    let found = places.find(|place| join::answers(&site, place, left.group));
-    // The coordinator needs this server's name in the system.
-    transport::keep(&[]);
-    found
-}
-
-/// Describes the group that this server leaves, if other members continue with it.
-fn leaves() -> Option<Left> {
-    let leaves_others = shmem::server().leaves_others.swap(0, Ordering::SeqCst) != 0;
-    let database = Oid(shmem::group().database.load(Ordering::SeqCst));
-    let me = shmem::group().member.load(Ordering::Relaxed);
-    let mut others = shmem::reports().members.get();
-    others.retain(|m| u32::from(m.id.0) != me);
-    // Other members may have removed this one.
-    let go_on = leaves_others || !others.is_empty();
-    (go_on && database != Oid(0)).then(|| Left {
-        group: shmem::group().id(),
-        database,
-        members: others.into_iter().map(|m| m.address).collect(),
-        has_locks: shmem::board().was_on() || shmem::board().is_on(),
-        name: shmem::group().group_name.get(),
-    })
-}
-
-/// Ends the membership of this server. Its database becomes an ordinary one, but accepts no writes
-/// if other members continue with the group.
-fn abandon_membership() -> Result<()> {
-    let failed = |e: &dyn std::fmt::Display| {
-        PgError::new(
-            "58030",
-            format!("could not remove what belonged to the group: {e}"),
-        )
-    };
-    let others = leaves();
-    left::leave(others.as_ref()).map_err(|e| failed(&e))?;
-    // The subscriptions that remain now belong to this server alone.
-    subscription::wake_launcher();
-    healing::discard();
-    shmem::reports().members.set(&[]);
-    shmem::reports().open_transactions.set(&[]);
-    start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;
-    match configured() {
-        Ok(options) if others.is_some() => backup::forget(&options.secret).map_err(|e| failed(&e)),
-        _ => Ok(()),
-    }
-}
-
-fn configured() -> std::result::Result<Options, String> {
-    let value = guc::gcs().unwrap_or_default();
-    options::parse(&value)
-        .map_err(|e| e.to_string())?
-        .ok_or_else(|| "\"replication_gcs\" is not set".to_owned())
-}
-
-/// The file with the group's secret.
-pub fn secret_file() -> std::result::Result<String, String> {
-    configured().map(|options| options.secret)
-}
-
-/// Addresses at which to look for members.
-fn seeds(options: &Options) -> Vec<String> {
-    match &options.network {
-        Network::Tcp { seeds, .. } => seeds.iter().map(ToString::to_string).collect(),
-        // The coordinator has joined the group.
-        system => transport::others(system),
-    }
-}
-
-/// The same, and then the members that this server has last known.
-fn all_seeds(options: &Options) -> Vec<String> {
-    let mut all = seeds(options);
-    let mut known =
-        runtime::rejoin::known(&Path::new(shmem::DATA_DIR).join(DIR)).unwrap_or_default();
-    known.retain(|member| !all.contains(&member.address));
-    all.extend(known.into_iter().map(|member| member.address));
-    all
-}
-
-/// Fails if this server would not know whom to ask for a group.
-pub fn check_seeds() -> std::result::Result<(), String> {
-    match configured()?.network {
-        Network::Tcp { seeds, .. } if seeds.is_empty() => {
-            Err("\"replication_gcs\" has no seeds to ask".into())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Reads secrets and certificates again.
-pub(super) fn new_trust() -> std::result::Result<Trust, String> {
-    trust::load(&configured()?.secret, false)
-}
-
-/// Describes this server for its group.
-fn site(make_secret: bool) -> std::result::Result<Site, String> {
-    let options = configured()?;
-    let trust = trust::load(&options.secret, make_secret)?;
-    site_of(&options, trust)
-}
-
-/// How this server is to reach the others.
-pub(super) fn network() -> std::result::Result<Network, String> {
-    configured().map(|options| options.network)
-}
-
-fn site_of(options: &Options, trust: Trust) -> std::result::Result<Site, String> {
-    let Place { address, listen } = Place::find(&options.network)?;
-    let role = no_data::role()?;
-    let fingerprint = match role {
-        MemberRole::Witness => compatibility::fingerprint(kind::ANY, kind::ANY),
-        _ => compatibility::fingerprint(
-            &collation_version('c', c"en_US.UTF-8")?,
-            &collation_version('i', c"und")?,
-        ),
-    };
-    Ok(Site {
-        dir: Path::new(shmem::DATA_DIR).join(DIR),
-        listen,
-        address,
-        trust,
-        fingerprint,
-        collations: if role == MemberRole::Witness {
-            [false; 2]
-        } else {
-            collations::stored()
-        },
-        log_keep_bytes: guc::log_keep_bytes(),
-        helpers: guc::helpers(),
-        pool: guc::max_helpers(),
-        backend: Choice::from_env(),
-        capabilities: capabilities(),
-        features: shmem::group().features(),
-        role,
-        parameters: GroupParameters::default(),
-    })
-}
-
-/// Newest feature that this server can read, and the largest changeset that it has room for.
-fn capabilities() -> Capabilities {
-    // One block is subtracted because a chain may begin in the middle of its first block.
-    let blocks = shmem::shared().largest_apply_blocks() as usize - 1;
-    Capabilities {
-        features: feature::ALL,
-        changeset_kb: ((blocks * POOL_BLOCK_BYTES) >> 10) as u32,
-    }
-}
-
-/// Version of a collation library. A new version may change the order of a locale. This affects the
-/// equality of keys with nondeterministic collations, and the content of partial and expression
-/// indexes. The version of a single locale is not enough, because a database can use many.
-fn collation_version(provider: char, locale: &CStr) -> std::result::Result<String, String> {
-    // SAFETY: a C string that outlives the call.
-    let version = guard::call(ptr::null(), |out, e| unsafe {
-        sys::pgr_shim_collation_version(provider as c_char, locale.as_ptr(), out, e)
-    });
-    let version = version.map_err(|e| format!("could not learn the version of collations: {e}"))?;
-    if version.is_null() {
-        return Ok("none".into());
-    }
-    // SAFETY: a C string in the current memory context.
-    Ok(unsafe { CStr::from_ptr(version) }
-        .to_string_lossy()
-        .into_owned())
 }

@@ -7,8 +7,8 @@
 use crate::capture::message::DATABASES;
 use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
 use crate::changeset::{Key, LockMode};
+use crate::codec::{Codec, fields, variants};
 use crate::datadir::room::Needs;
-use crate::locks::codec::{Codec, fields, variants};
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;

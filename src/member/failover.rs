@@ -5,10 +5,10 @@ pub mod keeper;
 
 use crate::capture::message::FAILOVER_SLOTS;
 use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use crate::codec::Codec;
 use crate::failover::registry::Request;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId};
-use crate::locks::codec::Codec;
 use crate::pg::guard::Result;
 use crate::pg::{backend, rebuild, shmem};
 use crate::process::{channel, view};

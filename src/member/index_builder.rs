@@ -1,8 +1,9 @@
 //! Starts the process that builds indexes in the background (`apply/rebuild.rs`). There is one at a
 //! time.
 
+use crate::pg::background::Background;
 use crate::pg::guard::Result;
-use crate::pg::{elog, latch, rebuild, shmem, sys};
+use crate::pg::{elog, latch, shmem, sys};
 use crate::process::wait::{self, Topic};
 use crate::shmem::SlotNo;
 use crate::shmem::databases::Chore;
@@ -58,7 +59,7 @@ pub fn go_on() -> Result<()> {
 
 /// A worker slot is kept for the process. But its predecessor may not have left the slot yet.
 fn start() -> Result<()> {
-    let started = rebuild::start_process();
+    let started = Background::IndexBuilder.start(0);
     if !matches!(started, Ok(true)) {
         state().store(DUE, SeqCst);
     }

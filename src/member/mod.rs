@@ -1,5 +1,6 @@
 //! The processes that make a server a member of its group. See `README.md`.
 
+pub mod admission;
 pub mod backup;
 pub mod cancels;
 pub mod collations;
@@ -11,6 +12,7 @@ mod health;
 pub mod helpers;
 pub mod host;
 pub mod index_builder;
+pub mod interrupts;
 mod locks;
 mod moving;
 pub mod no_data;
@@ -21,5 +23,6 @@ mod rejoin;
 pub mod remote_catalogs;
 mod renumber;
 pub mod row_check;
+pub mod site;
 pub mod subscription;
 mod trust;

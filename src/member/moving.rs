@@ -3,8 +3,8 @@
 
 mod trial;
 
-use super::coordinator;
-use super::host::is_reloaded;
+use super::interrupts::is_reloaded;
+use super::site;
 use crate::coordinator::message::feature;
 use crate::coordinator::swap::message::{Message, RECORD_FILE, Record};
 use crate::coordinator::swap::{Progress, Server as _, Swap, plan};
@@ -124,7 +124,7 @@ impl Moving {
     fn follow_setting(&mut self) {
         let own = self.member.places.own();
         if is_reloaded(&mut self.reloads) {
-            self.wanted = coordinator::network()
+            self.wanted = site::network()
                 .ok()
                 .filter(|wanted| !wanted.is_same_place(own));
         }
@@ -269,7 +269,7 @@ fn is_online() -> bool {
 fn configure(network: &Network) -> Result<(), String> {
     let options = Options {
         network: network.clone(),
-        secret: coordinator::secret_file()?,
+        secret: site::secret_file()?,
     };
     guc::alter_system(|| auto_conf::set_gcs(Path::new(shmem::DATA_DIR), &options.to_string()))
         .map_err(|e| format!("could not write file \"postgresql.auto.conf\": {e}"))

@@ -2,7 +2,8 @@
 
 use crate::ids::GroupId;
 use crate::pg::{elog, guc, sys};
-use crate::runtime::start::{self, Site, StartError};
+use crate::runtime::start::{self, Site};
+use crate::runtime::start_error::StartError;
 use crate::runtime::{join, rejoin, resolve};
 
 /// What lets a server that can't join again go on.

@@ -19,11 +19,10 @@ use crate::coordinator::row_check::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use crate::datadir::diverged;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId, Oid};
+use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
-use crate::pg::{
-    elog, guc, heap, latch, locks, query, rebuild, row_check, shmem, sys, transaction,
-};
+use crate::pg::{elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
 use crate::process::wait::{LOOK_INTERVAL, Standing, Topic, Wait};
 use crate::process::{channel, databases, membership};
 use crate::row::text::{self, Columns};
@@ -104,7 +103,7 @@ pub fn start_if_absent() {
     if shmem::chores().checks.process().is_some() || guc::check_interval().is_none() {
         return;
     }
-    if let Err(error) = row_check::start_process() {
+    if let Err(error) = Background::RowChecker.start(0) {
         let message = format!("could not start the process that compares rows: {error}");
         elog::log(sys::WARNING, &message);
     }
@@ -139,8 +138,6 @@ fn numbers() -> impl Iterator<Item = u32> {
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
-    rebuild::start()?;
     // A member that is catching up lets nobody in.
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
     if !wait
@@ -395,7 +392,7 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
         transaction::commit()?;
         return Ok((format!("with OID {relation}"), UNKNOWN));
     }
-    let unreadable = || heap::internal(format!("table {relation} has no digest"));
+    let unreadable = || guard::internal(format!("table {relation} has no digest"));
     let name = query::first(&format!(
         "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE c.oid = {relation}"

@@ -9,9 +9,6 @@ use super::sys;
 use std::ffi::{CStr, c_int};
 use std::ptr;
 
-/// Argument of a helper's main function that starts a process which copies tables.
-pub const NUMBER: u32 = u32::MAX - 3;
-
 /// Makes a value of type `bytea` in the current memory context.
 pub fn bytea(bytes: &[u8]) -> Result<sys::Datum> {
     // SAFETY: bytes and their number, which are copied.
@@ -99,14 +96,6 @@ impl Drop for Held {
 pub fn reindex(table: u32) -> Result<()> {
     // SAFETY: in a transaction that has nothing open.
     guard::call0(|e| unsafe { sys::pgr_shim_reindex(table, e) })
-}
-
-/// Starts a process that copies tables. Returns false if there is no room for a background worker.
-pub fn start_process() -> Result<bool> {
-    // SAFETY: this process may register background workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_copier(NUMBER, 0, out, e)
-    })
 }
 
 /// A connection to a database of another server.

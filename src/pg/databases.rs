@@ -224,11 +224,3 @@ pub fn of_worker() -> u32 {
     // SAFETY: in a background worker of the library.
     unsafe { sys::pgr_shim_worker_database() }
 }
-
-/// Runs a process with the main function of a helper to its end. Returns false if no slot is free.
-pub fn try_visit(number: u32, database: u32) -> Result<bool> {
-    // SAFETY: a session may register workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_visit(number, database, out, e)
-    })
-}

@@ -6,10 +6,10 @@
 //! [`boundary`]. It raises an error only when everything that Rust owned is gone.
 
 use super::sys;
+use nix::libc;
 use std::ffi::{CStr, CString, c_char, c_int};
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::ptr;
+use std::{fmt, ptr};
 
 /// An error on its way to the client.
 #[derive(Debug)]
@@ -262,4 +262,9 @@ pub fn install_panic_hook() {
             eprintln!("postgres_r: panic at {at}");
         }
     }));
+}
+
+/// The error for a state that should be impossible.
+pub fn internal(message: impl Into<String>) -> PgError {
+    PgError::new("XX000", message)
 }

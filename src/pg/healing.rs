@@ -5,28 +5,7 @@ use super::sys;
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;
 
-/// Argument of a helper's main function that starts the process which sends a new copy.
-pub const SENDER: u32 = u32::MAX - 4;
-/// Likewise for the process that stores one.
-pub const RECEIVER: u32 = u32::MAX - 5;
-/// Likewise for the process that looks what a copy would delete.
-pub const INSPECTOR: u32 = u32::MAX - 14;
-
 type Edata = *mut *mut sys::ErrorData;
-
-/// Starts one of these processes. Returns false if there is no room for a background worker.
-pub fn start_process(number: u32, argument: u32) -> Result<bool> {
-    // SAFETY: this process may register background workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_copier(number, argument, out, e)
-    })
-}
-
-/// Lets a background worker without a database be terminated.
-pub fn take_signals() {
-    // SAFETY: sets handlers of this process.
-    unsafe { sys::pgr_shim_take_signals() };
-}
 
 /// `restart_after_crash`.
 #[must_use]

@@ -1,6 +1,6 @@
 //! Rows as capture and apply use them: values, slots, and operations of the heap.
 
-use super::guard::{self, PgError, Result};
+use super::guard::{self, Result, internal};
 use super::relation::{Handle, HashProc, Tuple};
 use super::{sys, tuple};
 use crate::changeset::entry::TruncateOptions;
@@ -27,11 +27,6 @@ impl Slot {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(transparent)]
 pub struct Snapshot(pub(super) sys::Snapshot);
-
-/// The error for a state that should be impossible.
-pub fn internal(message: impl Into<String>) -> PgError {
-    PgError::new("XX000", message)
-}
 
 /* ---------------- memory ---------------- */
 

@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod backend;
+pub mod background;
 pub mod catalog;
 pub mod catalog_values;
 pub mod commit_gid;
@@ -33,7 +34,6 @@ pub mod rebuild;
 pub mod relation;
 pub mod replorigin;
 pub mod roles;
-pub mod row_check;
 pub mod scan;
 pub mod schema;
 pub mod search;

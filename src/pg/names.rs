@@ -129,3 +129,8 @@ pub fn boolean(option: &sys::DefElem) -> Result<bool> {
         sys::pgr_shim_boolean_option(option, out, e)
     })
 }
+
+/// OID of the role or tablespace with this name; 0 if there is none.
+pub fn server_object_oid(class: u32, name: &CStr) -> Result<u32> {
+    Ok(plain(class, name)?.unwrap_or(0))
+}

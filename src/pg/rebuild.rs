@@ -6,9 +6,6 @@ use super::sys;
 use std::ffi::{CStr, c_int};
 use std::ptr;
 
-/// Argument of a helper's main function that starts the process for rebuilding indexes instead.
-pub const NUMBER: u32 = u32::MAX;
-
 /// Sets an index aside when the current transaction commits, and returns its name. `None` if there
 /// is no such index, or if it holds the identity of rows.
 pub fn set_aside(index: u32) -> Result<Option<String>> {
@@ -126,23 +123,8 @@ pub fn drop_leftovers(index: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_drop_leftovers(index, e) })
 }
 
-/// Lets this background worker take signals.
-pub fn start() -> Result<()> {
-    // SAFETY: called once, when the process begins.
-    guard::call0(|e| unsafe { sys::pgr_shim_rebuilder_start(e) })
-}
-
 /// Connects this background worker to a database.
 pub fn connect(database: u32) -> Result<()> {
     // SAFETY: called once, in a background worker without a connection.
     guard::call0(|e| unsafe { sys::pgr_shim_rebuilder_connect(database, e) })
-}
-
-/// Starts the process that rebuilds indexes. Returns false if there is no room for a background
-/// worker.
-pub fn start_process() -> Result<bool> {
-    // SAFETY: this process may register background workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_rebuilder(NUMBER, out, e)
-    })
 }

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::index::Info;
 use super::relation::{self, Handle, Tuple};
-use super::{names, sys};
+use super::sys;
 use std::ffi::{CStr, CString, c_char, c_int};
 
 /// An object of the schema: the OID of its catalog, and its own.
@@ -71,11 +71,6 @@ pub fn server_object_name(object: Object) -> Result<Option<CString>> {
     guard::call0(|e| unsafe { sys::pgr_shim_server_object_name(object.into(), &raw mut out, e) })?;
     // SAFETY: a NUL terminated string, palloc'd in the current context.
     Ok((!out.is_null()).then(|| unsafe { CStr::from_ptr(out) }.to_owned()))
-}
-
-/// OID of the role or tablespace with this name; 0 if there is none.
-pub fn server_object_oid(class: u32, name: &CStr) -> Result<u32> {
-    Ok(names::plain(class, name)?.unwrap_or(0))
 }
 
 /// Inserts a row into a catalog. `file` is the file of a relation; its number is 0 if it has none.

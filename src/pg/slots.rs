@@ -1,6 +1,7 @@
 //! PostgreSQL's replication slots, the processes that keep them, and the rows in which a group
 //! stores its failover slots.
 
+use super::background::Background;
 use super::guard::{self, Result};
 use super::{shmem, sys};
 use crate::failover::position::Lsn;
@@ -8,11 +9,6 @@ use crate::ids::Gid;
 use std::ffi::{CStr, CString, c_char};
 use std::path::{Path, PathBuf};
 use std::ptr;
-
-/// Argument of a helper's main function that starts the keeper of slots instead.
-pub const KEEPER: u32 = u32::MAX - 10;
-/// The same for the process that makes a copy of a slot.
-pub const COPIER: u32 = u32::MAX - 11;
 
 /// A slot of this server.
 #[derive(Clone, Debug)]
@@ -181,19 +177,18 @@ pub fn delete_stored(tag: u32, name: &CStr) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_delete_stored_slot(tag, name.as_ptr(), e) })
 }
 
-/// Starts the keeper. Returns false if there is no room for a background worker.
-pub fn start_keeper() -> Result<bool> {
-    // SAFETY: the coordinator may register workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_slot_keeper(KEEPER, out, e)
-    })
-}
-
 /// Likewise for the process that copies a slot. Must be called outside of transactions.
 pub fn start_copier(database: u32, slot: Gid) -> Result<bool> {
     // SAFETY: the keeper may register workers.
     guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_slot_copier(COPIER, database, slot.0, out, e)
+        sys::pgr_shim_start_slot_copier(
+            Background::SlotCopier.title().as_ptr(),
+            Background::SlotCopier.number(),
+            database,
+            slot.0,
+            out,
+            e,
+        )
     })
 }
 

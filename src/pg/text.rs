@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use std::ffi::{CStr, CString, c_int};
+use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr;
 
 /// Makes a `text` value in the current memory context.
@@ -35,4 +35,14 @@ pub fn timestamp(at: i64) -> String {
     // SAFETY: returns a C string in a static buffer, and never raises an error.
     let text = unsafe { CStr::from_ptr(sys::timestamptz_to_str(at)) };
     text.to_string_lossy().into_owned()
+}
+
+/// Returns the C string of a pointer that may be null.
+///
+/// # Safety
+/// `text` is null or a C string that lives as long as the result is used.
+#[must_use]
+pub unsafe fn optional<'a>(text: *const c_char) -> Option<&'a CStr> {
+    // SAFETY: by the caller.
+    (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) })
 }

@@ -1,7 +1,6 @@
 //! Converts heap tuples to bytes, and bytes to heap tuples.
 
-use super::guard::{PgError, Result};
-use super::heap::internal;
+use super::guard::{PgError, Result, internal};
 use super::relation::Tuple;
 use super::sys;
 use crate::row::layout::{self, Attr, Attrs, Malformed, Span, varlena_len};

@@ -11,8 +11,9 @@
 use super::wait::Wait;
 use crate::datadir::database_list::{Entry, List, checksum};
 use crate::limits::DATABASES_MAX;
+use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{self, backend, catalog, databases, elog, query, shmem, sys};
+use crate::pg::{backend, catalog, databases, elog, query, shmem, sys};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -357,8 +358,7 @@ fn unmark() -> Result<()> {
 }
 
 /// Runs a background process in a database to its end.
-pub fn visit(number: u32, database: u32) -> Result<()> {
+pub fn visit(kind: Background, database: u32) -> Result<()> {
     let wait = Wait::on(sys::WAIT_EVENT_BGWORKER_STARTUP).polling();
-    wait.until(|| pg::databases::try_visit(number, database))
-        .map(drop)
+    wait.until(|| kind.run(database)).map(drop)
 }

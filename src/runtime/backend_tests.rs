@@ -1,6 +1,9 @@
 //! Tests that run on both backends.
 
 use super::*;
+use crate::runtime::choice::{Choice, open};
+use crate::runtime::poll::Poll;
+use crate::runtime::uring::Uring;
 use crate::transport::net;
 use std::io::Read;
 use std::time::Instant;

@@ -6,7 +6,8 @@
 
 use super::backend::{Backend, ConnId, Op, Token};
 use crate::gcs::Chunks;
-use crate::gcs::egcs::auth::{AuthError, FRAME_HEADER_BYTES, Handshake, Session};
+use crate::gcs::egcs::auth::{FRAME_HEADER_BYTES, Handshake, Session};
+use crate::gcs::egcs::secret::AuthError;
 use crate::gcs::egcs::tls::{self, Channel, Credentials};
 use crate::ids::{Incarnation, MemberId};
 use crate::limits::{HANDSHAKE_TICKS, KEEPALIVE_TICKS, SEND_QUEUE_BYTES_MAX, SILENCE_TICKS};
@@ -15,10 +16,9 @@ use crate::transport::net::{self, NoWait};
 use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::rc::Rc;
+use std::{fmt, io};
 
 /// Maximum number of bytes that one operation receives.
 const RECV_BYTES: usize = 64 << 10;

@@ -10,17 +10,18 @@ use super::cpu_quota::CpuQuota;
 use super::delivered::Recorder;
 use super::flush_clock::{FlushClock, Flushes};
 use super::listeners::Listeners;
-use super::log::{LogFailure, LogFiles};
+use super::log::LogFiles;
 use super::peers::{Notice, Peers};
 use super::reread::Reread;
 use super::run_queue::RunQueue;
+use super::segments::LogFailure;
 use crate::coordinator::message::feature;
 use crate::coordinator::{
-    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, cancel, transfer,
-    vitals,
+    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer,
 };
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::tls::Trust;
+use crate::gcs::side::Side;
 use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, MessageId};
@@ -29,11 +30,10 @@ use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 /// The server around the coordinator. No method may wait.
 pub trait Host {
@@ -97,8 +97,8 @@ pub trait Host {
     fn successors(&mut self, _is_stopping: bool) -> Vec<MemberId> {
         Vec::new()
     }
-    /// Handles a frame that is not the engine's; see [`is_side_frame`].
-    fn side_frame(&mut self, _from: MemberId, _frame: Bytes) {}
+    /// Handles a frame that is not the engine's.
+    fn side_frame(&mut self, _side: Side, _from: MemberId, _frame: Bytes) {}
     /// Takes out such frames for other members. Called in each turn.
     fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
         Vec::new()
@@ -345,9 +345,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             }
             for input in self.inputs.drain(..) {
                 match input {
-                    Input::Frame { from, bytes } if is_side_frame(&bytes) => {
-                        self.host.side_frame(from, bytes);
-                    }
+                    Input::Frame { from, bytes } => match Side::of(&bytes) {
+                        Some(side) => self.host.side_frame(side, from, bytes),
+                        None => self.gcs.step(Input::Frame { from, bytes }),
+                    },
                     Input::Join { connection, bytes }
                         if bytes.starts_with(&transfer::GUEST_PREFIX) =>
                     {
@@ -608,15 +609,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         self.peers.close_all(&mut *self.backend);
     }
-}
-
-/// Whether a frame goes beside the total order: for locks, a transfer, vitals or a cancel request.
-#[must_use]
-pub fn is_side_frame(bytes: &[u8]) -> bool {
-    crate::locks::frame::is_frame(bytes)
-        || transfer::is_frame(bytes)
-        || vitals::is_frame(bytes)
-        || cancel::is_frame(bytes)
 }
 
 fn tick() -> Duration {

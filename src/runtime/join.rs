@@ -2,13 +2,15 @@
 //! good. It has no other work meanwhile, so this code simply waits, one tick at a time.
 
 use super::nonce::Nonces;
-use super::start::{Site, StartError};
+use super::start::Site;
+use super::start_error::StartError;
 use super::{rejoin, resolve};
 use crate::coordinator::transfer::GUEST_PREFIX;
 use crate::gcs::TICK_MS;
-use crate::gcs::egcs::auth::{AuthError, Handshake, Local, Secret, Session};
+use crate::gcs::egcs::auth::{Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
+use crate::gcs::egcs::secret::{AuthError, Secret};
 use crate::gcs::egcs::tls::{Channel, Credentials};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};

@@ -11,37 +11,16 @@
 
 use super::backend::{Backend, Flush, Op, Outcome, Token};
 use super::open_segment::OpenSegment;
-use super::segments::SegmentMaker;
+use super::segments::{LogFailure, SegmentMaker};
 use crate::gcs::egcs::log::Record;
 use crate::gcs::egcs::segment::file_name;
 use crate::gcs::egcs::writer::{Step, Writer};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
-
-/// An error after which the group log can't be written.
-#[derive(Debug)]
-pub struct LogFailure {
-    /// Name of the file in the log's directory.
-    pub file: String,
-    /// The operation that failed.
-    pub doing: &'static str,
-    /// The error of the system.
-    pub error: io::Error,
-}
-
-impl fmt::Display for LogFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LogFailure { file, doing, error } = self;
-        write!(f, "could not {doing} group log file \"{file}\": {error}")
-    }
-}
-
-impl std::error::Error for LogFailure {}
 
 /// The files of the group log, for writing.
 pub struct LogFiles {

@@ -6,7 +6,8 @@ use crate::gcs::egcs::log::{Checkpoint, Entry, EntryKind};
 use crate::gcs::egcs::recover;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::limits::LOG_SEGMENT_BYTES;
-use crate::runtime::backend::{Choice, Completion, open};
+use crate::runtime::backend::Completion;
+use crate::runtime::choice::{Choice, open};
 use std::time::Duration;
 
 const GROUP: GroupId = GroupId(7);

@@ -1,6 +1,7 @@
 //! I/O of the coordinator: sockets, files of the group log, and the wake-up. See `README.md`.
 
 pub mod backend;
+pub mod choice;
 mod commit_delay;
 mod conn;
 pub mod cpu_quota;
@@ -25,6 +26,7 @@ pub mod run_queue;
 pub mod secret;
 mod segments;
 pub mod start;
+pub mod start_error;
 #[expect(
     unsafe_code,
     reason = "memory and descriptors that the kernel works on"

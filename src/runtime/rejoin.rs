@@ -10,15 +10,14 @@
 //! | `rejoin` | an identity file with the old number, the new nonce and the new address; stays until the server is online |
 //! | `members` | a line for each other member: `voter` or `learner`, and its address |
 
-use super::start::StartError;
+use super::start_error::StartError;
 use crate::datadir::group_file::{MEMBERS, replace};
 use crate::datadir::new_copy::files::found;
 use crate::gcs::MemberInfo;
 use crate::gcs::egcs::members::Identity;
 use crate::ids::MemberId;
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 const LOST: &str = "lost";
 const REJOIN: &str = "rejoin";

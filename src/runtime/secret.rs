@@ -3,7 +3,7 @@
 //! PostgreSQL for `ssl_key_file`.
 
 use super::nonce::Nonces;
-use crate::gcs::egcs::auth::Secret;
+use crate::gcs::egcs::secret::Secret;
 use crate::limits::SECRET_BYTES;
 use std::fmt;
 use std::fs::{File, OpenOptions};

@@ -4,7 +4,8 @@
 //! identity that names its member number. So the log is created first and the identity last.
 //! Without an identity, the log's directory can only have remains of a failed attempt.
 
-use super::backend::{self, Backend, Choice};
+use super::backend::Backend;
+use super::choice::{self, Choice};
 use super::delivered::{self, Recorder};
 use super::event_loop::Parts;
 use super::log::LogFiles;
@@ -12,23 +13,21 @@ use super::nonce::Nonces;
 use super::peers::Peers;
 use super::rejoin;
 use super::reread::Reread;
-use crate::coordinator::compatibility;
+use super::start_error::StartError;
 use crate::coordinator::message::{Capabilities, feature};
 use crate::coordinator::swap::message::RECORD_FILE;
-use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters};
+use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters, compatibility};
 use crate::gcs::egcs::auth::Local;
 use crate::gcs::egcs::disk::{Disk, FileDisk};
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::egcs::log::Checkpoint;
-use crate::gcs::egcs::members::{Identity, IdentityError};
+use crate::gcs::egcs::members::Identity;
 use crate::gcs::egcs::reader::DiskReader;
-use crate::gcs::egcs::recover::{self, LogError};
 use crate::gcs::egcs::tls::Trust;
-use crate::gcs::egcs::{self, Node};
+use crate::gcs::egcs::{self, Node, recover};
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use bytes::Bytes;
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -67,72 +66,6 @@ pub struct Site {
     pub role: MemberRole,
     /// Parameters of the core; [`GroupParameters::default`] outside of tests.
     pub parameters: GroupParameters,
-}
-
-/// Reason why a member can't start.
-#[derive(Debug)]
-pub enum StartError {
-    /// Its identity can't be used.
-    Identity(IdentityError),
-    /// The server has no identity, or has not joined a group yet.
-    Stranger,
-    /// The group reaches this member at another address than the configured one. Either the member
-    /// was moved, or this is a copy and the original may still run there.
-    Moved(MemberId, String),
-    /// The member has forgotten something, for this reason.
-    Renounced(String),
-    /// Its log can't be used.
-    Log(LogError),
-    /// The engine can't start from the log.
-    Engine(egcs::StartError),
-    /// Another system error. The text is the operation that failed.
-    Io(String, io::Error),
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Identity(e) => e.fmt(f),
-            StartError::Stranger => f.write_str("this server is no member of a group"),
-            StartError::Moved(member, known) => write!(
-                f,
-                "member {member} of the group listens at {known}, but another address is configured"
-            ),
-            StartError::Renounced(why) => f.write_str(why),
-            StartError::Log(e) => e.fmt(f),
-            StartError::Engine(e) => e.fmt(f),
-            StartError::Io(what, e) => write!(f, "could not {what}: {e}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
-
-impl StartError {
-    /// Whether the member's own files are lost or damaged, so that the server can only join under a
-    /// new number.
-    #[must_use]
-    pub fn is_loss(&self) -> bool {
-        match self {
-            StartError::Identity(IdentityError::Damaged)
-            | StartError::Renounced(_)
-            | StartError::Log(LogError::Damaged { .. }) => true,
-            StartError::Log(LogError::Io { error, .. }) => error.kind() == io::ErrorKind::NotFound,
-            _ => false,
-        }
-    }
-}
-
-impl From<IdentityError> for StartError {
-    fn from(e: IdentityError) -> StartError {
-        StartError::Identity(e)
-    }
-}
-
-impl From<LogError> for StartError {
-    fn from(e: LogError) -> StartError {
-        StartError::Log(e)
-    }
 }
 
 impl Site {
@@ -283,7 +216,7 @@ pub fn restart(site: &Site, recovered: Gid) -> Result<Started, StartError> {
     if is_beyond_data {
         core.start_beyond_data();
     }
-    let (backend, no_uring) = backend::open(site.backend).map_err(io("set io_uring up"))?;
+    let (backend, no_uring) = choice::open(site.backend).map_err(io("set io_uring up"))?;
     let local = Local {
         group,
         member: me,

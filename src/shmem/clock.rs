@@ -17,3 +17,9 @@ pub fn now_us() -> u64 {
 pub fn since_boot() -> Duration {
     ClockId::CLOCK_BOOTTIME.now().expect("the clock").into()
 }
+
+/// The same clock as [`now_us`].
+#[must_use]
+pub fn now() -> Duration {
+    Duration::from_micros(now_us())
+}

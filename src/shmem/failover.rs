@@ -4,10 +4,10 @@
 //! Only the counters and the processes may be used without a lock of the server.
 
 use super::sync::{AtomicU32, AtomicU64, Ordering::SeqCst};
+use crate::codec::Codec;
 use crate::failover::registry::Slot;
 use crate::ids::Gid;
 use crate::limits::FAILOVER_SLOTS_MAX;
-use crate::locks::codec::Codec;
 
 /// Room for an encoded slot with the longest names.
 const SLOT_WORDS: usize = 25;

@@ -399,10 +399,9 @@ impl Shared {
         }
     }
 
-    pub(super) fn pool_parts<T>(
-        self,
-        make: impl FnOnce(&'static [BlockMeta], &'static FreeLists, *mut u8) -> T,
-    ) -> T {
+    /// The pool of this shared memory.
+    #[must_use]
+    pub fn pool(self) -> Pool<'static> {
         let o = self.offsets;
         // SAFETY: as in `control`.
         let (meta, lists) = unsafe {
@@ -414,8 +413,8 @@ impl Shared {
                 &*self.base.add(o.lists).cast::<FreeLists>(),
             )
         };
-        // SAFETY: inside the memory.
-        make(meta, lists, unsafe { self.base.add(o.data) })
+        // SAFETY: they were laid out for each other, and outlive the process.
+        unsafe { Pool::new(meta, lists, self.base.add(o.data)) }
     }
 }
 

@@ -9,6 +9,7 @@ mod tunnel;
 
 use crate::gcs::options::{ENGINES, Network};
 use crate::gcs::streams::Node;
+use carrier::systems;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,7 +83,7 @@ pub fn join(network: &Network) -> io::Result<String> {
         return Ok(address(network, tunnel.me()));
     }
     let there = network.clone();
-    let tunnel = Tunnel::new(Box::new(move || carrier::join(&there)))?;
+    let tunnel = Tunnel::new(Box::new(move || systems::join(&there)))?;
     let me = tunnel.me();
     joined().push((network.clone(), tunnel));
     Ok(address(network, me))

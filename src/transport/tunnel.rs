@@ -27,7 +27,7 @@ const BUSY_MS: u16 = 1;
 /// Messages that wait for the system. Beyond that nothing more is read from members.
 const MESSAGES_MAX: usize = 16;
 
-/// Joins a system, as [`super::carrier::join`] does.
+/// Joins a system, as [`super::carrier::systems::join`] does.
 pub type Join = Box<dyn Fn() -> io::Result<Box<dyn Carrier + Send>> + Send>;
 
 /// What the coordinator and the thread share.

@@ -14,7 +14,7 @@ use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::member::collations;
 use crate::member::databases::{self as messages, Change};
-use crate::member::helpers::system_views;
+use crate::pg::background::Background;
 use crate::pg::databases::{self as pg, TEMPLATE0};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, names, shmem, sys, transaction, two_phase};
@@ -141,7 +141,7 @@ pub fn run(
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
     if shmem::group().all_have(feature::ALL) {
-        backend::without_cancel(|| databases::visit(system_views::FOR_ONE, database))?;
+        backend::without_cancel(|| databases::visit(Background::ViewMakerForOne, database))?;
         fresh::spread(shmem::order().shown());
         backend::forget_cancel();
     }

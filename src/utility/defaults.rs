@@ -2,9 +2,10 @@
 
 use super::databases::make;
 use crate::capture::transaction as captured;
-use crate::commands::{add_database, local_objects, set_locks, start_stop};
+use crate::commands::{add_database, local_objects, set_locks, start_stop, visit};
 use crate::coordinator::message::feature;
 use crate::member::databases::Change;
+use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::{backend, shmem};
@@ -82,7 +83,7 @@ pub fn keep_one_database() -> Result<()> {
         if !databases::is_for_maintenance(name.as_bytes()) {
             return Err(refused(format!("The group also has database \"{name}\".")));
         }
-        let content = add_database::visit(add_database::INSPECTS, oid)?;
+        let content = visit::run(Background::ContentLister, oid)?;
         if !content.is_empty() {
             return Err(refused(format!("Database \"{name}\" has {content}.")));
         }

@@ -16,7 +16,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, decoding, elog, latch, query, shmem, sys};
 use crate::process::view::others;
-use crate::process::wait::{self, Topic, Wait};
+use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, failover};
 use crate::shmem::answers::{Answer, Subject};
 use crate::shmem::members::MemberRow;
@@ -382,14 +382,4 @@ pub fn awaits(pid: i32) -> Result<bool> {
         return Ok(false);
     }
     await_keeper(|| Ok(slots::all().iter().all(|local| local.active_pid != pid))).map(|_| true)
-}
-
-/// Called when this process has released its slot.
-pub fn released() {
-    if failover::is_member() {
-        wait::notify(Topic::Slots);
-    }
-    if ANNOUNCED.take().is_some() | consumer::close() {
-        failover::wake_keeper();
-    }
 }

@@ -12,15 +12,15 @@ use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::role_names::{self, Named};
 use crate::changeset;
 use crate::changeset::header::FLAG_SCHEMA;
+use crate::codec::Codec;
 use crate::coordinator::message::feature;
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId};
-use crate::locks::codec::Codec;
 use crate::locks::survey::Login;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::c_string;
 use crate::pg::schema::{self, Object};
-use crate::pg::{elog, roles, shmem, sys};
+use crate::pg::{elog, names, roles, shmem, sys};
 use crate::process::{channel, view};
 use crate::shmem::answers::{Answer, Subject};
 use crate::shmem::clock;
@@ -140,7 +140,7 @@ fn record(member: MemberId, (own, theirs): (u32, u32), is_same: bool) {
 
 /// This member's OID for the role of a session; 0 if that is not known for sure.
 pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
-    let by_name = schema::server_object_oid(sys::AuthIdRelationId, &c_string(login.name)?)?;
+    let by_name = names::server_object_oid(sys::AuthIdRelationId, &c_string(login.name)?)?;
     let theirs = login.oid.unwrap_or(by_name);
     if theirs == by_name || theirs < FIRST_NORMAL_OID || member == shmem::group().me() {
         return Ok(theirs);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use nix::poll::{PollFd, PollFlags, poll};
 use postgres_r::gcs::options;
-use postgres_r::transport::carrier::{self, Arrival, Carrier};
+use postgres_r::transport::carrier::{Arrival, Carrier, systems};
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ impl Server {
     pub fn try_join(gcs: &str, patience: Duration) -> io::Result<Server> {
         let options = options::parse(gcs).expect("valid").expect("not empty");
         let mut server = Server {
-            carrier: carrier::join_within(&options.network, patience)?,
+            carrier: systems::join_within(&options.network, patience)?,
             unsent: VecDeque::new(),
             messages: Vec::new(),
             present: Vec::new(),

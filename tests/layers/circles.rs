@@ -1,10 +1,18 @@
-//! The files of some folders don't import each other in a circle.
+//! Files don't import each other in a circle.
 
 use super::{code, files, is_test, source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const FOLDERS: [&str; 3] = ["apply", "capture", "changeset"];
+/// Types whose methods lie in several files, by the module that defines them. Such a file is a part
+/// of that module, so it may use it.
+const SPREAD: [(&str, &str); 5] = [
+    ("coordinator::dispatch", "impl Dispatch {"),
+    ("coordinator::step", "impl Coordinator {"),
+    ("member::host", "impl PgHost {"),
+    ("gcs::egcs::node", "impl Node {"),
+    ("locks::manager", "impl<S: Server> Manager<S> {"),
+];
 
 /// For each module, the modules that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -35,6 +43,7 @@ fn target(from: &str, path: &str, modules: &BTreeMap<String, String>) -> Option<
     let mut full: Vec<&str> = from.split("::").collect();
     for name in path.split("::") {
         match name {
+            "crate" if from.starts_with("bin::") => full.truncate(2),
             "crate" => full.clear(),
             "super" => drop(full.pop()),
             "self" => {}
@@ -62,6 +71,11 @@ fn imports(modules: &BTreeMap<String, String>) -> Imports {
             let targets = targets.filter_map(|path| target(module, &path, modules));
             used.extend(targets.filter(|t| t != module && !(is_export && is_child(t))));
         }
+        used.retain(|to| {
+            !SPREAD
+                .iter()
+                .any(|(home, block)| to == home && code.contains(block))
+        });
         (module.clone(), used)
     };
     modules.iter().map(of).collect()
@@ -94,19 +108,21 @@ fn module(path: &Path) -> (String, String) {
     let name = name.to_str().expect("UTF-8").trim_end_matches(".rs");
     let text = std::fs::read_to_string(path).expect("UTF-8");
     (
-        name.trim_end_matches("/mod").replace('/', "::"),
+        name.trim_end_matches("/mod")
+            .trim_end_matches("/main")
+            .replace('/', "::"),
         code(&text),
     )
 }
 
 #[test]
-fn no_files_of_a_folder_import_each_other_in_a_circle() {
-    let paths = FOLDERS.iter().flat_map(|name| files(&source().join(name)));
+fn no_files_import_each_other_in_a_circle() {
+    let paths = files(&source()).into_iter();
     let modules = paths.filter(|path| !is_test(path.strip_prefix(source()).expect("below it")));
     let imports = imports(&modules.map(|path| module(&path)).collect());
     let seen: usize = imports.values().map(BTreeSet::len).sum();
     assert!(
-        seen > 150,
+        seen > 1500,
         "{seen}: the source is not read as it is written"
     );
     let wrong = in_circles(&imports);

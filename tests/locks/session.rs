@@ -11,8 +11,8 @@ use postgres_r::limits::READ_LEASE;
 use postgres_r::locks::directory::Claim;
 use postgres_r::locks::frame::Ticket;
 use postgres_r::locks::key::{Lock, Mode, Space};
-use postgres_r::locks::manager::Server;
 use postgres_r::locks::request::{Acquire, Answer, Locks, Patience, Question};
+use postgres_r::locks::server::Server;
 use postgres_r::locks::table::Released;
 
 const DEADLOCK_TIMEOUT: u64 = 150_000;

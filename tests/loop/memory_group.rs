@@ -1,6 +1,6 @@
 //! Several members in one thread, over loopback sockets and temporary directories.
 
-use super::server::{HELPERS, Row, Server, Shared};
+use crate::server::{HELPERS, Row, Server, Shared};
 use nix::time::{ClockId, clock_gettime};
 use postgres_r::coordinator::message::{Capabilities, feature};
 use postgres_r::coordinator::{GroupParameters, Stats};
@@ -8,7 +8,7 @@ use postgres_r::gcs::egcs::Node;
 use postgres_r::gcs::egcs::tls::Trust;
 use postgres_r::group_state::GroupState;
 use postgres_r::ids::{Gid, GroupId, MemberId};
-use postgres_r::runtime::backend::Choice;
+use postgres_r::runtime::choice::Choice;
 use postgres_r::runtime::event_loop::{End, Loop, Parts};
 use postgres_r::runtime::join::{JoinError, join};
 use postgres_r::runtime::places::Place;

@@ -19,7 +19,9 @@ use std::collections::VecDeque;
 
 impl Server {
     pub fn input(&mut self, ctx: &mut Context, input: Input) {
-        if let Some(running) = &mut self.running {
+        if self.supervise(ctx, &input)
+            && let Some(running) = &mut self.running
+        {
             running.node.step(input);
             self.settle(ctx);
         }
@@ -164,6 +166,9 @@ impl Server {
             Effect::Directory(..) | Effect::Passed { .. } => unreachable!("tests/locks has locks"),
             Effect::SetView(view) => {
                 ctx.check.view(&view);
+                if let Some(own) = &mut running.supervision {
+                    own.supervisor.view(&view, &own.reports);
+                }
                 ctx.trace(|| {
                     format!(
                         "{me} has view {:?} at {}",

@@ -17,6 +17,7 @@ mod rng;
 mod scenario;
 mod server;
 mod session;
+mod supervision;
 mod system;
 mod tunnel;
 mod world;

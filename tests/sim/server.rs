@@ -7,6 +7,7 @@ use crate::disk::SimDisk;
 use crate::helper::Helper;
 use crate::model::GROUP;
 use crate::session::{Phase, Session};
+use crate::supervision::Supervision;
 use crate::world::{Context, Happening};
 use bytes::Bytes;
 use postgres_r::coordinator::{self, Coordinator, Event};
@@ -45,6 +46,7 @@ pub struct Server {
 pub struct Running {
     pub node: Node,
     pub core: Coordinator,
+    pub supervision: Option<Box<Supervision>>,
     pub writer: Writer,
     /// Appends that the disk has not done yet.
     pub steps: VecDeque<(u64, Vec<Step>)>,
@@ -160,6 +162,7 @@ impl Server {
             node,
             core,
             writer,
+            supervision: self.new_supervision(ctx),
             steps: VecDeque::new(),
             readers: BTreeMap::new(),
             sessions: (0..ctx.scenario.sessions).map(Session::new).collect(),

@@ -143,6 +143,10 @@ pub struct Context {
     pub scenario: Scenario,
     pub check: Checker,
     pub clients_done: bool,
+    /// Whether members exchange vitals and cancel requests, and follow their priorities.
+    pub supervises: bool,
+    /// The cancel requests that members have served.
+    pub cancelled: BTreeSet<(MemberId, i32)>,
     /// Faults have ended.
     pub healed: bool,
     /// Sites where a client's transaction was committed since the faults ended.
@@ -267,6 +271,8 @@ impl World {
             check: Checker::new(scenario.parameters.keys_max),
             scenario,
             clients_done: false,
+            supervises: plant == Plant::None && seed.is_multiple_of(4),
+            cancelled: BTreeSet::new(),
             healed: false,
             served: BTreeSet::new(),
             outdated: Vec::new(),
@@ -347,7 +353,7 @@ impl World {
         self.ctx.trace(|| "clients are done".into());
         self.ctx.clients_done = true;
         let done = self.ctx.now;
-        while !self.at_rest() {
+        while !self.at_rest() || !self.reports_agree() {
             self.turn();
             events += 1;
             self.in_time(done, "comes to rest");

@@ -5,8 +5,7 @@
 //! members have been upgraded (`member/helpers/system_views.rs`).
 
 use crate::member::helpers::system_views;
-use crate::pg::guard::Result;
-use crate::pg::heap::internal;
+use crate::pg::guard::{Result, internal};
 use crate::pg::schema::{self, Object};
 use crate::pg::{elog, query, sys};
 use std::cell::Cell;

@@ -3,9 +3,8 @@
 //! What this member knows of a file's content moves with the file: the XID horizons of a table, and
 //! whether an index has all entries.
 
-use super::super::set_aside;
-use crate::pg::guard::Result;
-use crate::pg::heap::internal;
+use crate::apply::set_aside;
+use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, File};
 use crate::pg::{catalog, local, rebuild, sequence, sys, transaction};

@@ -1,34 +1,18 @@
 //! The commands of `pgr`, one function for each.
 
-use super::connect::alter;
-use super::new_member::{self, Request};
-use super::{Command, NewServer, demo, health, log, members};
+use crate::arguments::{Command, NewServer};
+use crate::connect::alter;
+use crate::console::{print_report, programs, progress};
+use crate::new_member::{self, Request};
+use crate::{demo, health, log, members};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, UpOptions, status, verify};
-use std::path::{Path, PathBuf};
+use postgres_r::local_group::{LocalGroup, Result, UpOptions, status, verify};
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Folder of PostgreSQL's programs: `PGR_BINDIR`, or the folder of this program.
-pub fn programs() -> Result<PathBuf> {
-    if let Some(dir) = std::env::var_os("PGR_BINDIR") {
-        return Ok(dir.into());
-    }
-    let step = "finding PostgreSQL's programs";
-    let me = std::env::current_exe().map_err(|e| LocalGroupError::new(step, e))?;
-    me.parent()
-        .map(Path::to_path_buf)
-        .ok_or_else(|| LocalGroupError::new(step, "this program is in no folder"))
-}
-
-/// Returns a function that prints what is being done, with the time since the start.
-pub fn progress() -> impl FnMut(&str) {
-    let start = Instant::now();
-    move |text| println!("[{:6.1} s] {text}", start.elapsed().as_secs_f64())
-}
 
 pub fn run(command: Command) -> Result<ExitCode> {
     match command {
@@ -142,36 +126,6 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Log { dir, check } => log::check(&dir, !check)?,
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Prints the result of a comparison. The exit code says whether the members are equal.
-pub fn print_report(report: &verify::Report) -> ExitCode {
-    for line in &report.differences {
-        println!("{line}");
-    }
-    let what = format!(
-        "{} members, {} tables, {} rows, {} sequences, as of GID {}",
-        report.members, report.tables, report.rows, report.sequences, report.gid
-    );
-    for what in &report.local {
-        println!("not replicated: {what}");
-    }
-    for what in &report.unchecked {
-        println!("not checked: {what}");
-    }
-    for member in &report.unreached {
-        println!("not compared: {member}");
-    }
-    if report.differences.is_empty() && !report.unreached.is_empty() {
-        println!("identical as far as reached: {what}");
-        ExitCode::FAILURE
-    } else if report.differences.is_empty() {
-        println!("identical: {what}");
-        ExitCode::SUCCESS
-    } else {
-        println!("DIFFERENT: {what}");
-        ExitCode::FAILURE
-    }
 }
 
 fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {

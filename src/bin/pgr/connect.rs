@@ -1,6 +1,6 @@
 //! Connections to the members that a user names.
 
-use super::commands::programs;
+use crate::console::programs;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use postgres_r::local_group::libpq::{self, Connection, Conninfo, Libpq};
 use postgres_r::local_group::{LocalGroupError, Result};

@@ -1,6 +1,6 @@
 //! `pgr demo`: shows a group at work.
 
-use super::commands::{print_report, programs, progress};
+use crate::console::{print_report, programs, progress};
 use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server, UpOptions, verify};
 use std::path::PathBuf;
 use std::process::{Child, ExitCode, Stdio};

@@ -2,7 +2,7 @@
 
 use postgres_r::coordinator::message::{self, Message};
 use postgres_r::datadir::group_file::{self, State};
-use postgres_r::gcs::egcs::log::inspect;
+use postgres_r::gcs::egcs::inspect::inspect;
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::fmt::Display;
 use std::path::Path;

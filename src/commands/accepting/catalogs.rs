@@ -4,17 +4,16 @@
 //! here, and inserted as they are there. Only then do they become visible, all together. Tables are
 //! empty at first, and indexes are not built.
 
-use super::Stream;
+use super::stream::Stream;
 use crate::capture::catalog::{FILE, keep_replicated};
 use crate::capture::relation::FIRST_UNPINNED_OID;
 use crate::member::remote_catalogs::{self, ServerObject};
-use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::{Context, internal};
+use crate::pg::guard::{PgError, Result, internal};
+use crate::pg::heap::Context;
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, File, Object};
 use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
-use crate::pg::{catalog, copy};
-use crate::pg::{query, sys, transaction};
+use crate::pg::{catalog, copy, names, query, sys, transaction};
 use crate::row::layout::{Attrs, Span, walk};
 use crate::row::tuple::TupleBytes;
 use std::collections::{HashMap, HashSet};
@@ -212,7 +211,7 @@ impl Copy<'_> {
             let name = CString::new(name).unwrap_or_default();
             let (oid, local) = (
                 oid.parse().unwrap_or_default(),
-                schema::server_object_oid(class, &name)?,
+                names::server_object_oid(class, &name)?,
             );
             self.known.push(ServerObject {
                 origin: Object { class, oid },
@@ -325,7 +324,7 @@ impl Copy<'_> {
         let name = row.data.get(4..);
         let name = name.and_then(|d| CStr::from_bytes_until_nul(d).ok());
         let (class, oid) = (catalog.oid, row.oid(0));
-        let local = match schema::server_object_oid(catalog.oid, name.unwrap_or_default())? {
+        let local = match names::server_object_oid(catalog.oid, name.unwrap_or_default())? {
             0 if schema::server_object_name(Object { class, oid })?.is_none() => oid,
             0 => loop {
                 let free = copy::new_oid(catalog.handle)?;

@@ -3,7 +3,7 @@
 use crate::pg::copy::Remote;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::schema::{self, Object};
-use crate::pg::sys;
+use crate::pg::{names, sys};
 use std::ffi::CString;
 
 /// A replicated column with `regrole` or `aclitem` anywhere in its type.
@@ -29,7 +29,7 @@ pub(super) fn check(remote: &Remote) -> Result<()> {
     {
         let oid = oid.parse().unwrap_or_default();
         let here =
-            schema::server_object_oid(class, &CString::new(name.as_str()).unwrap_or_default())?;
+            names::server_object_oid(class, &CString::new(name.as_str()).unwrap_or_default())?;
         if here == oid {
             continue;
         }

@@ -1,8 +1,9 @@
 //! Copies the rows of all tables. Several processes take one table after the other.
 
-use super::{Stream, damaged};
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::heap::{self, Context, Slot, internal};
+use super::stream::{Stream, damaged};
+use crate::pg::background::Background;
+use crate::pg::guard::{self, PgError, Result, internal};
+use crate::pg::heap::{self, Context, Slot};
 use crate::pg::tuple::{TupleBuffer, check, has_varwidth};
 use crate::pg::{copy, guc, query, rebuild, relation, shmem, sys, transaction};
 use crate::process::wait::{self, Topic, Wait};
@@ -43,7 +44,7 @@ pub(super) fn copy_all(database: u32, snapshot: &str) -> Result<()> {
     let _end = End;
     let mut started = 0;
     for _ in 0..wanted {
-        if copy::start_process()? {
+        if Background::TableCopier.start(0)? {
             started += 1;
         } else {
             copying.leave(true);
@@ -77,8 +78,6 @@ fn next(last: u32) -> Result<Option<u32>> {
 
 /// Main function of a process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
-    rebuild::start()?;
     let copying = &shmem::chores().copying;
     let Some((database, snapshot)) = copying.current() else {
         return Ok(());

@@ -3,6 +3,7 @@
 use crate::capture::obstacles;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sys;
+use crate::pg::text::optional;
 use std::ffi::CStr;
 use std::ptr;
 
@@ -110,6 +111,6 @@ fn first(sql: &CStr) -> Result<Option<String>> {
         sys::pgr_shim_sql_first(sql.as_ptr(), out, e)
     })?;
     // SAFETY: null, or a C string in the memory of the statement.
-    let text = unsafe { super::optional(text) };
+    let text = unsafe { optional(text) };
     Ok(text.map(|t| t.to_string_lossy().into_owned()))
 }

@@ -76,7 +76,7 @@ impl Message {
     /// Reads what [`Message::encode`] has written.
     pub fn decode(bytes: Bytes) -> Result<Message, CodecError> {
         let mut f = Fields::new(bytes);
-        let message = match (f.u8()?, f.u64()?) {
+        let message = match (f.get::<u8>()?, f.get::<u64>()?) {
             (PREPARE, token) => Message::Prepare {
                 token,
                 asked: members(&mut f)?,
@@ -133,11 +133,11 @@ impl Record {
     pub fn decode(bytes: &[u8]) -> Result<Record, CodecError> {
         let (body, crc) = bytes.split_last_chunk().ok_or(CodecError::Short)?;
         let mut f = Fields::new(Bytes::copy_from_slice(body));
-        if *crc != crc32fast::hash(body).to_le_bytes() || f.u8()? != RECORD_VERSION {
+        if *crc != crc32fast::hash(body).to_le_bytes() || f.get::<u8>()? != RECORD_VERSION {
             return Err(CodecError::Value);
         }
         let mut record = Record {
-            id: f.u64()?,
+            id: f.get::<u64>()?,
             settings: settings(&mut f)?,
             pending: members(&mut f)?,
             is_due: f.bool()?,
@@ -157,7 +157,7 @@ fn put_members<'a>(out: &mut Vec<u8>, members: impl ExactSizeIterator<Item = &'a
 
 fn members(f: &mut Fields) -> Result<BTreeSet<MemberId>, CodecError> {
     (0..f.count(MEMBERS_MAX, 2)?)
-        .map(|_| f.u16().map(MemberId))
+        .map(|_| f.get::<u16>().map(MemberId))
         .collect()
 }
 

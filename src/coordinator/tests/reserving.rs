@@ -7,6 +7,7 @@ use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::FLAG_RESERVED;
 use crate::changeset::header::{FLAG_DETACHED, FLAG_PINS, FLAG_STRICT};
+use crate::codec::Codec;
 use crate::coordinator::message::{self, Message, Relations, Report};
 use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
@@ -15,7 +16,6 @@ use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MemberId, MessageId};
 use crate::limits::FOREIGN_COMMIT_TICKS;
 use crate::limits::{RESERVATION_TICKS, REST_IDLE_TICKS};
-use crate::locks::codec::Codec;
 use crate::writeset::key::{KEY_RELATION, Key, LockMode};
 
 const TABLE: u32 = 16384;

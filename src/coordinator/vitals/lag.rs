@@ -1,6 +1,5 @@
 //! Turns a member's GID into the time by which it is behind.
 
-use super::Time;
 use crate::ids::Gid;
 use std::time::Duration;
 
@@ -39,3 +38,6 @@ impl History {
             .map_or(Duration::ZERO, |(_, time)| now - *time)
     }
 }
+
+/// A time of this member's monotonic clock.
+pub type Time = Duration;

@@ -5,7 +5,7 @@
 //! slowest voter applies, plus or minus what takes that voter's backlog to half of the bound. The
 //! limit moves in small steps, and a member that stands still doesn't count.
 
-use super::Time;
+use super::lag::Time;
 use crate::ids::{Gid, MemberId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

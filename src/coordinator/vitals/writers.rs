@@ -1,6 +1,6 @@
 //! Finds the member that does nearly all writes.
 
-use super::Time;
+use super::lag::Time;
 use crate::ids::MemberId;
 use std::collections::BTreeMap;
 use std::time::Duration;

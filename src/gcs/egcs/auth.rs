@@ -19,12 +19,9 @@
 //! next one, the connection ends. So frames can't be replayed, reordered or left out.
 
 use super::invitation;
+use super::secret::{AuthError, Secret};
 use crate::ids::{GroupId, Incarnation, MemberId};
-use crate::limits::{FRAME_BYTES_MAX, SECRET_BYTES};
-use std::fmt;
-
-/// The content of a group's secret.
-pub type Secret = [u8; SECRET_BYTES];
+use crate::limits::FRAME_BYTES_MAX;
 
 /// Size of a nonce, which comes from the system's randomness for each connection.
 pub const NONCE_BYTES: usize = 32;
@@ -53,59 +50,6 @@ pub struct Local {
     /// The group's secret. While the group changes it, others are accepted, too.
     pub secrets: Vec<Secret>,
 }
-
-/// Reason why a connection ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AuthError {
-    /// The other end uses another protocol.
-    Protocol,
-    /// The other end belongs to another group.
-    Group,
-    /// The other end is not the expected member, or expects another one.
-    Member,
-    /// The other end is an old incarnation of a member.
-    Incarnation,
-    /// The other end is a member whose build or environment may lead to other results.
-    Kind,
-    /// The other end does not know the group's secret.
-    Secret,
-    /// The other end says that this one does not know the group's secret.
-    Refused,
-    /// The other end's invitation has ended.
-    Ended,
-    /// The other end does not encrypt, but all members can do so.
-    Plain,
-    /// A frame exceeds the size limit.
-    TooLong,
-    /// A frame was repeated, left out or reordered.
-    Sequence,
-    /// A frame was modified.
-    Mac,
-}
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Protocol => "the other end does not speak this protocol",
-            Self::Group => "the other end belongs to another group",
-            Self::Member => "the other end is not the expected member",
-            Self::Incarnation => "the other end is a former life of its member",
-            Self::Kind => {
-                "the other member is not of this server's kind: all members need the same build of \
-                 the server and the same versions of the collation libraries that the database uses"
-            }
-            Self::Secret => "the other end does not know the group's secret",
-            Self::Refused => "the other end has another secret",
-            Self::Ended => "the invitation in its base backup has ended",
-            Self::Plain => "the other end does not encrypt: it is of an earlier release",
-            Self::TooLong => "a frame is too long",
-            Self::Sequence => "a frame was repeated, left out or moved",
-            Self::Mac => "a frame was changed on its way",
-        })
-    }
-}
-
-impl std::error::Error for AuthError {}
 
 /// An authenticated connection.
 pub struct Session {
@@ -443,13 +387,13 @@ impl Hello {
         use super::codec::{CodecError, Fields};
         let parse = || {
             let mut f = Fields::new(bytes::Bytes::copy_from_slice(bytes));
-            let magic = f.u64()?;
+            let magic = f.get::<u64>()?;
             let hello = Self {
-                group: GroupId(f.u64()?),
-                from: MemberId(f.u16()?),
-                to: MemberId(f.u16()?),
-                incarnation: Incarnation(f.u32()?),
-                kind: f.u64()?,
+                group: GroupId(f.get::<u64>()?),
+                from: MemberId(f.get::<u16>()?),
+                to: MemberId(f.get::<u16>()?),
+                incarnation: Incarnation(f.get::<u32>()?),
+                kind: f.get::<u64>()?,
             };
             let whole = magic == MAGIC && f.left() == NONCE_BYTES;
             whole.then_some(hello).ok_or(CodecError::Value)
@@ -534,6 +478,7 @@ fn frame_mac(key: &[u8; 32], header: &FrameHeader, payload: &[impl AsRef<[u8]>])
 mod tests {
     use super::*;
     use crate::gcs::egcs::kind::kind;
+    use crate::limits::SECRET_BYTES;
 
     fn local(member: u16, incarnation: u32) -> Local {
         Local {

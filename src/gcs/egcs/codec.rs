@@ -1,6 +1,7 @@
 //! Encodes and decodes little-endian fields. Every length is checked before its use.
 
-use crate::gcs::Chunks;
+use crate::codec::Codec;
+use crate::gcs::chunks::Chunks;
 use crate::limits::SHARED_FROM_BYTES;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -54,39 +55,17 @@ impl Fields {
         }
     }
 
-    /// One byte.
-    pub fn u8(&mut self) -> Result<u8, CodecError> {
-        self.need(1)?;
-        Ok(self.0.get_u8())
-    }
-
-    /// Two bytes.
-    pub fn u16(&mut self) -> Result<u16, CodecError> {
-        self.need(2)?;
-        Ok(self.0.get_u16_le())
-    }
-
-    /// Four bytes.
-    pub fn u32(&mut self) -> Result<u32, CodecError> {
-        self.need(4)?;
-        Ok(self.0.get_u32_le())
-    }
-
-    /// Eight bytes.
-    pub fn u64(&mut self) -> Result<u64, CodecError> {
-        self.need(8)?;
-        Ok(self.0.get_u64_le())
-    }
-
-    /// Sixteen bytes.
-    pub fn u128(&mut self) -> Result<u128, CodecError> {
-        self.need(16)?;
-        Ok(self.0.get_u128_le())
+    /// A number.
+    pub fn get<T: Codec>(&mut self) -> Result<T, CodecError> {
+        let mut rest = &self.0[..];
+        let value = T::get(&mut rest).ok_or(CodecError::Short)?;
+        self.0.advance(self.0.len() - rest.len());
+        Ok(value)
     }
 
     /// A boolean, 0 or 1.
     pub fn bool(&mut self) -> Result<bool, CodecError> {
-        match self.u8()? {
+        match self.get::<u8>()? {
             0 => Ok(false),
             1 => Ok(true),
             _ => Err(CodecError::Value),
@@ -95,7 +74,7 @@ impl Fields {
 
     /// A length of four bytes, at most `max`, followed by that many bytes.
     pub fn bytes(&mut self, max: usize) -> Result<Bytes, CodecError> {
-        let len = self.u32()? as usize;
+        let len = self.get::<u32>()? as usize;
         if len > max {
             return Err(CodecError::TooLong);
         }
@@ -111,7 +90,7 @@ impl Fields {
 
     /// A count of four bytes, at most `max`, of items that have at least `each` bytes.
     pub fn count(&mut self, max: usize, each: usize) -> Result<usize, CodecError> {
-        let n = self.u32()? as usize;
+        let n = self.get::<u32>()? as usize;
         if n > max {
             return Err(CodecError::TooLong);
         }

@@ -7,7 +7,7 @@
 //! …                 certificates and a private key, see [`Credentials::of_pem`]
 //! ```
 
-use super::auth::Secret;
+use super::secret::Secret;
 use super::tls::{self, Credentials};
 use std::fmt::Write as _;
 use std::io;

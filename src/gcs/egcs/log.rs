@@ -6,8 +6,6 @@ use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::{ADDRESS_BYTES_MAX, CHECKPOINT_BYTES_MAX, LOG_RECORD_BYTES_MAX, MEMBERS_MAX};
 use bytes::Bytes;
 
-pub use super::inspect::inspect;
-
 /// A record of the log. It is written and read as a whole or not at all.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
@@ -183,9 +181,9 @@ impl Entry {
     /// Decodes what [`Entry::encode`] wrote.
     pub fn decode(f: &mut Fields) -> Result<Self, CodecError> {
         Ok(Self {
-            index: f.u64()?,
-            term: f.u64()?,
-            kind: match f.u8()? {
+            index: f.get::<u64>()?,
+            term: f.get::<u64>()?,
+            kind: match f.get::<u8>()? {
                 0 => EntryKind::Batch,
                 1 => EntryKind::Change,
                 _ => return Err(CodecError::Value),
@@ -204,9 +202,9 @@ impl HardState {
 
     fn decode(f: &mut Fields) -> Result<Self, CodecError> {
         Ok(Self {
-            term: f.u64()?,
-            vote: f.u64()?,
-            commit: f.u64()?,
+            term: f.get::<u64>()?,
+            vote: f.get::<u64>()?,
+            commit: f.get::<u64>()?,
         })
     }
 }
@@ -264,8 +262,13 @@ impl Checkpoint {
 
     /// Decodes what [`Checkpoint::encode`] wrote.
     pub fn decode(f: &mut Fields) -> Result<Self, CodecError> {
-        let (index, term, seq, gid) = (f.u64()?, f.u64()?, f.u64()?, Gid(f.u64()?));
-        let (skip, next_member) = (f.u32()?, f.u16()?);
+        let (index, term, seq, gid) = (
+            f.get::<u64>()?,
+            f.get::<u64>()?,
+            f.get::<u64>()?,
+            Gid(f.get::<u64>()?),
+        );
+        let (skip, next_member) = (f.get::<u32>()?, f.get::<u16>()?);
         let n = f.count(MEMBERS_MAX, 31)?;
         let members = (0..n)
             .map(|_| Member::decode(f))
@@ -278,9 +281,9 @@ impl Checkpoint {
         let seen = (0..n)
             .map(|_| {
                 Ok(Seen {
-                    member: MemberId(f.u16()?),
-                    incarnation: Incarnation(f.u32()?),
-                    number: f.u64()?,
+                    member: MemberId(f.get::<u16>()?),
+                    incarnation: Incarnation(f.get::<u32>()?),
+                    number: f.get::<u64>()?,
                 })
             })
             .collect::<Result<Vec<_>, CodecError>>()?;
@@ -318,10 +321,10 @@ impl Member {
     /// Decodes what [`Member::encode`] wrote.
     pub fn decode(f: &mut Fields) -> Result<Self, CodecError> {
         Ok(Self {
-            id: MemberId(f.u16()?),
+            id: MemberId(f.get::<u16>()?),
             voter: f.bool()?,
-            nonce: f.u128()?,
-            gid: Gid(f.u64()?),
+            nonce: f.get::<u128>()?,
+            gid: Gid(f.get::<u64>()?),
             address: f.string(ADDRESS_BYTES_MAX)?,
         })
     }

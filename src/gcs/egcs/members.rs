@@ -84,16 +84,19 @@ impl Identity {
             return None;
         }
         let mut f = Fields::new(Bytes::copy_from_slice(body));
-        if f.u64().ok()? != MAGIC {
+        if f.get::<u64>().ok()? != MAGIC {
             return None;
         }
-        let (group, member) = (GroupId(f.u64().ok()?), MemberId(f.u16().ok()?));
-        f.u16().ok()?;
+        let (group, member) = (
+            GroupId(f.get::<u64>().ok()?),
+            MemberId(f.get::<u16>().ok()?),
+        );
+        f.get::<u16>().ok()?;
         let identity = Self {
             group,
             member,
-            incarnation: Incarnation(f.u32().ok()?),
-            nonce: f.u128().ok()?,
+            incarnation: Incarnation(f.get::<u32>().ok()?),
+            nonce: f.get::<u128>().ok()?,
             address: f.string(ADDRESS_BYTES_MAX).ok()?,
         };
         (f.left() == 0).then_some(identity)
@@ -183,12 +186,14 @@ impl JoinRequest {
     pub fn decode(bytes: Bytes) -> Result<Self, CodecError> {
         let mut f = Fields::new(bytes);
         let request = Self {
-            group: GroupId(f.u64()?),
-            nonce: f.u128()?,
-            gid: Gid(f.u64()?),
+            group: GroupId(f.get::<u64>()?),
+            nonce: f.get::<u128>()?,
+            gid: Gid(f.get::<u64>()?),
             address: f.string(ADDRESS_BYTES_MAX)?,
             fingerprint: f.string(TEXT_BYTES_MAX)?,
-            replaces: (f.left() > 0).then(|| f.u16().map(MemberId)).transpose()?,
+            replaces: (f.left() > 0)
+                .then(|| f.get::<u16>().map(MemberId))
+                .transpose()?,
         };
         f.end()?;
         Ok(request)
@@ -223,9 +228,9 @@ impl JoinReply {
     /// Decodes an answer.
     pub fn decode(bytes: Bytes) -> Result<Self, CodecError> {
         let mut f = Fields::new(bytes);
-        let reply = match f.u8()? {
+        let reply = match f.get::<u8>()? {
             0 => {
-                let member = MemberId(f.u16()?);
+                let member = MemberId(f.get::<u16>()?);
                 let n = f.count(MEMBERS_MAX, 31)?;
                 let members = (0..n)
                     .map(|_| Member::decode(&mut f))

@@ -5,7 +5,7 @@
 //! certificates can come from files. Then who connects must show both, such a certificate and the
 //! secret.
 
-use super::auth::{AuthError, Secret};
+use super::secret::{AuthError, Secret};
 use bytes::{Bytes, BytesMut};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,

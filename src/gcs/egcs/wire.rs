@@ -151,11 +151,11 @@ impl Frame {
     /// Decodes a frame from another member.
     pub fn decode(bytes: Bytes) -> Result<Self, CodecError> {
         let mut f = Fields::new(bytes);
-        let frame = match f.u8()? {
+        let frame = match f.get::<u8>()? {
             1 => Self::Raft(Box::new(decode_raft(&mut f)?)),
             2 => Self::Forward {
-                incarnation: Incarnation(f.u32()?),
-                first: f.u64()?,
+                incarnation: Incarnation(f.get::<u32>()?),
+                first: f.get::<u64>()?,
                 payloads: {
                     let n = f.count(BATCH_MESSAGES_MAX, 4)?;
                     (0..n)
@@ -164,25 +164,25 @@ impl Frame {
                 },
             },
             3 => Self::Gap {
-                incarnation: Incarnation(f.u32()?),
-                next: f.u64()?,
+                incarnation: Incarnation(f.get::<u32>()?),
+                next: f.get::<u64>()?,
             },
             4 => Self::Join {
-                connection: f.u64()?,
+                connection: f.get::<u64>()?,
                 request: f.bytes(JOIN_BYTES_MAX)?,
             },
             5 => Self::JoinReply {
-                connection: f.u64()?,
+                connection: f.get::<u64>()?,
                 reply: f.bytes(JOIN_BYTES_MAX)?,
             },
-            6 => Self::Remove(MemberId(f.u16()?)),
+            6 => Self::Remove(MemberId(f.get::<u16>()?)),
             7 => Self::Gone,
             8 => Self::Move(f.string(ADDRESS_BYTES_MAX)?),
             9 => Self::Abstain,
             10 => Self::Superseded,
             11 => Self::Stored {
-                term: f.u64()?,
-                index: f.u64()?,
+                term: f.get::<u64>()?,
+                index: f.get::<u64>()?,
             },
             _ => return Err(CodecError::Value),
         };
@@ -250,16 +250,18 @@ fn is_read(ty: MessageType) -> bool {
 
 /// Decodes a message, and checks what Raft assumes about it.
 fn decode_raft(f: &mut Fields) -> Result<Message, CodecError> {
-    let ty = *TYPES.get(usize::from(f.u8()?)).ok_or(CodecError::Value)?;
+    let ty = *TYPES
+        .get(usize::from(f.get::<u8>()?))
+        .ok_or(CodecError::Value)?;
     let mut m = Message::default();
     m.set_msg_type(ty);
     m.reject = f.bool()?;
-    m.term = f.u64()?;
-    m.log_term = f.u64()?;
-    m.index = f.u64()?;
-    m.commit = f.u64()?;
-    m.commit_term = f.u64()?;
-    m.reject_hint = f.u64()?;
+    m.term = f.get::<u64>()?;
+    m.log_term = f.get::<u64>()?;
+    m.index = f.get::<u64>()?;
+    m.commit = f.get::<u64>()?;
+    m.commit_term = f.get::<u64>()?;
+    m.reject_hint = f.get::<u64>()?;
     m.context = f.bytes(CONTEXT_BYTES_MAX)?;
     // Raft would accept a message with term 0 as one of this member itself.
     if (m.term == 0) != (ty == MessageType::MsgReadIndex) {
@@ -344,9 +346,9 @@ pub fn decode_batch(data: Bytes) -> Result<Vec<(MessageId, Bytes)>, CodecError> 
     let mut messages = Vec::with_capacity(n);
     for _ in 0..n {
         let id = MessageId {
-            member: MemberId(f.u16()?),
-            incarnation: Incarnation(f.u32()?),
-            number: f.u64()?,
+            member: MemberId(f.get::<u16>()?),
+            incarnation: Incarnation(f.get::<u32>()?),
+            number: f.get::<u64>()?,
         };
         messages.push((id, f.bytes(LOG_RECORD_BYTES_MAX)?));
     }
@@ -415,12 +417,12 @@ impl Change {
     /// Decodes the data of an entry.
     pub fn decode(data: Bytes) -> Result<Self, CodecError> {
         let mut f = Fields::new(data);
-        let change = match f.u8()? {
+        let change = match f.get::<u8>()? {
             1 => Self::Add(Member::decode(&mut f)?),
-            2 => Self::Promote(MemberId(f.u16()?)),
-            3 => Self::Remove(MemberId(f.u16()?)),
-            4 => Self::Demote(MemberId(f.u16()?)),
-            5 => Self::Move(MemberId(f.u16()?), f.string(ADDRESS_BYTES_MAX)?),
+            2 => Self::Promote(MemberId(f.get::<u16>()?)),
+            3 => Self::Remove(MemberId(f.get::<u16>()?)),
+            4 => Self::Demote(MemberId(f.get::<u16>()?)),
+            5 => Self::Move(MemberId(f.get::<u16>()?), f.string(ADDRESS_BYTES_MAX)?),
             _ => return Err(CodecError::Value),
         };
         f.end()?;
@@ -462,10 +464,10 @@ impl Assembly {
     /// Adds a piece. Returns the frame when it is complete.
     pub fn take(&mut self, piece: Bytes) -> Result<Option<Frame>, CodecError> {
         let mut f = Fields::new(piece);
-        match f.u8()? {
+        match f.get::<u8>()? {
             WHOLE => Frame::decode(f.rest()).map(Some),
             PART => {
-                let (number, part, parts) = (f.u32()?, f.u32()?, f.u32()?);
+                let (number, part, parts) = (f.get::<u32>()?, f.get::<u32>()?, f.get::<u32>()?);
                 let chunk = f.rest();
                 if part >= parts
                     || parts as usize > FRAME_WHOLE_BYTES_MAX / FRAME_PART_BYTES

@@ -1,6 +1,6 @@
 //! This member as a home: requests of all members for its locks, bars and sequences.
 
-use super::{Manager, Server};
+use super::Manager;
 use crate::ids::{Gid, MemberId};
 use crate::limits::READ_LEASE;
 use crate::locks::frame::{Held, Message, Ticket};
@@ -8,6 +8,7 @@ use crate::locks::home::{Answers, Waiter};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::link::Slice;
 use crate::locks::request::Answer;
+use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::Wait;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,12 +4,13 @@
 //! A member promises what it shows. If it is slow to apply, or nobody reads there, it promises what
 //! it has only delivered. Then its statements wait for that.
 
-use super::{Manager, Output, Server};
+use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{READ_LEASE, REVOKE_TICKS, outlasting};
 use crate::locks::directory::{Directory, Order};
 use crate::locks::frame::{Frame, Ticket};
 use crate::locks::request::Answer;
+use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;

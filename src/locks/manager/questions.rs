@@ -1,11 +1,12 @@
 //! Questions of this member's sessions, until they have their answers.
 
-use super::{Manager, Output, Server};
+use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::Order;
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Owner, Space};
 use crate::locks::request::{Answer, Patience, Question};
+use crate::locks::server::Server;
 use crate::locks::table::Table;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;

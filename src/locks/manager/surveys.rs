@@ -2,14 +2,15 @@
 //!
 //! The default home runs the searches of the whole group, one at a time. So a cycle has one victim.
 
-use super::{Manager, Output, Server};
+use super::{Manager, Output};
+use crate::codec::Codec;
 use crate::ids::MemberId;
 use crate::limits::SURVEY_TICKS;
-use crate::locks::codec::Codec;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::Answer;
+use crate::locks::server::Server;
 use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Follows the directory: tenures begin and end, and spaces get new homes.
 
 use super::granting::Realm;
-use super::{Manager, Output, Server};
+use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{ADVISORY_LEASE, READ_LEASE, outlasting};
 use crate::locks::bars::Bars;
@@ -10,6 +10,7 @@ use crate::locks::frame::{Held, Message};
 use crate::locks::home::Home;
 use crate::locks::key::Space;
 use crate::locks::link::Link;
+use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,11 +1,12 @@
 //! What the manager asks of the total order, and when: its own tenure and lease, the end of those
 //! of silent members, and new homes.
 
-use super::{Manager, Output, Server, Surroundings};
+use super::{Manager, Output, Surroundings};
 use crate::ids::MemberId;
 use crate::limits::{EXPEL_DOWN_TICKS, EXPEL_TICKS, MOVE_TICKS, READ_LEASE};
 use crate::locks::directory::Order;
 use crate::locks::key::Space;
+use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! How a server without usable data gets into its group.
 
-use super::{all_seeds, configured, ending, enter, requests, site, site_of};
+use super::requests;
 use crate::coordinator::message::feature;
 use crate::datadir::database_list::{Entry, List};
 use crate::datadir::group_file::{DIR, INVITATION, State};
@@ -8,10 +8,13 @@ use crate::datadir::new_copy::{self, Successor};
 use crate::gcs::options::{Network, Options};
 use crate::group_state::MemberRole;
 use crate::ids::{GroupId, Oid};
+use crate::member::admission::enter;
 use crate::member::healing::guest::{self, GoOn};
 use crate::member::healing::own_data::Search;
 use crate::member::healing::{self};
-use crate::member::{backup, host, no_data};
+use crate::member::interrupts::{self, ending};
+use crate::member::site::{self, all_seeds, configured, site_of};
+use crate::member::{backup, no_data, rejoin};
 use crate::pg::guard::Result;
 use crate::pg::{self, backend, elog, guc, shmem, sys};
 use crate::process::{databases, left};
@@ -73,7 +76,7 @@ impl Newcomer {
         } else if self.is_due() {
             let group = shmem::group().id();
             self.attempt(Some(reason), |go_on| join_again(group, go_on))?;
-            self.next = super::rejoin::pause().map(|pause| Instant::now() + pause);
+            self.next = rejoin::pause().map(|pause| Instant::now() + pause);
         }
         Ok(())
     }
@@ -100,8 +103,8 @@ impl Newcomer {
                 }
             }
             if goes_on {
-                self.start = requests();
-                broken = host::serve_interrupts().err();
+                self.start = requests::serve();
+                broken = interrupts::serve_interrupts().err();
                 let is_same = databases::has_group() == reason.is_some()
                     && (reason.is_some() || !has_command());
                 goes_on = is_same && self.start.is_none() && broken.is_none() && !ending();
@@ -164,7 +167,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
         );
         backup::keep(&options.secret, &secrets.map_err(|e| e.to_string())?)?;
     }
-    let site = site(false)?;
+    let site = site::describe(false)?;
     let (seed, state) = guest::find(&site, &seeds, GroupId::ANY, go_on)?;
     *pause = LONG_PAUSE;
     site.disk().map_err(|e| e.to_string())?;
@@ -197,7 +200,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
 }
 
 fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
-    let site = site(false)?;
+    let site = site::describe(false)?;
     if site.role != MemberRole::Witness {
         guest::await_verdict(&mut Search::default(), go_on)?;
     }

@@ -4,7 +4,7 @@
 use crate::failover::mark::Mark;
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::ids::Oid;
-use crate::pg::guard::{self, Result};
+use crate::pg::guard::Result;
 use crate::pg::heap::c_string;
 use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
 use crate::process::failover;
@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
     super::connect(pg::databases::of_worker())?;
     transaction::before_exit(on_exit)?;
     failover::shared().copier.store(std::process::id(), SeqCst);

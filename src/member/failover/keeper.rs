@@ -10,7 +10,8 @@ use crate::failover::position::Lsn;
 use crate::failover::registry::{Hold, Request, Slot};
 use crate::group_state::GroupState;
 use crate::ids::Gid;
-use crate::pg::guard::{self, Result};
+use crate::pg::background::Background;
+use crate::pg::guard::Result;
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{self, decoding, elog, group_locks, guc, schema, shmem, sys, transaction};
 use crate::process::wait::{self, Topic, Wait};
@@ -49,7 +50,7 @@ pub fn start_if_due() {
         return;
     }
     STARTED.set(Some(Instant::now()));
-    if let Err(error) = slots::start_keeper() {
+    if let Err(error) = Background::SlotKeeper.start(0) {
         let message = format!("could not start the process that keeps failover slots: {error}");
         elog::log(sys::WARNING, &message);
     }
@@ -66,7 +67,6 @@ extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
     let (shared, Some(database)) = (failover::shared(), databases::any()) else {
         return Ok(());
     };

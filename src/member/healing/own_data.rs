@@ -7,9 +7,9 @@
 use super::socket::{ToCoordinator, ToProcess};
 use crate::datadir::new_copy;
 use crate::group_state::MemberRole;
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::healing::{self, INSPECTOR};
-use crate::pg::{self, backend, guc, query, shmem, transaction};
+use crate::pg::background::Background;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{self, backend, guc, healing, query, shmem, transaction};
 use crate::process::databases;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -58,10 +58,9 @@ pub fn before_commit() -> Result<()> {
 
 /// Main function of the process. It answers with one line, which is empty if nothing would be lost.
 pub fn inspector() -> Result<()> {
-    guard::install_panic_hook();
     let failed = |e: std::io::Error| PgError::new("58030", e.to_string());
     let database = pg::databases::of_worker();
-    let mut socket = ToCoordinator::connect(INSPECTOR).map_err(failed)?;
+    let mut socket = ToCoordinator::connect(Background::Inspector).map_err(failed)?;
     backend::start_helper(database)?;
     transaction::begin()?;
     let loss = loss(database)?.unwrap_or_default();
@@ -153,7 +152,7 @@ impl Search {
         let Some(&database) = unlisted.difference(&self.dispensable).last() else {
             return Ok(Verdict::Replaceable);
         };
-        self.running = Some((database, ToProcess::start(INSPECTOR, database)?));
+        self.running = Some((database, ToProcess::start(Background::Inspector, database)?));
         Ok(Verdict::Pending)
     }
 

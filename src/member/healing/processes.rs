@@ -4,9 +4,9 @@ use super::socket::ToCoordinator;
 use crate::coordinator::transfer::CHUNK_BYTES;
 use crate::datadir::new_copy::archive::{self, Packer, Tablespaces};
 use crate::datadir::new_copy::{self, TABLESPACES};
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::healing::{self, RECEIVER, SENDER};
-use crate::pg::{backend, latch, query, shmem, transaction};
+use crate::pg::background::Background;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{backend, healing, latch, query, shmem, transaction};
 use crate::process::databases;
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -38,8 +38,7 @@ fn named(oids: Vec<u32>) -> Result<Tablespaces> {
 
 /// Main function of the process that sends a base backup of this server.
 pub fn sender() -> Result<()> {
-    guard::install_panic_hook();
-    let socket = ToCoordinator::connect(SENDER).map_err(failed)?;
+    let socket = ToCoordinator::connect(Background::Sender).map_err(failed)?;
     connect_to_database()?;
     let mut packer = Packer {
         data_dir: Path::new(shmem::DATA_DIR),
@@ -83,14 +82,12 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
 /// Main function of the process that stores a copy. It answers with one line, which is empty if
 /// the copy is whole.
 pub fn receiver() -> Result<()> {
-    guard::install_panic_hook();
     let data_dir = Path::new(shmem::DATA_DIR);
-    let socket = ToCoordinator::connect(RECEIVER).map_err(failed)?;
+    let socket = ToCoordinator::connect(Background::Receiver).map_err(failed)?;
     let oids = new_copy::tablespaces(data_dir).map_err(failed)?;
     // The database may be damaged, so the process enters it only for names.
-    match oids.is_empty() {
-        true => healing::take_signals(),
-        false => connect_to_database()?,
+    if !oids.is_empty() {
+        connect_to_database()?;
     }
     let own = named(oids)?;
     let mut stream = BufReader::with_capacity(CHUNK_BYTES, socket);

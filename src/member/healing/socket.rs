@@ -3,8 +3,8 @@
 
 use crate::coordinator::transfer::CHUNK_BYTES;
 use crate::datadir::group_file::DIR;
-use crate::member::host::serve_interrupts;
-use crate::pg::healing::{self, INSPECTOR, SENDER};
+use crate::member::interrupts::serve_interrupts;
+use crate::pg::background::Background;
 use crate::pg::{databases, shmem};
 use crate::shmem::imsg::wake;
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,10 +19,10 @@ const START_PATIENCE: Duration = Duration::from_secs(60);
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The path is relative, so it fits into a socket's address.
-fn path(process: u32, argument: u32) -> PathBuf {
+fn path(process: Background, argument: u32) -> PathBuf {
     let kind = match process {
-        SENDER => "sender",
-        INSPECTOR => "inspector",
+        Background::Sender => "sender",
+        Background::Inspector => "inspector",
         _ => "receiver",
     };
     Path::new(DIR).join(format!("{kind}.{argument}"))
@@ -39,7 +39,7 @@ pub struct ToProcess {
 
 impl ToProcess {
     /// Starts a process. No other socket to one of its kind, with this argument, may exist.
-    pub fn start(process: u32, argument: u32) -> Result<ToProcess, String> {
+    pub fn start(process: Background, argument: u32) -> Result<ToProcess, String> {
         let path = path(process, argument);
         // A crash leaves the file behind.
         let _ = std::fs::remove_file(&path);
@@ -53,7 +53,7 @@ impl ToProcess {
             since: Instant::now(),
             answer: Vec::new(),
         };
-        match healing::start_process(process, argument).map_err(|e| e.to_string())? {
+        match process.start(argument).map_err(|e| e.to_string())? {
             true => Ok(socket),
             false => Err("\"max_worker_processes\" leaves no room for its process".into()),
         }
@@ -121,8 +121,8 @@ impl Drop for ToProcess {
 pub struct ToCoordinator(UnixStream);
 
 impl ToCoordinator {
-    /// Connects the process with this number.
-    pub fn connect(process: u32) -> io::Result<ToCoordinator> {
+    /// Connects the process of this kind.
+    pub fn connect(process: Background) -> io::Result<ToCoordinator> {
         let stream = UnixStream::connect(path(process, databases::of_worker()))?;
         stream.set_read_timeout(Some(INTERRUPT_INTERVAL))?;
         stream.set_write_timeout(Some(INTERRUPT_INTERVAL))?;

@@ -6,7 +6,7 @@ use crate::datadir::group_file::State;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, Oid};
 use crate::limits::COPIES_MAX;
-use crate::pg::healing::{RECEIVER, SENDER};
+use crate::pg::background::Background;
 use crate::pg::{backend, elog, shmem, sys};
 use bytes::Bytes;
 use std::fmt;
@@ -101,7 +101,7 @@ impl Transfers {
         let peer = (provider, backend::now().cast_unsigned());
         self.taking = Some(Taking {
             peer,
-            process: ToProcess::start(RECEIVER, 0)?,
+            process: ToProcess::start(Background::Receiver, 0)?,
             window: Receiving::default(),
         });
         self.send(peer, &Frame::Request(gid));
@@ -150,7 +150,7 @@ impl Transfers {
             place.ok_or_else(|| format!("the other member gives {COPIES_MAX} copies already"))?;
         self.giving[place] = Some(Giving {
             peer,
-            process: ToProcess::start(SENDER, place as u32)?,
+            process: ToProcess::start(Background::Sender, place as u32)?,
             window: Sending::default(),
         });
         elog::log(

@@ -7,17 +7,13 @@
 use crate::capture::message;
 use crate::capture::scope::{self, Scope};
 use crate::coordinator::message::feature;
+use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{self, elog, names, query, rebuild, shmem, sys, transaction};
 use crate::process::databases;
 use std::ffi::{CStr, CString, c_int};
 use std::sync::atomic::Ordering;
-
-/// Argument of a helper's main function that starts this process instead.
-pub const NUMBER: u32 = u32::MAX - 1;
-/// The same for the process of [`main_for_one`].
-pub const FOR_ONE: u32 = u32::MAX - 6;
 
 /// Ticks before the process is started again, because it may have failed. They double each time.
 const PAUSE_TICKS: u32 = 50;
@@ -342,7 +338,7 @@ impl Maker {
         if self.wait > 0 || !is_due() {
             return;
         }
-        match start(NUMBER, 0) {
+        match Background::ViewMaker.start(0) {
             Ok(true) => {
                 self.pause = (self.pause * 2).clamp(PAUSE_TICKS, PAUSE_TICKS_MAX);
                 self.wait = self.pause;
@@ -358,28 +354,19 @@ impl Maker {
     }
 }
 
-/// Starts a process. Returns false if no slot is free.
-fn start(number: u32, database: u32) -> Result<bool> {
-    // SAFETY: the coordinator may register workers.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_start_view_maker(number, database, out, e)
-    })
-}
-
 /// Gives database `postgres` the functions, in the background. Administrators ask there while the
 /// replicated one is closed. A server that initdb of this release has made has them.
 /// Called in a transaction.
 pub fn serve_postgres() -> Result<()> {
     let postgres = names::plain(sys::DatabaseRelationId, c"postgres")?;
     if let Some(oid) = postgres.filter(|oid| !databases::is_replicated(*oid)) {
-        start(FOR_ONE, oid)?;
+        Background::ViewMakerForOne.start(oid)?;
     }
     Ok(())
 }
 
 /// Main function of the process that does so, or gives the views to a new copy of `template0`.
 pub fn main_for_one() -> Result<()> {
-    guard::install_panic_hook();
     let database = pg::databases::of_worker();
     rebuild::connect(database)?;
     transaction::begin()?;
@@ -406,8 +393,6 @@ fn common_features() -> u8 {
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    guard::install_panic_hook();
-    rebuild::start()?;
     let Some(database) = databases::any() else {
         return Ok(());
     };

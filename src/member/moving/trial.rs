@@ -6,7 +6,7 @@ use crate::gcs::TICK_MS;
 use crate::gcs::options::Network;
 use crate::ids::{GroupId, MemberId};
 use crate::limits::SWAP_TICKS;
-use crate::member::coordinator;
+use crate::member::site;
 use crate::pg::{guc, shmem};
 use crate::runtime::places::Places;
 use crate::runtime::start::Site;
@@ -80,7 +80,7 @@ impl Server for Member {
         }
         let network = plan::network(settings, self.me)?;
         let site = Site {
-            trust: coordinator::new_trust()?,
+            trust: site::new_trust()?,
             ..self.site.clone()
         };
         let group = shmem::group().id();

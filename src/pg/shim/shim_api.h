@@ -230,7 +230,6 @@ extern int	pgr_shim_remote_query(WalReceiverConn *remote, const char *sql, int n
 
 /* shim_healing.c */
 extern void pgr_shim_on_quit(void (*handler) (int));
-extern void pgr_shim_take_signals(void);
 extern bool pgr_shim_restarts_after_crash(void);
 extern bool pgr_shim_is_provider_set(void);
 extern void pgr_shim_terminate_sessions(const Oid *databases, size_t count);
@@ -412,7 +411,6 @@ extern int	pgr_shim_table_pages(Relation table, BlockNumber *out, ErrorData **ed
 extern int	pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata);
 extern int	pgr_shim_drop_leftovers(Oid indexid, ErrorData **edata);
 extern int	pgr_shim_rebuild(Oid indexid, ErrorData **edata);
-extern int	pgr_shim_rebuilder_start(ErrorData **edata);
 extern int	pgr_shim_rebuilder_connect(Oid database, ErrorData **edata);
 
 /* shim_roles.c */
@@ -487,21 +485,18 @@ extern int	pgr_shim_register_coordinator(int restart_seconds, ErrorData **edata)
 /* Both settings at their maximum, and two helpers for the next GID. */
 #define PGR_HELPERS_MAX (64 + 256 + 2)
 
-extern int pgr_shim_visit(uint32 number, Oid database, bool *started, ErrorData **edata);
+extern int pgr_shim_visit(const char *type, uint32 number, Oid database, bool *started, ErrorData **edata);
 extern Oid pgr_shim_worker_database(void);
 extern void pgr_shim_stop_helper(uint32 number);
 extern int	pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_slot_keeper(uint32 number, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_slot_copier(uint32 number, Oid database, uint64 slot, bool *started,
+extern int	pgr_shim_start_background(const char *type, uint32 number, Oid database,
+									  bool *started, ErrorData **edata);
+extern void pgr_shim_take_signals(void);
+extern int	pgr_shim_start_slot_copier(const char *type, uint32 number, Oid database, uint64 slot, bool *started,
 									   ErrorData **edata);
 extern bool pgr_shim_slot_copier_runs(void);
 extern void pgr_shim_stop_slot_copier(void);
 extern uint64 pgr_shim_copied_slot(void);
-extern int	pgr_shim_start_view_maker(uint32 number, Oid database, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_survey(uint32 number, Oid database, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata);
-extern int	pgr_shim_start_copier(uint32 number, Oid database, bool *started, ErrorData **edata);
 extern int	pgr_shim_fix_setting(const char *name, const char *value, ErrorData **edata);
 extern bool pgr_shim_helper_ended(uint32 number);
 extern void pgr_shim_stop_helpers(void);

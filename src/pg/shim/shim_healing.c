@@ -21,14 +21,6 @@ pgr_shim_on_quit(void (*handler) (int))
 	pqsignal(SIGQUIT, handler);
 }
 
-/* For a background worker that connects to no database. */
-void
-pgr_shim_take_signals(void)
-{
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-}
-
 bool
 pgr_shim_restarts_after_crash(void)
 {

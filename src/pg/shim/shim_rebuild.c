@@ -16,7 +16,6 @@
 #include "catalog/pg_index.h"
 #include "commands/defrem.h"
 #include "commands/progress.h"
-#include "libpq/pqsignal.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "postmaster/bgworker.h"
@@ -323,20 +322,6 @@ pgr_shim_rebuild(Oid indexid, ErrorData **edata)
 	GUARD(rebuild(indexid));
 }
 
-static void
-rebuilder_start(void)
-{
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-}
-
-int
-pgr_shim_rebuilder_start(ErrorData **edata)
-{
-	GUARD(rebuilder_start());
-}
-
 /*
  * This may wait for the lock of DROP DATABASE, which in turn waits until every
  * process has answered a signal.
@@ -344,8 +329,7 @@ pgr_shim_rebuilder_start(ErrorData **edata)
 int
 pgr_shim_rebuilder_connect(Oid database, ErrorData **edata)
 {
-	GUARD(rebuilder_start();
-		  BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
+	GUARD(BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
 													BGWORKER_BYPASS_ALLOWCONN |
 													BGWORKER_BYPASS_ROLELOGINCHECK));
 }

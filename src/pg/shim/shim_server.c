@@ -137,6 +137,23 @@ pgr_shim_register_coordinator(int restart_seconds, ErrorData **edata)
 	PGR_GUARD(edata, RegisterBackgroundWorker(&worker));
 }
 
+static void
+init_helper(BackgroundWorker *worker, const char *type, uint32 number, Oid database)
+{
+	init_worker(worker, type, "PgrHelperMain");
+	worker->bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
+	worker->bgw_main_arg = UInt32GetDatum(number);
+	memcpy(worker->bgw_extra, &database, sizeof(Oid));
+}
+
+void
+pgr_shim_take_signals(void)
+{
+	pqsignal(SIGHUP, SignalHandlerForConfigReload);
+	pqsignal(SIGTERM, die);
+	BackgroundWorkerUnblockSignals();
+}
+
 /*
  * Handles of the helpers that the coordinator has started, by number.  They
  * live in TopMemoryContext, as long as this process.
@@ -150,12 +167,9 @@ pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **ed
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
 	int			failed;
 
-	init_worker(&worker, "replication helper", "PgrHelperMain");
+	init_helper(&worker, "replication helper", number, database);
 	snprintf(worker.bgw_name, BGW_MAXLEN, "replication helper %u", number);
-	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_main_arg = UInt32GetDatum(number);
 	worker.bgw_notify_pid = MyProcPid;
-	memcpy(worker.bgw_extra, &database, sizeof(Oid));
 	if (helper_handles[number] != NULL)
 		pfree(helper_handles[number]);
 	helper_handles[number] = NULL;
@@ -168,52 +182,14 @@ pgr_shim_start_helper(uint32 number, Oid database, bool *started, ErrorData **ed
  * Starts a process that has the main function of a helper, but is not one of the
  * coordinator's helpers.
  */
-static int
-start_other(const char *type, uint32 number, Oid database, bool *started, ErrorData **edata)
+int
+pgr_shim_start_background(const char *type, uint32 number, Oid database, bool *started,
+						  ErrorData **edata)
 {
 	BackgroundWorker worker;
 
-	init_worker(&worker, type, "PgrHelperMain");
-	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_main_arg = UInt32GetDatum(number);
-	memcpy(worker.bgw_extra, &database, sizeof(Oid));
+	init_helper(&worker, type, number, database);
 	return start_worker(&worker, NULL, started, edata);
-}
-
-int
-pgr_shim_start_rebuilder(uint32 number, bool *started, ErrorData **edata)
-{
-	return start_other("replication index rebuild", number, InvalidOid, started, edata);
-}
-
-int
-pgr_shim_start_view_maker(uint32 number, Oid database, bool *started, ErrorData **edata)
-{
-	return start_other("replication view creation", number, database, started, edata);
-}
-
-int
-pgr_shim_start_survey(uint32 number, Oid database, bool *started, ErrorData **edata)
-{
-	return start_other("replication collation survey", number, database, started, edata);
-}
-
-int
-pgr_shim_start_checker(uint32 number, bool *started, ErrorData **edata)
-{
-	return start_other("replication comparison", number, InvalidOid, started, edata);
-}
-
-int
-pgr_shim_start_copier(uint32 number, Oid database, bool *started, ErrorData **edata)
-{
-	return start_other("replication copy", number, database, started, edata);
-}
-
-int
-pgr_shim_start_slot_keeper(uint32 number, bool *started, ErrorData **edata)
-{
-	return start_other("replication slot keeper", number, InvalidOid, started, edata);
 }
 
 /* The last process that the keeper has started to copy a slot. */
@@ -221,16 +197,13 @@ static BackgroundWorkerHandle *slot_copier;
 
 /* Must be called outside of transactions. */
 int
-pgr_shim_start_slot_copier(uint32 number, Oid database, uint64 slot, bool *started,
+pgr_shim_start_slot_copier(const char *type, uint32 number, Oid database, uint64 slot, bool *started,
 						   ErrorData **edata)
 {
 	BackgroundWorker worker;
 
-	init_worker(&worker, "replication slot copy", "PgrHelperMain");
-	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_main_arg = UInt32GetDatum(number);
+	init_helper(&worker, type, number, database);
 	worker.bgw_notify_pid = MyProcPid;
-	memcpy(worker.bgw_extra, &database, sizeof(Oid));
 	memcpy(worker.bgw_extra + sizeof(Oid), &slot, sizeof(slot));
 	if (slot_copier != NULL)
 		pfree(slot_copier);
@@ -270,16 +243,13 @@ end_visit(int code, Datum handle)
 }
 
 static bool
-visit(uint32 number, Oid database)
+visit(const char *type, uint32 number, Oid database)
 {
 	BackgroundWorker worker;
 	BackgroundWorkerHandle *handle;
 
-	init_worker(&worker, "replication start", "PgrHelperMain");
-	worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_main_arg = UInt32GetDatum(number);
+	init_helper(&worker, type, number, database);
 	worker.bgw_notify_pid = MyProcPid;
-	memcpy(worker.bgw_extra, &database, sizeof(Oid));
 	if (!RegisterDynamicBackgroundWorker(&worker, &handle))
 		return false;
 	PG_ENSURE_ERROR_CLEANUP(end_visit, PointerGetDatum(handle));
@@ -290,9 +260,9 @@ visit(uint32 number, Oid database)
 
 /* Runs a process for a database to its end.  *started is false if no slot is free. */
 int
-pgr_shim_visit(uint32 number, Oid database, bool *started, ErrorData **edata)
+pgr_shim_visit(const char *type, uint32 number, Oid database, bool *started, ErrorData **edata)
 {
-	PGR_GUARD(edata, *started = visit(number, database));
+	PGR_GUARD(edata, *started = visit(type, number, database));
 }
 
 /* The database for which this helper or visitor was started. */

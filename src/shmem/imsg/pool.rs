@@ -7,7 +7,6 @@
 
 use crate::changeset::sink::{Full, Sink};
 use crate::limits::POOL_BLOCK_BYTES;
-use crate::shmem::layout::Shared;
 use crate::shmem::slot_no::SlotNo;
 use crate::shmem::sync::{AtomicU32, AtomicU64, Ordering};
 use smallvec::SmallVec;
@@ -513,17 +512,6 @@ impl Sink for ChainWriter<'_> {
             // SAFETY: as in `Pool::pieces`; `&self` keeps the writer from writing.
             visit(unsafe { std::slice::from_raw_parts(self.pool.block(*block), used) });
         }
-    }
-}
-
-impl Shared {
-    /// The pool of this shared memory.
-    #[must_use]
-    pub fn pool(self) -> Pool<'static> {
-        self.pool_parts(|meta, lists, data| {
-            // SAFETY: `layout` laid them out for each other; shared memory outlives the process.
-            unsafe { Pool::new(meta, lists, data) }
-        })
     }
 }
 

@@ -10,21 +10,17 @@ mod protocol;
 mod roster;
 mod socket;
 mod spread;
+pub mod systems;
 
-use crate::gcs::options::Network;
 use crate::gcs::streams::{CHUNK_BYTES, HEADER_BYTES, Node};
 use bytes::Bytes;
-use deadline::Deadline;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::time::Duration;
 
 /// Largest message that every system takes. Ensemble's limit is 32 KiB with all headers.
 pub const MESSAGE_BYTES_MAX: usize = 31 << 10;
 const _: () = assert!(HEADER_BYTES + CHUNK_BYTES <= MESSAGE_BYTES_MAX);
-/// How long joining may take.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What a system delivers.
 #[derive(Clone, Debug)]
@@ -53,30 +49,6 @@ pub trait Carrier {
     /// # Errors
     /// If the system is lost.
     fn receive(&mut self, out: &mut Vec<Arrival>) -> io::Result<()>;
-}
-
-/// Joins a system. The first call of [`Carrier::receive`] says which servers are known to be there.
-/// In Ensemble that is only this one: the others follow, or the error that its number is taken.
-///
-/// # Errors
-/// If it can't be joined. The text names the phase and the cause.
-pub fn join(network: &Network) -> io::Result<Box<dyn Carrier + Send>> {
-    join_within(network, PATIENCE)
-}
-
-/// [`join`] with another time limit.
-///
-/// # Errors
-/// If the system can't be joined.
-pub fn join_within(network: &Network, patience: Duration) -> io::Result<Box<dyn Carrier + Send>> {
-    let deadline = Deadline::after(patience);
-    match network {
-        Network::Corosync { group } => corosync::join(group, deadline),
-        Network::Spread(there) => client::join::<spread::Spread>(there, deadline),
-        Network::Ensemble(there) => client::join::<ensemble::Ensemble>(there, deadline),
-        Network::Appia(there) => client::join::<appia::Appia>(there, deadline),
-        Network::Tcp { .. } => Err(io::Error::other("TCP needs no system")),
-    }
 }
 
 fn failed(phase: &str, cause: &io::Error) -> io::Error {

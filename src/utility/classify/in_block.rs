@@ -6,6 +6,7 @@ use crate::capture::{scope, table_lock, transaction};
 use crate::pg::guard::Result;
 use crate::pg::sys;
 use crate::pg::transaction::next_command;
+use crate::utility::maintenance;
 
 /// Called before REINDEX, CLUSTER or ANALYZE. CLUSTER marks the index that it uses, which all
 /// members must know.
@@ -20,7 +21,7 @@ pub(super) fn begin(statement: *mut sys::Node) -> Result<()> {
         return Ok(());
     }
     scope::check_schema_change()?;
-    super::maintenance::mark(statement)?;
+    maintenance::mark(statement)?;
     // CLUSTER looks at the mark.
     next_command()
 }

@@ -2,8 +2,8 @@
 //! positions in place of LSNs.
 
 use super::{
-    await_free, await_keeper, catch_up, copy_id, does_not_exist, has_slots, has_stale_copy,
-    is_shared, share, title,
+    ANNOUNCED, await_free, await_keeper, catch_up, copy_id, does_not_exist, has_slots,
+    has_stale_copy, is_shared, share, title,
 };
 use crate::failover::mark::Mark;
 use crate::failover::position::{self, Lsn};
@@ -18,6 +18,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{elog, query, shmem, sys};
 use crate::process::failover;
+use crate::process::wait::{self, Topic};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 
@@ -329,5 +330,15 @@ pub fn consumed(lsn: Lsn) {
         let (title, why) = (title(&slot.name), error.message());
         let warning = format!("other members may return these changes of {title} again: {why}");
         elog::log(sys::WARNING, &warning);
+    }
+}
+
+/// Called when this process has released its slot.
+pub fn released() {
+    if failover::is_member() {
+        wait::notify(Topic::Slots);
+    }
+    if ANNOUNCED.take().is_some() | close() {
+        failover::wake_keeper();
     }
 }

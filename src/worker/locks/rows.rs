@@ -19,7 +19,6 @@ use crate::process::phase::Phase;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness;
 use crate::writeset::key::KEY_WRITES_ONLY;
-use smallvec::smallvec;
 use std::cell::Cell;
 use std::rc::Rc;
 

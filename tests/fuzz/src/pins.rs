@@ -3,7 +3,7 @@
 
 use crate::allocation::at_most;
 use postgres_r::certifier::pins::{Pins, Step};
-use postgres_r::locks::codec::Codec;
+use postgres_r::codec::Codec;
 use std::fmt::Debug;
 
 const STEP: u8 = 0;

@@ -5,7 +5,7 @@ use super::configuration::{self, Setting};
 use super::folder::is_free;
 use super::source::Source;
 use super::{Request, during, server};
-use crate::commands::progress;
+use crate::console::progress;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use postgres_r::local_group::Result;
 use postgres_r::local_group::libpq::Conninfo;

@@ -2,7 +2,7 @@
 
 use super::checks::{Plan, is_wildcard};
 use super::during;
-use crate::commands::programs;
+use crate::console::programs;
 use postgres_r::local_group::libpq::{Connection, Conninfo, Ping};
 use postgres_r::local_group::scope::FOR_MAINTENANCE;
 use postgres_r::local_group::{LocalGroupError, Result};

@@ -3,7 +3,7 @@
 use super::checks::Plan;
 use super::configuration::{self, Setting};
 use super::{Request, during, server};
-use crate::commands::progress;
+use crate::console::progress;
 use postgres_r::datadir::group_file::INVITATION;
 use postgres_r::local_group::group::quote;
 use postgres_r::local_group::scope::FOR_MAINTENANCE;

@@ -2,7 +2,8 @@
 //! file.
 
 use crate::gcs::egcs::disk::{Disk, FileDisk};
-use crate::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Record, inspect};
+use crate::gcs::egcs::inspect::inspect;
+use crate::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Record};
 use crate::gcs::egcs::mem_disk::MemDisk;
 use crate::gcs::egcs::reader::{DiskReader, LogReader};
 use crate::gcs::egcs::recover::{self, LogError, Recovered};

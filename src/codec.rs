@@ -1,13 +1,12 @@
 //! Values as bytes, little endian. A list is its length as u32, and its items.
 
-use super::key::{Key, Lock, Mode, Owner, Space};
 use crate::ids::{Gid, Incarnation, MemberId};
-use bytes::{Buf, BufMut};
+use bytes::Buf;
 
 /// A value that can be sent or stored.
 pub trait Codec: Sized {
     /// Appends the value.
-    fn put(&self, out: &mut Vec<u8>);
+    fn put(&self, out: &mut impl bytes::BufMut);
     /// Takes a value from the front of bytes that nobody has checked.
     fn get(bytes: &mut &[u8]) -> Option<Self>;
 
@@ -27,7 +26,7 @@ pub trait Codec: Sized {
 macro_rules! integers {
     ($($type:ty: $put:ident, $get:ident;)*) => {$(
         impl Codec for $type {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl bytes::BufMut) {
                 out.$put(*self);
             }
             fn get(bytes: &mut &[u8]) -> Option<Self> {
@@ -44,17 +43,18 @@ integers! {
     i32: put_i32_le, try_get_i32_le;
     u64: put_u64_le, try_get_u64_le;
     i64: put_i64_le, try_get_i64_le;
+    u128: put_u128_le, try_get_u128_le;
 }
 
 /// Implements [`Codec`] for a struct: its fields in this order.
 macro_rules! fields {
     ($type:ident { $($field:tt),* }) => {
-        impl $crate::locks::codec::Codec for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                $( $crate::locks::codec::Codec::put(&self.$field, out); )*
+        impl $crate::codec::Codec for $type {
+            fn put(&self, out: &mut impl bytes::BufMut) {
+                $( $crate::codec::Codec::put(&self.$field, out); )*
             }
             fn get(bytes: &mut &[u8]) -> Option<Self> {
-                Some($type { $( $field: $crate::locks::codec::Codec::get(bytes)? ),* })
+                Some($type { $( $field: $crate::codec::Codec::get(bytes)? ),* })
             }
         }
     };
@@ -65,19 +65,19 @@ pub(crate) use fields;
 /// order.
 macro_rules! variants {
     ($type:ident { $($number:literal => $variant:ident { $($field:ident),* }),* $(,)? }) => {
-        impl $crate::locks::codec::Codec for $type {
-            fn put(&self, out: &mut Vec<u8>) {
+        impl $crate::codec::Codec for $type {
+            fn put(&self, out: &mut impl bytes::BufMut) {
                 match self {$(
                     $type::$variant { $($field),* } => {
-                        out.push($number);
-                        $( $crate::locks::codec::Codec::put($field, out); )*
+                        out.put_u8($number);
+                        $( $crate::codec::Codec::put($field, out); )*
                     }
                 )*}
             }
             fn get(bytes: &mut &[u8]) -> Option<Self> {
-                match <u8 as $crate::locks::codec::Codec>::get(bytes)? {
+                match <u8 as $crate::codec::Codec>::get(bytes)? {
                     $( $number => Some($type::$variant {
-                        $( $field: $crate::locks::codec::Codec::get(bytes)? ),*
+                        $( $field: $crate::codec::Codec::get(bytes)? ),*
                     }), )*
                     _ => None,
                 }
@@ -90,35 +90,9 @@ pub(crate) use variants;
 fields!(Gid { 0 });
 fields!(MemberId { 0 });
 fields!(Incarnation { 0 });
-fields!(Key { space, id });
-fields!(Lock { key, mode });
-fields!(Owner { member, slot });
-
-/// Stands before the space of a further database. It is the OID of no relation.
-const IN_DATABASE: u32 = 5;
-
-impl Codec for Space {
-    fn put(&self, out: &mut Vec<u8>) {
-        if self.1 != 0 {
-            (IN_DATABASE, self.1).put(out);
-        }
-        self.0.put(out);
-    }
-
-    fn get(bytes: &mut &[u8]) -> Option<Self> {
-        match u32::get(bytes)? {
-            IN_DATABASE => {
-                let (database, oid) = Codec::get(bytes)?;
-                (database != 0).then_some(Space(oid, database))
-            }
-            oid => Some(Space(oid, 0)),
-        }
-    }
-}
-
 impl Codec for bool {
-    fn put(&self, out: &mut Vec<u8>) {
-        out.push((*self).into());
+    fn put(&self, out: &mut impl bytes::BufMut) {
+        out.put_u8((*self).into());
     }
     fn get(bytes: &mut &[u8]) -> Option<Self> {
         u8::get(bytes)
@@ -127,17 +101,8 @@ impl Codec for bool {
     }
 }
 
-impl Codec for Mode {
-    fn put(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn get(bytes: &mut &[u8]) -> Option<Self> {
-        Mode::from_u8(u8::get(bytes)?)
-    }
-}
-
 impl<A: Codec, B: Codec> Codec for (A, B) {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl bytes::BufMut) {
         self.0.put(out);
         self.1.put(out);
     }
@@ -149,7 +114,7 @@ impl<A: Codec, B: Codec> Codec for (A, B) {
 macro_rules! lists {
     ($($list:ty, [$($bounds:tt)*], |$item:ident| $put:expr;)*) => {$(
         impl<$($bounds)*> Codec for $list {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl bytes::BufMut) {
                 (self.len() as u32).put(out);
                 for $item in self {
                     $put.put(out);

@@ -1,0 +1,195 @@
+//! The command line.
+
+use clap::{Parser, Subcommand};
+use std::path::PathBuf;
+
+/// Creates, watches, breaks and checks a group of PostgreSQL servers with synchronous replication.
+///
+/// If it runs as root, the servers run under an unprivileged account: PGR_USER, else the owner of
+/// DIR, else postgres, else nobody.
+#[derive(Parser)]
+#[command(name = "pgr", version, max_term_width = 100)]
+pub struct Arguments {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres
+    Up {
+        /// Number of members
+        #[arg(short = 'n', default_value_t = 3)]
+        members: usize,
+        #[command(flatten)]
+        dir: Dir,
+        /// Port of member 1
+        #[arg(short, long, default_value_t = 5501)]
+        port: u16,
+        /// Name of the replicated database
+        #[arg(short, long, default_value = "app")]
+        db: String,
+        /// File with SQL to run in the database before it is replicated
+        #[arg(long)]
+        init: Option<PathBuf>,
+        /// Fill the database with pgbench's tables at this scale instead
+        #[arg(long, conflicts_with = "init")]
+        pgbench_scale: Option<u32>,
+        /// Line for every postgresql.conf; may be repeated
+        #[arg(short, long = "config")]
+        config: Vec<String>,
+    },
+    /// Add a member to the running group, from a base backup of a live member
+    Join {
+        #[command(flatten)]
+        dir: Dir,
+        /// Connection to a member on another machine; DIR is then the data directory of the new
+        /// server
+        #[arg(long, requires = "listen")]
+        from: Option<String>,
+        /// Address of the new server for other members, as HOST:PORT
+        #[arg(long, requires = "from")]
+        listen: Option<String>,
+        #[command(flatten)]
+        server: NewServer,
+        /// The new member has no vote, and never slows a commit
+        #[arg(long, requires = "from")]
+        no_vote: bool,
+    },
+    /// Start a member that votes and keeps the group's log, but has no data
+    Witness {
+        /// Data directory of the new server
+        #[arg(short = 'D')]
+        dir: PathBuf,
+        /// Connection to a member, as a superuser
+        #[arg(long)]
+        from: String,
+        /// Address of the new server for other members, as HOST:PORT
+        #[arg(long)]
+        listen: String,
+        #[command(flatten)]
+        server: NewServer,
+    },
+    /// Show the state of every member; exit 1 if one is stuck or can't be reached
+    Status {
+        /// Folder of the group
+        #[arg(short = 'D', required_unless_present = "connection")]
+        dir: Option<PathBuf>,
+        /// Connection to any member instead
+        #[arg(conflicts_with = "dir")]
+        connection: Option<String>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Let a member leave its group
+    Leave {
+        /// Connection to the member
+        connection: String,
+    },
+    /// Remove a member that won't come back
+    Remove {
+        /// Connection to another member
+        connection: String,
+        /// Number of the member, as `pgr status` shows it
+        member: u16,
+    },
+    /// Make a member the leader
+    Leader {
+        /// Connection to any member
+        connection: String,
+        /// Number of the member, as `pgr status` shows it
+        member: u16,
+    },
+    /// Wait until all members have applied the same GID, then compare every table row by row; exit
+    /// 1 if they differ
+    Verify {
+        /// Folder of the group
+        #[arg(short = 'D', required_unless_present = "connection")]
+        dir: Option<PathBuf>,
+        /// Connection to any member instead; the others are expected at the same port of their
+        /// hosts, unless it names all
+        #[arg(conflicts_with = "dir")]
+        connection: Option<String>,
+        /// Seconds to wait until all members are at one GID
+        #[arg(long, default_value_t = 60)]
+        timeout: u64,
+    },
+    /// Kill every process of a member (kill -9)
+    Kill(Member),
+    /// Shut down a member
+    Stop(Member),
+    /// Start a member and wait until it is online
+    Start(Member),
+    /// Pause every process of a member (SIGSTOP)
+    Pause(Member),
+    /// Continue a paused member
+    Resume(Member),
+    /// Stop all members
+    Down {
+        #[command(flatten)]
+        dir: Dir,
+        /// Remove the group's folder too
+        #[arg(long)]
+        purge: bool,
+    },
+    /// Run pgbench on three members at the same time, and check that they are equal afterwards
+    Demo {
+        /// Seconds of pgbench
+        #[arg(short = 'T', long, default_value_t = 15)]
+        time: u32,
+        /// Port of member 1
+        #[arg(short, long, default_value_t = 5501)]
+        port: u16,
+        /// Folder of the group; by default a temporary one, which is removed at the end
+        #[arg(short = 'D')]
+        dir: Option<PathBuf>,
+    },
+    /// Answer HTTP requests about a member: /writable, /readable and /in-step with 200 or 503,
+    /// /metrics for Prometheus, and /status for browsers
+    Health {
+        /// Address on which to listen
+        #[arg(short, long, default_value = "127.0.0.1:8008")]
+        listen: String,
+        /// Connection to the member, to any of its databases
+        #[arg(default_value = "user=postgres dbname=postgres")]
+        connection: String,
+    },
+    /// Print and check a group log offline
+    Log {
+        /// A data directory, or the folder of its log
+        dir: PathBuf,
+        /// Check the log without printing it
+        #[arg(long)]
+        check: bool,
+    },
+}
+
+#[derive(clap::Args)]
+pub struct Dir {
+    /// Folder of the group
+    #[arg(short = 'D')]
+    pub dir: PathBuf,
+}
+
+#[derive(clap::Args)]
+pub struct NewServer {
+    /// Address at which other members reach the new server, as HOST:PORT, if it is not that of
+    /// --listen
+    #[arg(long, requires = "from")]
+    pub advertise: Option<String>,
+    /// Port of the new server for clients; by default that of the member at --from
+    #[arg(long, requires = "from")]
+    pub port: Option<u16>,
+    /// Line for the new server's postgresql.conf; may be repeated
+    #[arg(short, long = "config", requires = "from")]
+    pub config: Vec<String>,
+}
+
+#[derive(clap::Args)]
+pub struct Member {
+    #[command(flatten)]
+    pub dir: Dir,
+    /// Number of the member, from 1
+    pub member: usize,
+}

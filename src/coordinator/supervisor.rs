@@ -1,0 +1,346 @@
+//! What a member decides beside the total order: what it tells of its health, who should lead, how
+//! fast it may commit, and what its other processes see of the group. It does no I/O.
+
+use super::event::{MemberStats, Stats};
+use super::message::Role;
+use super::vitals::{Monitor, Time, Vitals};
+use crate::changeset::fragment::FragmentsOf;
+use crate::gcs::{Leadership, MemberInfo, View};
+use crate::group_state::{GroupState, MemberRole};
+use crate::ids::{Gid, MemberId};
+use crate::locks::manager::Surroundings;
+use crate::shmem::control::Reports;
+use crate::shmem::health::HealthRow;
+use crate::shmem::members::{MemberRow, OpenRow};
+use bytes::Bytes;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// A new member that nobody has reached after this time says so.
+const UNREACHED_TIME: Duration = Duration::from_secs(5);
+
+/// What a member knows at a tick.
+pub struct Situation<'a> {
+    /// The time.
+    pub now: Time,
+    /// The state of its core.
+    pub stats: &'a Stats,
+    /// Whether another member is connected.
+    pub connected: &'a dyn Fn(MemberId) -> bool,
+    /// What its server knows of its vitals.
+    pub vitals: Vitals,
+    /// The last GID that is on its disk.
+    pub flushed: Gid,
+    /// For how long its log has waited for the disk.
+    pub log_waits: Option<Duration>,
+    /// The lag below which it keeps other voters.
+    pub lag_bound: Option<Duration>,
+    /// `replication_join_timeout`.
+    pub join_timeout: Option<Duration>,
+    /// `replication_idle_transaction_log_size`.
+    pub idle_log_bytes: Option<u64>,
+}
+
+/// What the server must do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Duty {
+    /// Sends a frame to a member.
+    Send(MemberId, Bytes),
+    /// Logs a problem.
+    Warn(String),
+    /// Logs that this member has become stalled, or no longer is.
+    Stalled(bool),
+    /// Stores where the others are, in case this member loses its log.
+    Remember(Vec<MemberInfo>),
+    /// Aborts this transaction if it is idle, because it keeps too much of the log.
+    AbortIdle(FragmentsOf),
+    /// Ends the incarnation.
+    Fail(String),
+}
+
+/// The supervisor of one incarnation.
+#[derive(Debug)]
+pub struct Supervisor {
+    /// The health of all members. It takes their frames.
+    pub monitor: Monitor,
+    me: MemberId,
+    role: MemberRole,
+    leader: Option<MemberId>,
+    /// A GID for which a helper has found no room, and since when.
+    lacks_room: Option<(Gid, Time)>,
+    was_stalled: bool,
+    members: Vec<MemberRow>,
+    open_transactions: Vec<OpenRow>,
+    /// The other members as they were stored last.
+    remembered: Option<Vec<MemberInfo>>,
+    /// This member's address and its start, until another member has connected.
+    unreached: Option<(String, Time)>,
+}
+
+impl Supervisor {
+    /// Begins an incarnation.
+    #[must_use]
+    pub fn new(me: MemberId, role: MemberRole, address: String, now: Time) -> Supervisor {
+        Supervisor {
+            monitor: Monitor::new(me),
+            me,
+            role,
+            leader: None,
+            lacks_room: None,
+            was_stalled: false,
+            members: Vec::new(),
+            open_transactions: Vec::new(),
+            remembered: None,
+            unreached: Some((address, now)),
+        }
+    }
+
+    /// Takes back what holds only while a member runs.
+    pub fn close(reports: &Reports) {
+        reports.health.set(&[]);
+        reports.pacer.set(None);
+        reports.disks.work_since.store(0, Relaxed);
+    }
+
+    /// Records who leads. Returns the leader if it is a new one.
+    pub fn led_by(&mut self, leadership: Leadership) -> Option<MemberId> {
+        self.leader = leadership.leader;
+        self.monitor.led_by(leadership)
+    }
+
+    /// Records that a helper could not apply `gid`, because a disk is full.
+    pub fn no_room(&mut self, gid: Gid, now: Time) {
+        self.lacks_room.get_or_insert((gid, now));
+    }
+
+    /// Records that another member has connected.
+    pub fn reached(&mut self, reports: &Reports) {
+        if self.unreached.take().is_some() {
+            reports.join_problem.set("");
+        }
+    }
+
+    /// The other members that are connected.
+    pub fn peers(&self) -> impl Iterator<Item = &MemberRow> + Clone {
+        self.members
+            .iter()
+            .filter(|m| m.connected && m.id != self.me)
+    }
+
+    fn voters(&self) -> Vec<MemberId> {
+        self.peers().filter(|m| m.voter).map(|m| m.id).collect()
+    }
+
+    /// The round trip to the nearest voter.
+    #[must_use]
+    pub fn round_trip(&self, now: Time) -> Duration {
+        let of = |id| self.monitor.health(id, Gid::ZERO, true, now).round_trip;
+        self.voters()
+            .into_iter()
+            .filter_map(of)
+            .min()
+            .unwrap_or_default()
+    }
+
+    /// The members that should lead in place of this one; none if it should go on.
+    #[must_use]
+    pub fn successors(&self, is_stopping: bool, now: Time) -> Vec<MemberId> {
+        self.monitor.successors(&self.voters(), is_stopping, now)
+    }
+
+    /// What the lock manager is told after a tick.
+    #[must_use]
+    pub fn surroundings(&self, state: GroupState) -> Surroundings {
+        Surroundings {
+            is_open: state == GroupState::Online,
+            is_voter: self.members.iter().any(|m| m.id == self.me && m.voter),
+            connected: self.peers().map(|m| m.id).collect(),
+            leader: self.leader,
+        }
+    }
+
+    /// Shows new members at once. What is known of the others stays until the next tick.
+    pub fn view(&mut self, view: &View, reports: &Reports) {
+        let row = |info: &MemberInfo| {
+            let new = self.row(info);
+            match self.members.iter().find(|m| m.id == info.id) {
+                Some(known) => MemberRow {
+                    voter: new.voter,
+                    role: new.role,
+                    address: new.address,
+                    ..*known
+                },
+                None => new,
+            }
+        };
+        self.show_members(view.members.iter().map(row).collect(), reports);
+    }
+
+    fn row(&self, info: &MemberInfo) -> MemberRow {
+        let is_me = info.id == self.me;
+        MemberRow {
+            id: info.id,
+            voter: info.voter,
+            connected: is_me,
+            is_witness: false,
+            role: if is_me {
+                self.role
+            } else {
+                self.monitor.role(info.id)
+            },
+            last_committed: Gid::ZERO,
+            flushed: Gid::ZERO,
+            address: info.address.clone(),
+        }
+    }
+
+    fn show_members(&mut self, rows: Vec<MemberRow>, reports: &Reports) {
+        if rows != self.members {
+            reports.members.set(&rows);
+            self.members = rows;
+        }
+    }
+
+    /// Counts a tick: writes the reports, and returns what is to be done.
+    pub fn tick(&mut self, at: &Situation, reports: &Reports) -> Vec<Duty> {
+        self.report(at, reports);
+        let mut duties = self.exchange_vitals(at, reports);
+        duties.extend(self.watch_disks(at, reports));
+        duties.extend(self.watch_joining(at, reports));
+        duties.extend(self.remember_members(at.stats));
+        let own = at
+            .stats
+            .open_transactions
+            .iter()
+            .filter(|t| t.member == self.me);
+        duties.extend(
+            own.filter(|t| at.idle_log_bytes.is_some_and(|most| t.kept > most))
+                .map(|t| Duty::AbortIdle(t.of)),
+        );
+        duties
+    }
+
+    fn report(&mut self, at: &Situation, reports: &Reports) {
+        let (stats, count) = (at.stats, |n| u32::try_from(n).unwrap_or(u32::MAX));
+        reports.ordered_gid.store(stats.last_ordered.0, Relaxed);
+        reports.flushed_gid.store(at.flushed.0, Relaxed);
+        reports
+            .changeset_kb
+            .store(stats.common.changeset_kb, Relaxed);
+        reports.apply_queue.store(count(stats.apply_queue), Relaxed);
+        reports.in_flight.store(count(stats.in_flight), Relaxed);
+        let open = stats.open_transactions.iter().map(|t| OpenRow {
+            member: t.member,
+            fragments: t.fragments,
+            bytes: t.bytes,
+        });
+        let open: Vec<OpenRow> = open.collect();
+        if open != self.open_transactions {
+            reports.open_transactions.set(&open);
+            self.open_transactions = open;
+        }
+        let row = |m: &MemberStats| {
+            // For this member the current position is newer than its last report.
+            let (connected, last_committed, flushed) = match m.info.id {
+                id if id == self.me => (true, at.vitals.committed, at.flushed),
+                id => ((at.connected)(id), m.last_committed, m.flushed),
+            };
+            MemberRow {
+                connected,
+                is_witness: m.role != Role::Applies,
+                last_committed,
+                flushed,
+                ..self.row(&m.info)
+            }
+        };
+        self.show_members(stats.members.iter().map(row).collect(), reports);
+    }
+
+    fn exchange_vitals(&mut self, at: &Situation, reports: &Reports) -> Vec<Duty> {
+        let own = Vitals {
+            role: self.role,
+            ordered: at.stats.last_ordered,
+            ..at.vitals
+        };
+        let (peers, voters): (Vec<_>, _) = (self.peers().map(|m| m.id).collect(), self.voters());
+        let monitor = &mut self.monitor;
+        let frames = monitor.tick(own, &peers, at.now);
+        monitor.retain(|id| (at.connected)(id) || self.members.iter().any(|m| m.id == id));
+        reports
+            .pacer
+            .set(monitor.pace(at.lag_bound, at.stats.passed, &voters, at.now));
+        let lowest = monitor
+            .max_prepared()
+            .map_or(0, |max| max.saturating_add(1));
+        reports.others_max_prepared.store(lowest, Relaxed);
+        let row = |m: &MemberRow| {
+            let health = monitor.health(m.id, m.last_committed, m.connected, at.now);
+            HealthRow {
+                id: m.id.0,
+                is_leader: self.leader == Some(m.id),
+                state: health.vitals.map(|v| v.state),
+                priority: health.vitals.map(|v| v.priority.into()),
+                term: health.vitals.map(|v| v.term),
+                elections: health.vitals.map(|v| v.elections),
+                lag: health.lag,
+                round_trip: health.round_trip,
+                flush: health.vitals.and_then(|v| v.flush),
+            }
+        };
+        reports
+            .health
+            .set(&Vec::from_iter(self.members.iter().map(row)));
+        Vec::from_iter(frames.into_iter().map(|(to, frame)| Duty::Send(to, frame)))
+    }
+
+    /// Reports since when the group log or a helper has waited for a disk.
+    fn watch_disks(&mut self, at: &Situation, reports: &Reports) -> Option<Duty> {
+        self.lacks_room
+            .take_if(|(gid, _)| *gid <= at.vitals.committed);
+        let waits = [
+            at.log_waits.map(|time| at.now.saturating_sub(time)),
+            self.lacks_room.map(|(_, since)| since),
+        ];
+        let since = waits.into_iter().flatten().min().unwrap_or_default();
+        reports
+            .disks
+            .work_since
+            .store(since.as_micros() as u64, Relaxed);
+        let is_stalled = at.vitals.state == GroupState::Stalled;
+        (std::mem::replace(&mut self.was_stalled, is_stalled) != is_stalled)
+            .then_some(Duty::Stalled(is_stalled))
+    }
+
+    /// Tells if the group has accepted this server, and can't connect to it.
+    fn watch_joining(&self, at: &Situation, reports: &Reports) -> Option<Duty> {
+        let (address, since) = self
+            .unreached
+            .as_ref()
+            .filter(|_| self.members.is_empty())?;
+        let problem = format!(
+            "no member has reached this server at {address}: open that port, or name another address by \"advertise\" in \"replication_gcs\""
+        );
+        if at.join_timeout.is_some_and(|most| at.now > *since + most) {
+            return Some(Duty::Fail(problem));
+        }
+        (at.now > *since + UNREACHED_TIME && reports.join_problem.get().is_empty()).then(|| {
+            reports.join_problem.set(&problem);
+            Duty::Warn(problem)
+        })
+    }
+
+    /// A member that is not caught up may have an old view.
+    fn remember_members(&mut self, stats: &Stats) -> Option<Duty> {
+        let others = stats
+            .members
+            .iter()
+            .map(|m| &m.info)
+            .filter(|m| m.id != self.me);
+        let is_known = self
+            .remembered
+            .as_ref()
+            .is_some_and(|known| others.clone().eq(known));
+        (matches!(stats.state, GroupState::Online | GroupState::Witness) && !is_known)
+            .then(|| Duty::Remember(self.remembered.insert(others.cloned().collect()).clone()))
+    }
+}

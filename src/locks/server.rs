@@ -1,0 +1,46 @@
+//! The server around the lock manager.
+
+use super::board::{Board, Seat};
+use super::key::Lock;
+use super::survey::Activity;
+use super::table::Table;
+use crate::ids::Gid;
+use std::time::Duration;
+
+/// A transaction of this member.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Transaction {
+    /// Process slot of its session.
+    pub slot: u32,
+    /// Its local id.
+    pub id: u32,
+}
+
+/// The server around a manager. No method waits for long.
+pub trait Server {
+    /// A clock that goes on while the machine sleeps.
+    fn now(&self) -> Duration;
+    /// The last GID that the server shows.
+    fn visible(&self) -> Gid;
+    /// What sessions read without a lock.
+    fn board(&self) -> &Board;
+    /// Runs `body` under the lock of the table.
+    fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
+    /// Number of process slots.
+    fn slots(&self) -> u32;
+    /// What the session in a slot tells without a message.
+    fn seat(&self, slot: u32) -> &Seat;
+    /// The current transaction in a slot.
+    fn transaction(&self, slot: u32) -> Transaction;
+    /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
+    fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
+    /// The waits in PostgreSQL's lock manager: the slot, when it began to wait, and a slot in its
+    /// way.
+    fn local_waits(&self) -> Vec<(u32, u64, u32)>;
+    /// The slots that have a session, with their processes.
+    fn processes(&self) -> Vec<(u32, i32)>;
+    /// The encoded [`Login`](super::survey::Login) of a session.
+    fn role(&self, slot: u32) -> Vec<u8>;
+    /// The slots that have a client's session in a replicated database, and what that does.
+    fn activity(&self) -> Vec<(u32, Activity)>;
+}

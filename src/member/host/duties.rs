@@ -1,0 +1,67 @@
+//! Tells the supervisor what this server knows, and does what that decides.
+
+use super::{PgHost, own_dir};
+use crate::coordinator::Stats;
+use crate::coordinator::supervisor::{Duty, Situation};
+use crate::coordinator::vitals::Vitals;
+use crate::ids::MemberId;
+use crate::member::collations;
+use crate::pg::victim::{self, Cause, Local};
+use crate::pg::{elog, guc, shmem, sys, two_phase};
+use crate::process::{disks, lag_bound};
+use crate::runtime::rejoin;
+use crate::shmem::{SlotNo, clock};
+
+impl PgHost {
+    pub(super) fn supervise(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
+        let vitals = Vitals {
+            state: disks::shown_state(),
+            priority: guc::leader_priority(),
+            committed: shmem::order().shown(),
+            flush: self.flushes.mean,
+            collations: self.collations,
+            max_prepared: self.has_data.then(two_phase::limit),
+            ..Vitals::default()
+        };
+        let situation = Situation {
+            now: clock::now(),
+            stats,
+            connected,
+            vitals,
+            flushed: self.positions.flushed(),
+            log_waits: self.flushes.waiting,
+            lag_bound: lag_bound::bound(),
+            join_timeout: guc::join_timeout(),
+            idle_log_bytes: guc::idle_transaction_log_bytes(),
+        };
+        for duty in self.supervisor.tick(&situation, shmem::reports()) {
+            self.fulfil(duty);
+        }
+        collations::set_differing(self.supervisor.monitor.differing_collations());
+    }
+
+    fn fulfil(&mut self, duty: Duty) {
+        let tell = |level, news: &str| elog::log(level, &format!("replication group: {news}"));
+        match duty {
+            Duty::Send(to, frame) => self.frames.push((to, frame)),
+            Duty::Warn(problem) => tell(sys::WARNING, &problem),
+            Duty::Stalled(true) => tell(sys::WARNING, &disks::problem()),
+            Duty::Stalled(false) => tell(sys::LOG, "this server is no longer stalled"),
+            Duty::Fail(reason) => self.broken = Some(reason),
+            Duty::Remember(others) => {
+                let dir = own_dir();
+                if let Err(e) = rejoin::remember(&dir, &others).and_then(|()| rejoin::settle(&dir))
+                {
+                    tell(sys::WARNING, &format!("could not store the members: {e}"));
+                }
+            }
+            Duty::AbortIdle(of) => {
+                let (process, id) = (of.worker.cast_signed(), of.ticket as u32);
+                let slot = self.shared.slot(SlotNo(of.worker));
+                if let Err(e) = victim::request_abort(slot, Local { process, id }, Cause::LOG) {
+                    tell(sys::LOG, &format!("could not end an idle transaction: {e}"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Turns the messages of this server's processes into events of the core.
+
+use super::PgHost;
+use crate::coordinator::{Event, Failure};
+use crate::datadir::crashes::CRASHES_MAX;
+use crate::datadir::diverged;
+use crate::gcs::Chunks;
+use crate::locks::frame::Ticket;
+use crate::member::healing::has_crashed_on;
+use crate::pg::{guard, shmem};
+use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use crate::shmem::imsg::queue::Words;
+use crate::shmem::{Chain, SlotNo, clock};
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+impl PgHost {
+    pub(super) fn drain(&mut self, from: SlotNo, out: &mut VecDeque<Event>) {
+        let slot = self.shared.slot(from);
+        // Results come first, because a helper's result must not wait behind its next request.
+        while let Some(words) = slot.replies_up.pop() {
+            self.take(from, words, out);
+        }
+        while let Some(words) = slot.requests_up.pop() {
+            self.take(from, words, out);
+        }
+    }
+
+    fn take(&mut self, from: SlotNo, words: Words, out: &mut VecDeque<Event>) {
+        let Ok(message) = ToCoordinator::try_from(words) else {
+            self.broken = Some(format!("process slot {} sent damaged words", from.0));
+            return;
+        };
+        match message {
+            ToCoordinator::Multicast {
+                ticket,
+                changeset,
+                claim,
+            } => {
+                if let Some(changeset) = self.accept(changeset) {
+                    out.push_back(Event::Multicast {
+                        worker: from.0,
+                        ticket,
+                        changeset,
+                        claim,
+                    });
+                }
+            }
+            ToCoordinator::Locks { number, question } => {
+                self.locks.manager.question(
+                    Ticket {
+                        slot: from.0,
+                        number,
+                    },
+                    question,
+                );
+            }
+            ToCoordinator::Fragment { ticket, fragment } => {
+                if let Some(fragment) = self.accept(fragment) {
+                    // The rows of a fragment may depend on everything that is visible here. A
+                    // member that streams it waits for that, so the core needs the current
+                    // position.
+                    self.push_progress(out);
+                    out.push_back(Event::Fragment {
+                        worker: from.0,
+                        ticket,
+                        database: self.shared.slot(from).database.load(Ordering::Relaxed),
+                        fragment,
+                    });
+                }
+            }
+            ToCoordinator::DropFragments { ticket } => out.push_back(Event::DropFragments {
+                worker: from.0,
+                ticket,
+            }),
+            ToCoordinator::FragmentWanted { gid, nth } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::FragmentWanted { helper, gid, nth });
+                }
+            }
+            ToCoordinator::StreamFragmentRequest { first, nth } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::StreamFragmentRequest { helper, first, nth });
+                }
+            }
+            ToCoordinator::StreamBlocked { first } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::StreamBlocked { helper, first });
+                }
+            }
+            ToCoordinator::StreamEnded { first } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::StreamEnded { helper, first });
+                }
+            }
+            ToCoordinator::Abandon { ticket } => {
+                self.push_progress(out);
+                out.push_back(Event::Abandon {
+                    worker: from.0,
+                    ticket,
+                });
+            }
+            ToCoordinator::ReadBarrier { ticket } => {
+                out.push_back(Event::ReadBarrier {
+                    worker: from.0,
+                    ticket,
+                });
+            }
+            ToCoordinator::OrderBarrier { ticket } => {
+                out.push_back(Event::OrderBarrier {
+                    worker: from.0,
+                    ticket,
+                });
+            }
+            ToCoordinator::Reserve {
+                ticket,
+                relations,
+                waits,
+            } => {
+                out.push_back(Event::Reserve {
+                    worker: from.0,
+                    ticket,
+                    relations,
+                    waits,
+                });
+            }
+            ToCoordinator::Release => out.push_back(Event::Release { worker: from.0 }),
+            ToCoordinator::AwaitFree { ticket, relation } => {
+                out.push_back(Event::AwaitFree {
+                    worker: from.0,
+                    ticket,
+                    relation,
+                });
+            }
+            ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => {
+                self.push_progress(out);
+                out.push_back(Event::AwaitVisibleEverywhere {
+                    worker: from.0,
+                    ticket,
+                    gid,
+                });
+            }
+            ToCoordinator::HelperReady { helper } => {
+                if self.helpers.ready(helper, from) {
+                    out.push_back(Event::HelperReady { helper });
+                }
+            }
+            ToCoordinator::Applied { gid } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    self.push_progress(out);
+                    out.push_back(Event::HelperApplied { helper, gid });
+                }
+            }
+            ToCoordinator::HelperBlocked { gid, dropped } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    out.push_back(Event::HelperBlocked {
+                        helper,
+                        gid,
+                        dropped,
+                    });
+                }
+            }
+            ToCoordinator::HelperFailed { gid, sqlstate } => {
+                if let Some(helper) = self.helpers.number(from) {
+                    let code = guard::unpack_sqlstate(sqlstate);
+                    if code == "53100" {
+                        self.supervisor.no_room(gid, clock::now());
+                    }
+                    let (failure, reason) = if has_crashed_on(gid) {
+                        (
+                            Failure::Fatal,
+                            format!("helpers have crashed {CRASHES_MAX} times"),
+                        )
+                    } else {
+                        (
+                            Failure::of(&code),
+                            format!("SQLSTATE {code}, see this server's log"),
+                        )
+                    };
+                    out.push_back(Event::HelperFailed {
+                        helper,
+                        gid,
+                        failure,
+                        reason,
+                    });
+                }
+            }
+            ToCoordinator::HelperGone => {
+                if let Some(helper) = self.helpers.number(from) {
+                    self.helper_gone(helper, out);
+                }
+            }
+            ToCoordinator::StartGroup => {
+                shmem::group()
+                    .failure
+                    .set("this server is a member of a group already");
+                self.answer(from, ToWorker::Failed);
+            }
+            ToCoordinator::Diverged => {
+                let reason = diverged::read(Path::new(shmem::DATA_DIR));
+                self.broken = Some(reason.ok().flatten().unwrap_or_default());
+            }
+            ToCoordinator::RemoveMember { member } => {
+                out.push_back(Event::RemoveMember(member));
+            }
+            ToCoordinator::SetLeader { member } => {
+                self.supervisor.monitor.wish(member, clock::now())
+            }
+            ToCoordinator::AbandonGroup => {
+                self.command = Some(from);
+                out.push_back(Event::AbandonGroup);
+            }
+            ToCoordinator::StopGroup => {
+                self.command = Some(from);
+                if !self.stopping {
+                    self.stopping = true;
+                    out.push_back(Event::StopGroup);
+                }
+            }
+        }
+    }
+
+    /// The bytes of a worker's chain. Returns `None` if the chain is no longer valid; then its
+    /// worker doesn't wait any more.
+    fn accept(&self, chain: Chain) -> Option<Chunks> {
+        let chain = self.shared.pool().accept(chain, shmem::my_slot())?;
+        Some(self.lender.bytes(chain))
+    }
+
+    pub(super) fn helper_gone(&mut self, helper: u32, out: &mut VecDeque<Event>) {
+        self.outbox.withdraw(helper);
+        if self.helpers.gone(helper) {
+            self.push_progress(out);
+            out.push_back(Event::HelperGone { helper });
+        }
+    }
+}

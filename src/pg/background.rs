@@ -1,0 +1,113 @@
+//! The background workers beside the helpers. All have the main function of a helper.
+
+use super::guard::{self, Result};
+use super::sys;
+use std::ffi::CStr;
+
+/// A kind of process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Background {
+    /// Builds indexes.
+    IndexBuilder,
+    /// Creates the views that an upgrade brings.
+    ViewMaker,
+    /// Creates them in one more database.
+    ViewMakerForOne,
+    /// Looks which collations a database uses.
+    CollationSurvey,
+    /// Compares rows with other members.
+    RowChecker,
+    /// Copies tables for ACCEPT REPLICATION.
+    TableCopier,
+    /// Sends a new copy of the data.
+    Sender,
+    /// Stores one.
+    Receiver,
+    /// Looks what a new copy would delete.
+    Inspector,
+    /// Keeps the copies of failover slots.
+    SlotKeeper,
+    /// Makes one.
+    SlotCopier,
+    /// Checks whether a database can be replicated.
+    DatabaseChecker,
+    /// Adds it to the group.
+    DatabaseAdder,
+    /// Lists its unlogged tables.
+    UnloggedLister,
+    /// Looks whether it is empty.
+    ContentLister,
+}
+
+impl Background {
+    const ALL: [Background; 15] = [
+        Self::IndexBuilder,
+        Self::ViewMaker,
+        Self::ViewMakerForOne,
+        Self::CollationSurvey,
+        Self::RowChecker,
+        Self::TableCopier,
+        Self::Sender,
+        Self::Receiver,
+        Self::Inspector,
+        Self::SlotKeeper,
+        Self::SlotCopier,
+        Self::DatabaseChecker,
+        Self::DatabaseAdder,
+        Self::UnloggedLister,
+        Self::ContentLister,
+    ];
+
+    /// The argument of its main function. No helper has such a number.
+    pub(super) const fn number(self) -> u32 {
+        u32::MAX - self as u32
+    }
+
+    /// The kind with this argument; `None` for a helper.
+    #[must_use]
+    pub fn of(number: u32) -> Option<Background> {
+        Self::ALL.into_iter().find(|kind| kind.number() == number)
+    }
+
+    /// Its `backend_type`.
+    pub(super) const fn title(self) -> &'static CStr {
+        match self {
+            Self::IndexBuilder => c"replication index rebuild",
+            Self::ViewMaker | Self::ViewMakerForOne => c"replication view creation",
+            Self::CollationSurvey => c"replication collation survey",
+            Self::RowChecker => c"replication comparison",
+            Self::TableCopier | Self::Sender | Self::Receiver | Self::Inspector => {
+                c"replication copy"
+            }
+            Self::SlotKeeper => c"replication slot keeper",
+            Self::SlotCopier => c"replication slot copy",
+            Self::DatabaseChecker
+            | Self::DatabaseAdder
+            | Self::UnloggedLister
+            | Self::ContentLister => c"replication start",
+        }
+    }
+
+    /// Starts a process, which gets `argument` from `databases::of_worker`. Returns false if no
+    /// worker slot is free.
+    pub fn start(self, argument: u32) -> Result<bool> {
+        // SAFETY: a C string; any process may register workers.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_start_background(self.title().as_ptr(), self.number(), argument, out, e)
+        })
+    }
+
+    /// The same, and waits for its end.
+    pub fn run(self, argument: u32) -> Result<bool> {
+        // SAFETY: as above.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_visit(self.title().as_ptr(), self.number(), argument, out, e)
+        })
+    }
+}
+
+/// Lets a new background worker be terminated, and read the settings again.
+pub fn take_signals() {
+    // SAFETY: sets handlers of this process.
+    unsafe { sys::pgr_shim_take_signals() };
+}
