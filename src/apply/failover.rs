@@ -9,7 +9,7 @@ use crate::codec::Codec;
 use crate::failover::registry::{self, Request, Slot};
 use crate::ids::Gid;
 use crate::pg::guard::{Result, internal};
-use crate::pg::heap::c_string;
+use crate::pg::text::c_string;
 use crate::pg::{latch, shmem, slots, transaction};
 use crate::process::{databases, failover};
 use std::collections::HashMap;

@@ -73,14 +73,17 @@ pub(super) fn consecutive(
     })
 }
 
-/// The next changesets, as long as they are `wanted`. They stay where they are.
-pub(super) fn waiting(wanted: impl Fn(&Request) -> bool) -> Vec<Request> {
+/// The next changesets beyond a GID, as long as they are `wanted`. They stay where they are.
+pub(super) fn waiting(after: Gid, wanted: impl Fn(&Request) -> bool) -> Vec<Request> {
     with_inbox(|inbox| {
         let requests = inbox.iter().map_while(|message| match message {
-            ToHelper::Apply(request) if wanted(request) => Some(request.clone()),
+            ToHelper::Apply(request) if wanted(request) => Some(request),
             _ => None,
         });
-        requests.collect()
+        requests
+            .filter(|request| request.gid > after)
+            .cloned()
+            .collect()
     })
 }
 

@@ -160,7 +160,7 @@ impl Applier<'_> {
         }
         // The tables of a changeset may change until all is visible that it depends on.
         let shown = shmem::order().shown();
-        let waiting = mailbox::waiting(|request| request.depends_on <= shown);
+        let waiting = mailbox::waiting(LAST.get(), |request| request.depends_on <= shown);
         let is_new = |r: &Request| r.gid > LAST.get() && r.outline.has_only_rows();
         let requests: Vec<Request> = own.cloned().chain(waiting).filter(is_new).collect();
         // A large one is read ahead while it is applied.

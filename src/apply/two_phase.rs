@@ -11,18 +11,16 @@ use crate::certifier::pins::Step;
 use crate::changeset::decode::Changeset;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::c_string;
+use crate::pg::roles::{self, BOOTSTRAP_SUPERUSER};
+use crate::pg::text::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
-use crate::pg::{backend, latch, roles, shmem, sys, transaction};
+use crate::pg::{backend, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{commit_order, failover};
 use crate::worker::fresh;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::time::Duration;
-
-/// The role that initdb makes. It stands in for an owner that this server lacks.
-const BOOTSTRAP_SUPERUSER: u32 = 10;
 
 /// COMMIT PREPARED passes its turn a moment before it frees its entry.
 const ENTRY_PATIENCE: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use super::relation::{self, Kind, Relation};
 use super::scope::{self, Scope};
 use super::server_objects;
 use super::transaction::KeyUse;
-use crate::pg::catalog::Row;
+use crate::pg::catalog::{self, Row};
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{METADATA, PAGES};
@@ -31,19 +31,12 @@ const PARTS: [u32; 7] = [
 /// Catalogs whose rows have no OID, and are changed without a lock that spans the group.
 const UNGUARDED: [u32; 2] = [sys::DbRoleSettingRelationId, sys::TSConfigMapRelationId];
 
-/// Catalogs whose rows are known by their names, because their OIDs may differ between members.
-const NAMED: [u32; 3] = [
-    sys::AuthIdRelationId,
-    sys::AuthMemRelationId,
-    sys::ParameterAclRelationId,
-];
-
 /// Whether another member could add this new key of a catalog, too. It can't choose the same OID.
 pub(super) fn is_contested(catalog: u32, usage: KeyUse) -> bool {
     if usage.flags & KEY_UNIQUE == 0 {
-        NAMED.contains(&catalog) || UNGUARDED.contains(&catalog)
+        catalog::is_known_by_name(catalog) || UNGUARDED.contains(&catalog)
     } else {
-        !NAMED.contains(&catalog) && !PARTS.contains(&catalog)
+        !catalog::is_known_by_name(catalog) && !PARTS.contains(&catalog)
     }
 }
 

@@ -36,7 +36,7 @@ pub unsafe fn rows(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     let shown = |gid| some(position::text(position::after(gid)));
     let locals = slots::all();
     for slot in failover::all() {
-        let confirmed = failover::consumed(&slot).max(slot.confirmed);
+        let confirmed = failover::confirmed(&slot);
         let current = shmem::order().shown().max(confirmed);
         let holder = Some(slot.hold.member).filter(|m| *m == shmem::group().me() || can_hold(*m));
         let placed = Some(confirmed).filter(|_| !slot.is_announced());

@@ -18,7 +18,8 @@ use crate::process::{databases, membership};
 use crate::shmem::SlotNo;
 use crate::worker::locks::ask;
 use crate::worker::roles;
-use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -184,12 +185,19 @@ pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> 
     }
     let findings = survey(Scope::Activity {})?.unwrap_or_default();
     let details = findings.details.iter();
+    let mut known = HashMap::new();
     for (owner, detail) in details.filter(|(owner, _)| owner.member != shmem::group().me()) {
         let pid = shown_pid(&findings, *owner).filter(|pid| wanted.is_none_or(|one| one == *pid));
         let (Some(pid), Some(session)) = (pid, Activity::decoded(detail)) else {
             continue;
         };
-        let role = roles::of_session(owner.member, Login::decode(&session.role))?;
+        let role = match known.entry((owner.member, session.role)) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(new) => {
+                let role = roles::of_session(owner.member, Login::decode(&new.key().1))?;
+                *new.insert(role)
+            }
+        };
         let database = databases::oid(session.database);
         // SAFETY: by the caller.
         unsafe { activity::add(call, &session.columns, database, pid, role) }?;

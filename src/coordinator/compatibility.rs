@@ -64,7 +64,7 @@ mod tests {
         };
         let (_, hello) = Handshake::dial(local(1, first), MemberId(2), [1; NONCE_BYTES]);
         let mut second = Handshake::accept(local(2, second), [2; NONCE_BYTES]);
-        second.take(&hello, &|_| Incarnation(1)).err()
+        second.take(&hello, || 1).err()
     }
 
     #[test]

@@ -219,9 +219,12 @@ impl Monitor {
         voters: &[MemberId],
         now: Time,
     ) -> Option<Duration> {
-        let is_online =
-            |heard: &PeerVitals| heard.frame.vitals.is_fit() && now - heard.at < VALIDITY;
-        let matters = |id| voters.contains(&id) && self.heard.get(&id).is_some_and(is_online);
+        let is_fit = |id: &&MemberId| {
+            self.recent(**id, now)
+                .is_some_and(|heard| heard.frame.vitals.is_fit())
+        };
+        let fit: Vec<_> = voters.iter().filter(is_fit).copied().collect();
+        let matters = |id| fit.contains(&id);
         self.pace
             .tick(bound, (self.own.ordered, commits), matters, now)
     }

@@ -4,10 +4,10 @@ use super::errors;
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
-use crate::group_state::{GroupState, MemberRole};
+use crate::group_state::{GroupState, HAS_FAILED, MemberRole};
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{backend, catalog, elog, guc, shmem, sys};
+use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::{databases, disks, membership};
 use crate::utility::classify;
 use std::ffi::c_int;
@@ -76,14 +76,8 @@ pub fn gate() -> Result<()> {
         return Ok(());
     }
     // SAFETY: variables and state of this process.
-    let (mine, client, standby) = unsafe {
-        (
-            sys::MyDatabaseId,
-            sys::pgr_shim_is_client(),
-            sys::pgr_shim_in_recovery(),
-        )
-    };
-    if !client || standby {
+    let (mine, client) = unsafe { (sys::MyDatabaseId, sys::pgr_shim_is_client()) };
+    if !client || decoding::is_in_recovery() {
         return Ok(());
     }
     if !databases::is_replicated(mine) {
@@ -138,8 +132,7 @@ pub fn early_gate(database: &[u8]) -> Result<()> {
     let is_replicated = !databases::is_for_repairs(database)
         && (shmem::applied().databases.has_name(database)
             || databases::is_whole_server() && guc::member_role() == MemberRole::Witness);
-    // SAFETY: reads the state of the server.
-    if !is_replicated || unsafe { sys::pgr_shim_in_recovery() } {
+    if !is_replicated || decoding::is_in_recovery() {
         return Ok(());
     }
     check_open()
@@ -226,7 +219,7 @@ fn check_open() -> Result<()> {
         GroupState::Failed => {
             let reason = shmem::group().failure.get();
             Err(closed(
-                &format!("It has failed ({reason}) as a member of"),
+                &format!("{HAS_FAILED} ({reason}) as a member of"),
                 other,
             ))
         }

@@ -5,8 +5,8 @@ use crate::datadir::group_file::{self, State};
 use crate::datadir::left_group::{self, Left};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Oid};
-use crate::pg::guard::{self, PgError, Result, boundary};
-use crate::pg::{elog, guc, shmem, sys};
+use crate::pg::guard::{PgError, Result, boundary};
+use crate::pg::{decoding, elog, guc, shmem, sys};
 use crate::process::{self, lost_xids};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -175,8 +175,7 @@ fn checkpoint() -> Result<()> {
         // The file must not be ahead of the WAL that survives a crash. In recovery, it must not be
         // ahead of the point at which a copy of this server becomes consistent either; there, this
         // call moves minRecoveryPoint.
-        // SAFETY: `lsn` is the end of a record that was inserted or replayed.
-        guard::call0(|e| unsafe { sys::pgr_shim_wal_flush(lsn, e) })?;
+        decoding::flush(lsn)?;
     }
     shmem::with_state_lock(|| {
         // STOP REPLICATION removes the file under the same lock.

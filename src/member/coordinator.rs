@@ -23,7 +23,7 @@ use crate::gcs::egcs::members::TOO_OLD;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId, Oid};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{elog, guc, latch, shmem, sys};
+use crate::pg::{decoding, elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::databases;
 use crate::process::starting::{self, Stage};
@@ -204,8 +204,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
     passed.retain(|gid, _| *gid > recovered);
     let lsn = shmem::server().logged_lsn.load(Ordering::Relaxed);
     if lsn != 0 {
-        // SAFETY: the end of a record that was inserted.
-        guard::call0(|e| unsafe { sys::pgr_shim_wal_flush(lsn, e) })?;
+        decoding::flush(lsn)?;
     }
     let mut waiting = command;
     let mut interrupted = None;

@@ -11,7 +11,7 @@ use crate::codec::{Codec, fields, variants};
 use crate::datadir::room::Needs;
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::c_string;
+use crate::pg::text::c_string;
 use crate::pg::{catalog, schema, shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};

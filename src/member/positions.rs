@@ -3,7 +3,7 @@
 
 use crate::coordinator::Event;
 use crate::ids::Gid;
-use crate::pg::{shmem, sys};
+use crate::pg::{decoding, shmem};
 use crate::shmem::horizon;
 use std::sync::atomic::Ordering;
 
@@ -73,8 +73,7 @@ impl Positions {
     }
 
     fn now(&mut self) -> Now {
-        // SAFETY: reads the state of the server.
-        let wal = unsafe { sys::pgr_shim_wal_flushed() };
+        let wal = decoding::flushed();
         if let Some((gid, _)) = self.flushing.filter(|(_, lsn)| *lsn <= wal) {
             self.flushed = gid;
             self.flushing = None;

@@ -1,8 +1,8 @@
 //! Rows of `pg_stat_activity` on their way from one member to another.
 
 use super::guard::{self, Result};
-use super::heap::c_string;
 use super::sys;
+use super::text::c_string;
 use crate::limits::ACTIVITY_TEXT_BYTES_MAX;
 use std::ffi::{CStr, c_char};
 use std::ptr;

@@ -1,7 +1,7 @@
 //! State and flags of this process and its session.
 
 use super::guard::{self, Result};
-use super::{query, sys};
+use super::{sys, text};
 use std::ffi::CStr;
 
 /// Makes PostgreSQL serve interrupts soon, including `worker::victim::serve`. May be called in a
@@ -361,7 +361,7 @@ impl Drop for HeldInterrupts {
 
 /// Overrides a setting for the rest of this process.
 pub fn fix_setting(name: &str, value: &str) -> Result<()> {
-    let (name, value) = (query::c_string(name)?, query::c_string(value)?);
+    let (name, value) = (text::c_string(name)?, text::c_string(value)?);
     // SAFETY: C strings; outside of a transaction, in a process that is connected to a database.
     guard::call0(|e| unsafe { sys::pgr_shim_fix_setting(name.as_ptr(), value.as_ptr(), e) })
 }

@@ -1,6 +1,7 @@
 //! Reads rows of catalogs.
 
 use super::guard::{self, Result};
+use super::list::cells;
 use super::relation::{Handle, Tuple};
 use super::schema::Object;
 use super::sys;
@@ -86,13 +87,12 @@ fn collect(
     shim: impl FnOnce(*mut *mut sys::List, *mut *mut sys::ErrorData) -> c_int,
 ) -> Result<Vec<Row>> {
     let list = guard::call(ptr::null_mut(), shim)?;
-    if list.is_null() {
-        return Ok(Vec::new());
-    }
     // SAFETY: the list has `length` cells, each of which points to a palloc'd row.
     unsafe {
-        let cells = std::slice::from_raw_parts((*list).elements, (*list).length as usize);
-        let rows = cells.iter().map(|c| Row(*c.ptr_value.cast())).collect();
+        let rows = cells(list)
+            .iter()
+            .map(|c| Row(*c.ptr_value.cast()))
+            .collect();
         sys::list_free_deep(list);
         Ok(rows)
     }
@@ -191,4 +191,11 @@ pub fn relation_of_file(tablespace: u32, file: u32) -> Result<Option<u32>> {
         sys::pgr_shim_relation_of_file(tablespace, file, out, e)
     })?;
     Ok((oid != 0).then_some(oid))
+}
+
+/// Whether the rows of a catalog are known by their names, because their OIDs may differ.
+#[must_use]
+pub fn is_known_by_name(catalog: u32) -> bool {
+    // SAFETY: a function of a number.
+    unsafe { sys::pgr_shim_name_index(catalog) != 0 }
 }

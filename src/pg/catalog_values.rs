@@ -121,7 +121,7 @@ impl Values {
     }
 
     fn array<T: Element>(&self, column: u32) -> Option<sys::Datum> {
-        assert_eq!(
+        debug_assert_eq!(
             relation::columns(self.catalog)[column as usize - 1].typid,
             T::ARRAY
         );

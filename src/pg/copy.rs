@@ -3,9 +3,9 @@
 
 use super::guard::{self, PgError, Result};
 use super::heap::Snapshot;
-use super::query::c_string;
 use super::relation::{Handle, Tuple};
 use super::sys;
+use super::text::c_string;
 use std::ffi::{CStr, c_int};
 use std::ptr;
 

@@ -362,8 +362,3 @@ pub fn as_owner<T>(rel: Handle, f: impl FnOnce() -> Result<T>) -> Result<T> {
     guard::call0(|e| unsafe { sys::pgr_shim_become_self(&raw const saved, e) })?;
     Ok(result)
 }
-
-/// A name from a message between members.
-pub fn c_string(bytes: &[u8]) -> Result<std::ffi::CString> {
-    std::ffi::CString::new(bytes).map_err(|_| internal("a name from another member is damaged"))
-}

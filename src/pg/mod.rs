@@ -22,6 +22,7 @@ pub mod index;
 pub mod large_object;
 pub mod latch;
 pub mod library;
+pub mod list;
 pub mod local;
 pub mod locks;
 pub mod login;

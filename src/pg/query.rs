@@ -1,15 +1,12 @@
 //! The query that a session runs, its messages, and its answer. Also queries of this library's own.
 
-use super::guard::{self, PgError, Result};
+use super::guard::{self, Result};
 use super::sys;
-use std::ffi::{CStr, CString, c_int};
+use super::text::c_string;
+use std::ffi::{CStr, c_int};
 
 pub use sys::PqMark as Mark;
 pub use sys::StringInfoData as Message;
-
-pub(super) fn c_string(sql: &str) -> Result<CString> {
-    CString::new(sql).map_err(|_| PgError::new("XX000", "a query has a zero byte"))
-}
 
 /// Runs a statement that changes the system's own objects, in the current transaction.
 pub fn system(sql: &CStr) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Relations and indexes: how they are opened and locked, and what their catalogs say.
 
 use super::guard::{self, Result};
+use super::list::cells;
 use super::sys;
 use crate::row::layout::Attr;
 use crate::writeset::hash::Digest;
@@ -249,14 +250,8 @@ pub fn inheritors(oid: u32) -> Result<Vec<u32>> {
 /// # Safety
 /// `list` must be null, or a list of OIDs in the current memory context, which frees it.
 pub unsafe fn oids(list: *const sys::List) -> Vec<u32> {
-    if list.is_null() {
-        return Vec::new();
-    }
     // SAFETY: the caller guarantees a list, which has `length` cells.
-    unsafe {
-        let cells = std::slice::from_raw_parts((*list).elements, (*list).length as usize);
-        cells.iter().map(|c| c.oid_value).collect()
-    }
+    unsafe { cells(list).iter().map(|c| c.oid_value).collect() }
 }
 
 /// The relations in a list of PostgreSQL.
@@ -265,13 +260,12 @@ pub unsafe fn oids(list: *const sys::List) -> Vec<u32> {
 /// `list` must be null, or a list of relations that stay open as long as the result is used.
 #[must_use]
 pub unsafe fn list(list: *const sys::List) -> Vec<Handle> {
-    if list.is_null() {
-        return Vec::new();
-    }
     // SAFETY: the caller guarantees a list, which has `length` cells.
     unsafe {
-        let cells = std::slice::from_raw_parts((*list).elements, (*list).length as usize);
-        cells.iter().map(|c| Handle(c.ptr_value.cast())).collect()
+        cells(list)
+            .iter()
+            .map(|c| Handle(c.ptr_value.cast()))
+            .collect()
     }
 }
 

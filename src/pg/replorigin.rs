@@ -58,7 +58,7 @@ pub fn committed() {
 pub fn name_of(catalog: Handle, row: Tuple) -> Result<CString> {
     // SAFETY: a row of this open catalog, and a live local.
     let name = guard::call(std::ptr::null(), |out, e| unsafe {
-        sys::pgr_shim_source_row_name(catalog.raw(), row.0, out, e)
+        sys::pgr_shim_origin_row_name(catalog.raw(), row.0, out, e)
     })?;
     // SAFETY: a C string in the current memory context.
     Ok(unsafe { CStr::from_ptr(name) }.to_owned())
@@ -67,13 +67,13 @@ pub fn name_of(catalog: Handle, row: Tuple) -> Result<CString> {
 /// Creates an origin, unless it exists.
 pub fn create(name: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { sys::pgr_shim_source_create(name.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_origin_create(name.as_ptr(), e) })
 }
 
 /// Drops an origin if it exists. A worker of a subscription that uses it is stopped.
 pub fn remove(name: &CStr) -> Result<()> {
     // SAFETY: a C string.
-    guard::call0(|e| unsafe { sys::pgr_shim_source_drop(name.as_ptr(), e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_origin_drop(name.as_ptr(), e) })
 }
 
 /// The origin of the current transaction. `None` if its session has none.
@@ -93,7 +93,7 @@ pub fn current() -> Result<Option<CurrentOrigin>> {
     let lsn = if is_counted { 0 } else { lsn };
     // SAFETY: writes to a live local.
     let name = guard::call(std::ptr::null(), |out, e| unsafe {
-        sys::pgr_shim_source_name(node, out, e)
+        sys::pgr_shim_origin_name(node, out, e)
     })?;
     // SAFETY: a C string in the current memory context.
     let name = unsafe { CStr::from_ptr(name) }.to_owned();
@@ -109,7 +109,7 @@ pub fn current() -> Result<Option<CurrentOrigin>> {
 #[must_use]
 pub fn progress() -> u64 {
     // SAFETY: the caller guarantees that the session has set up an origin.
-    unsafe { sys::pgr_shim_source_progress() }
+    unsafe { sys::pgr_shim_origin_progress() }
 }
 
 /// Whether this process applies the changes of a subscription.
@@ -144,7 +144,7 @@ impl OriginSession {
     pub fn new(replorigin: ReplOrigin<'_>) -> Result<OriginSession> {
         let name = replorigin.name.as_ptr();
         // SAFETY: a C string.
-        guard::call0(|e| unsafe { sys::pgr_shim_source_assume(name, e) })?;
+        guard::call0(|e| unsafe { sys::pgr_shim_origin_assume(name, e) })?;
         let origin_session = OriginSession;
         origin_session.advance(replorigin);
         Ok(origin_session)

@@ -66,3 +66,6 @@ pub fn has_locked_databases() -> bool {
     // SAFETY: reads the locks of this process.
     unsafe { sys::pgr_shim_has_locked_databases() }
 }
+
+/// The role that initdb makes.
+pub const BOOTSTRAP_SUPERUSER: u32 = 10;

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::index::Info;
 use super::relation::{self, Handle, Tuple};
-use super::sys;
+use super::{list, sys};
 use std::ffi::{CStr, CString, c_char, c_int};
 
 /// An object of the schema: the OID of its catalog, and its own.
@@ -187,15 +187,8 @@ pub fn settings() -> Result<Vec<CString>> {
     let mut list = std::ptr::null_mut();
     // SAFETY: writes to a live local.
     guard::call0(|e| unsafe { sys::pgr_shim_settings(&raw mut list, e) })?;
-    if list.is_null() {
-        return Ok(Vec::new());
-    }
     // SAFETY: the shim returns a list of C strings, which has `length` cells.
-    unsafe {
-        let cells = std::slice::from_raw_parts((*list).elements, (*list).length as usize);
-        let text = |cell: &sys::ListCell| CStr::from_ptr(cell.ptr_value.cast()).to_owned();
-        Ok(cells.iter().map(text).collect())
-    }
+    Ok(unsafe { list::texts(list) })
 }
 
 /// Runs `f` with these settings, as far as the table's owner may set them. An error of `f` must be

@@ -3,7 +3,7 @@
 
 use super::background::Background;
 use super::guard::{self, Result};
-use super::{shmem, sys};
+use super::{list, shmem, sys};
 use crate::failover::position::Lsn;
 use crate::ids::Gid;
 use std::ffi::{CStr, CString, c_char};
@@ -146,12 +146,7 @@ pub fn stored(tag: u32) -> Result<Vec<CString>> {
         let list = guard::call(ptr::null_mut(), |out, e| {
             sys::pgr_shim_stored_slots(tag, out, e)
         })?;
-        let Some(list) = list.as_ref() else {
-            return Ok(Vec::new());
-        };
-        let cells = std::slice::from_raw_parts(list.elements, list.length as usize);
-        let text = |cell: &sys::ListCell| CStr::from_ptr(cell.ptr_value.cast()).to_owned();
-        Ok(cells.iter().map(text).collect())
+        Ok(list::texts(list))
     }
 }
 

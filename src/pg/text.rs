@@ -1,6 +1,6 @@
 //! SQL values of type `text`, as arguments and results of functions.
 
-use super::guard::{self, Result};
+use super::guard::{self, Result, internal};
 use super::sys;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr;
@@ -45,4 +45,9 @@ pub fn timestamp(at: i64) -> String {
 pub unsafe fn optional<'a>(text: *const c_char) -> Option<&'a CStr> {
     // SAFETY: by the caller.
     (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) })
+}
+
+/// A text or a name for PostgreSQL.
+pub fn c_string(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<CString> {
+    CString::new(text.as_ref()).map_err(|_| internal("a text has a zero byte"))
 }

@@ -1,9 +1,9 @@
 //! Digests of the rows in unlogged tables.
 
 use super::guard::{self, Result};
-use super::query::c_string;
 use super::relation::Handle;
 use super::sys;
+use super::text::c_string;
 use std::ffi::CStr;
 use std::ptr;
 

@@ -66,6 +66,12 @@ pub fn consumed(slot: &Slot) -> Gid {
     shmem::with_state_lock(|| shared().confirmed(slot.id)).max(slot.consumed)
 }
 
+/// The GID after which the stream of a slot goes on.
+#[must_use]
+pub fn confirmed(slot: &Slot) -> Gid {
+    consumed(slot).max(slot.confirmed)
+}
+
 /// Lets the keeper of the copies look at them.
 pub fn wake_keeper() {
     if let keeper @ 1.. = shared().keeper.load(SeqCst) {

@@ -1,7 +1,7 @@
 //! Tells whether the database of this process is replicated, so that its changes are captured.
 
 use super::{databases, starting};
-use crate::pg::{backend, shmem, sys, transaction};
+use crate::pg::{backend, decoding, shmem, sys, transaction};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
@@ -75,8 +75,8 @@ pub fn derive() {
     }
     // The epoch must be read first. So a later change leads to another check.
     let epoch = shmem::group().epoch.load(Ordering::SeqCst);
-    // This must be read before `shmem::group().database`. START first sets that one and then clears this
-    // one, so at least one of them names the database.
+    // This must be read before the database of the group. START first sets that one and then clears
+    // this one, so at least one of them names the database.
     let starting = starting::database();
     let database = shmem::group().database.load(Ordering::SeqCst);
     // Writes to this database are refused.
@@ -89,7 +89,7 @@ pub fn derive() {
             let is_replicated = [starting, left].contains(&mine)
                 || ENTERED.get() != 0
                 || (database != 0 || left != 0) && databases::is_listed(mine);
-            pgr_enabled = mine != 0 && is_replicated && !sys::pgr_shim_in_recovery();
+            pgr_enabled = mine != 0 && is_replicated && !decoding::is_in_recovery();
         }
         pgr_epoch_seen = epoch;
     }

@@ -218,13 +218,13 @@ impl Conn {
         Ok(())
     }
 
-    /// Handles received data. `known` returns the newest known incarnation of a member. Events are
+    /// Handles received data. `now` is the time for invitations. Events are
     /// appended to `out`, including those before an error.
     pub fn received(
         &mut self,
         buf: Vec<u8>,
         result: io::Result<usize>,
-        known: &dyn Fn(MemberId) -> Incarnation,
+        now: fn() -> u32,
         out: &mut SmallVec<[Arrived; 4]>,
     ) -> Result<(), Closed> {
         let n = result.map_err(Closed::Io)?;
@@ -241,7 +241,7 @@ impl Conn {
                         return Ok(());
                     }
                     let message = self.inbox.split_to(handshake.wants());
-                    let progress = handshake.take(&message, known)?;
+                    let progress = handshake.take(&message, now)?;
                     if !progress.reply.is_empty() {
                         self.push(progress.reply.into());
                     }

@@ -455,9 +455,7 @@ impl<'a> Asking<'a> {
             let message = self.read(wire, handshake.wants(), CONNECT_TICKS, None)?;
             // Any incarnation of a seed is accepted, because an earlier one only knows less than a
             // later one.
-            let progress = handshake
-                .take(&message, &|_| Incarnation(0))
-                .map_err(io::Error::other)?;
+            let progress = handshake.take(&message, || 0).map_err(io::Error::other)?;
             wire.send(&progress.reply)?;
             if let Some(session) = progress.session {
                 return Ok(session);

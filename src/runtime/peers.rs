@@ -229,12 +229,8 @@ impl Peers {
             }
             (Token::Recv(id), Outcome::Received { buf, result }) => {
                 let mut arrived = SmallVec::new();
-                let known = |m: MemberId| match m.0 {
-                    0 => Incarnation(now()),
-                    _ => Incarnation(0),
-                };
                 let conn = self.conns.get_mut(&id);
-                let end = conn.map(|c| c.received(buf, result, &known, &mut arrived));
+                let end = conn.map(|c| c.received(buf, result, now, &mut arrived));
                 for what in arrived {
                     self.arrived(id, what, backend, inputs);
                 }

@@ -165,8 +165,7 @@ impl Stranger {
         stream.write_all(&hello)?;
         let mut reply = vec![0; shake.wants()];
         read(&mut stream, &mut reply, end)?;
-        let lives = |_| Incarnation(0);
-        let progress = shake.take(&reply, &lives).map_err(io::Error::other)?;
+        let progress = shake.take(&reply, || 0).map_err(io::Error::other)?;
         stream.write_all(&progress.reply)?;
         let session = progress
             .session
@@ -351,7 +350,7 @@ fn a_member_of_an_earlier_release_is_dialled_again_without_encryption() {
         loop {
             let mut message = vec![0; handshake.wants()];
             read(&mut stream, &mut message, &mut end).unwrap();
-            let progress = handshake.take(&message, &|_| Incarnation(0)).unwrap();
+            let progress = handshake.take(&message, || 0).unwrap();
             stream.write_all(&progress.reply).unwrap();
             if progress.session.is_some() {
                 break;

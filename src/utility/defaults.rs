@@ -7,7 +7,7 @@ use crate::coordinator::message::feature;
 use crate::member::databases::Change;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::c_string;
+use crate::pg::text::c_string;
 use crate::pg::{backend, shmem};
 use crate::process::{databases, failover};
 use crate::worker::errors;

@@ -327,7 +327,7 @@ pub fn alters(failover: Option<bool>, two_phase: Option<bool>) -> Result<()> {
     }
     let (id, slot) = (mark.id, await_free(mark.id, name)?);
     if let Some(is_on) = two_phase.filter(|is_on| *is_on != (slot.two_phase != NO_TWO_PHASE)) {
-        let confirmed = failover::consumed(&slot).max(slot.confirmed);
+        let confirmed = failover::confirmed(&slot);
         let from = if is_on { confirmed } else { NO_TWO_PHASE };
         make(vec![Request::TwoPhase { id, from }])?;
         let two_phase = from;

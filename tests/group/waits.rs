@@ -1,10 +1,12 @@
 //! Nobody waits for ever where changes are applied: for what a certified transaction has read, for
 //! autovacuum.
 
+use crate::held::{Held, await_waiting};
 use crate::support::{PATIENCE, TestGroup, group, group_with_local_locks};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use postgres::Client;
+use postgres::error::SqlState;
 use postgres_r::local_group::group::query_one;
 use postgres_r::local_group::server::wait_for;
 
@@ -101,5 +103,26 @@ fn autovacuum_gives_way_as_on_one_server() {
     group.execute(1, "TRUNCATE large");
     group.execute(2, "UPDATE other SET v = 'after' WHERE id = 1");
     group.wait_in_step(PATIENCE).expect("in step");
+    group.assert_identical();
+}
+
+#[test]
+fn a_question_to_other_members_names_its_wait_and_can_be_cancelled() {
+    let group = crate::support::group(
+        "asking",
+        3,
+        "CREATE EXTENSION injection_points; CREATE TABLE t ()",
+    );
+    let held = Held::helpers(&group, 2);
+    group.execute(1, "INSERT INTO t DEFAULT VALUES");
+    std::thread::scope(|scope| {
+        let session = scope.spawn(|| group.client(1).batch_execute("CREATE DATABASE asked"));
+        let pid = await_waiting(&group, 1, "ReplicationAnswer");
+        group.execute(1, &format!("SELECT pg_cancel_backend({pid})"));
+        let error = session.join().expect("a session").expect_err("cancelled");
+        assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED));
+    });
+    drop(held);
+    group.execute(1, "CREATE DATABASE asked");
     group.assert_identical();
 }

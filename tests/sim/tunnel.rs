@@ -55,7 +55,7 @@ impl Connection {
     fn read(&mut self, ctx: &Context) -> Result<Option<Input>, AuthError> {
         while self.session.is_none() && self.received.len() >= self.handshake.wants() {
             let message = self.received.split_to(self.handshake.wants());
-            let progress = self.handshake.take(&message, &|_| Incarnation(0))?;
+            let progress = self.handshake.take(&message, || 0)?;
             self.unsent.extend(progress.reply);
             self.session = progress.session;
             if let Some(peer) = self.peer() {

@@ -11,6 +11,7 @@ use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::heap::Context;
 use crate::pg::relation::{self, Handle, Tuple};
+use crate::pg::roles::BOOTSTRAP_SUPERUSER;
 use crate::pg::schema::{self, File, Object};
 use crate::pg::tuple::{self, TupleBuffer, check, has_varwidth};
 use crate::pg::{catalog, copy, names, query, sys, transaction};
@@ -19,9 +20,6 @@ use crate::row::tuple::TupleBytes;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
 use std::mem::ManuallyDrop;
-
-/// `BOOTSTRAP_SUPERUSERID`, which is the same on all servers.
-const BOOTSTRAP_SUPERUSER: u32 = 10;
 
 /// The catalogs of a database. Those that say something about objects of others come last.
 const OWN: &str = "SELECT string_agg(oid::text, ' ' ORDER BY oid IN ('pg_depend'::regclass, 'pg_description'::regclass,

@@ -204,14 +204,9 @@ impl Handshake {
         }
     }
 
-    /// Processes a message of [`Handshake::wants`] bytes. `known` returns the newest known
-    /// incarnation of a member, and for number 0 the time. After an error, the caller must close
-    /// the connection.
-    pub fn take(
-        &mut self,
-        message: &[u8],
-        known: &dyn Fn(MemberId) -> Incarnation,
-    ) -> Result<Progress, AuthError> {
+    /// Processes a message of [`Handshake::wants`] bytes. `now` is in seconds since 1970, for
+    /// invitations. After an error, the caller must close the connection.
+    pub fn take(&mut self, message: &[u8], now: fn() -> u32) -> Result<Progress, AuthError> {
         let awaits = std::mem::replace(&mut self.awaits, Awaits::Nothing);
         let (hello, proof) = match awaits {
             Awaits::Hello => (Some(message), None),
@@ -227,7 +222,7 @@ impl Handshake {
         if let Some(bytes) = hello {
             let hello = Hello::decode(bytes)?;
             self.peer = (hello.from, hello.incarnation);
-            self.check(&hello, awaits, known)?;
+            self.check(&hello, awaits, now)?;
             if hello.is_invited() {
                 let until = hello.incarnation.0;
                 let keys = self.local.secrets.iter().map(|s| invitation::key(s, until));
@@ -275,12 +270,7 @@ impl Handshake {
         out
     }
 
-    fn check(
-        &self,
-        hello: &Hello,
-        awaits: Awaits,
-        known: &dyn Fn(MemberId) -> Incarnation,
-    ) -> Result<(), AuthError> {
+    fn check(&self, hello: &Hello, awaits: Awaits, now: fn() -> u32) -> Result<(), AuthError> {
         let me = self.local.member;
         let takes_any = [(hello.from, hello.group), (me, self.local.group)]
             .contains(&(MemberId(0), GroupId::ANY));
@@ -298,10 +288,7 @@ impl Handshake {
         if !addressed || hello.from == me {
             return Err(AuthError::Member);
         }
-        if hello.from.0 != 0 && hello.incarnation < known(hello.from) {
-            return Err(AuthError::Incarnation);
-        }
-        if hello.is_invited() && hello.incarnation < known(hello.from) {
+        if hello.is_invited() && hello.incarnation.0 < now() {
             return Err(AuthError::Ended);
         }
         // A server that asks to join is not refused here. The reply to its request says what
@@ -491,19 +478,15 @@ mod tests {
         }
     }
 
-    fn none(_: MemberId) -> Incarnation {
-        Incarnation(0)
-    }
-
     fn shake(dialer: Local, wanted: u16, acceptor: Local) -> Result<(Session, Session), AuthError> {
         let (mut d, hello) = Handshake::dial(dialer, MemberId(wanted), [1; NONCE_BYTES]);
         let mut a = Handshake::accept(acceptor, [2; NONCE_BYTES]);
         assert_eq!(hello.len(), a.wants());
-        let reply = a.take(&hello, &none)?.reply;
+        let reply = a.take(&hello, || 0)?.reply;
         assert_eq!(reply.len(), d.wants());
-        let Progress { reply, session } = d.take(&reply, &none)?;
+        let Progress { reply, session } = d.take(&reply, || 0)?;
         assert_eq!(reply.len(), a.wants());
-        let other = a.take(&reply, &none)?.session;
+        let other = a.take(&reply, || 0)?.session;
         Ok((session.unwrap(), other.unwrap()))
     }
 
@@ -522,8 +505,8 @@ mod tests {
             let mut a = Handshake::accept(local(2, 1), [2; NONCE_BYTES]);
             d.bind([dialer; 32]);
             a.bind([acceptor; 32]);
-            let reply = a.take(&hello, &none)?.reply;
-            d.take(&reply, &none)
+            let reply = a.take(&hello, || 0)?.reply;
+            d.take(&reply, || 0)
         };
         // Somebody in between has two connections.
         assert_eq!(bound(1, 2).err(), Some(AuthError::Secret));
@@ -564,7 +547,7 @@ mod tests {
         assert_eq!(refused(guest(0, 9)), Some(AuthError::Secret));
         let (_, hello) = Handshake::dial(guest(9, 9), MemberId(0), [1; NONCE_BYTES]);
         let mut host = Handshake::accept(local(2, 7), [2; NONCE_BYTES]);
-        let late = host.take(&hello, &|_| Incarnation(10));
+        let late = host.take(&hello, || 10);
         assert_eq!(late.err(), Some(AuthError::Ended));
     }
 
@@ -618,30 +601,22 @@ mod tests {
         wrong.secrets = vec![[4; SECRET_BYTES]];
         let (_, hello) = Handshake::dial(wrong, MemberId(2), [1; NONCE_BYTES]);
         let mut a = Handshake::accept(local(2, 1), [2; NONCE_BYTES]);
-        let reply = a.take(&hello, &none).unwrap().reply;
+        let reply = a.take(&hello, || 0).unwrap().reply;
         // Sending the acceptor's own proof back does not help.
-        let echo = a.take(&reply[HELLO_BYTES..], &none);
+        let echo = a.take(&reply[HELLO_BYTES..], || 0);
         assert_eq!(echo.err(), Some(AuthError::Secret));
         assert_eq!(a.wants(), 0);
-    }
-
-    #[test]
-    fn former_lives_are_refused() {
-        let (_, hello) = Handshake::dial(local(1, 4), MemberId(2), [1; NONCE_BYTES]);
-        let mut a = Handshake::accept(local(2, 1), [2; NONCE_BYTES]);
-        let result = a.take(&hello, &|_| Incarnation(5));
-        assert_eq!(result.err(), Some(AuthError::Incarnation));
     }
 
     #[test]
     fn handshake_recorded_earlier_is_refused() {
         let (mut d, hello) = Handshake::dial(local(1, 1), MemberId(2), [1; NONCE_BYTES]);
         let mut a = Handshake::accept(local(2, 1), [2; NONCE_BYTES]);
-        let reply = a.take(&hello, &none).unwrap().reply;
-        let proof = d.take(&reply, &none).unwrap().reply;
+        let reply = a.take(&hello, || 0).unwrap().reply;
+        let proof = d.take(&reply, || 0).unwrap().reply;
         let mut later = Handshake::accept(local(2, 1), [5; NONCE_BYTES]);
-        later.take(&hello, &none).unwrap();
-        let replayed = later.take(&proof, &none);
+        later.take(&hello, || 0).unwrap();
+        let replayed = later.take(&proof, || 0);
         assert_eq!(replayed.err(), Some(AuthError::Secret));
     }
 

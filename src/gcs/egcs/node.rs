@@ -322,23 +322,21 @@ impl Node {
     }
 
     pub(super) fn fail(&mut self, why: impl Into<String>) {
-        if self.life == Life::Running {
-            self.life = Life::Failed;
-            self.emit(Event::Fatal(why.into()));
-        }
+        self.end_life(Life::Failed, Event::Fatal(why.into()));
     }
 
     pub(super) fn lose_log(&mut self, why: String) {
-        if self.life == Life::Running {
-            self.life = Life::Failed;
-            self.emit(Event::LostLog(why));
-        }
+        self.end_life(Life::Failed, Event::LostLog(why));
     }
 
     pub(super) fn removed(&mut self) {
+        self.end_life(Life::Removed, Event::Removed);
+    }
+
+    fn end_life(&mut self, life: Life, event: Event) {
         if self.life == Life::Running {
-            self.life = Life::Removed;
-            self.emit(Event::Removed);
+            self.life = life;
+            self.emit(event);
         }
     }
 

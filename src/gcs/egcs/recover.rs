@@ -114,7 +114,9 @@ const NUMBER_MAX: u64 = 1 << 62;
 /// Size of a log's first segment, which has little content.
 const FIRST_BYTES: u64 = 4 << 10;
 
-fn new_log(group: GroupId, member: MemberId) -> Writer {
+/// The writer of a log that has no segment yet.
+#[must_use]
+pub fn new_log(group: GroupId, member: MemberId) -> Writer {
     let mut writer = Writer::new(
         group,
         member,

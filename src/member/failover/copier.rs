@@ -5,7 +5,7 @@ use crate::failover::mark::Mark;
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::ids::Oid;
 use crate::pg::guard::Result;
-use crate::pg::heap::c_string;
+use crate::pg::text::c_string;
 use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
 use crate::process::failover;
 use crate::worker::inquiry;

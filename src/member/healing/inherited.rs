@@ -6,7 +6,7 @@
 use crate::datadir::new_copy;
 use crate::member::databases::close;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::heap::c_string;
+use crate::pg::text::c_string;
 use crate::pg::{self, elog, query, shmem, sys, transaction};
 use crate::process::databases;
 use std::path::Path;

@@ -197,6 +197,7 @@ extern int	pgr_shim_stop_point(const char *name, ErrorData **edata);
 extern int	pgr_shim_is_attached(const char *name, bool *out, ErrorData **edata);
 
 /* shim_catalog.c */
+extern Oid	pgr_shim_name_index(Oid catalogid);
 extern int	pgr_shim_catalog_row(Relation catalog, HeapTuple tuple, PgrRow *out, ErrorData **edata);
 extern int	pgr_shim_catalog_scan(Oid catalog, Oid index, const Oid *keys, int nkeys, List **out,
 								  ErrorData **edata);
@@ -564,14 +565,14 @@ extern void pgr_shim_alter_system_begin(void);
 extern void pgr_shim_alter_system_end(bool reload);
 
 /* shim_replorigin.c */
-extern int	pgr_shim_source_name(RepOriginId node, const char **out, ErrorData **edata);
-extern XLogRecPtr pgr_shim_source_progress(void);
+extern int	pgr_shim_origin_name(RepOriginId node, const char **out, ErrorData **edata);
+extern XLogRecPtr pgr_shim_origin_progress(void);
 extern bool pgr_shim_is_logical_worker(void);
-extern int	pgr_shim_source_assume(const char *name, ErrorData **edata);
-extern int	pgr_shim_source_row_name(Relation catalog, HeapTuple row, const char **out,
+extern int	pgr_shim_origin_assume(const char *name, ErrorData **edata);
+extern int	pgr_shim_origin_row_name(Relation catalog, HeapTuple row, const char **out,
 									 ErrorData **edata);
-extern int	pgr_shim_source_create(const char *name, ErrorData **edata);
-extern int	pgr_shim_source_drop(const char *name, ErrorData **edata);
+extern int	pgr_shim_origin_create(const char *name, ErrorData **edata);
+extern int	pgr_shim_origin_drop(const char *name, ErrorData **edata);
 
 /* shim_subscription.c */
 extern void pgr_shim_wake_launcher(void);

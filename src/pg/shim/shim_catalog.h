@@ -16,6 +16,5 @@ extern List *pgr_append_row(List *rows, Relation catalog, HeapTuple tuple);
 extern AttrNumber pgr_reference_column(const SysFKRelationship *reference, TupleDesc desc);
 
 /* shim_schema.c */
-extern Oid	pgr_name_index(Oid catalogid);
 
 #endif

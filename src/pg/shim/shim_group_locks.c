@@ -10,6 +10,7 @@
 #include "libpq/libpq-be.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "port/pg_bitutils.h"
 #include "replication/postgres_r.h"
 #include "replication/slot.h"
 #include "replication/walsender.h"
@@ -246,7 +247,8 @@ pgr_shim_end_session(const char *message, const char *detail)
 static void
 add_lock(LockData *data, const LockInstanceData *lock)
 {
-	data->locks = repalloc_array(data->locks, LockInstanceData, data->nelements + 1);
+	data->locks = repalloc_array(data->locks, LockInstanceData,
+								 pg_nextpower2_32(data->nelements + 1));
 	data->locks[data->nelements++] = *lock;
 }
 
@@ -272,7 +274,7 @@ int
 pgr_shim_add_pid(Datum **pids, int *n, int pid, ErrorData **edata)
 {
 	PGR_GUARD(edata,
-			  *pids = repalloc_array(*pids, Datum, *n + 1);
+			  *pids = repalloc_array(*pids, Datum, pg_nextpower2_32(*n + 1));
 			  (*pids)[(*n)++] = Int32GetDatum(pid));
 }
 

@@ -170,7 +170,7 @@ follows_collation(Oid type, Oid collation, bool hashed)
 static Oid
 identity_index(Relation rel)
 {
-	Oid			name_index = pgr_name_index(RelationGetRelid(rel));
+	Oid			name_index = pgr_shim_name_index(RelationGetRelid(rel));
 	Oid			oid = OidIsValid(name_index) ? name_index : RelationGetReplicaIndex(rel);
 	Relation	index;
 	bool		found = true;

@@ -25,14 +25,14 @@ source_name(RepOriginId node)
 
 /* *out is palloc'd. */
 int
-pgr_shim_source_name(RepOriginId node, const char **out, ErrorData **edata)
+pgr_shim_origin_name(RepOriginId node, const char **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = source_name(node));
 }
 
 /* Progress of the origin that the session has set up. */
 XLogRecPtr
-pgr_shim_source_progress(void)
+pgr_shim_origin_progress(void)
 {
 	return replorigin_session_get_progress(false);
 }
@@ -77,7 +77,7 @@ source_assume(const char *name)
  * by another process.
  */
 int
-pgr_shim_source_assume(const char *name, ErrorData **edata)
+pgr_shim_origin_assume(const char *name, ErrorData **edata)
 {
 	PGR_GUARD(edata, source_assume(name));
 }
@@ -94,7 +94,7 @@ row_name(Relation catalog, HeapTuple row)
 
 /* *out is palloc'd. */
 int
-pgr_shim_source_row_name(Relation catalog, HeapTuple row, const char **out,
+pgr_shim_origin_row_name(Relation catalog, HeapTuple row, const char **out,
 						 ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = row_name(catalog, row));
@@ -108,7 +108,7 @@ source_create(const char *name)
 }
 
 int
-pgr_shim_source_create(const char *name, ErrorData **edata)
+pgr_shim_origin_create(const char *name, ErrorData **edata)
 {
 	PGR_GUARD(edata, source_create(name));
 }
@@ -141,7 +141,7 @@ source_drop(const char *name)
 }
 
 int
-pgr_shim_source_drop(const char *name, ErrorData **edata)
+pgr_shim_origin_drop(const char *name, ErrorData **edata)
 {
 	PGR_GUARD(edata, source_drop(name));
 }

@@ -141,7 +141,7 @@ depend_on_tablespace(Form_pg_class form)
  * other catalogs.
  */
 Oid
-pgr_name_index(Oid catalogid)
+pgr_shim_name_index(Oid catalogid)
 {
 	switch (catalogid)
 	{
@@ -221,7 +221,7 @@ static HeapTuple
 find(Relation catalog, HeapTuple identity)
 {
 	Oid			catalogid = RelationGetRelid(catalog);
-	Oid			index = pgr_name_index(catalogid);
+	Oid			index = pgr_shim_name_index(catalogid);
 
 	if (catalogid == DependRelationId)
 		index = DependDependerIndexId;
@@ -499,7 +499,7 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file)
 
 		if (HeapTupleIsValid(old) && replace_named(catalog, tuple, old))
 			return;
-		if (OidIsValid(pgr_name_index(RelationGetRelid(catalog))))
+		if (OidIsValid(pgr_shim_name_index(RelationGetRelid(catalog))))
 			avoid_taken_oid(catalog, tuple);
 	}
 	CatalogTupleInsert(catalog, tuple);

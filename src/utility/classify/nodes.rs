@@ -1,7 +1,7 @@
 //! Reads the nodes of a statement. They live at least as long as the statement runs.
 
 use crate::pg::guard::Result;
-use crate::pg::{names, sys};
+use crate::pg::{list, names, sys};
 use std::ffi::CStr;
 
 /// Casts a node to the type of its tag.
@@ -15,12 +15,8 @@ pub(super) unsafe fn node<'a, T>(statement: *mut sys::Node) -> &'a T {
 
 /// The cells of a list. The empty list is null.
 pub(super) fn cells<'a>(list: *const sys::List) -> &'a [sys::ListCell] {
-    // SAFETY: a list has `length` cells.
-    unsafe {
-        list.as_ref().map_or(&[], |l| {
-            std::slice::from_raw_parts(l.elements, l.length as usize)
-        })
-    }
+    // SAFETY: the lists of a statement outlive its checks.
+    unsafe { list::cells(list) }
 }
 
 /// The elements of a list of nodes.

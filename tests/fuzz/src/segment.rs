@@ -9,9 +9,8 @@ use postgres_r::gcs::egcs::recover::{self, LogError, Recovered};
 use postgres_r::gcs::egcs::segment::{
     self, End, Found, HEADER_BYTES, Header, RECORD_HEADER_BYTES, Salt,
 };
-use postgres_r::gcs::egcs::writer::{Position, Writer};
+use postgres_r::gcs::egcs::writer::Writer;
 use postgres_r::ids::{Gid, GroupId, MemberId};
-use std::collections::VecDeque;
 use std::ops::Range;
 
 const GROUP: GroupId = GroupId(77);
@@ -178,16 +177,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             entry(21, 6),
         ],
     ];
-    let start = Position {
-        segments: VecDeque::new(),
-        first_index: 1,
-        size: 0,
-        offset: 0,
-        number: 1,
-        next_index: 1,
-        hard_state: HardState::default(),
-    };
-    let (disk, mut writer) = (MemDisk::new(), Writer::new(GROUP, ME, start));
+    let (disk, mut writer) = (MemDisk::new(), recover::new_log(GROUP, ME));
     writer.set_segment_bytes(SEGMENT_BYTES);
     let files = || {
         let names = disk.list().expect("memory");

@@ -93,6 +93,9 @@ fn source(group: &TestGroup) -> usize {
 /// waits for more of them.
 fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl FnOnce(&dyn Fn())) {
     let (stop, ids, commits) = (AtomicBool::new(false), AtomicU32::new(0), AtomicU32::new(0));
+    // Writers stay only so far ahead of the work, so that consumers can catch up.
+    const AHEAD: u32 = 300;
+    let allowed = &AtomicU32::new(AHEAD);
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         for server in &group.servers {
@@ -108,12 +111,17 @@ fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl 
                         && statements(ids.fetch_add(1, SeqCst)).iter().all(&mut works)
                     {
                         commits.fetch_add(1, SeqCst);
+                        wait_for(PATIENCE, || {
+                            (stop.load(SeqCst) || commits.load(SeqCst) < allowed.load(SeqCst))
+                                .then_some(())
+                        });
                     }
                 }
             });
         }
         work(&|| {
             let wanted = commits.load(SeqCst) + 100;
+            allowed.store(wanted + AHEAD, SeqCst);
             wait_for(PATIENCE, || (commits.load(SeqCst) >= wanted).then_some(())).expect("commits");
         });
     });
@@ -124,7 +132,7 @@ fn rows(id: u32) -> String {
     let count = if id % 20 == 7 { 600 } else { 2 };
     format!(
         "INSERT INTO events SELECT {id}, repeat('x', 80) || n FROM generate_series(1, {count}) n;
-        INSERT INTO later VALUES ({id}); SELECT pg_sleep(0.005)"
+        INSERT INTO later VALUES ({id})"
     )
 }
 

@@ -3,6 +3,7 @@
 use super::checks::{Plan, is_wildcard};
 use super::during;
 use crate::console::programs;
+use postgres_r::group_state::HAS_FAILED;
 use postgres_r::local_group::libpq::{Connection, Conninfo, Ping};
 use postgres_r::local_group::scope::FOR_MAINTENANCE;
 use postgres_r::local_group::{LocalGroupError, Result};
@@ -167,7 +168,7 @@ fn knock(database: &Conninfo) -> std::result::Result<(), String> {
             return Ok(());
         }
         if let Err(refusal) = Connection::open(database)
-            && (refusal.message.contains("It has failed")
+            && (refusal.message.contains(HAS_FAILED)
                 || ping == Ping::Silent
                 || begun.elapsed() > PATIENCE)
         {

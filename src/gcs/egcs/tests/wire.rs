@@ -165,8 +165,8 @@ proptest! {
     }
 
     #[test]
-    fn joins_come_back(m in member(), text in ".{0,100}") {
-        let request = JoinRequest { replaces: None, group: GroupId(1), nonce: m.nonce, gid: m.gid, address: m.address.clone(), fingerprint: text.clone() };
+    fn joins_come_back(m in member(), former in proptest::option::of(1u16..), text in ".{0,100}") {
+        let request = JoinRequest { replaces: former.map(MemberId), group: GroupId(1), nonce: m.nonce, gid: m.gid, address: m.address.clone(), fingerprint: text.clone() };
         prop_assert_eq!(JoinRequest::decode(request.encode()), Ok(request));
         for reply in [
             JoinReply::Accepted { member: m.id, members: vec![m.clone()] },
