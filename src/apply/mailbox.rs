@@ -168,7 +168,7 @@ pub(super) fn fetch(gid: Gid, nth: u32) -> Result<Vec<u8>> {
             Some(ToHelper::Fragment { .. } | ToHelper::StreamFragment { .. }) => {}
             Some(_) => return Err(internal("the coordinator sent other work meanwhile")),
             None => {
-                _ = Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS).until(|| Ok(!is_empty()))?
+                Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS).until(|| Ok(!is_empty()))?;
             }
         }
     }

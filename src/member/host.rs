@@ -533,7 +533,6 @@ impl Host for PgHost {
     fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
         let moved = self.moving.tick(listeners);
         // This is the last step of a tick.
-
         wait::notify(Topic::Group);
         moved
     }

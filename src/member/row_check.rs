@@ -203,7 +203,7 @@ pub fn main() -> Result<()> {
             .as_ref()
             .filter(|pass| pass.asked.is_none())
             .map(|pass| pass.next.saturating_duration_since(Instant::now()));
-        if is_due_here() {
+        if is_due_here() && checks.question.asked().is_none() {
             wait.rest(next.unwrap_or(LOOK_INTERVAL).min(LOOK_INTERVAL))?;
         }
     }

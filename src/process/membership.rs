@@ -24,6 +24,8 @@ thread_local! {
     /// The replicated database, while a transaction in another one changes what belongs to all
     /// members.
     static ENTERED: Cell<u32> = const { Cell::new(0) };
+    /// Whether an administrator has begun this session while the member was closed.
+    static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lets the current transaction take part in the group of another database. It changes only what
@@ -110,11 +112,6 @@ pub fn refresh_if_new() {
     if new {
         refresh();
     }
-}
-
-thread_local! {
-    /// Whether an administrator has begun this session while the member was closed.
-    static IS_FOR_REPAIRS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lets this session read what its member has, until that is online.

@@ -1,6 +1,8 @@
 //! Changesets and fragments that are compressed, beside others that are not.
 
-use crate::support::{TestGroup, changesets, group, is_serialization_failure, until_committed};
+use crate::support::{
+    TestGroup, changesets, group, is_serialization_failure, scale, until_committed,
+};
 use bytes::Bytes;
 use postgres::Client;
 use postgres::error::SqlState;
@@ -134,7 +136,10 @@ fn sessions_of_either_setting_write_side_by_side_while_a_member_is_down() {
                         })
                         .expect("a small transaction");
                     }
-                    change(&mut client, "large", from);
+                    // In this round the third member is down.
+                    if round == 1 || scale() > 1 {
+                        change(&mut client, "large", from);
+                    }
                 });
             }
         });

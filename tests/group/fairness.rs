@@ -163,7 +163,7 @@ fn a_member_that_lags_catches_up_before_it_reserves() {
         let migration = std::thread::spawn(move || {
             client.batch_execute("ALTER TABLE hot ADD COLUMN more int4")
         });
-        let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationReservation'";
+        let waits = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'ALTER%' AND wait_event = 'ReplicationApply'";
         group.await_value(&group.servers[0], waits, 1);
         stream.await_turns(100);
         assert_eq!(stream.refused.load(Relaxed), 0);

@@ -63,7 +63,7 @@ fn is_test(name: &Path) -> bool {
 
 /// The text of a file without its tests and comments.
 fn code(text: &str) -> String {
-    let code = text.split(")]\nmod tests {").next().unwrap_or_default();
+    let code = text.split("mod tests {").next().unwrap_or_default();
     let code: Vec<&str> = code
         .lines()
         .map(|line| line.split("//").next().unwrap_or_default())

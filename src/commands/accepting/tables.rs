@@ -23,8 +23,10 @@ thread_local! {
 }
 
 extern "C" fn ended(_code: c_int, _argument: sys::Datum) {
-    guard::boundary_nofail(|| shmem::chores().copying.leave(DONE.get()));
-    guard::boundary_nofail(|| wait::notify(Topic::Chores));
+    guard::boundary_nofail(|| {
+        shmem::chores().copying.leave(DONE.get());
+        wait::notify(Topic::Chores);
+    });
 }
 
 /// Ends the copy, whatever happens to the session.
