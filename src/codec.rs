@@ -1,12 +1,12 @@
 //! Values as bytes, little endian. A list is its length as u32, and its items.
 
 use crate::ids::{Gid, Incarnation, MemberId};
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 
 /// A value that can be sent or stored.
 pub trait Codec: Sized {
     /// Appends the value.
-    fn put(&self, out: &mut impl bytes::BufMut);
+    fn put(&self, out: &mut impl BufMut);
     /// Takes a value from the front of bytes that nobody has checked.
     fn get(bytes: &mut &[u8]) -> Option<Self>;
 
@@ -64,21 +64,24 @@ pub(crate) use fields;
 /// Implements [`Codec`] for an enum: the number of the variant as u8, then its fields in this
 /// order.
 macro_rules! variants {
-    ($type:ident { $($number:literal => $variant:ident { $($field:ident),* }),* $(,)? }) => {
+    ($type:ident { $($number:literal => $variant:ident $(($only:ident))? $({ $($field:ident),* })?),* $(,)? }) => {
         impl $crate::codec::Codec for $type {
             fn put(&self, out: &mut impl bytes::BufMut) {
                 match self {$(
-                    $type::$variant { $($field),* } => {
+                    $type::$variant $(($only))? $({ $($field),* })? => {
                         out.put_u8($number);
-                        $( $crate::codec::Codec::put($field, out); )*
+                        $( $crate::codec::Codec::put($only, out); )?
+                        $($( $crate::codec::Codec::put($field, out); )*)?
                     }
                 )*}
             }
             fn get(bytes: &mut &[u8]) -> Option<Self> {
                 match <u8 as $crate::codec::Codec>::get(bytes)? {
-                    $( $number => Some($type::$variant {
-                        $( $field: $crate::codec::Codec::get(bytes)? ),*
-                    }), )*
+                    $( $number => {
+                        $( let $only = $crate::codec::Codec::get(bytes)?; )?
+                        $($( let $field = $crate::codec::Codec::get(bytes)?; )*)?
+                        Some($type::$variant $(($only))? $({ $($field),* })?)
+                    } )*
                     _ => None,
                 }
             }
@@ -91,7 +94,7 @@ fields!(Gid { 0 });
 fields!(MemberId { 0 });
 fields!(Incarnation { 0 });
 impl Codec for bool {
-    fn put(&self, out: &mut impl bytes::BufMut) {
+    fn put(&self, out: &mut impl BufMut) {
         out.put_u8((*self).into());
     }
     fn get(bytes: &mut &[u8]) -> Option<Self> {
@@ -102,12 +105,39 @@ impl Codec for bool {
 }
 
 impl<A: Codec, B: Codec> Codec for (A, B) {
-    fn put(&self, out: &mut impl bytes::BufMut) {
+    fn put(&self, out: &mut impl BufMut) {
         self.0.put(out);
         self.1.put(out);
     }
     fn get(bytes: &mut &[u8]) -> Option<Self> {
         Some((A::get(bytes)?, B::get(bytes)?))
+    }
+}
+
+impl<T: Codec> Codec for Option<T> {
+    fn put(&self, out: &mut impl BufMut) {
+        self.is_some().put(out);
+        self.iter().for_each(|value| value.put(out));
+    }
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        if bool::get(bytes)? {
+            T::get(bytes).map(Some)
+        } else {
+            Some(None)
+        }
+    }
+}
+
+impl<const N: usize> Codec for [u32; N] {
+    fn put(&self, out: &mut impl BufMut) {
+        self.iter().for_each(|item| item.put(out));
+    }
+    fn get(bytes: &mut &[u8]) -> Option<Self> {
+        let mut items = [0; N];
+        for item in &mut items {
+            *item = u32::get(bytes)?;
+        }
+        Some(items)
     }
 }
 

@@ -4,6 +4,7 @@
 use super::entry::{Entries, Entry, ReplOrigin};
 use super::error::DecodeError;
 use super::fragment_list::FragmentList;
+use crate::codec::fields;
 use crate::limits::CHANGESET_BYTES_MAX;
 
 /// Bits of a place in [`Outline::to_bits`].
@@ -19,6 +20,12 @@ pub struct Outline {
     /// It changes the schema, or has further kinds of entries, such as notifications.
     pub(super) has_more: bool,
 }
+
+fields!(Outline {
+    replorigin,
+    fragments,
+    has_more
+});
 
 impl Outline {
     /// Checks all entries.

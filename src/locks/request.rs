@@ -206,25 +206,3 @@ variants!(Answer {
     5 => Again {},
     6 => Lost {},
 });
-
-macro_rules! in_imessages {
-    ($($type:ty),*) => {$(
-        impl $type {
-            /// Writes it to the front of an imessage.
-            ///
-            /// # Panics
-            /// If there is no room.
-            pub fn write(&self, mut out: &mut [u8]) {
-                self.put(&mut out);
-            }
-
-            /// Reads it from the front of an imessage.
-            #[must_use]
-            pub fn read(mut bytes: &[u8]) -> Option<Self> {
-                Self::get(&mut bytes)
-            }
-        }
-    )*};
-}
-
-in_imessages!(Question, Answer);

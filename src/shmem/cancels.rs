@@ -1,7 +1,7 @@
 //! Cancel requests for sessions of other members, on their way to the coordinator. The process that
 //! reads one from a client has no slot.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 
 /// Length of the longest key that a server gives to a client (`MAX_CANCEL_KEY_LENGTH`).
 pub const KEY_BYTES_MAX: usize = 32;
@@ -22,12 +22,12 @@ pub struct Request {
 }
 
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Cell {
     state: AtomicU64,
     pid: AtomicU32,
     length: AtomicU32,
-    key: [AtomicU32; KEY_BYTES_MAX],
+    key: Array<AtomicU32, KEY_BYTES_MAX>,
 }
 
 /// The requests.
@@ -37,7 +37,7 @@ pub struct Cancels {
     /// The last ticket that was chosen, and the number of requests that were completely written.
     tickets: AtomicU64,
     posted: AtomicU64,
-    cells: [Cell; CELLS],
+    cells: Array<Cell, CELLS>,
 }
 
 impl Default for Cancels {
@@ -45,12 +45,7 @@ impl Default for Cancels {
         Cancels {
             tickets: AtomicU64::new(FILLING),
             posted: AtomicU64::new(0),
-            cells: std::array::from_fn(|_| Cell {
-                state: AtomicU64::new(FREE),
-                pid: AtomicU32::new(0),
-                length: AtomicU32::new(0),
-                key: std::array::from_fn(|_| AtomicU32::new(0)),
-            }),
+            cells: Array::default(),
         }
     }
 }

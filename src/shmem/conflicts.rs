@@ -1,7 +1,7 @@
 //! Counters of the transactions of this server that lost to others of the group, by kind and
 //! relation.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 
 /// Relations with counters of their own.
 pub const RELATIONS: usize = 256;
@@ -24,43 +24,27 @@ pub enum Kind {
     Retry = 4,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 struct Row {
     /// OID, 0 while the row is free. Set once, by the first process that counts for the relation.
     relation: AtomicU32,
-    counts: [AtomicU64; KINDS],
-}
-
-impl Row {
-    fn new() -> Row {
-        Row {
-            relation: AtomicU32::new(0),
-            counts: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
-    }
+    counts: Array<AtomicU64, KINDS>,
 }
 
 /// The counters. Any process adds to them (relaxed). A relation keeps its row until the server
 /// restarts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 pub struct Conflicts {
     /// Start of counting, in microseconds since 2000-01-01 UTC. Written by the postmaster, before
     /// any fork.
     pub began: AtomicU64,
     /// The first row is for conflicts without a relation, and for relations that found no free row.
-    rows: [Row; 1 + RELATIONS],
+    rows: Array<Row, { 1 + RELATIONS }>,
 }
 
 impl Conflicts {
-    pub(super) fn new() -> Conflicts {
-        Conflicts {
-            began: AtomicU64::new(0),
-            rows: std::array::from_fn(|_| Row::new()),
-        }
-    }
-
     /// Adds one to the counter of a relation, or of relation 0 if none is known.
     pub fn count(&self, relation: u32, kind: Kind) {
         self.row(relation).counts[kind as usize].fetch_add(1, Ordering::Relaxed);
@@ -109,7 +93,7 @@ mod tests {
 
     #[test]
     fn each_kind_is_counted_on_its_relation() {
-        let conflicts = Conflicts::new();
+        let conflicts = Conflicts::default();
         conflicts.count(16384, Kind::Victim);
         conflicts.count(16384, Kind::Retry);
         conflicts.count(16384, Kind::Retry);
@@ -132,7 +116,7 @@ mod tests {
 
     #[test]
     fn what_finds_no_room_is_counted_together() {
-        let conflicts = Conflicts::new();
+        let conflicts = Conflicts::default();
         let relations = RELATIONS as u32 + 7;
         std::thread::scope(|scope| {
             for _ in 0..4 {

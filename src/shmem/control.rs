@@ -84,8 +84,8 @@ impl Default for Membership {
             member: AtomicU32::new(0),
             incarnation: AtomicU32::new(0),
             group_id: AtomicU64::new(0),
-            group_name: Text::new(),
-            failure: Text::new(),
+            group_name: Text::default(),
+            failure: Text::default(),
             features: AtomicU32::new(0),
             recovered_gid: AtomicU64::new(0),
         }
@@ -144,7 +144,7 @@ impl Membership {
 
 /// The commit order. The process whose turn it is writes it, and those that wait for it.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CommitOrder {
     /// Commit order of the commit records in WAL.
     pub logged: Turn,
@@ -163,20 +163,6 @@ pub struct CommitOrder {
     pub row_hashes: RowHashes,
 }
 
-impl Default for CommitOrder {
-    fn default() -> Self {
-        Self {
-            logged: Turn::new(),
-            visible: Turn::new(),
-            dependents: Dependents::new(),
-            readers: Readers::new(),
-            replaced_gid: AtomicU64::new(0),
-            invalidating: AtomicU64::new(0),
-            row_hashes: RowHashes::new(),
-        }
-    }
-}
-
 impl CommitOrder {
     /// The highest visible GID. All lower ones are visible too.
     pub fn shown(&self) -> Gid {
@@ -187,7 +173,7 @@ impl CommitOrder {
 /// What the coordinator tells the other processes. Only it writes this, relaxed unless a field
 /// says otherwise.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reports {
     /// Highest GID up to which all commit records are on this server's disk.
     pub flushed_gid: AtomicU64,
@@ -227,34 +213,10 @@ pub struct Reports {
     pub board: Board,
 }
 
-impl Default for Reports {
-    fn default() -> Self {
-        Self {
-            flushed_gid: AtomicU64::new(0),
-            ordered_gid: AtomicU64::new(0),
-            login_gid: AtomicU64::new(0),
-            changeset_kb: AtomicU32::new(0),
-            others_max_prepared: AtomicU32::new(0),
-            apply_queue: AtomicU32::new(0),
-            in_flight: AtomicU32::new(0),
-            runs_subscriptions: AtomicU32::new(0),
-            coordinator_slot: AtomicU32::new(0),
-            engine_problem: Text::new(),
-            join_problem: Text::new(),
-            disks: Disks::default(),
-            health: HealthTable::default(),
-            members: MemberTable::new(),
-            open_transactions: OpenTable::new(),
-            pacer: Pacer::default(),
-            board: Board::default(),
-        }
-    }
-}
-
 /// What follows from the changesets that helpers apply. They write it, unless a type says
 /// otherwise.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Applied {
     /// Unlogged tables whose next write is reported.
     pub unlogged: Unlogged,
@@ -275,24 +237,9 @@ pub struct Applied {
     pub copy: Question,
 }
 
-impl Default for Applied {
-    fn default() -> Self {
-        Self {
-            unlogged: Unlogged::new(),
-            role_oids: RoleOids::new(),
-            databases: Databases::new(),
-            failover: FailoverSlots::new(),
-            applied_at: AtomicU64::new(0),
-            firing: Firing::new(),
-            patience: MaintenanceDelayBudget::new(),
-            copy: Question::new(),
-        }
-    }
-}
-
 /// Work beside the commit order. Its background processes write this, and those that start them.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Chores {
     /// 0 if no process builds indexes in the background. Otherwise how far it is; see
     /// `member/index_builder.rs`.
@@ -305,20 +252,9 @@ pub struct Chores {
     pub copying: Copying,
 }
 
-impl Default for Chores {
-    fn default() -> Self {
-        Self {
-            rebuilding: AtomicU32::new(0),
-            rebuilt_database: AtomicU32::new(0),
-            checks: Checks::new(),
-            copying: Copying::new(),
-        }
-    }
-}
-
 /// What any process may write.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sessions {
     /// Counters since the server started. Any process adds to them.
     pub counters: Counters,
@@ -333,19 +269,6 @@ pub struct Sessions {
     pub cancels: Cancels,
     /// The statement that changes the engine.
     pub swap: SwapRequest,
-}
-
-impl Default for Sessions {
-    fn default() -> Self {
-        Self {
-            counters: Counters::default(),
-            conflicts: Conflicts::new(),
-            search_hints: SearchHints::new(),
-            ranges: Ranges::new(),
-            cancels: Cancels::default(),
-            swap: SwapRequest::new(),
-        }
-    }
 }
 
 /// How processes wake the coordinator.

@@ -3,7 +3,8 @@
 //! Writers hold a lock of the server. An entry never moves, so readers need none.
 
 use super::members::Text;
-use super::sync::{AtomicU32, Ordering::SeqCst};
+use super::sync::Ordering::SeqCst;
+use super::sync::{Array, AtomicU32};
 use crate::datadir::database_list::{self, List, checksum};
 use crate::limits::DATABASES_MAX;
 
@@ -23,7 +24,7 @@ pub enum Chore {
 }
 
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entry {
     /// 0 while the entry is free.
     oid: AtomicU32,
@@ -50,7 +51,7 @@ const UNKNOWN: u32 = u32::MAX;
 
 /// The databases of the group that this server is in, or has left.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Databases {
     /// What the marks of this group have in the catalogs; 0 without a group.
     pub tag: AtomicU32,
@@ -66,30 +67,10 @@ pub struct Databases {
     pub attempts: AtomicU32,
     /// Entries from here on were never used.
     used: AtomicU32,
-    entries: [Entry; ROOM],
+    entries: Array<Entry, ROOM>,
 }
 
 impl Databases {
-    pub(super) fn new() -> Self {
-        let zero = || AtomicU32::new(0);
-        Self {
-            tag: zero(),
-            is_whole: zero(),
-            is_loaded: zero(),
-            closing: zero(),
-            answer: (Text::new(), Text::new()),
-            attempts: zero(),
-            used: zero(),
-            entries: std::array::from_fn(|_| Entry {
-                oid: zero(),
-                name: zero(),
-                is_invalid: zero(),
-                chores: zero(),
-                collations: zero(),
-            }),
-        }
-    }
-
     fn used(&self) -> impl Iterator<Item = &Entry> {
         self.entries[..self.used.load(SeqCst) as usize].iter()
     }
@@ -234,7 +215,7 @@ mod tests {
             name: checksum(name),
             is_invalid: false,
         };
-        let databases = Databases::new();
+        let databases = Databases::default();
         for entry in [named(7, b"old"), named(8, b"other")] {
             databases.insert(entry);
             databases.want(entry.oid, Chore::Indexes);

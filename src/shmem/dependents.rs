@@ -4,7 +4,7 @@
 //! have no waiter at all. The process that makes such a GID visible then pays one load for each 64
 //! helpers.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 use super::turn::Turn;
 use crate::ids::Gid;
 use crate::limits::HELPERS_MAX;
@@ -15,35 +15,19 @@ const WORDS: usize = PLACES.div_ceil(64);
 
 /// The waiting helpers and the GIDs that they wait for.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Dependents {
     /// One bit for each helper that waits. The helper sets its bit after it has written the two
     /// fields below, and clears it itself. Sequentially consistent with the turn: either the helper
     /// sees the new GID, or the committer sees the bit.
-    waiting: [AtomicU64; WORDS],
+    waiting: Array<AtomicU64, WORDS>,
     /// GID that must become visible. Written by the helper.
-    wants: [AtomicU64; PLACES],
+    wants: Array<AtomicU64, PLACES>,
     /// Process slot of the helper. Written by the helper.
-    slots: [AtomicU32; PLACES],
-}
-
-impl Default for Dependents {
-    fn default() -> Self {
-        Self::new()
-    }
+    slots: Array<AtomicU32, PLACES>,
 }
 
 impl Dependents {
-    /// An empty table.
-    #[must_use]
-    pub fn new() -> Self {
-        Self {
-            waiting: std::array::from_fn(|_| AtomicU64::new(0)),
-            wants: std::array::from_fn(|_| AtomicU64::new(0)),
-            slots: std::array::from_fn(|_| AtomicU32::new(0)),
-        }
-    }
-
     /// Registers a helper as waiting for `gid`. Returns true if `gid` is visible already. Otherwise
     /// the helper sleeps on its latch, and checks [`Turn::passed`] whenever it wakes up.
     pub fn wait(&self, helper: u32, slot: u32, gid: Gid, visible: &Turn) -> bool {
@@ -84,7 +68,7 @@ mod tests {
 
     #[test]
     fn those_that_wait_for_what_passed_are_woken_and_no_others() {
-        let (dependents, visible) = (Dependents::new(), Turn::new());
+        let (dependents, visible) = (Dependents::default(), Turn::default());
         visible.start(Gid(4));
         assert!(dependents.wait(0, 10, Gid(4), &visible));
         dependents.done(0);

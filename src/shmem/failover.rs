@@ -3,7 +3,8 @@
 //!
 //! Only the counters and the processes may be used without a lock of the server.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering::SeqCst};
+use super::sync::Ordering::SeqCst;
+use super::sync::{Array, AtomicU32, AtomicU64};
 use crate::codec::Codec;
 use crate::failover::registry::Slot;
 use crate::ids::Gid;
@@ -14,7 +15,7 @@ const SLOT_WORDS: usize = 25;
 
 /// The last GID that a consumer has confirmed for the slot with an id.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Confirmation {
     /// 0 while the entry is free.
     id: AtomicU64,
@@ -23,7 +24,7 @@ struct Confirmation {
 
 /// The failover slots.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FailoverSlots {
     /// The process that keeps the copies, as its PID above its slot number; 0 if there is none.
     pub keeper: AtomicU64,
@@ -35,28 +36,11 @@ pub struct FailoverSlots {
     version: AtomicU64,
     count: AtomicU32,
     bytes: AtomicU32,
-    encoded: [AtomicU64; FAILOVER_SLOTS_MAX * SLOT_WORDS],
-    confirmations: [Confirmation; FAILOVER_SLOTS_MAX],
+    encoded: Array<AtomicU64, { FAILOVER_SLOTS_MAX * SLOT_WORDS }>,
+    confirmations: Array<Confirmation, FAILOVER_SLOTS_MAX>,
 }
 
 impl FailoverSlots {
-    pub(super) fn new() -> Self {
-        let zero = || AtomicU64::new(0);
-        Self {
-            keeper: zero(),
-            copier: AtomicU32::new(0),
-            settled: zero(),
-            version: zero(),
-            count: AtomicU32::new(0),
-            bytes: AtomicU32::new(0),
-            encoded: std::array::from_fn(|_| zero()),
-            confirmations: std::array::from_fn(|_| Confirmation {
-                id: zero(),
-                gid: zero(),
-            }),
-        }
-    }
-
     /// Changes with the list.
     #[must_use]
     pub fn version(&self) -> u64 {
@@ -131,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_longest_list_fits_and_confirmations_follow_their_slots() {
-        let shared = FailoverSlots::new();
+        let shared = FailoverSlots::default();
         assert_eq!(shared.get(), []);
         let mut slots: Vec<Slot> = (1..=FAILOVER_SLOTS_MAX as u64).map(slot).collect();
         shared.set(&slots);

@@ -4,7 +4,7 @@
 //! Only one transaction at a time fires triggers while changes are applied. So if a helper dies,
 //! the fields here still name the trigger that it was firing, and the transaction.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 use crate::ids::Gid;
 
 /// Fatal triggers that are remembered for one transaction. At this number, none of its triggers is
@@ -13,7 +13,7 @@ const FATAL_MAX: usize = 4;
 
 /// One for each server. Written by the helper whose turn it is, and by the coordinator when it
 /// starts the member again.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 pub struct Firing {
     /// Transaction whose trigger is being fired; 0 for none.
@@ -23,19 +23,10 @@ pub struct Firing {
     /// Transaction that the triggers in `fatal` belong to.
     fatal_gid: AtomicU64,
     /// Triggers that ended a helper, followed by zeros.
-    fatal: [AtomicU32; FATAL_MAX],
+    fatal: Array<AtomicU32, FATAL_MAX>,
 }
 
 impl Firing {
-    pub(super) fn new() -> Firing {
-        Firing {
-            gid: AtomicU64::new(0),
-            trigger: AtomicU32::new(0),
-            fatal_gid: AtomicU64::new(0),
-            fatal: std::array::from_fn(|_| AtomicU32::new(0)),
-        }
-    }
-
     /// Clears the current trigger, so that it is not blamed for a process that ended before this
     /// call.
     pub fn reset(&self) {
@@ -85,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_trigger_that_ends_its_process_is_not_fired_again_for_that_transaction() {
-        let firing = Firing::new();
+        let firing = Firing::default();
         assert_eq!(firing.turn(Gid(7)), None);
         firing.begins(Gid(7), 100);
         firing.ends();
@@ -102,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_transaction_with_many_of_them_goes_without_triggers() {
-        let firing = Firing::new();
+        let firing = Firing::default();
         for trigger in 1..=FATAL_MAX as u32 {
             assert!(!firing.is_fatal(99));
             firing.begins(Gid(7), trigger);
@@ -113,7 +104,7 @@ mod tests {
 
     #[test]
     fn who_was_told_to_end_is_not_to_blame() {
-        let firing = Firing::new();
+        let firing = Firing::default();
         firing.begins(Gid(7), 100);
         firing.reset();
         assert_eq!(firing.turn(Gid(7)), None);

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Since when something has waited for a disk, in µs of the monotonic clock; 0 while nothing does.
 /// Readers compare with the clock themselves, because the writers may be among those that wait.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Disks {
     /// The oldest probe that has not succeeded. Written by the coordinator's probing thread.
     pub probe_since: AtomicU64,
@@ -18,16 +18,6 @@ pub struct Disks {
     pub errno: AtomicU32,
     /// The group log, or a helper that has found no room. Written by the coordinator.
     pub work_since: AtomicU64,
-}
-
-impl Default for Disks {
-    fn default() -> Self {
-        Self {
-            probe_since: AtomicU64::new(0),
-            errno: AtomicU32::new(0),
-            work_since: AtomicU64::new(0),
-        }
-    }
 }
 
 impl Disks {
@@ -66,14 +56,8 @@ const ROW_WORDS: usize = 9;
 
 /// The rows. One writer.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HealthTable(Words<{ MEMBERS_MAX * ROW_WORDS }>);
-
-impl Default for HealthTable {
-    fn default() -> Self {
-        Self(Words::new())
-    }
-}
 
 impl HealthTable {
     /// Replaces the rows.

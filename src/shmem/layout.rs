@@ -47,7 +47,7 @@ pub mod role {
 
 /// Shared state of one process of the server.
 #[repr(C, align(64))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ProcSlot {
     /// One of [`role`]. Written by the process, after it has emptied its queues from the
     /// coordinator.
@@ -113,40 +113,6 @@ pub struct ProcSlot {
     pub requests_down: Ring<RING>,
     /// Replies from the coordinator.
     pub replies_down: Ring<RING>,
-}
-
-impl ProcSlot {
-    fn new() -> Self {
-        Self {
-            role: AtomicU32::new(0),
-            phase: AtomicU32::new(phase::OPEN),
-            gid: AtomicU64::new(0),
-            passed_gid: AtomicU64::new(0),
-            passed_ticket: AtomicU64::new(0),
-            ticket: AtomicU64::new(0),
-            oldest_lock_gid: AtomicU64::new(NO_LOCK_GID),
-            wants_gid: AtomicU64::new(0),
-            watched: Watched::default(),
-            victim_ticket: AtomicU64::new(0),
-            victim_gid: AtomicU64::new(0),
-            victim_origin: AtomicU32::new(0),
-            victim_relation: AtomicU32::new(0),
-            victim_firm: AtomicU32::new(0),
-            stays_ticket: AtomicU64::new(0),
-            database: AtomicU32::new(0),
-            singleton: AtomicU64::new(0),
-            maintenance: AtomicU32::new(0),
-            grant: Grant::new(),
-            seat: Seat::default(),
-            questions: AtomicU64::new(0),
-            pid: AtomicU32::new(0),
-            user: Text::new(),
-            requests_up: Ring::new(),
-            replies_up: Ring::new(),
-            requests_down: Ring::new(),
-            replies_down: Ring::new(),
-        }
-    }
 }
 
 /// Sizes of the arrays in shared memory.
@@ -293,10 +259,10 @@ impl Shared {
                 .cast::<Control>()
                 .write(Control::default());
             for i in 0..shape.slots as usize {
-                base.add(o.slots)
-                    .cast::<ProcSlot>()
-                    .add(i)
-                    .write(ProcSlot::new());
+                base.add(o.slots).cast::<ProcSlot>().add(i).write(ProcSlot {
+                    oldest_lock_gid: AtomicU64::new(NO_LOCK_GID),
+                    ..ProcSlot::default()
+                });
             }
             for i in 0..shape.dirty_words() {
                 (base.add(o.dirty).cast::<AtomicU64>().add(i)).write(AtomicU64::new(0));

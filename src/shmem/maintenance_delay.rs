@@ -14,7 +14,7 @@ const PAUSE: u64 = 500_000;
 
 /// One for each server, in microseconds. Waiting helpers write it; a race between two loses one
 /// update.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 pub struct MaintenanceDelayBudget {
     /// Time of the last call of [`MaintenanceDelayBudget::waits`].
@@ -24,13 +24,6 @@ pub struct MaintenanceDelayBudget {
 }
 
 impl MaintenanceDelayBudget {
-    pub(super) fn new() -> MaintenanceDelayBudget {
-        MaintenanceDelayBudget {
-            last: AtomicU64::new(0),
-            used: AtomicU64::new(0),
-        }
-    }
-
     /// Records that a helper waits at the time `now`. Returns the waiting time that is used up.
     pub fn waits(&self, now: u64) -> u64 {
         let last = self.last.swap(now, Ordering::Relaxed);
@@ -60,7 +53,7 @@ mod tests {
 
     #[test]
     fn what_is_used_up_comes_back_slowly() {
-        let patience = MaintenanceDelayBudget::new();
+        let patience = MaintenanceDelayBudget::default();
         assert_eq!(wait(&patience, 1000 * SECOND, 30), 30 * SECOND);
         // The command is run again at once.
         assert!(wait(&patience, 1031 * SECOND, 1) > 30 * SECOND);
@@ -72,7 +65,7 @@ mod tests {
 
     #[test]
     fn several_that_wait_at_a_time_wait_once() {
-        let patience = MaintenanceDelayBudget::new();
+        let patience = MaintenanceDelayBudget::default();
         patience.waits(SECOND * 50);
         for i in 1..=20 {
             for _ in 0..4 {
@@ -84,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_back_takes_nothing() {
-        let patience = MaintenanceDelayBudget::new();
+        let patience = MaintenanceDelayBudget::default();
         patience.waits(SECOND * 50);
         assert_eq!(patience.waits(SECOND * 40), 0);
     }

@@ -1,33 +1,23 @@
 //! Small tables with one writer that any process can read consistently: a sequence lock over words.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering, fence};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering, fence};
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, MemberId};
 use crate::limits::{MEMBERS_MAX, OPEN_TRANSACTIONS_MAX};
 
 const TEXT_WORDS: usize = 32;
 
-/// Bytes that a [`Text`] holds by default. A longer text is cut at a character boundary.
-pub const TEXT_BYTES: usize = TEXT_WORDS * 8;
-
 /// Words that change together. There is one writer; a reader tries again if the writer was active
 /// meanwhile.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Words<const N: usize> {
     /// Odd while the writer changes the words. Written by the writer only.
     sequence: AtomicU32,
-    words: [AtomicU64; N],
+    words: Array<AtomicU64, N>,
 }
 
 impl<const N: usize> Words<N> {
-    pub(super) fn new() -> Self {
-        Self {
-            sequence: AtomicU32::new(0),
-            words: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
-    }
-
     pub(super) fn store(&self, new: &[u64]) {
         let sequence = self.sequence.load(Ordering::Relaxed);
         self.sequence
@@ -57,24 +47,12 @@ impl<const N: usize> Words<N> {
     }
 }
 
-/// A short text with one writer.
+/// A short text with one writer. A longer one is cut at a character boundary.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Text<const WORDS: usize = TEXT_WORDS>(Words<WORDS>);
 
-impl<const WORDS: usize> Default for Text<WORDS> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl<const WORDS: usize> Text<WORDS> {
-    /// An empty text.
-    #[must_use]
-    pub fn new() -> Self {
-        Self(Words::new())
-    }
-
     /// Replaces the text. Only the one writer may call this.
     pub fn set(&self, text: &str) {
         self.0.store(&pack(text, WORDS * 8));
@@ -156,22 +134,10 @@ const ADDRESS_BYTES: usize = (ROW_WORDS - 3) * 8;
 
 /// The members of the group, for the statistics view.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MemberTable(Words<{ MEMBERS_MAX * ROW_WORDS + 1 }>);
 
-impl Default for MemberTable {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl MemberTable {
-    /// An empty table.
-    #[must_use]
-    pub fn new() -> Self {
-        Self(Words::new())
-    }
-
     /// Replaces the rows. Only the one writer may call this.
     pub fn set(&self, rows: &[MemberRow]) {
         let rows = &rows[..rows.len().min(MEMBERS_MAX)];
@@ -236,22 +202,10 @@ const OPEN_WORDS: usize = 3;
 
 /// The open large transactions of all members, for the statistics view.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OpenTable(Words<{ OPEN_TRANSACTIONS_MAX * OPEN_WORDS + 1 }>);
 
-impl Default for OpenTable {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl OpenTable {
-    /// An empty table.
-    #[must_use]
-    pub fn new() -> Self {
-        Self(Words::new())
-    }
-
     /// Replaces the rows. Only the one writer may call this.
     pub fn set(&self, rows: &[OpenRow]) {
         let rows = &rows[..rows.len().min(OPEN_TRANSACTIONS_MAX)];
@@ -285,7 +239,7 @@ mod tests {
 
     #[test]
     fn open_transactions_are_read_back() {
-        let table = OpenTable::new();
+        let table = OpenTable::default();
         assert_eq!(table.get(), []);
         let row = |i: usize| OpenRow {
             member: MemberId(i as u16),
@@ -301,7 +255,7 @@ mod tests {
 
     #[test]
     fn what_is_set_is_read_back() {
-        let text: Text = Text::new();
+        let text: Text = Text::default();
         assert_eq!(text.get(), "");
         text.set("group ä");
         assert_eq!(text.get(), "group ä");
@@ -309,7 +263,7 @@ mod tests {
         assert_eq!(text.get(), "ä".repeat(128));
         text.set("x");
         assert_eq!(text.get(), "x");
-        let table = MemberTable::new();
+        let table = MemberTable::default();
         let row = |i: u16| MemberRow {
             id: MemberId(i),
             voter: i.is_multiple_of(2),

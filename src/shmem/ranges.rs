@@ -3,7 +3,7 @@
 //! One lock of the server protects all fields (`pg/sequence.rs`), so accesses are relaxed. A crash
 //! loses the values, which leaves a gap.
 
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 use crate::ids::Gid;
 use crate::sequence::Range;
 
@@ -18,7 +18,7 @@ const RESETS: usize = 8;
 const TICKETS: u64 = 1 << 62;
 
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Cell {
     /// The sequence (see [`name`]), 0 while the cell is free.
     sequence: AtomicU64,
@@ -44,20 +44,20 @@ impl Cell {
 
 /// A sequence was set at this GID, so its ranges with a lower GID are no longer valid.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Reset {
     sequence: AtomicU64,
     gid: AtomicU64,
 }
 
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Bucket {
     /// The newest resets. They don't concern the other sequences, which would get gaps.
-    resets: [Reset; RESETS],
+    resets: Array<Reset, RESETS>,
     /// Highest GID of the other resets, which counts for all sequences of the bucket.
     floor: AtomicU64,
-    cells: [Cell; CELLS],
+    cells: Array<Cell, CELLS>,
 }
 
 /// The ranges of all sequences.
@@ -66,7 +66,7 @@ struct Bucket {
 pub struct Ranges {
     tickets: AtomicU64,
     clock: AtomicU64,
-    buckets: [Bucket; BUCKETS],
+    buckets: Array<Bucket, BUCKETS>,
 }
 
 /// How the ranges know a sequence: by the number of its database, and its OID.
@@ -85,36 +85,15 @@ fn store(word: &AtomicU64, value: u64) {
 
 impl Default for Ranges {
     fn default() -> Self {
-        Self::new()
+        Self {
+            tickets: AtomicU64::new(TICKETS),
+            clock: AtomicU64::new(0),
+            buckets: Array::default(),
+        }
     }
 }
 
 impl Ranges {
-    /// An empty table.
-    #[must_use]
-    pub fn new() -> Self {
-        let cell = |_| Cell {
-            sequence: AtomicU64::new(0),
-            gid: AtomicU64::new(0),
-            first: AtomicU64::new(0),
-            step: AtomicU64::new(0),
-            count: AtomicU64::new(0),
-            used: AtomicU64::new(0),
-        };
-        Self {
-            tickets: AtomicU64::new(TICKETS),
-            clock: AtomicU64::new(0),
-            buckets: std::array::from_fn(|_| Bucket {
-                resets: std::array::from_fn(|_| Reset {
-                    sequence: AtomicU64::new(0),
-                    gid: AtomicU64::new(0),
-                }),
-                floor: AtomicU64::new(0),
-                cells: std::array::from_fn(cell),
-            }),
-        }
-    }
-
     /// Drops everything. Called when a new group begins, whose first GID is 1.
     pub fn clear(&self) {
         for bucket in &self.buckets {
@@ -238,7 +217,7 @@ pub enum Answer {
 
 /// The slot's place for the answer to its session. Protected by the same lock.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Grant {
     /// Ticket of the session's wait, 0 while it does not wait.
     ticket: AtomicU64,
@@ -253,27 +232,7 @@ pub struct Grant {
 const VALUES: u32 = 1;
 const ENDED: u32 = 2;
 
-impl Default for Grant {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Grant {
-    /// No wait.
-    #[must_use]
-    pub fn new() -> Self {
-        let zero = || AtomicU64::new(0);
-        Self {
-            ticket: zero(),
-            answered: AtomicU32::new(0),
-            gid: zero(),
-            first: zero(),
-            step: zero(),
-            count: zero(),
-        }
-    }
-
     /// Begins a wait.
     pub fn wait(&self, ticket: u64) {
         self.answered.store(0, Ordering::Relaxed);
@@ -344,7 +303,7 @@ mod tests {
 
     #[test]
     fn each_value_is_handed_out_once_and_the_earliest_first() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         ranges.keep(7, Gid(9), range(30, 2));
         ranges.keep(7, Gid(5), range(10, 3));
         ranges.keep(8, Gid(6), range(1, 1));
@@ -354,7 +313,7 @@ mod tests {
 
     #[test]
     fn what_was_handed_out_before_a_sequence_was_set_is_forgotten_whenever_it_comes() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         ranges.keep(7, Gid(5), range(10, 3));
         ranges.keep(7, Gid(9), range(50, 2));
         ranges.forget(7, Gid(8));
@@ -366,7 +325,7 @@ mod tests {
 
     #[test]
     fn ranges_in_a_row_are_one_in_whatever_order_they_come() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         let row = |n: i64| range(10 * n, 10);
         for n in [3, 1, 2, 5, 4] {
             ranges.keep(7, Gid(10 + n as u64), row(n));
@@ -387,7 +346,7 @@ mod tests {
 
     #[test]
     fn a_new_group_finds_nothing_of_the_one_before() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         ranges.keep(7, Gid(5), range(10, 3));
         ranges.forget(7, Gid(100));
         ranges.keep(7, Gid(101), range(10, 3));
@@ -399,7 +358,7 @@ mod tests {
 
     #[test]
     fn of_too_many_the_one_that_was_not_used_for_longest_goes() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         // Sequences that share a bucket.
         let bucket = |s: u64| std::ptr::from_ref(ranges.bucket(s));
         let mates: Vec<u64> = (1..u64::MAX)
@@ -419,7 +378,7 @@ mod tests {
 
     #[test]
     fn only_who_waits_gets_an_answer_and_once() {
-        let (ranges, grant) = (Ranges::new(), Grant::new());
+        let (ranges, grant) = (Ranges::default(), Grant::default());
         let (first, second) = (ranges.ticket(), ranges.ticket());
         assert_ne!(first, second);
         let values = |n| Answer::Values(Gid(3), range(n, 2));
@@ -438,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_range_on_its_way_is_dropped_for_its_own_reset_and_not_for_a_neighbour() {
-        let ranges = Ranges::new();
+        let ranges = Ranges::default();
         let is_neighbour = |other: &u64| std::ptr::eq(ranges.bucket(*other), ranges.bucket(1));
         let neighbours: Vec<u64> = (2..).filter(is_neighbour).take(RESETS + 1).collect();
         let is_kept = |sequence, gid| {

@@ -9,22 +9,10 @@ use crate::ids::Gid;
 
 /// Number of waiting sessions. The GID that each waits for is in its slot.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Readers(AtomicU32);
 
-impl Default for Readers {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Readers {
-    /// No session waits.
-    #[must_use]
-    pub fn new() -> Self {
-        Self(AtomicU32::new(0))
-    }
-
     /// Registers a wait for `gid` in `wants`. Returns true if `gid` is visible already. Otherwise
     /// the process sleeps on its latch, and checks [`Turn::passed`] whenever it wakes up. The
     /// caller must end the wait with [`Readers::done`].
@@ -69,7 +57,7 @@ mod tests {
 
     #[test]
     fn those_that_wait_for_what_passed_are_woken_and_no_others() {
-        let (readers, visible) = (Readers::new(), Turn::<16>::new());
+        let (readers, visible) = (Readers::default(), Turn::<16>::default());
         let wants: [AtomicU64; 4] = std::array::from_fn(|_| AtomicU64::new(0));
         visible.start(Gid(4));
         assert!(readers.wait(&wants[0], Gid(4), &visible));
@@ -98,7 +86,7 @@ mod loom_tests {
     #[test]
     fn no_wake_up_is_lost() {
         loom::model(|| {
-            let shared = Arc::new((Readers::new(), AtomicU64::new(0), Turn::<2>::new()));
+            let shared = Arc::new((Readers::default(), AtomicU64::new(0), Turn::<2>::default()));
             let reader = {
                 let shared = Arc::clone(&shared);
                 loom::thread::spawn(move || {

@@ -2,7 +2,7 @@
 //!
 //! Any process may write. An entry is one word, and a lost one only costs another question.
 
-use super::sync::{AtomicU64, Ordering};
+use super::sync::{Array, AtomicU64, Ordering};
 use crate::ids::{GroupId, MemberId};
 use crate::writeset::hash::Digest;
 
@@ -45,9 +45,9 @@ impl Key {
 
 /// The cache.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RoleOids {
-    buckets: [[AtomicU64; WAYS]; BUCKETS],
+    buckets: Array<[AtomicU64; WAYS], BUCKETS>,
     /// Counts evictions, and so chooses the next victim.
     evictions: AtomicU64,
     /// The minute in which silent members were last asked again.
@@ -55,14 +55,6 @@ pub struct RoleOids {
 }
 
 impl RoleOids {
-    pub(super) fn new() -> Self {
-        Self {
-            buckets: std::array::from_fn(|_| std::array::from_fn(|_| AtomicU64::new(0))),
-            evictions: AtomicU64::new(0),
-            reminded: AtomicU64::new(0),
-        }
-    }
-
     fn bucket(&self, key: Key) -> &[AtomicU64; WAYS] {
         &self.buckets[(key.0 % BUCKETS as u64) as usize]
     }
@@ -102,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_forgets_and_never_mixes_up() {
-        let cache = RoleOids::new();
+        let cache = RoleOids::default();
         let key = |member, role| Key::new(GroupId(u64::MAX), MemberId(member), role);
         for role in 16384..40000 {
             assert_eq!(cache.get(key(2, role)), Agreement::Unknown);

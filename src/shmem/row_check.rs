@@ -10,7 +10,7 @@ use crate::ids::Gid;
 
 /// A helper that keeps the order of commits until another process has its snapshot.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Question {
     /// Slot + 1 of the helper. This field and the next one are written by the helper, before
     /// `open`.
@@ -24,7 +24,7 @@ pub struct Question {
 
 /// The newest question about a table.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Checks {
     /// Number of the database whose tables are compared.
     pub database: AtomicU32,
@@ -38,14 +38,6 @@ pub struct Checks {
 }
 
 impl Question {
-    pub(super) fn new() -> Self {
-        Self {
-            helper: AtomicU32::new(0),
-            about: AtomicU32::new(0),
-            open: AtomicU64::new(0),
-        }
-    }
-
     /// Asks a process for its snapshot.
     pub fn ask(&self, helper: SlotNo, about: u32, gid: Gid) {
         self.helper.store(helper.0 + 1, Ordering::SeqCst);
@@ -72,15 +64,6 @@ impl Question {
 }
 
 impl Checks {
-    pub(super) fn new() -> Self {
-        Self {
-            database: AtomicU32::new(0),
-            groups: AtomicU32::new(0),
-            process: AtomicU32::new(0),
-            question: Question::new(),
-        }
-    }
-
     /// The process that reads the rows on this server.
     pub fn process(&self) -> Option<SlotNo> {
         slot(&self.process)
@@ -110,7 +93,7 @@ mod tests {
 
     #[test]
     fn only_one_side_ends_a_question() {
-        let question = Question::new();
+        let question = Question::default();
         assert_eq!(question.asked(), None);
         question.ask(SlotNo(3), 16384, Gid(7));
         assert_eq!(question.asked(), Some((Gid(7), 16384)));
@@ -121,7 +104,7 @@ mod tests {
 
     #[test]
     fn one_process_reads() {
-        let checks = Checks::new();
+        let checks = Checks::default();
         assert!(checks.enter(SlotNo(0)) && !checks.enter(SlotNo(1)));
         checks.leave(SlotNo(1));
         assert_eq!(checks.process(), Some(SlotNo(0)));

@@ -21,7 +21,7 @@ pub const fn group_of(relation: u32) -> usize {
 
 /// The sums of this server.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RowHashes {
     /// Sums since the last question. Written by the process whose turn it is to become visible.
     sums: [AtomicU64; GROUPS],
@@ -35,15 +35,6 @@ pub struct RowHashes {
 }
 
 impl RowHashes {
-    pub(super) fn new() -> Self {
-        Self {
-            sums: std::array::from_fn(|_| AtomicU64::new(0)),
-            since: AtomicU64::new(0),
-            last: Words::new(),
-            unread: AtomicU32::new(0),
-        }
-    }
-
     /// Adds the changes of a transaction. Only atomics are used, because the caller is in a
     /// critical section.
     pub fn add(&self, changes: &Sums) {
@@ -123,7 +114,7 @@ mod tests {
 
     #[test]
     fn what_differs_is_found_by_its_group() {
-        let hashes = RowHashes::new();
+        let hashes = RowHashes::default();
         hashes.add(&sums(16385, 1));
         assert!(hashes.has_changes());
         assert_eq!(hashes.end(Gid(5)), None, "nobody knows what came before");
@@ -147,7 +138,7 @@ mod tests {
 
     #[test]
     fn sums_with_a_gap_are_not_compared() {
-        let hashes = RowHashes::new();
+        let hashes = RowHashes::default();
         hashes.end(Gid(5));
         hashes.miss();
         assert_eq!(hashes.end(Gid(6)), None);

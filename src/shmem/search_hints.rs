@@ -6,7 +6,7 @@
 //! own reads and from ordered changesets. This is only a hint: each writeset says what it names.
 //! Relations that share a place overwrite each other.
 
-use super::sync::{AtomicU64, Ordering};
+use super::sync::{Array, AtomicU64, Ordering};
 use crate::ids::Gid;
 use crate::writeset::read_set::Detail;
 
@@ -17,21 +17,14 @@ const MEMORY: u32 = 1024;
 
 /// Searched relations, by the detail that the searches need. Any process reads and writes them
 /// (relaxed). Each word has the relation in its upper half and the time in its lower half.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 pub struct SearchHints {
-    prefixes: [AtomicU64; PLACES],
-    ranges: [AtomicU64; PLACES],
+    prefixes: Array<AtomicU64, PLACES>,
+    ranges: Array<AtomicU64, PLACES>,
 }
 
 impl SearchHints {
-    pub(super) fn new() -> SearchHints {
-        SearchHints {
-            prefixes: std::array::from_fn(|_| AtomicU64::new(0)),
-            ranges: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
-    }
-
     /// Records that a relation was searched. `now` is a recent GID.
     pub fn want(&self, relation: u32, detail: Detail, now: Gid) {
         let word = u64::from(relation) << 32 | u64::from(epoch(now));
@@ -77,7 +70,7 @@ mod tests {
 
     #[test]
     fn what_was_searched_is_wanted_for_a_time() {
-        let hints = SearchHints::new();
+        let hints = SearchHints::default();
         let now = Gid(5 << 40);
         assert_eq!(hints.detail(16384, now), Detail::Some);
         hints.want(16384, Detail::Prefixes, now);
@@ -98,7 +91,7 @@ mod tests {
 
     #[test]
     fn relations_of_one_place_are_told_apart() {
-        let hints = SearchHints::new();
+        let hints = SearchHints::default();
         let (a, b) = (
             16384,
             (16385..).find(|r| place(*r) == place(16384)).expect("one"),

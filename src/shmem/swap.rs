@@ -2,7 +2,7 @@
 //! session runs it at a time.
 
 use super::members::Text;
-use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::sync::{Array, AtomicU32, AtomicU64, Ordering};
 use crate::ids::MemberId;
 use crate::limits::{MEMBERS_MAX, SWAP_TEXT_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -40,27 +40,18 @@ type LongText = Text<{ SWAP_TEXT_BYTES_MAX / 8 }>;
 
 /// The request and its answer.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SwapRequest {
     /// Number of the request, above a byte with its stage. So no answer reaches a later request.
     state: AtomicU64,
     /// Ends with 0, unless it is full.
-    members: [AtomicU32; MEMBERS_MAX],
-    settings: [LongText; MEMBERS_MAX],
+    members: Array<AtomicU32, MEMBERS_MAX>,
+    settings: Array<LongText, MEMBERS_MAX>,
     /// Written by the coordinator before the stage.
     pub answer: LongText,
 }
 
 impl SwapRequest {
-    pub(super) fn new() -> SwapRequest {
-        SwapRequest {
-            state: AtomicU64::new(0),
-            members: std::array::from_fn(|_| AtomicU32::new(0)),
-            settings: std::array::from_fn(|_| Text::new()),
-            answer: Text::new(),
-        }
-    }
-
     /// Number and stage of the last request.
     #[must_use]
     pub fn state(&self) -> (u64, Stage) {

@@ -47,3 +47,29 @@ pub(crate) unsafe fn cell_write<T>(cell: &UnsafeCell<T>, value: T) {
     // SAFETY: by this function's contract, which loom checks.
     cell.0.with_mut(|p| unsafe { *p = value });
 }
+
+/// An array that has a default value at any length.
+#[derive(Debug)]
+#[repr(transparent)]
+pub(super) struct Array<T, const N: usize>([T; N]);
+
+impl<T: Default, const N: usize> Default for Array<T, N> {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| T::default()))
+    }
+}
+
+impl<T, const N: usize> std::ops::Deref for Array<T, N> {
+    type Target = [T; N];
+    fn deref(&self) -> &[T; N] {
+        &self.0
+    }
+}
+
+impl<'a, T, const N: usize> IntoIterator for &'a Array<T, N> {
+    type Item = &'a T;
+    type IntoIter = std::slice::Iter<'a, T>;
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter()
+    }
+}

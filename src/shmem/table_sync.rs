@@ -5,7 +5,7 @@ use super::sync::{AtomicU32, Ordering};
 
 /// How far the copy is.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Copying {
     /// OID of the database, 0 for none. Written by the session that runs ACCEPT REPLICATION.
     database: AtomicU32,
@@ -24,16 +24,6 @@ pub struct Copying {
 pub struct Incomplete;
 
 impl Copying {
-    pub(super) fn new() -> Self {
-        Self {
-            database: AtomicU32::new(0),
-            snapshot: Text::new(),
-            processes: AtomicU32::new(0),
-            failed: AtomicU32::new(0),
-            last: AtomicU32::new(0),
-        }
-    }
-
     /// Begins a copy by so many processes.
     pub fn begin(&self, database: u32, snapshot: &str, processes: u32) {
         self.snapshot.set(snapshot);
@@ -94,7 +84,7 @@ mod tests {
 
     #[test]
     fn each_table_is_taken_once_and_all_are_needed() {
-        let copying = Copying::new();
+        let copying = Copying::default();
         assert_eq!(copying.current(), None);
         copying.begin(5, "a snapshot", 3);
         assert_eq!(copying.current(), Some((5, "a snapshot".into())));

@@ -4,7 +4,7 @@
 //! two orders is a [`Turn`]: a GID that only rises. The process whose turn it is moves it, by one
 //! GID, or by as many as it commits together.
 
-use super::sync::{AtomicU64, Ordering, fence};
+use super::sync::{Array, AtomicU64, Ordering, fence};
 use crate::ids::Gid;
 use crate::limits::COMMIT_TURNS;
 
@@ -14,7 +14,7 @@ const SLOT_BITS: u32 = 20;
 
 /// One commit order. It consists of atomics only, so a critical section may use it.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Turn<const N: usize = COMMIT_TURNS> {
     /// Last GID that has passed. Written by the process whose turn it is, read by all. Sequentially
     /// consistent with `waiters`: either the waiter sees the new GID, or the writer sees the
@@ -23,7 +23,7 @@ pub struct Turn<const N: usize = COMMIT_TURNS> {
     /// For each remainder modulo `N`, the lowest GID that a process waits for; 0 for none. A word
     /// has the GID's quotient above `SLOT_BITS`, and the process slot + 1 below. Written by the
     /// waiter, cleared by the process that passes the turn to it.
-    waiters: [AtomicU64; N],
+    waiters: Array<AtomicU64, N>,
 }
 
 /// Result of [`Turn::wait`].
@@ -37,22 +37,7 @@ pub enum Wait {
     Crowded,
 }
 
-impl Default for Turn {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl<const N: usize> Turn<N> {
-    /// The order before the first GID.
-    #[must_use]
-    pub fn new() -> Self {
-        Self {
-            passed: AtomicU64::new(0),
-            waiters: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
-    }
-
     /// Sets the last GID, after recovery or when a group is formed. No process may be waiting.
     pub fn start(&self, gid: Gid) {
         self.passed.store(gid.0, Ordering::SeqCst);
@@ -144,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_next_waiter_is_woken_and_no_other() {
-        let turn = Turn::<16>::new();
+        let turn = Turn::<16>::default();
         turn.start(Gid(10));
         assert_eq!(turn.wait(Gid(13), 3), Wait::Registered);
         assert_eq!(turn.wait(Gid(12), 2), Wait::Registered);
@@ -158,7 +143,7 @@ mod tests {
 
     #[test]
     fn of_two_in_one_place_the_lower_gid_stays() {
-        let turn = Turn::<4>::new();
+        let turn = Turn::<4>::default();
         turn.start(Gid(3));
         assert_eq!(turn.wait(Gid(5), 50), Wait::Registered);
         assert_eq!(turn.wait(Gid(5 + 4), 90), Wait::Crowded);
@@ -172,7 +157,7 @@ mod tests {
 
     #[test]
     fn who_waits_far_behind_is_not_woken_early() {
-        let turn = Turn::<4>::new();
+        let turn = Turn::<4>::default();
         turn.start(Gid(3));
         assert_eq!(turn.wait(Gid(9), 90), Wait::Registered);
         assert_eq!(turn.pass(Gid(4)), None);
@@ -184,7 +169,7 @@ mod tests {
 
     #[test]
     fn who_is_behind_those_that_pass_together_is_woken() {
-        let turn = Turn::<4>::new();
+        let turn = Turn::<4>::default();
         turn.start(Gid(3));
         assert_eq!(turn.wait(Gid(7), 70), Wait::Registered);
         assert_eq!(turn.pass_all(Gid(4), Gid(6)), Some(70));
@@ -193,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_helper_takes_the_place_of_the_worker_that_it_replaces() {
-        let turn = Turn::<4>::new();
+        let turn = Turn::<4>::default();
         turn.start(Gid(3));
         assert_eq!(turn.wait(Gid(5), 1), Wait::Registered);
         assert_eq!(turn.wait(Gid(5), 2), Wait::Registered);
@@ -210,7 +195,7 @@ mod loom_tests {
     fn no_wake_up_is_lost() {
         loom::model(|| {
             // With two places, two waiters share one.
-            let turn = Arc::new(Turn::<2>::new());
+            let turn = Arc::new(Turn::<2>::default());
             let waiters: Vec<_> = [(Gid(2), 20), (Gid(4), 40)]
                 .map(|(gid, slot)| {
                     let turn = Arc::clone(&turn);

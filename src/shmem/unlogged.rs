@@ -1,6 +1,6 @@
 //! Unlogged tables whose next write this member must report.
 
-use super::sync::{AtomicU32, Ordering};
+use super::sync::{Array, AtomicU32, Ordering};
 
 /// Watched tables are kept in sets, so that a writer looks at one cache line.
 const SETS: usize = 509;
@@ -9,22 +9,15 @@ const WAYS: usize = 16;
 /// Written by the helper that applies a schema change; there is one at a time. Only
 /// [`Unlogged::unwatch`] is called by others.
 #[repr(C)]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Unlogged {
     /// Number of watched tables.
     watching: AtomicU32,
     /// Tables whose next write this member must report.
-    watched: [[AtomicU32; WAYS]; SETS],
+    watched: Array<[AtomicU32; WAYS], SETS>,
 }
 
 impl Unlogged {
-    pub(super) fn new() -> Self {
-        Self {
-            watching: AtomicU32::new(0),
-            watched: std::array::from_fn(|_| std::array::from_fn(|_| AtomicU32::new(0))),
-        }
-    }
-
     fn place(&self, table: u32, content: u32) -> Option<&AtomicU32> {
         let set = &self.watched[table as usize % SETS];
         set.iter().find(|way| way.load(Ordering::SeqCst) == content)
@@ -80,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_full_set_forgets_no_table_by_itself() {
-        let state = Unlogged::new();
+        let state = Unlogged::default();
         let table = |n: usize| (20000 + n * SETS) as u32;
         for n in (0..WAYS).chain(0..WAYS) {
             assert_eq!(state.watch(table(n)), Ok(()));

@@ -326,7 +326,6 @@ extern bool pgr_shim_is_serialization_failure(void);
 extern void pgr_shim_terminate(int pid);
 extern int	pgr_shim_before_exit(pg_on_exit_callback callback, ErrorData **edata);
 extern int	pgr_shim_helper_start(Oid database, ErrorData **edata);
-extern void pgr_shim_report_activity(bool busy, const char *what);
 
 /* shim_index.c */
 extern int	pgr_shim_index_info(Relation index, IndexInfo **out, ErrorData **edata);

@@ -995,9 +995,3 @@ pgr_shim_helper_start(Oid database, ErrorData **edata)
 	GUARD(helper_start(database));
 }
 
-/* Sets what pg_stat_activity shows for this process.  Never raises. */
-void
-pgr_shim_report_activity(bool busy, const char *what)
-{
-	pgstat_report_activity(busy ? STATE_RUNNING : STATE_IDLE, what);
-}

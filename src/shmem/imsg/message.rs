@@ -3,6 +3,7 @@
 use super::pool::Chain;
 use super::queue::Words;
 use crate::changeset::outline::Outline;
+use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::Claim;
@@ -26,7 +27,7 @@ pub enum ToCoordinator {
     },
     /// A question for the lock manager.
     Locks {
-        /// Its number, below 2 to the 56th.
+        /// Its number.
         number: u64,
         /// The question.
         question: Question,
@@ -391,401 +392,101 @@ impl<Content> ToHelper<Content> {
     }
 }
 
-fn chain_words(c: Chain) -> [u64; 3] {
-    [
-        u64::from(c.head) | u64::from(c.tail) << 32,
-        u64::from(c.len) | u64::from(c.blocks) << 32,
-        c.owner,
-    ]
-}
+fields!(Chain {
+    head,
+    tail,
+    len,
+    blocks,
+    owner
+});
+fields!(ApplyRequest {
+    gid,
+    depends_on,
+    origin,
+    outline,
+    changeset
+});
 
-fn chain_of([a, b, owner]: [u64; 3]) -> Chain {
-    Chain {
-        head: a as u32,
-        tail: (a >> 32) as u32,
-        len: b as u32,
-        blocks: (b >> 32) as u32,
-        owner,
-    }
-}
+variants!(ToCoordinator {
+    1 => Multicast { ticket, changeset, claim },
+    2 => Locks { number, question },
+    3 => Fragment { ticket, fragment },
+    4 => DropFragments { ticket },
+    5 => FragmentWanted { gid, nth },
+    6 => StreamFragmentRequest { first, nth },
+    7 => StreamBlocked { first },
+    8 => StreamEnded { first },
+    9 => Abandon { ticket },
+    10 => ReadBarrier { ticket },
+    11 => OrderBarrier { ticket },
+    12 => AwaitVisibleEverywhere { ticket, gid },
+    13 => Reserve { ticket, relations, waits },
+    14 => Release,
+    15 => AwaitFree { ticket, relation },
+    16 => HelperReady { helper },
+    17 => Applied { gid },
+    18 => HelperBlocked { gid, dropped },
+    19 => HelperFailed { gid, sqlstate },
+    20 => HelperGone,
+    21 => StartGroup,
+    22 => StopGroup,
+    23 => AbandonGroup,
+    24 => Diverged,
+    25 => SetLeader { member },
+    26 => RemoveMember { member },
+});
 
-/// A slot has fewer bits than this (`MAX_BACKENDS`).
-const SLOT_BITS: u32 = 28;
+variants!(ToWorker {
+    1 => Pass { ticket, gid },
+    2 => Conflict { ticket, relation, gid, origin },
+    3 => Reserved { ticket, relation, member },
+    4 => BelowFloor { ticket },
+    5 => NotPrimary { ticket },
+    6 => Busy { ticket },
+    7 => Fragment { ticket, kept },
+    8 => FragmentsLost { ticket },
+    9 => BarrierReached { ticket, gid },
+    10 => Refused { ticket, reason },
+    11 => Fenced { ticket },
+    12 => Locks { number, answer },
+    13 => Findings { number, findings },
+    14 => Done,
+    15 => Failed,
+});
 
-fn claim_words(claim: Option<Claim>) -> [u64; 2] {
-    claim.map_or([0; 2], |c| {
-        let flags = [true, c.is_covered, c.has_waited, c.is_awaited];
-        let flags = flags
-            .iter()
-            .rfold(0, |bits, flag| bits << 1 | u64::from(*flag));
-        [
-            c.tenure,
-            u64::from(c.round) | (u64::from(c.slot) | flags << SLOT_BITS) << 32,
-        ]
-    })
-}
+variants!(ToHelper {
+    1 => Apply(request),
+    2 => Fragment { gid, nth, fragment },
+    3 => StreamBegin { first, origin },
+    4 => StreamFragment { first, nth, bytes, base, fragment },
+    5 => StreamEnd { first },
+});
 
-fn claim_of([tenure, rest]: [u64; 2]) -> Option<Claim> {
-    let flag = |at: u32| rest >> (32 + SLOT_BITS + at) & 1 != 0;
-    flag(0).then(|| Claim {
-        tenure,
-        slot: (rest >> 32) as u32 & ((1 << SLOT_BITS) - 1),
-        round: rest as u32,
-        is_covered: flag(1),
-        has_waited: flag(2),
-        is_awaited: flag(3),
-    })
-}
+variants!(HelperWork {
+    1 => One(message),
+    2 => Run(chain),
+});
 
-/// Bytes of a message beside its first word.
-type Body = [u8; 48];
-
-/// A message whose first word has its kind in the lowest byte, and a number in the others.
-fn numbered(kind: u8, number: u64, write: impl FnOnce(&mut Body)) -> Words {
-    let mut body = [0; 48];
-    write(&mut body);
-    std::array::from_fn(|i| match i.checked_sub(1) {
-        None => u64::from(kind) | number << 8,
-        Some(at) => u64::from_le_bytes(body.as_chunks().0[at]),
-    })
-}
-
-fn body_of(words: Words) -> Body {
-    std::array::from_fn(|i| words[1 + i / 8].to_le_bytes()[i % 8])
-}
-
-const RELATION_WORDS: usize = RESERVED_RELATIONS_MAX / 2;
-
-fn relation_words(relations: [u32; RESERVED_RELATIONS_MAX]) -> [u64; RELATION_WORDS] {
-    std::array::from_fn(|i| u64::from(relations[2 * i]) | u64::from(relations[2 * i + 1]) << 32)
-}
-
-fn relations_of(words: [u64; RELATION_WORDS]) -> [u32; RESERVED_RELATIONS_MAX] {
-    std::array::from_fn(|i| (words[i / 2] >> (32 * (i % 2))) as u32)
-}
-
-macro_rules! words {
-    ($($word:expr),* $(,)?) => {{
-        let mut words: Words = [0; 7];
-        let mut at = 0;
-        $( words[at] = $word; at += 1; )*
-        let _ = at;
-        words
-    }};
-}
-
-impl From<ToCoordinator> for Words {
-    fn from(message: ToCoordinator) -> Words {
-        match message {
-            ToCoordinator::Multicast {
-                ticket,
-                changeset,
-                claim,
-            } => {
-                let ([a, b, c], [d, e]) = (chain_words(changeset), claim_words(claim));
-                words![1, ticket, a, b, c, d, e]
-            }
-            ToCoordinator::Locks { number, question } => {
-                numbered(26, number, |body| question.write(body))
-            }
-            ToCoordinator::Abandon { ticket } => words![2, ticket],
-            ToCoordinator::HelperReady { helper } => words![3, helper.into()],
-            ToCoordinator::Applied { gid } => words![4, gid.0],
-            ToCoordinator::HelperFailed { gid, sqlstate } => words![5, gid.0, sqlstate.into()],
-            ToCoordinator::HelperGone => words![6],
-            ToCoordinator::StartGroup => words![7],
-            ToCoordinator::StopGroup => words![8],
-            ToCoordinator::ReadBarrier { ticket } => words![9, ticket],
-            ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => words![10, ticket, gid.0],
-            ToCoordinator::Reserve {
-                ticket,
-                relations,
-                waits,
-            } => {
-                let [a, b, c, d] = relation_words(relations);
-                words![11, ticket, a, b, c, d, waits.into()]
-            }
-            ToCoordinator::Release => words![12],
-            ToCoordinator::AwaitFree { ticket, relation } => words![13, ticket, relation.into()],
-            ToCoordinator::Fragment { ticket, fragment } => {
-                let [a, b, c] = chain_words(fragment);
-                words![14, ticket, a, b, c]
-            }
-            ToCoordinator::DropFragments { ticket } => words![15, ticket],
-            ToCoordinator::FragmentWanted { gid, nth } => words![16, gid.0, nth.into()],
-            ToCoordinator::StreamFragmentRequest { first, nth } => words![17, first, nth.into()],
-            ToCoordinator::StreamEnded { first } => words![18, first],
-            ToCoordinator::StreamBlocked { first } => words![19, first],
-            ToCoordinator::OrderBarrier { ticket } => words![20, ticket],
-            ToCoordinator::AbandonGroup => words![22],
-            ToCoordinator::RemoveMember { member } => words![21, member.0.into()],
-            ToCoordinator::Diverged => words![23],
-            ToCoordinator::SetLeader { member } => words![25, member.0.into()],
-            ToCoordinator::HelperBlocked { gid, dropped } => {
-                let (first, last) = dropped.unwrap_or_default();
-                words![24, gid.0, first.0, last.0]
+macro_rules! in_rings {
+    ($($type:ty),*) => {$(
+        impl From<$type> for Words {
+            fn from(message: $type) -> Words {
+                let mut words = Words::default();
+                message.put(&mut words.as_flattened_mut());
+                words
             }
         }
-    }
-}
 
-impl TryFrom<Words> for ToCoordinator {
-    type Error = BadMessage;
-    fn try_from(w: Words) -> Result<Self, BadMessage> {
-        Ok(match w[0] {
-            1 => Self::Multicast {
-                ticket: w[1],
-                changeset: chain_of([w[2], w[3], w[4]]),
-                claim: claim_of([w[5], w[6]]),
-            },
-            first if first as u8 == 26 => Self::Locks {
-                number: first >> 8,
-                question: Question::read(&body_of(w)).ok_or(BadMessage)?,
-            },
-            2 => Self::Abandon { ticket: w[1] },
-            3 => Self::HelperReady {
-                helper: w[1] as u32,
-            },
-            4 => Self::Applied { gid: Gid(w[1]) },
-            5 => Self::HelperFailed {
-                gid: Gid(w[1]),
-                sqlstate: w[2] as u32,
-            },
-            6 => Self::HelperGone,
-            7 => Self::StartGroup,
-            8 => Self::StopGroup,
-            9 => Self::ReadBarrier { ticket: w[1] },
-            10 => Self::AwaitVisibleEverywhere {
-                ticket: w[1],
-                gid: Gid(w[2]),
-            },
-            11 => Self::Reserve {
-                ticket: w[1],
-                relations: relations_of([w[2], w[3], w[4], w[5]]),
-                waits: w[6] != 0,
-            },
-            12 => Self::Release,
-            13 => Self::AwaitFree {
-                ticket: w[1],
-                relation: w[2] as u32,
-            },
-            14 => Self::Fragment {
-                ticket: w[1],
-                fragment: chain_of([w[2], w[3], w[4]]),
-            },
-            15 => Self::DropFragments { ticket: w[1] },
-            16 => Self::FragmentWanted {
-                gid: Gid(w[1]),
-                nth: w[2] as u32,
-            },
-            17 => Self::StreamFragmentRequest {
-                first: w[1],
-                nth: w[2] as u32,
-            },
-            18 => Self::StreamEnded { first: w[1] },
-            19 => Self::StreamBlocked { first: w[1] },
-            20 => Self::OrderBarrier { ticket: w[1] },
-            22 => Self::AbandonGroup,
-            23 => Self::Diverged,
-            24 => Self::HelperBlocked {
-                gid: Gid(w[1]),
-                dropped: (w[2] != 0).then_some((Gid(w[2]), Gid(w[3]))),
-            },
-            25 => Self::SetLeader {
-                member: MemberId(w[1] as u16),
-            },
-            21 => Self::RemoveMember {
-                member: MemberId(w[1] as u16),
-            },
-            _ => return Err(BadMessage),
-        })
-    }
-}
-
-impl From<ToWorker> for Words {
-    fn from(message: ToWorker) -> Words {
-        match message {
-            ToWorker::Pass { ticket, gid } => words![1, ticket, gid.0],
-            ToWorker::Conflict {
-                ticket,
-                relation,
-                gid,
-                origin,
-            } => {
-                words![
-                    2,
-                    ticket,
-                    gid.0,
-                    u64::from(relation) | u64::from(origin.0) << 32
-                ]
-            }
-            ToWorker::BelowFloor { ticket } => words![3, ticket],
-            ToWorker::NotPrimary { ticket } => words![4, ticket],
-            ToWorker::Busy { ticket } => words![5, ticket],
-            ToWorker::Done => words![6],
-            ToWorker::Failed => words![7],
-            ToWorker::BarrierReached { ticket, gid } => words![8, ticket, gid.0],
-            ToWorker::Reserved {
-                ticket,
-                relation,
-                member,
-            } => words![9, ticket, relation.into(), member.0.into()],
-            ToWorker::Fragment { ticket, kept } => words![10, ticket, kept.into()],
-            ToWorker::FragmentsLost { ticket } => words![11, ticket],
-            ToWorker::Fenced { ticket } => words![12, ticket],
-            ToWorker::Refused { ticket, reason } => words![15, ticket, reason],
-            ToWorker::Locks { number, answer } => numbered(13, number, |body| answer.write(body)),
-            ToWorker::Findings { number, findings } => {
-                let [a, b, c] = chain_words(findings);
-                words![14, number, a, b, c]
+        impl TryFrom<Words> for $type {
+            type Error = BadMessage;
+            fn try_from(words: Words) -> Result<Self, BadMessage> {
+                Self::get(&mut words.as_flattened()).ok_or(BadMessage)
             }
         }
-    }
+    )*};
 }
 
-impl TryFrom<Words> for ToWorker {
-    type Error = BadMessage;
-    fn try_from(w: Words) -> Result<Self, BadMessage> {
-        let ticket = w[1];
-        Ok(match w[0] {
-            1 => Self::Pass {
-                ticket,
-                gid: Gid(w[2]),
-            },
-            2 => Self::Conflict {
-                ticket,
-                relation: w[3] as u32,
-                gid: Gid(w[2]),
-                origin: MemberId((w[3] >> 32) as u16),
-            },
-            3 => Self::BelowFloor { ticket },
-            4 => Self::NotPrimary { ticket },
-            5 => Self::Busy { ticket },
-            6 => Self::Done,
-            7 => Self::Failed,
-            8 => Self::BarrierReached {
-                ticket,
-                gid: Gid(w[2]),
-            },
-            9 => Self::Reserved {
-                ticket,
-                relation: w[2] as u32,
-                member: MemberId(w[3] as u16),
-            },
-            10 => Self::Fragment {
-                ticket,
-                kept: w[2] != 0,
-            },
-            11 => Self::FragmentsLost { ticket },
-            12 => Self::Fenced { ticket },
-            15 => Self::Refused {
-                ticket,
-                reason: w[2],
-            },
-            first if first as u8 == 13 => Self::Locks {
-                number: first >> 8,
-                answer: Answer::read(&body_of(w)).ok_or(BadMessage)?,
-            },
-            14 => Self::Findings {
-                number: w[1],
-                findings: chain_of([w[2], w[3], w[4]]),
-            },
-            _ => return Err(BadMessage),
-        })
-    }
-}
-
-impl From<ToHelper> for Words {
-    fn from(message: ToHelper) -> Words {
-        match message {
-            ToHelper::Apply(request) => {
-                let [a, b, c] = chain_words(request.changeset);
-                words![
-                    1 | u64::from(request.origin.0) << 32,
-                    request.gid.0,
-                    request.depends_on.0,
-                    request.outline.to_bits(),
-                    a,
-                    b,
-                    c
-                ]
-            }
-            ToHelper::Fragment { gid, nth, fragment } => {
-                let [a, b, c] = chain_words(fragment);
-                words![2, gid.0, nth.into(), a, b, c]
-            }
-            ToHelper::StreamBegin { first, origin } => words![3, first, origin.0.into()],
-            ToHelper::StreamFragment {
-                first,
-                nth,
-                bytes,
-                base,
-                fragment,
-            } => {
-                let [a, b, c] = chain_words(fragment);
-                let which = u64::from(bytes) << 32 | u64::from(nth);
-                words![4, first, which, base.0, a, b, c]
-            }
-            ToHelper::StreamEnd { first } => words![5, first],
-        }
-    }
-}
-
-impl From<HelperWork> for Words {
-    fn from(work: HelperWork) -> Words {
-        match work {
-            HelperWork::One(message) => message.into(),
-            HelperWork::Run(chain) => {
-                let [a, b, c] = chain_words(chain);
-                words![6, a, b, c]
-            }
-        }
-    }
-}
-
-impl TryFrom<Words> for HelperWork {
-    type Error = BadMessage;
-    fn try_from(w: Words) -> Result<Self, BadMessage> {
-        match w[0] {
-            6 => Ok(Self::Run(chain_of([w[1], w[2], w[3]]))),
-            _ => w.try_into().map(Self::One),
-        }
-    }
-}
-
-impl TryFrom<Words> for ToHelper {
-    type Error = BadMessage;
-    fn try_from(w: Words) -> Result<Self, BadMessage> {
-        Ok(match w[0] {
-            // The first word also has the origin.
-            first if first & !(u64::from(u16::MAX) << 32) == 1 => Self::Apply(ApplyRequest {
-                gid: Gid(w[1]),
-                depends_on: Gid(w[2]),
-                origin: MemberId((w[0] >> 32) as u16),
-                outline: Outline::from_bits(w[3]),
-                changeset: chain_of([w[4], w[5], w[6]]),
-            }),
-            2 => Self::Fragment {
-                gid: Gid(w[1]),
-                nth: w[2] as u32,
-                fragment: chain_of([w[3], w[4], w[5]]),
-            },
-            3 => Self::StreamBegin {
-                first: w[1],
-                origin: MemberId(w[2] as u16),
-            },
-            4 => Self::StreamFragment {
-                first: w[1],
-                nth: w[2] as u32,
-                bytes: (w[2] >> 32) as u32,
-                base: Gid(w[3]),
-                fragment: chain_of([w[4], w[5], w[6]]),
-            },
-            5 => Self::StreamEnd { first: w[1] },
-            _ => return Err(BadMessage),
-        })
-    }
-}
+in_rings!(ToCoordinator, ToWorker, HelperWork);
 
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
@@ -801,11 +502,8 @@ mod tests {
         for m in messages {
             assert_eq!(M::try_from((*m).into()), Ok(*m));
         }
-        assert!(M::try_from([99; 7]).is_err());
-        assert!(M::try_from([0; 7]).is_err());
-        for first in [1 | 1 << 48, 2 | 1 << 32] {
-            assert!(M::try_from([first, 0, 0, 0, 0, 0, 0]).is_err());
-        }
+        assert!(M::try_from([[99; 8]; 8]).is_err());
+        assert!(M::try_from(Words::default()).is_err());
     }
 
     #[test]
@@ -818,7 +516,7 @@ mod tests {
             owner: u64::MAX - 2,
         };
         let (ticket, gid) = (u64::MAX, Gid(u64::MAX - 1));
-        let (tenure, slot, round, number) = (u64::MAX, (1 << 18) - 1, u32::MAX, (1 << 56) - 1);
+        let (tenure, slot, round, number) = (u64::MAX, (1 << 18) - 1, u32::MAX, u64::MAX);
         let claim = Claim {
             tenure,
             slot,
@@ -827,8 +525,9 @@ mod tests {
             has_waited: true,
             is_awaited: true,
         };
-        let locks =
-            Locks::first_of(&[Lock::new(Space(u32::MAX, 0), u64::MAX, Mode::Insert); KEYS_MAX]);
+        let locks = Locks::first_of(
+            &[Lock::new(Space(u32::MAX, u32::MAX), u64::MAX, Mode::Insert); KEYS_MAX],
+        );
         let request = Acquire {
             locks,
             patience: Patience::Claim {},
@@ -935,31 +634,34 @@ mod tests {
             ToWorker::Fragment { ticket, kept: true },
             ToWorker::FragmentsLost { ticket },
         ]);
-        survives(&[
-            ToHelper::Fragment {
-                gid,
-                nth: u32::MAX,
-                fragment: changeset,
-            },
-            ToHelper::Apply(ApplyRequest {
-                gid,
-                depends_on: Gid(1),
-                origin: MemberId(9),
-                outline: Outline::from_bits(u64::MAX - 2),
-                changeset,
-            }),
-            ToHelper::StreamBegin {
-                first: ticket,
-                origin: MemberId(u16::MAX),
-            },
-            ToHelper::StreamFragment {
-                first: ticket,
-                nth: u32::MAX,
-                bytes: u32::MAX - 1,
-                base: gid,
-                fragment: changeset,
-            },
-            ToHelper::StreamEnd { first: ticket },
-        ]);
+        survives(
+            &[
+                ToHelper::Fragment {
+                    gid,
+                    nth: u32::MAX,
+                    fragment: changeset,
+                },
+                ToHelper::Apply(ApplyRequest {
+                    gid,
+                    depends_on: Gid(1),
+                    origin: MemberId(9),
+                    outline: Outline::from_bits(u64::MAX - 2),
+                    changeset,
+                }),
+                ToHelper::StreamBegin {
+                    first: ticket,
+                    origin: MemberId(u16::MAX),
+                },
+                ToHelper::StreamFragment {
+                    first: ticket,
+                    nth: u32::MAX,
+                    bytes: u32::MAX - 1,
+                    base: gid,
+                    fragment: changeset,
+                },
+                ToHelper::StreamEnd { first: ticket },
+            ]
+            .map(HelperWork::One),
+        );
     }
 }

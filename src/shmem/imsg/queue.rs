@@ -3,7 +3,7 @@
 use crate::shmem::sync::{AtomicU32, Ordering, UnsafeCell, cell_read, cell_write};
 
 /// A message as it is stored in a queue. `message.rs` defines the meaning of the words.
-pub type Words = [u64; 7];
+pub type Words = [[u8; 8]; 8];
 
 /// The queue is full, because the receiver lags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +51,7 @@ impl<const N: usize> Ring<N> {
         Self {
             head: Cursor(AtomicU32::new(0)),
             tail: Cursor(AtomicU32::new(0)),
-            slots: std::array::from_fn(|_| UnsafeCell::new([0; 7])),
+            slots: std::array::from_fn(|_| UnsafeCell::new(Words::default())),
         }
     }
 
@@ -107,11 +107,12 @@ mod tests {
         let ring = Ring::<4>::new();
         for round in 0..10u64 {
             for i in 0..4 {
-                ring.push([round * 4 + i; 7]).expect("room");
+                ring.push([u64::to_le_bytes(round * 4 + i); 8])
+                    .expect("room");
             }
-            assert_eq!(ring.push([9; 7]), Err(QueueFull));
+            assert_eq!(ring.push([u64::to_le_bytes(9); 8]), Err(QueueFull));
             for i in 0..4 {
-                assert_eq!(ring.pop(), Some([round * 4 + i; 7]));
+                assert_eq!(ring.pop(), Some([u64::to_le_bytes(round * 4 + i); 8]));
             }
             assert_eq!(ring.pop(), None);
         }
@@ -124,7 +125,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for i in 0..count {
-                    while ring.push([i; 7]).is_err() {
+                    while ring.push([u64::to_le_bytes(i); 8]).is_err() {
                         std::thread::yield_now();
                     }
                 }
@@ -136,7 +137,7 @@ mod tests {
                         None => std::thread::yield_now(),
                     }
                 };
-                assert_eq!(message, [i; 7]);
+                assert_eq!(message, [u64::to_le_bytes(i); 8]);
             }
         });
     }
@@ -154,7 +155,9 @@ mod loom_tests {
             let sender = {
                 let ring = Arc::clone(&ring);
                 loom::thread::spawn(move || {
-                    (0..3u64).filter(|i| ring.push([*i; 7]).is_ok()).count()
+                    (0..3u64)
+                        .filter(|i| ring.push([u64::to_le_bytes(*i); 8]).is_ok())
+                        .count()
                 })
             };
             let mut seen = 0;
