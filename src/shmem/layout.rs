@@ -68,7 +68,7 @@ pub struct ProcSlot {
     pub wants_gid: AtomicU64,
     /// The news that it waits for.
     pub watched: Watched,
-    /// Lowest `lock_gid` of its transaction. Written by the process; see `lock_gid.rs`.
+    /// Lowest `lock_gid` of its transaction. Written by the process; see `horizon.rs`.
     pub oldest_lock_gid: AtomicU64,
     /// Ticket of the transaction that was told to abort, 0 for none. Written by helpers after the
     /// four fields below (release); taken by the process.

@@ -159,7 +159,7 @@ impl Helper {
     }
 
     /// How many of its requests, from the first on, may be applied together: those of consecutive
-    /// GIDs that have only changes of rows (`src/apply/run.rs`).
+    /// GIDs that have only changes of rows (`src/apply/batch.rs`).
     pub fn length(&self) -> usize {
         let mut length = 0;
         for request in &self.requests {
