@@ -267,12 +267,7 @@ impl Node {
                 self.removed();
             }
         } else if !self.is_leader() {
-            if let Some(leader) = self.other_leader() {
-                let wanted: Vec<MemberId> = self.removals.iter().copied().collect();
-                for id in wanted {
-                    self.send(leader, &Frame::Remove(id));
-                }
-            }
+            self.request_removals();
         } else if id == self.config.me {
             self.step_down();
         } else if members.get(&id).is_some_and(|m| m.voter) {
@@ -282,11 +277,21 @@ impl Node {
         }
     }
 
+    /// Passes the removals on to the leader, if that is another member.
+    pub(super) fn request_removals(&mut self) {
+        if let Some(leader) = self.other_leader() {
+            for id in self.removals.clone() {
+                self.send(leader, &Frame::Remove(id));
+            }
+        }
+    }
+
     /// Transfers the leadership to the best of these members. Nothing is ordered during a transfer,
     /// so only a member that is in step is asked, and one that fails is not repeated at once.
     pub(super) fn transfer_to(&mut self, members: &[MemberId]) {
         let raft = &self.raft.raft;
-        let in_step = members.iter().filter_map(|id| {
+        let staying = members.iter().filter(|id| !self.removals.contains(id));
+        let in_step = staying.filter_map(|id| {
             let progress = raft.prs().get(id.0.into())?;
             // `recent_active` is false for a moment after each check of the quorum. Then it must
             // owe no answer.

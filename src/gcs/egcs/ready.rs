@@ -84,6 +84,8 @@ impl Node {
             self.outbox.rewind(0);
             // A former leader lets go of what it has not proposed.
             self.proposals.begin(self.order.seen());
+            // At once, or it may hand the leadership back to a member that stepped down to leave.
+            self.request_removals();
         }
         if self.holds && !self.is_leader() {
             return;

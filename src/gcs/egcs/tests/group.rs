@@ -173,6 +173,24 @@ fn removed_members_know() {
 }
 
 #[test]
+fn a_leader_that_leaves_does_not_get_the_lead_back() {
+    let mut c = MemoryGroup::of(8, 3);
+    let leaving = c.leader().unwrap();
+    let node = c.servers.get_mut(&leaving).unwrap().node.as_mut().unwrap();
+    node.remove(leaving);
+    c.drain(leaving);
+    c.settle();
+    let next = c.leader().unwrap();
+    assert_ne!(next, leaving);
+    let node = c.servers.get_mut(&next).unwrap().node.as_mut().unwrap();
+    node.hand_over(&[leaving]);
+    c.drain(next);
+    c.settle();
+    assert_eq!(c.leader(), Some(next));
+    c.run_until("it has left", |c| c.servers[&leaving].app.removed);
+}
+
+#[test]
 fn member_dropped_while_down_is_told() {
     let mut c = MemoryGroup::of(9, 3);
     c.crash(id(3));
