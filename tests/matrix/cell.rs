@@ -6,6 +6,7 @@ use postgres::{Client, SimpleQueryMessage};
 pub const LOST: &str = "lost";
 
 /// What is run on what.
+#[derive(Clone)]
 pub struct Cell {
     pub statement: String,
     pub table: String,
@@ -67,6 +68,16 @@ impl std::fmt::Display for Outcome {
 }
 
 impl Cell {
+    /// The one server is a local database of member 1. Identifiers of prepared transactions span
+    /// databases, and the group's may still be in use there.
+    pub fn for_one_server(&self) -> Cell {
+        let mut cell = self.clone();
+        for sql in &mut cell.run {
+            *sql = sql.replace(" of the group'", " of one server'");
+        }
+        cell
+    }
+
     /// Runs it in a session that has nothing open.
     pub fn run(&self, client: &mut Client) -> Outcome {
         let outcome = self.try_run(client);

@@ -208,7 +208,7 @@ impl Lane {
         );
 
         let alone = if expectations.refused(cell).is_none() {
-            cell.run(&mut self.alone)
+            cell.for_one_server().run(&mut self.alone)
         } else {
             match cell.would_run(&mut self.alone) {
                 Outcome::Failed(f) if UNTRIED.contains(&f.code.as_str()) => {

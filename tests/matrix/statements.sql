@@ -258,21 +258,21 @@ UPDATE {t} SET a = 2, b = b || 'after' WHERE id IN ({1}, {2});
 -- statement: two-phase commit
 BEGIN;
 INSERT INTO {t} (id, a, b) VALUES ({6}, 1, 'prepared');
-PREPARE TRANSACTION '{s}';
-COMMIT PREPARED '{s}';
+PREPARE TRANSACTION '{s} of the group';
+COMMIT PREPARED '{s} of the group';
 
 -- statement: two-phase commit of a schema change
 -- only: plain
 BEGIN;
 CREATE VIEW {s}.prepared AS SELECT 1;
-PREPARE TRANSACTION '{s}';
-ROLLBACK PREPARED '{s}';
+PREPARE TRANSACTION '{s} of the group';
+ROLLBACK PREPARED '{s} of the group';
 
 -- statement: two-phase commit of reads
 BEGIN;
 SELECT count(*) FROM (SELECT FROM {t} WHERE id = {1}) x;
-PREPARE TRANSACTION '{s}';
-ROLLBACK PREPARED '{s}';
+PREPARE TRANSACTION '{s} of the group';
+ROLLBACK PREPARED '{s} of the group';
 
 -- statement: nextval
 -- before
