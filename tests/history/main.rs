@@ -106,7 +106,7 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], cuts: bool) {
             tally.committed * LEAST_SHARE >= tally.all(),
             "too few committed: {tally}"
         );
-        if let Verdict::Wrong(report) = judge(&path, level.promised()) {
+        if let Verdict::Wrong(report) = judge(&path, level) {
             panic!("{level} is not {}:\n{report}", level.promised());
         }
         println!("{level}: {}", level.promised());
@@ -135,7 +135,7 @@ fn two_servers_with_logical_replication_keep_none_of_them() {
             tally.committed * LEAST_SHARE >= tally.all(),
             "too few committed: {tally}"
         );
-        match judge(&path, level.promised()) {
+        match judge(&path, level) {
             Verdict::Right => {
                 panic!("the judge sees nothing wrong with two-way logical replication")
             }

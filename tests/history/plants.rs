@@ -22,6 +22,10 @@ const BEFORE: Level = Level {
     consistency: Consistency::Before,
     ..REPEATABLE_READ
 };
+const FRESH: Level = Level {
+    consistency: Consistency::Fresh,
+    ..REPEATABLE_READ
+};
 
 /// A transaction: its session, its steps, and how it ended.
 type Transaction = (u64, Vec<Step>, Outcome);
@@ -62,7 +66,9 @@ fn tried(session: u64, appended: (u64, u64), outcome: Outcome) -> Transaction {
 }
 
 fn passes(name: &str, level: Level, history: &[Transaction]) -> bool {
-    let path = std::env::temp_dir().join(format!("pgr-history-{name}-{}", std::process::id()));
+    let folder = std::env::temp_dir().join(format!("pgr-history-{name}-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).expect("folder of the history");
+    let path = folder.join("history.jsonl");
     let recorder = Recorder::create(&path);
     let sessions = history.iter().map(|t| t.0).max().expect("a transaction");
     let processes: Vec<_> = (0..=sessions).map(|_| recorder.process(1)).collect();
@@ -72,8 +78,8 @@ fn passes(name: &str, level: Level, history: &[Transaction]) -> bool {
         recorder.complete(process, steps, outcome);
     }
     recorder.finish();
-    let verdict = judge(&path, level.promised());
-    std::fs::remove_file(&path).expect("remove the history");
+    let verdict = judge(&path, level);
+    std::fs::remove_dir_all(&folder).expect("remove the history");
     matches!(verdict, Verdict::Right)
 }
 
@@ -125,6 +131,20 @@ fn a_session_that_does_not_see_its_own_commit_breaks_repeatable_read() {
     // A session on another member may be behind, unless it asked not to be.
     assert!(passes("behind", REPEATABLE_READ, &seen_by(2)));
     assert!(!passes("late", BEFORE, &seen_by(2)));
+    assert!(!passes("stale", FRESH, &seen_by(2)));
+}
+
+#[test]
+fn fresh_lets_only_another_session_miss_a_commit_under_way_that_a_reader_saw() {
+    let history = |first, second| {
+        let under_way = tried(1, (1, 1), Outcome::Unknown("08007".into()));
+        [under_way, first, saw(second, [(1, &[])])]
+    };
+    let (reader, writer) = (|| saw(2, [(1, &[1])]), saw_and_wrote(2, (1, &[1]), (2, 1)));
+    assert!(passes("under-way", FRESH, &history(reader(), 3)));
+    assert!(!passes("under-way", BEFORE, &history(reader(), 3)));
+    assert!(!passes("under-way", FRESH, &history(reader(), 2)));
+    assert!(!passes("under-way", FRESH, &history(writer, 3)));
 }
 
 #[test]
