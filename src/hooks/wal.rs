@@ -3,7 +3,6 @@
 use crate::datadir::database_list::List;
 use crate::datadir::group_file::{self, State};
 use crate::datadir::left_group::{self, Left};
-use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{decoding, elog, guc, shmem, sys};
@@ -66,12 +65,7 @@ fn startup() -> Result<()> {
     shmem::group()
         .features
         .store(state.features, Ordering::Relaxed);
-    shmem::group()
-        .state
-        .store(GroupState::Recovering as u32, Ordering::Relaxed);
-    shmem::group()
-        .database
-        .store(state.database.0, Ordering::SeqCst);
+    shmem::group().begin_recovery(state.database.0);
     shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     if guc::gcs().is_none() {
         let name = &state.name;

@@ -54,12 +54,7 @@ pub fn enter(state: &State, list: &List, invitation: Option<&str>) -> Result<()>
         shmem::with_state_lock(|| {
             list.write(data_dir).map_err(failed)?;
             state.write(data_dir).map_err(failed)?;
-            shmem::group()
-                .state
-                .store(GroupState::Recovering as u32, Ordering::SeqCst);
-            shmem::group()
-                .database
-                .store(state.database.0, Ordering::SeqCst);
+            shmem::group().begin_recovery(state.database.0);
             Ok(())
         })
     });

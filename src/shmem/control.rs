@@ -98,6 +98,13 @@ impl Membership {
         GroupState::from_u32(self.state.load(Ordering::SeqCst)).unwrap_or_default()
     }
 
+    /// Makes this server a member that is closed. Whoever sees the database sees that state.
+    pub fn begin_recovery(&self, database: u32) {
+        self.state
+            .store(GroupState::Recovering as u32, Ordering::SeqCst);
+        self.database.store(database, Ordering::SeqCst);
+    }
+
     /// Whether this member takes writes, as far as its group is concerned.
     pub fn is_online(&self) -> bool {
         self.state() == GroupState::Online

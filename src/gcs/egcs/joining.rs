@@ -306,20 +306,30 @@ impl Node {
         }
     }
 
-    /// Called by a leader that is to be removed. The voter with the longest log becomes leader.
+    /// Called by a leader that is to be removed. If all voters are, any of them takes over.
     fn step_down(&mut self) {
-        let me = self.config.me;
-        let prs = self.raft.raft.prs();
         let voters = self
             .order
             .members()
             .values()
-            .filter(|m| m.voter && m.id != me);
-        let best = voters
-            .map(|m| u64::from(m.id.0))
-            .max_by_key(|&id| (prs.get(id).map_or(0, |p| p.matched), std::cmp::Reverse(id)));
-        if let Some(id) = best {
-            self.raft.transfer_leader(id);
+            .filter(|m| m.voter && m.id != self.config.me);
+        let rank = |id: &MemberId| {
+            let matched = self
+                .raft
+                .raft
+                .prs()
+                .get(id.0.into())
+                .map_or(0, |p| p.matched);
+            let is_up = self.peers.get(id).is_some_and(|peer| peer.up);
+            (
+                is_up,
+                !self.removals.contains(id),
+                matched,
+                std::cmp::Reverse(*id),
+            )
+        };
+        if let Some(id) = voters.map(|m| m.id).max_by_key(rank) {
+            self.raft.transfer_leader(id.0.into());
         }
     }
 }
