@@ -25,11 +25,17 @@ pub enum GroupState {
     Stalled = 7,
     /// The member votes, and has no data.
     Witness = 8,
+    /// The member is online, but its apply stands still or its disk crawls. Only shown.
+    Lagging = 9,
+    /// It is online, and hands over its duties because of `replication_drain`. Only shown.
+    Draining = 10,
+    /// It has done so. Only shown.
+    Drained = 11,
 }
 
 impl GroupState {
     /// All states.
-    pub const ALL: [GroupState; 9] = [
+    pub const ALL: [GroupState; 12] = [
         Self::Off,
         Self::Recovering,
         Self::Joining,
@@ -39,6 +45,9 @@ impl GroupState {
         Self::Left,
         Self::Stalled,
         Self::Witness,
+        Self::Lagging,
+        Self::Draining,
+        Self::Drained,
     ];
 
     /// The state for a word in shared memory.
@@ -60,7 +69,19 @@ impl GroupState {
             Self::Left => "left",
             Self::Stalled => "stalled",
             Self::Witness => "witness",
+            Self::Lagging => "lagging",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
         }
+    }
+
+    /// Whether a member in this state is open, but leaves its lead, homes and lease to others.
+    #[must_use]
+    pub const fn yields(self) -> bool {
+        matches!(
+            self,
+            Self::Stalled | Self::Lagging | Self::Draining | Self::Drained
+        )
     }
 
     /// Whether a transition is allowed.

@@ -34,6 +34,11 @@ pub const FRAGMENT_BYTES: usize = 1 << 20;
 pub const FRAGMENT_PART_BYTES: usize = 16 << 10;
 /// Minimum size of entries for compression, in a changeset or a fragment.
 pub const COMPRESSED_FROM_BYTES: usize = 2 << 10;
+/// With the new defaults, a transaction with more entries or more of their bytes sends them ahead.
+/// At its turn it would hold up all others for more than a few tenths of a second.
+pub const AT_TURN_ENTRIES_MAX: u32 = 16 << 10;
+/// See [`AT_TURN_ENTRIES_MAX`]. A batch of COPY is one entry.
+pub const AT_TURN_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of a transaction's fragments that are not ordered yet.
 pub const FRAGMENTS_AHEAD: u32 = 4;
 /// Ordered fragments that stay in memory for a helper that applies them before their changeset
@@ -217,6 +222,10 @@ pub const SEQUENCE_STOCKS_MAX: usize = 4096;
 pub const READ_LEASE: Duration = Duration::from_millis(400);
 /// Likewise, sessions keep advisory locks for so long.
 pub const ADVISORY_LEASE: Duration = Duration::from_secs(5);
+/// Those on the home of advisory locks keep them for so long, with the new defaults.
+pub const HOME_ADVISORY_LEASE: Duration = Duration::from_millis(2400);
+/// Jobs that a member does for sessions of others at the same time. Further ones wait.
+pub const DEPUTIES_MAX: usize = 16;
 /// A session with advisory locks looks so often whether it still has them.
 pub const ADVISORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A member loses its read lease if a commit has waited so many ticks for it.

@@ -2,14 +2,16 @@
 
 use super::{current, mailbox};
 use crate::ids::Gid;
+use crate::locks::key::Mode;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::{self, Autovacuum, Cause, Local};
-use crate::pg::{guc, shmem, sys};
+use crate::pg::{group_locks, guc, shmem, sys};
 use crate::process::membership;
 use crate::process::wait_rule::{self, Action};
-use crate::shmem::clock;
-use crate::shmem::layout::role;
-use crate::shmem::{ProcSlot, SlotNo};
+use crate::shmem::blockers::Blocker as Kind;
+use crate::shmem::layout::{phase, role};
+use crate::shmem::part::Part;
+use crate::shmem::{ProcSlot, SlotNo, clock};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -29,6 +31,7 @@ struct Blocker {
     who: Local,
     since: Instant,
     told: Option<Instant>,
+    is_counted: bool,
 }
 
 thread_local! {
@@ -49,6 +52,16 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     ) {
         return Ok(());
     }
+    let blockers = victim::blockers(tag, mode)?;
+    if shmem::board().has_new_defaults() && !blockers.prepared && kind != sys::LOCKTAG_ADVISORY {
+        let staying = blockers
+            .running
+            .iter()
+            .filter(|who| !is_leaving(**who, tag, mode));
+        if staying.count() == 0 {
+            return victim::look_again_in(BLOCKERS_RECHECK_INTERVAL_MS);
+        }
+    }
     current::check_may_wait()?;
     let Some(cause) = current::get() else {
         return Ok(());
@@ -60,7 +73,6 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     }
     guc::reload_if_asked()?;
     let now = Instant::now();
-    let blockers = victim::blockers(tag, mode)?;
     // A prepared transaction can hold locks indefinitely, so streaming apply gives way. Certified
     // changesets meet such locks only in triggers, or until an earlier decision is applied.
     if blockers.prepared && cause.gid == Gid::UNPLACED {
@@ -82,6 +94,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
             who,
             since: now,
             told: None,
+            is_counted: false,
         });
     }
     for blocker in &mut known {
@@ -95,9 +108,16 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
                 "a transaction that is to be committed later has a lock that it needs",
             ));
         }
-        if wait_rule::action(slot, blocker.who.id, cause.gid) == Action::Wait
-            || gives_way_later(blocker, slot, now)
+        if wait_rule::action(slot, blocker.who.id, cause.gid) == Action::Wait {
+            continue;
+        }
+        let (counters, kind) = (&shmem::applied().blockers, kind_of(slot));
+        if let Some(kind) = kind
+            && !std::mem::replace(&mut blocker.is_counted, true)
         {
+            counters.waited(kind, cause.gid);
+        }
+        if gives_way_later(blocker, slot, now) {
             continue;
         }
         if cause.gid == Gid::UNPLACED {
@@ -111,6 +131,9 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         }
         let is_firm = !in_trigger;
         let pid = victim::request_abort(slot, blocker.who, Cause { is_firm, ..cause })?;
+        if let Some(kind) = kind.filter(|_| blocker.told.is_none()) {
+            counters.aborted(kind);
+        }
         let told = *blocker.told.get_or_insert(now);
         if let Some(pid) = pid
             && now - told > GRACE
@@ -126,6 +149,33 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     victim::look_again_in(BLOCKERS_RECHECK_INTERVAL_MS)
 }
 
+/// Whether the holder of a lock lets go of it in a moment, and loses no user's work by that.
+/// Background work of Postgres-R is cancelled here.
+fn is_leaving(who: Local, tag: &sys::LOCKTAG, mode: i32) -> bool {
+    let slot = shmem::shared().slot(SlotNo(group_locks::leader_of(who.process.cast_unsigned())));
+    let is_concurrent = slot.maintains_concurrently() || victim::autovacuum(who) != Autovacuum::No;
+    let is_brief = match u32::from(tag.locktag_type) {
+        sys::LOCKTAG_TUPLE => is_concurrent,
+        sys::LOCKTAG_RELATION => is_concurrent && Mode::of_lock(mode).is_weak(),
+        _ => false,
+    };
+    let is_ours = matches!(slot.part(), Some(Part::Deputy | Part::Builder));
+    if is_ours && !is_brief {
+        victim::cancel(who);
+    }
+    is_ours || is_brief
+}
+
+/// How a process counts in `pg_stat_replication_blockers`. Those of Postgres-R don't.
+fn kind_of(slot: &ProcSlot) -> Option<Kind> {
+    match slot.part()? {
+        Part::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
+        Part::Session | Part::Parallel => Some(Kind::Session),
+        Part::Autovacuum => Some(Kind::Autovacuum),
+        Part::Deputy | Part::Builder => None,
+    }
+}
+
 /// Fails if a prepared transaction has been in the way of the next GID for a while. Pins are to
 /// prevent that. Its decision would come later, so this member would stand still for good.
 fn check_prepared(is_in_way: bool, now: Instant) -> Result<()> {
@@ -135,6 +185,9 @@ fn check_prepared(is_in_way: bool, now: Instant) -> Result<()> {
         .take()
         .filter(|(gid, _)| *gid == next)
         .map_or(now, |(_, since)| since);
+    if is_stuck && since == now {
+        shmem::applied().blockers.waited(Kind::Prepared, next);
+    }
     if is_stuck && now - since > GRACE {
         return Err(PgError::new(
             "55P03",
@@ -160,7 +213,13 @@ fn gives_way_later(blocker: &Blocker, slot: &ProcSlot, now: Instant) -> bool {
         }
         return true;
     }
-    if autovacuum == Autovacuum::No && slot.maintenance.load(Ordering::Relaxed) == 0 {
+    // Maintenance that has sent its results can't end before its turn.
+    let is_at_work = slot.upkeep().is_some()
+        && !matches!(
+            slot.phase.load(Ordering::SeqCst),
+            phase::SENT | phase::CERTIFIED
+        );
+    if autovacuum == Autovacuum::No && !is_at_work {
         return false;
     }
     let used = shmem::applied().patience.waits(clock::now_us());

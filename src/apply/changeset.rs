@@ -11,7 +11,7 @@ use super::row_change::{Change, Run};
 use super::rows::NewRow;
 use super::tables::BATCH_ROWS;
 use super::{databases, failover, row_check, sequences};
-use crate::capture::message::{CHECKS, DATABASES, FAILOVER_SLOTS, INDEX_OIDS, ROLES};
+use crate::capture::message::{CHECKS, DATABASES, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, ROLES};
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
@@ -231,6 +231,9 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == FAILOVER_SLOTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
                 beside_rows(memory, relation, || failover::handle(content, header, gid))
+            }
+            Entry::Message { prefix, content } if prefix == MAINTENANCE => {
+                applier.maintain(content, position.map(|(header, _)| header.origin))
             }
             Entry::Message { prefix, .. } if prefix == pins::PREFIX => Ok(()),
             Entry::Message { prefix, content } if prefix == ROLES => {

@@ -6,6 +6,8 @@ use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::victim::Cause;
 use std::cell::Cell;
 
+const GIVES_WAY: &str = "a transaction without a place in the order gives way";
+
 thread_local! {
     static CURRENT: Cell<Option<Cause>> = const { Cell::new(None) };
     /// The first GID of a batch that is committed together; `None` outside of a batch.
@@ -73,5 +75,15 @@ pub fn check_may_wait() -> Result<()> {
 
 /// The error of a transaction that is applied early and is in the way, or can't go on.
 pub fn gives_way() -> PgError {
-    internal("a transaction without a place in the order gives way")
+    internal(GIVES_WAY)
+}
+
+/// Whether this is that error.
+pub fn is_giving_way(error: &PgError) -> bool {
+    !is_placed() && error.message() == GIVES_WAY
+}
+
+/// Whether the current transaction has its place in the order.
+pub fn is_placed() -> bool {
+    matches!(STAGE.get(), Stage::Placed)
 }

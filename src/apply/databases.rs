@@ -3,8 +3,8 @@
 //! The commit record follows the work on files. So after a crash a helper does it all again, and
 //! removes what the first attempt has left.
 
-use super::failover;
 use super::sequences::is_ours;
+use super::{failover, postponed};
 use crate::changeset::header::Header;
 use crate::codec::Codec;
 use crate::ids::Oid;
@@ -158,6 +158,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             databases::add(database)?;
             // The template may have had an index that this member has not built yet.
             if shmem::chores().rebuilding.load(Ordering::SeqCst) != 0 {
+                postponed::inherit(database, template)?;
                 index_builder::begin(database)?;
             }
         }
@@ -167,6 +168,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
         &Change::Drop { database, .. } => {
             databases::invalidate(database);
             close(database, 0)?;
+            postponed::forget(database)?;
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
             failover::forget_database(databases::number(database))?;

@@ -4,14 +4,14 @@
 //! that fails is set aside on this member: no plan uses it, and it gets no entries until it is
 //! rebuilt. So is a new index of a large table.
 //!
-//! The index of a CREATE INDEX CONCURRENTLY is built by all members at the same time. Each tells
-//! the others when it has the index, or why not. Then the session that creates it makes it valid on
-//! all.
+//! With the old defaults it also builds the index of a CREATE INDEX CONCURRENTLY, and tells the others
+//! when it has that, or why not. With the new ones a deputy does so, and this process does the
+//! maintenance that was postponed.
 
-use super::current;
+use super::{current, deputy, postponed};
 use crate::capture::schema;
-use crate::capture::scope::{self, Scope};
 use crate::ids::Gid;
+use crate::locks::job::Work;
 use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::{self, Unfinished};
@@ -20,7 +20,7 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, membership};
 use crate::shmem::answers::Subject;
 use crate::shmem::databases::Chore;
-use crate::utility::maintenance;
+use crate::shmem::part::Part;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::mem::ManuallyDrop;
@@ -55,12 +55,29 @@ pub(super) fn set_aside(index: u32, gid: Gid, why: &str) -> Result<bool> {
 pub(super) fn go_on() -> Result<()> {
     let mut next = rebuild::next_unfinished(0)?;
     while let Some((index, state)) = next {
-        if state != Unfinished::Built || asked(index).is_some() {
+        if is_own_work(state) || asked(index).is_some() {
             return index_builder::begin(membership::database());
         }
         next = rebuild::next_unfinished(index)?;
     }
     Ok(())
+}
+
+/// Whether the process builds such an index without being asked.
+fn is_own_work(state: Unfinished) -> bool {
+    state == Unfinished::Aside || state == Unfinished::New && !shmem::board().has_new_defaults()
+}
+
+/// Whether an index has all entries. A deputy that has failed may have left it half built.
+fn is_complete(state: Unfinished) -> bool {
+    state == Unfinished::Built && !shmem::board().is_updated()
+}
+
+fn go_on_with_postponed() -> Result<()> {
+    match postponed::list()?.is_empty() {
+        true => index_builder::go_on(),
+        false => index_builder::begin(membership::database()),
+    }
 }
 
 /// The GID at which another member has asked for an index, if this one has not answered.
@@ -87,7 +104,7 @@ pub(super) fn go_on_after_start(is_copy: bool) -> Result<()> {
     }
     match rebuild::next_unfinished(0)? {
         Some(_) => index_builder::begin(membership::database()),
-        None => index_builder::go_on(),
+        None => go_on_with_postponed(),
     }
 }
 
@@ -95,15 +112,24 @@ extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
     guard::boundary_nofail(index_builder::ended);
 }
 
-/// Indexes that could not be built: when each is tried again, and after which pause.
+/// Indexes and tables whose work has failed: when each is tried again, and after which pause.
 #[derive(Default)]
 struct Failures(HashMap<u32, (Instant, Duration)>);
 
 impl Failures {
-    fn add(&mut self, index: u32) {
+    /// Returns the time until the next attempt.
+    fn note(&mut self, index: u32, what: &str, error: &PgError) -> Duration {
+        if gives_way(error) {
+            return BUSY_PAUSE;
+        }
+        elog::log(
+            sys::WARNING,
+            &format!("{what}, and will be tried again: {error}"),
+        );
         let twice = |(_, pause): &(Instant, Duration)| (*pause * 2).min(PAUSE_MAX);
         let pause = self.0.get(&index).map_or(PAUSE, twice);
         self.0.insert(index, (Instant::now() + pause, pause));
+        pause
     }
 
     /// Time until an index is tried again.
@@ -139,8 +165,7 @@ pub fn main() -> Result<()> {
         index_builder::leave();
         return index_builder::go_on();
     };
-    rebuild::connect(database)?;
-    scope::replace(Scope::Local);
+    deputy::enter(database, Part::Builder)?;
     let chores = &shmem::applied().databases;
     if chores.take(database, Chore::Copied) {
         rebuild::build_again()?;
@@ -162,7 +187,7 @@ pub fn main() -> Result<()> {
             index_builder::leave();
             latch::stop_point(c"replication-indexes-built");
             // This may have been asked for after the last look.
-            return memory.within(go_on).and_then(|()| index_builder::go_on());
+            return memory.within(go_on).and_then(|()| go_on_with_postponed());
         };
         let begun = Instant::now();
         if chores
@@ -193,7 +218,7 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
         last = index;
         // The answer is about the rows that this member has now.
         let (since, asked) = (shmem::order().shown(), asked(index));
-        if state == Unfinished::Built && asked.is_none() {
+        if !is_own_work(state) && asked.is_none() {
             continue;
         }
         // The helper that applies the question goes on when it has committed.
@@ -201,7 +226,7 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
             try_again(BUSY_PAUSE);
             continue;
         }
-        if state == Unfinished::Built {
+        if is_complete(state) {
             answer(memory, index, since, None)?;
             continue;
         }
@@ -214,29 +239,44 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
             try_again(BUSY_PAUSE);
             continue;
         }
-        let build = || {
-            rebuild::drop_leftovers(index)?;
-            rebuild_as_maintenance(index)
-        };
-        let built = memory.within(build);
+        let built = memory.within(|| deputy::perform(Work::Rebuild { table: 0, index }));
         if let Err(error) = &built {
-            failures.add(index);
-            try_again(failures.wait(index));
-            elog::log(
-                sys::WARNING,
-                &format!("index {index} could not be built, and will be tried again: {error}"),
-            );
+            try_again(failures.note(index, &format!("index {index} could not be built"), error));
             // The transaction began in this memory context, and its end makes that the current one.
             memory.within(transaction::abort)?;
-            if memory.within(|| rebuild::drop_leftovers(index)).is_err() {
+            if !gives_way(error)
+                && memory
+                    .within(|| deputy::perform(Work::Tidy { table: 0, index }))
+                    .is_err()
+            {
                 memory.within(transaction::abort)?;
             }
         }
-        if state == Unfinished::New {
+        if state != Unfinished::Aside {
             answer(memory, index, since, built.err().as_ref())?;
         }
     }
+    for work in postponed::list()? {
+        let table = work.table();
+        let early = failures.wait(table);
+        memory.reset();
+        if !early.is_zero() {
+            try_again(early);
+        } else if let Err(error) = memory.within(|| postponed::work_off(work, deputy::perform)) {
+            try_again(failures.note(
+                table,
+                &format!("maintenance of table {table} has failed"),
+                &error,
+            ));
+            memory.within(transaction::abort)?;
+        }
+    }
     Ok(wait)
+}
+
+/// Whether the process was cancelled, as it is by all who need its table.
+fn gives_way(error: &PgError) -> bool {
+    error.sqlstate() == "57014" && shmem::board().has_new_defaults()
 }
 
 /// Tells all members which new indexes this one has. An earlier process can have ended before it
@@ -245,7 +285,7 @@ fn answer_again(memory: &heap::Context) -> Result<()> {
     let mut last = 0;
     while let Some((index, state)) = memory.within(|| rebuild::next_unfinished(last))? {
         last = index;
-        if state == Unfinished::Built {
+        if is_complete(state) {
             answer(memory, index, shmem::order().shown(), None)?;
         }
     }
@@ -282,12 +322,4 @@ fn answer(memory: &heap::Context, index: u32, since: Gid, error: Option<&PgError
         }
         Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).rest(BUSY_PAUSE)?;
     }
-}
-
-/// Rebuilds an index. Like REINDEX, this may delay other changes for a limited time.
-fn rebuild_as_maintenance(index: u32) -> Result<()> {
-    maintenance::begin()?;
-    let rebuilt = rebuild::rebuild(index);
-    maintenance::end();
-    rebuilt
 }

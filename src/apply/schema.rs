@@ -5,6 +5,7 @@
 
 mod files;
 mod local_objects;
+mod maintenance;
 pub(super) mod state;
 mod temporary_schema;
 mod unlogged;
@@ -309,8 +310,13 @@ impl Applier<'_> {
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
                         && !shmem::board().is_on()
                         || !form.indisunique && !form.indisexclusion;
+                    // Only the origin waits for a transaction that is applied ahead of its turn.
+                    let holds_up = current::is_placed() || !shmem::board().has_new_defaults();
                     if is_unbuilt
-                        || !again && may_wait && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
+                        || !again
+                            && may_wait
+                            && holds_up
+                            && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
                     {
                         if rebuild::set_aside(index.0)?.is_some() {
                             set_aside::leave_work();

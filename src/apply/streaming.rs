@@ -31,7 +31,7 @@ use crate::ids::{Gid, MemberId};
 use crate::pg::guard::Result;
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
-use crate::pg::{locks, sys, transaction};
+use crate::pg::{deputy, locks, sys, transaction};
 use crate::process::channel::{set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::Wait;
@@ -105,6 +105,8 @@ impl Helper {
         let ticket = u64::from(transaction::local_id());
         slot().ticket.store(ticket, Ordering::SeqCst);
         transaction::xid()?;
+        // It renews its snapshot for each fragment, and looks only for rows that are current.
+        deputy::hide_snapshots();
         let mut applier = Applier::new(&mut self.tables, &self.memory, snapshot)?;
         let mut applied: Vec<Counted> = Vec::new();
         let mut blocked: Option<Blocked> = None;

@@ -14,7 +14,7 @@ use crate::pg::owner::Owner;
 use crate::pg::relation::{self, Handle};
 use crate::pg::scan::{Finger, Search};
 use crate::pg::trigger::{self, Triggers};
-use crate::pg::{extensions, guc, sys};
+use crate::pg::{extensions, guc, shmem, sys};
 use crate::row::computed::{Place, Shape};
 use crate::row::layout::Attrs;
 use std::cell::Cell;
@@ -458,6 +458,9 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             table.finger = Finger::new(handle, index)?;
         }
         table.is_unique |= form.indisunique && form.indimmediate;
+        // The members that have not built it yet let duplicates in. Its origin builds it last, and finds
+        // them.
+        let is_enforced = form.indisvalid || !shmem::board().has_new_defaults();
         let is_btree = relation::form(index).relam == sys::BTREE_AM_OID;
         let checks = form.indisunique || form.indisexclusion;
         let is_sorted = is_btree && !checks && index::has_prefixes(index)?;
@@ -467,7 +470,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             is_btree,
             is_sorted,
             reads: reads(index, info, table.attrs.len())?,
-            unique: form.indisunique,
+            unique: form.indisunique && is_enforced,
             immediate: form.indimmediate,
             computed: None,
             summarizing: info.is_summarizing(),

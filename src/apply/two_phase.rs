@@ -17,6 +17,7 @@ use crate::pg::two_phase::{self, Prepared, Reserved};
 use crate::pg::{backend, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{commit_order, failover};
+use crate::shmem::blockers::Blocker;
 use crate::worker::fresh;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -39,8 +40,8 @@ pub(super) fn is_prepared(changeset: &Changeset<'_>) -> bool {
     matches!(Step::of(changeset), Some(Step::Prepare { name, .. }) if c_string(&name).is_ok_and(|name| find(&name).is_some()))
 }
 
-/// Called by PREPARE TRANSACTION. If the identifier or the last entry is taken by a transaction of
-/// this server's own, the helper tries again until that has ended.
+/// Called by PREPARE TRANSACTION. If the last entry is taken by a transaction of this server's own,
+/// the helper tries again until that has ended.
 pub fn reserve(name: &CStr) -> Result<Reserved> {
     let (at, owner) = PREPARING.get();
     let reserve = || two_phase::reserve(name, at, owner);
@@ -50,6 +51,11 @@ pub fn reserve(name: &CStr) -> Result<Reserved> {
         .find_quietly(|| reserve().ok());
     entry
         .map_or_else(reserve, Ok)
+        .inspect_err(|_| {
+            shmem::applied()
+                .blockers
+                .waited(Blocker::Prepared, shmem::order().shown().next())
+        })
         .map_err(|error| PgError::new("53000", error.message()))
 }
 

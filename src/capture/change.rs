@@ -26,7 +26,7 @@ use crate::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_RELATION, KEY_UNIQUE,
 };
 use crate::writeset::read_set::Detail;
-use crate::writeset::table_mode::{COMER, WRITER};
+use crate::writeset::table_mode::{ACCESS_SHARE, COMER, WRITER};
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -92,6 +92,9 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
             && entries::detail(&relation) == Detail::Some;
         let how = if comer { COMER } else { WRITER };
         table_lock::writes(relation.oid, how)?;
+        for row_type in &relation.row_types {
+            table_lock::held(*row_type, ACCESS_SHARE)?;
+        }
         if relation.exclusive {
             let mode = LockMode::Update;
             let check_from = if relation.unmet {
@@ -100,8 +103,7 @@ fn begin(rel: Handle, new: bool) -> Result<Option<Rc<Relation>>> {
                 0
             };
             let flags = KEY_RELATION | check_from;
-            transaction::key(relation.oid, relation.own_key(), KeyUse { mode, flags })?;
-            row_locks::turn(rel, &relation);
+            row_locks::turn(rel, &relation, KeyUse { mode, flags })?;
         }
         relation.intent.set(transaction::place());
         if comer {
@@ -592,14 +594,13 @@ fn write_identity(
 }
 
 fn unique_use(unique: &Unique) -> KeyUse {
-    let check_from = if unique.deferrable {
-        KEY_CHECK_FROM_LOCK
+    if unique.deferrable {
+        row_locks::DEFERRABLE
     } else {
-        0
-    };
-    KeyUse {
-        mode: LockMode::Update,
-        flags: KEY_UNIQUE | check_from,
+        KeyUse {
+            mode: LockMode::Update,
+            flags: KEY_UNIQUE,
+        }
     }
 }
 

@@ -21,6 +21,9 @@ pub const DATABASES: &CStr = c"postgres_r databases";
 /// Prefix of requests about failover slots (`member/failover.rs`). No session can send one.
 pub const FAILOVER_SLOTS: &CStr = c"postgres_r failover slots";
 
+/// Prefix of messages about maintenance (`maintenance.rs`). No session can send one.
+pub const MAINTENANCE: &CStr = c"postgres_r maintenance";
+
 /// Whether messages with this prefix are between members only.
 #[must_use]
 pub fn is_reserved(prefix: &CStr) -> bool {
@@ -30,6 +33,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         ROLES,
         DATABASES,
         FAILOVER_SLOTS,
+        MAINTENANCE,
         pins::PREFIX,
     ]
     .contains(&prefix)

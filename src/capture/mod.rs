@@ -21,6 +21,8 @@ pub mod large_object;
 #[cfg(feature = "server")]
 pub mod locality;
 #[cfg(feature = "server")]
+pub mod maintenance;
+#[cfg(feature = "server")]
 pub mod message;
 #[cfg(feature = "server")]
 pub mod notify;

@@ -57,7 +57,7 @@ pub fn list_locks() -> Result<Vec<Lock>> {
         }
         for mode in lock
             .modes()
-            .filter(|mode| *mode > ACCESS_SHARE && b"rpvmf".contains(&kind))
+            .filter(|mode| *mode > ACCESS_SHARE && b"rpvmfS".contains(&kind) || kind == b'c')
         {
             table_lock::held(oid, mode)?;
             if persistence == b'p' {

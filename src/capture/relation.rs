@@ -3,24 +3,18 @@
 use super::evaluate::Definitions;
 use super::savepoints::Place;
 use super::unlogged;
-use crate::pg::extensions;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
-use crate::pg::local;
-use crate::pg::rebuild;
 use crate::pg::relation::{self, Column, Handle, HashProc};
-use crate::pg::roles;
-use crate::pg::search;
-use crate::pg::sys;
-use crate::pg::tuple;
+use crate::pg::{extensions, local, rebuild, roles, search, sys, tuple};
 use crate::row::image::{self, Values};
 use crate::row::layout::{Attr, Attrs, Span};
 use crate::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
 use crate::writeset::range::Image;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
@@ -78,6 +72,9 @@ pub struct Relation {
     pub role_columns: Vec<(usize, u32)>,
     /// Whether members store different values in a column, so that their rows have no common hash.
     pub has_own_xid: bool,
+    /// The relations of the composite types in its indexes. The hashes of keys depend on their
+    /// attributes, and helpers lock them to compare entries.
+    pub row_types: Vec<u32>,
     /// Unique indexes other than `identity_index`.
     pub uniques: Vec<Unique>,
     /// Indexes that can be searched by leading columns or ranges.
@@ -300,14 +297,34 @@ thread_local! {
     static CACHE: Forever<BTreeMap<u32, Rc<Relation>>> =
         const { ManuallyDrop::new(RefCell::new(BTreeMap::new())) };
     static LAST: Forever<Option<Rc<Relation>>> = const { ManuallyDrop::new(RefCell::new(None)) };
+    /// The row types of all relations that were ever cached.
+    static ROW_TYPES: Forever<BTreeSet<u32>> =
+        const { ManuallyDrop::new(RefCell::new(BTreeSet::new())) };
     /// Number of invalidations so far. One that arrives while a relation is examined makes the
     /// result invalid.
     static CHANGES: Cell<u64> = const { Cell::new(0) };
     static REGISTERED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns what capture knows of an open relation.
+/// Returns what capture knows of an open relation. Its row types stay as they are until the
+/// transaction ends.
 pub fn lookup(rel: Handle) -> Result<Rc<Relation>> {
+    loop {
+        let found = cached(rel)?;
+        if found.row_types.is_empty() {
+            return Ok(found);
+        }
+        let before = CHANGES.get();
+        for row_type in &found.row_types {
+            relation::lock(*row_type, sys::AccessShareLock as i32)?;
+        }
+        if CHANGES.get() == before {
+            return Ok(found);
+        }
+    }
+}
+
+fn cached(rel: Handle) -> Result<Rc<Relation>> {
     let oid = relation::oid(rel);
     let last = LAST.with(|last| {
         last.borrow()
@@ -354,7 +371,7 @@ extern "C" fn changed(_arg: sys::Datum, relation: sys::Oid) {
     CHANGES.set(CHANGES.get() + 1);
     CACHE.with(|cache| {
         let cache = cache.borrow();
-        if relation == 0 {
+        if relation == 0 || ROW_TYPES.with(|all| all.borrow().contains(&relation)) {
             cache.values().for_each(|r| r.valid.set(false));
         } else if let Some(r) = cache.get(&relation) {
             r.valid.set(false);
@@ -381,6 +398,7 @@ fn build(rel: Handle) -> Result<Relation> {
         identity_columns: Vec::new(),
         role_columns: Vec::new(),
         has_own_xid: extensions::own_xid_column(rel).is_some(),
+        row_types: Vec::new(),
         uniques: Vec::new(),
         sorted: Vec::new(),
         definitions: None,
@@ -404,6 +422,7 @@ fn build(rel: Handle) -> Result<Relation> {
             let Some(handle) = relation::open(index, sys::AccessShareLock as i32)? else {
                 continue;
             };
+            built.row_types.extend(index::row_types(handle)?);
             let (index_form, kin) = (relation::index_form(handle), kin(handle)?);
             // A new index that all members build keeps nothing apart yet.
             let is_new = !index_form.indisvalid && index_form.indcheckxmin;
@@ -421,6 +440,7 @@ fn build(rel: Handle) -> Result<Relation> {
             add_index(&mut built, &columns, handle, definition, is_identity)?;
             relation::close(handle, sys::AccessShareLock as i32)?;
         }
+        ROW_TYPES.with(|all| all.borrow_mut().extend(&built.row_types));
         // An index that REINDEX CONCURRENTLY builds beside another one doesn't count.
         aside.retain(|(kin, _)| !known.contains(kin));
         // A copy that is to replace the index comes after it.

@@ -67,7 +67,7 @@ pub(super) fn unique_values(
     let plain = relation
         .uniques
         .iter()
-        .filter(|u| u.source.definition().is_none());
+        .filter(|u| u.source.definition().is_none() && !u.deferrable);
     let keys = plain.filter_map(|unique| unique_key(relation, unique, None, row).transpose());
     keys.collect()
 }

@@ -18,6 +18,7 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{sequence, sys};
 use crate::process::membership;
 use crate::writeset::database::is_of_server;
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_UNIQUE};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -30,12 +31,27 @@ pub type Locks = SmallVec<[Lock; 4]>;
 pub struct Wanted {
     /// That lock.
     pub lock: Lock,
-    /// How the writeset has the key. `None` for the turn to write a relation whose constraints no
-    /// key can express.
-    pub usage: Option<KeyUse>,
+    /// How the writeset has the key.
+    pub usage: KeyUse,
+    /// Whether it is the turn to write a relation whose constraints no key of a row can express.
+    pub is_turn: bool,
     /// Whether equal rows share the key, so that two sessions of this member may have it.
     pub has_twins: bool,
 }
+
+impl Wanted {
+    /// Whether it is the key of a value of a deferrable unique index.
+    #[must_use]
+    pub fn is_deferrable(&self) -> bool {
+        self.usage.flags == DEFERRABLE.flags
+    }
+}
+
+/// How the writeset has such a key.
+pub const DEFERRABLE: KeyUse = KeyUse {
+    mode: LockMode::Update,
+    flags: KEY_UNIQUE | KEY_CHECK_FROM_LOCK,
+};
 
 thread_local! {
     /// Set while keys are collected.
@@ -108,7 +124,8 @@ fn add(
 ) -> Result<()> {
     let wanted = lock.map(|mode| Wanted {
         lock: Lock::new(space(relation), hash, mode),
-        usage: Some(usage),
+        usage,
+        is_turn: false,
         has_twins,
     });
     if wanted.is_some_and(want) {
@@ -117,15 +134,19 @@ fn add(
     transaction::key(relation.oid, hash, usage)
 }
 
-/// Collects the turn to write an exclusive relation.
-pub(super) fn turn(rel: Handle, relation: &Relation) {
-    if is_shared(rel, relation) {
-        want(Wanted {
+/// Like [`key`], for the turn to write an exclusive relation.
+pub(super) fn turn(rel: Handle, relation: &Relation, usage: KeyUse) -> Result<()> {
+    if is_shared(rel, relation)
+        && want(Wanted {
             lock: turn_of(relation),
-            usage: None,
+            usage,
+            is_turn: true,
             has_twins: false,
-        });
+        })
+    {
+        return Ok(());
     }
+    transaction::key(relation.oid, relation.own_key(), usage)
 }
 
 /// Returns false if no keys are collected.
@@ -258,7 +279,7 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
         let computed = evaluate(evaluator.as_ref(), tuple, false, is_unique)?;
         let insert = |hash| Lock::new(space(relation), hash, Mode::Insert);
         locks.extend(relation.row_key(&s.new, row.data)?.map(insert));
-        for unique in &relation.uniques {
+        for unique in relation.uniques.iter().filter(|unique| !unique.deferrable) {
             locks.extend(
                 unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))?.map(insert),
             );
@@ -267,4 +288,21 @@ pub fn of_new_row(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<Lock
     })?;
     evaluator.map_or(Ok(()), Evaluator::free)?;
     Ok(locks)
+}
+
+/// The lock of the value that a row has in a deferrable unique index, which has only columns.
+pub fn of_value(
+    rel: Handle,
+    relation: &Relation,
+    index: u32,
+    tuple: Tuple,
+) -> Result<Option<Lock>> {
+    let Some(unique) = relation.uniques.iter().find(|unique| unique.index == index) else {
+        return Ok(None);
+    };
+    with_scratch(|s| {
+        let (_, row) = whole(rel, relation, tuple, &mut s.new)?;
+        let hash = unique_key(relation, unique, None, (&s.new, row.data))?;
+        Ok(hash.map(|hash| Lock::new(space(relation), hash, Mode::Insert)))
+    })
 }

@@ -116,8 +116,23 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
         table_lock::held(object.oid, mode)?;
     } else {
         let hash = object_key(object);
-        let (mode, flags) = (object_mode(mode), KEY_LOCK_ONLY);
-        transaction::key(object.class, hash, KeyUse { mode, flags })?;
+        let key = |hash, mode| {
+            transaction::key(
+                object.class,
+                hash,
+                KeyUse {
+                    mode,
+                    flags: KEY_LOCK_ONLY,
+                },
+            )
+        };
+        if mode == SHARE_UPDATE_EXCLUSIVE && shmem::board().has_new_defaults() {
+            // It conflicts with itself, but not with an update of the object's row, which has the same key.
+            key(hash, LockMode::KeyShare)?;
+            key(!hash, LockMode::Update)?;
+        } else {
+            key(hash, object_mode(mode))?;
+        }
     }
     let place = transaction::place();
     with(|state| state.locks.insert((object, mode), place));
@@ -319,7 +334,7 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
 }
 
 /// Adds the settings that functions of an index may read.
-fn add_settings() -> Result<()> {
+pub(super) fn add_settings() -> Result<()> {
     (schema::settings()?.iter()).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))
 }
 

@@ -13,7 +13,10 @@ use crate::changeset::sink::Full;
 use crate::changeset::{Key, LockMode};
 use crate::codec::Codec;
 use crate::ids::{Gid, Oid};
-use crate::limits::{CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, FRAGMENT_BYTES, POOL_BLOCK_BYTES};
+use crate::limits::{
+    AT_TURN_BYTES_MAX, AT_TURN_ENTRIES_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX,
+    FRAGMENT_BYTES, POOL_BLOCK_BYTES,
+};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
@@ -45,6 +48,8 @@ struct State {
     cuts: KeyTruncations,
     local_effects: bool,
     changes_schema: bool,
+    /// Size of the entries that were sent ahead.
+    ahead_bytes: usize,
     invalidates: bool,
     drops_replorigin: bool,
 }
@@ -57,7 +62,7 @@ thread_local! {
             marks: Savepoints::new(),
             cuts: KeyTruncations::new(),
             local_effects: false,
-            changes_schema: false,
+            changes_schema: false, ahead_bytes: 0,
             invalidates: false,
             drops_replorigin: false,
         }))
@@ -171,10 +176,13 @@ pub fn excess() -> Excess {
             } else {
                 limit
             };
+            let is_slow = b.counts().1 > AT_TURN_ENTRIES_MAX || entries > AT_TURN_BYTES_MAX;
+            // What goes ahead only to save time keeps the keys of its rows.
+            let is_huge = large && (state.changes_schema || state.ahead_bytes + entries > limit);
             Excess {
-                entries: entries > entries_max,
+                entries: entries > entries_max || is_slow && shmem::board().has_new_defaults(),
                 keys: b.has_many_keys()
-                    && (large || keys > limit || keys_count > CHANGESET_KEYS_MAX / 2),
+                    && (is_huge || keys > limit || keys_count > CHANGESET_KEYS_MAX / 2),
             }
         })
     })
@@ -194,10 +202,9 @@ pub fn coarsen() -> Result<()> {
 /// Takes out entries that are to be sent ahead of COMMIT.
 pub fn take_ahead() -> Option<Taken<ChainWriter<'static>>> {
     with(|state| {
-        let State { builder, marks, .. } = state;
-        builder
-            .as_mut()
-            .map(|b| b.take_entries(sink(), marks.open().map(|(mark, _)| mark)))
+        let builder = state.builder.as_mut()?;
+        state.ahead_bytes += builder.entries_bytes();
+        Some(builder.take_entries(sink(), state.marks.open().map(|(mark, _)| mark)))
     })
 }
 
@@ -222,6 +229,7 @@ fn start() -> Result<()> {
     with(|state| {
         state.builder = Some(Builder::new(sink(), sink()));
         state.cuts.begin();
+        state.ahead_bytes = 0;
     });
     Ok(())
 }
@@ -447,12 +455,20 @@ pub fn take() -> Option<Pending> {
 }
 
 impl Pending {
-    /// Takes out the entries of a schema change, unless it is small.
-    pub fn take_schema_change(&mut self) -> Option<Taken<ChainWriter<'static>>> {
+    /// Takes out the entries of a schema change, or the last ones of a large transaction, unless they
+    /// are few.
+    pub fn take_rest(&mut self) -> Option<Taken<ChainWriter<'static>>> {
         let builder = &mut self.builder;
         let has_entries = builder.counts().1 > 0;
-        let is_large = builder.has_fragments() || builder.entries_bytes() > SMALL_BYTES;
-        (self.changes_schema && has_entries && is_large).then(|| builder.take_entries(sink(), []))
+        let (is_large, are_many) = (
+            builder.has_fragments(),
+            builder.entries_bytes() > SMALL_BYTES,
+        );
+        let goes_ahead = match self.changes_schema {
+            true => is_large || are_many,
+            false => is_large && are_many && shmem::board().has_new_defaults(),
+        };
+        (has_entries && goes_ahead).then(|| builder.take_entries(sink(), []))
     }
 
     /// Takes the correction for fragments that were sent ahead and then rolled back. Must be called

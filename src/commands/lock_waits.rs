@@ -163,7 +163,7 @@ pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_i
     let edges = findings
         .edges
         .iter()
-        .filter(|e| is_it(e.waiter) && !(is_local && e.is_local()));
+        .filter(|e| is_it(e.waiter) && !(is_local && e.is_local() && e.is_within_member()));
     let blockers: BTreeSet<i32> = edges
         .filter_map(|e| shown_pid(&findings, e.blocker))
         .collect();

@@ -49,16 +49,26 @@ pub fn switch(is_on: bool) -> Result<()> {
             .hint("Try again when all members run this release."));
     }
     channel::attach(false);
+    order(Question::Switch { is_on }, || {
+        shmem::board().is_on() == is_on
+    })
+}
+
+/// Gives a group that locks across members the defaults of this release.
+pub fn update() -> Result<()> {
+    order(Question::Update {}, || shmem::board().is_updated())
+}
+
+fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).woken_by(Topic::Group);
-    while shmem::board().is_on() != is_on {
+    while !is_done() {
         if !Standing::Granting.holds() {
             return Err(unavailable());
         }
-        ask::tell(Question::Switch { is_on })?;
-        wait.at_most(REPEAT_INTERVAL)
-            .until(|| Ok(shmem::board().is_on() == is_on))?;
+        ask::tell(question)?;
+        wait.at_most(REPEAT_INTERVAL).until(|| Ok(is_done()))?;
     }
-    if is_on {
+    if shmem::board().is_on() {
         wait.at_most(PATIENCE).until(have_all_followed)?;
     }
     Ok(())

@@ -81,6 +81,7 @@ pub unsafe fn group(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     let failure = match state {
         GroupState::Failed => shmem::group().failure.get(),
         GroupState::Stalled => disks::problem(),
+        GroupState::Lagging => disks::LAGS.into(),
         GroupState::Joining if !shmem::reports().join_problem.get().is_empty() => {
             shmem::reports().join_problem.get()
         }
@@ -210,6 +211,26 @@ pub unsafe fn conflicts(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
         columns.extend(counts.iter().map(some));
         columns.push(some(text::timestamp(began)));
         rows.add(&columns)?;
+    }
+    Ok(null())
+}
+
+/// Returns one row for each kind of local work that can be in the way of a helper.
+///
+/// # Safety
+/// `call` must be the call data of the SQL function.
+pub unsafe fn blockers(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    for (name, [waits, aborts, gid]) in shmem::applied().blockers.rows() {
+        rows.add(&[
+            some(name),
+            some(waits),
+            some(aborts),
+            some(gid).filter(|_| gid != 0),
+        ])?;
     }
     Ok(null())
 }

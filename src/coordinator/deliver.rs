@@ -133,16 +133,19 @@ impl Coordinator {
                 {
                     let (base, may_begin) = (report.committed, self.state == GroupState::Online);
                     let source = (id.member, message::database(&delivery.payload));
+                    let insists = self.replicated.directory.has_new_defaults();
+                    self.dispatch.streamed.insists = insists;
                     self.dispatch
                         .stream_fragment(source, fragments, base, bytes, may_begin, out);
-                    if let Some(first) = first
-                        && head.number == 0
-                    {
-                        match self.dispatch.streamed.early(first) {
-                            StreamingState::Begun => {}
-                            StreamingState::Awaited => self.say_applied(first, Some(0), out),
-                            StreamingState::No => self.say_applied(first, None, out),
+                    match first.map(|first| (first, self.dispatch.streamed.early(first))) {
+                        // The origin may go on, but not commit.
+                        Some((first, StreamingState::Awaited)) if head.number == 0 || insists => {
+                            self.say_applied(first, Some(head.number), out)
                         }
+                        Some((first, StreamingState::No)) if head.number == 0 => {
+                            self.say_applied(first, None, out)
+                        }
+                        _ => {}
                     }
                 }
                 if let Some(Ahead::Fragment(ticket)) = own.and_then(|own| own.ahead()) {

@@ -289,6 +289,8 @@ pub enum Event {
     Tick,
     /// This witness claims the turn to heal, or gives it back; see [`super::healing`].
     Claim(bool),
+    /// This member can't keep up with the others, or can again.
+    Lagging(bool),
     /// The majority is lost for good, and this server goes on alone.
     AbandonGroup,
     /// An administrator removes another member, which is not running.

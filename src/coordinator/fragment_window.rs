@@ -44,12 +44,16 @@ impl Paced {
 
 /// This member's large transactions, by the position of their first fragment.
 #[derive(Debug, Default)]
-pub struct FlowControl(BTreeMap<u64, Paced>);
+pub struct FlowControl {
+    paced: BTreeMap<u64, Paced>,
+    /// Whether this member is so far behind that no origin is to wait for it.
+    pub lags: bool,
+}
 
 impl FlowControl {
     /// Stops waiting for a member, from the next tick on.
     pub fn forget(&mut self, member: MemberId) {
-        for paced in self.0.values_mut() {
+        for paced in self.paced.values_mut() {
             paced.members.remove(&member);
         }
     }
@@ -62,14 +66,21 @@ impl Coordinator {
             .filter(|m| m.voter && self.replicated.role(m.id) == Role::Applies)
             .map(|m| m.id)
             .filter(|id| *id != self.config.me);
-        let paced = self.flow_control.0.entry(first).or_insert_with(|| Paced {
-            ticket,
-            ordered,
-            told: 0,
-            members: others
-                .map(|id| (id, (0, PACE_TICKS - PACE_FIRST_TICKS)))
-                .collect(),
-        });
+        let directory = &self.replicated.directory;
+        let silence = |id| match directory.has_new_defaults() && directory.tenure(id) != 0 {
+            true => 0,
+            false => PACE_TICKS - PACE_FIRST_TICKS,
+        };
+        let paced = self
+            .flow_control
+            .paced
+            .entry(first)
+            .or_insert_with(|| Paced {
+                ticket,
+                ordered,
+                told: 0,
+                members: others.map(|id| (id, (0, silence(id)))).collect(),
+            });
         paced.ordered = ordered;
         self.go_on(first, out);
     }
@@ -82,7 +93,7 @@ impl Coordinator {
         applied: u32,
         out: &mut Vec<Effect>,
     ) {
-        if let Some(paced) = self.flow_control.0.get_mut(&first) {
+        if let Some(paced) = self.flow_control.paced.get_mut(&first) {
             let votes = self.view.members.iter().any(|m| m.id == member && m.voter);
             if applied == NOT_STREAMED || !votes {
                 paced.members.remove(&member);
@@ -94,7 +105,7 @@ impl Coordinator {
     }
 
     fn go_on(&mut self, first: u64, out: &mut Vec<Effect>) {
-        let Some(paced) = self.flow_control.0.get_mut(&first) else {
+        let Some(paced) = self.flow_control.paced.get_mut(&first) else {
             return;
         };
         let (ticket, due) = (paced.ticket, paced.due());
@@ -105,15 +116,16 @@ impl Coordinator {
 
     /// Counts a tick, and drops members that have been silent for too long.
     pub(super) fn pace_tick(&mut self, out: &mut Vec<Effect>) {
-        let firsts: Vec<u64> = self.flow_control.0.keys().copied().collect();
+        let firsts: Vec<u64> = self.flow_control.paced.keys().copied().collect();
         for first in firsts {
-            let Some(paced) = self.flow_control.0.get_mut(&first) else {
+            let Some(paced) = self.flow_control.paced.get_mut(&first) else {
                 continue;
             };
             if paced.told < paced.ordered {
-                paced.members.retain(|_, (_, ticks)| {
+                let directory = &self.replicated.directory;
+                paced.members.retain(|member, (_, ticks)| {
                     *ticks += 1;
-                    *ticks <= PACE_TICKS
+                    *ticks <= PACE_TICKS && !(directory.is_on && directory.tenure(*member) == 0)
                 });
             }
             self.go_on(first, out);
@@ -124,13 +136,19 @@ impl Coordinator {
     pub(super) fn pace_settle(&mut self, out: &mut Vec<Effect>) {
         let replicated = &self.replicated;
         let over = |first: &u64| replicated.by_first_fragment(*first).is_none();
-        let over: Vec<u64> = self.flow_control.0.keys().copied().filter(over).collect();
+        let over: Vec<u64> = self
+            .flow_control
+            .paced
+            .keys()
+            .copied()
+            .filter(over)
+            .collect();
         for first in over {
-            if let Some(paced) = self.flow_control.0.get_mut(&first) {
+            if let Some(paced) = self.flow_control.paced.get_mut(&first) {
                 paced.members.clear();
             }
             self.go_on(first, out);
-            self.flow_control.0.remove(&first);
+            self.flow_control.paced.remove(&first);
         }
     }
 
@@ -138,7 +156,9 @@ impl Coordinator {
     /// means that the origin need not wait for this member.
     pub(super) fn say_applied(&mut self, first: u64, applied: Option<u32>, out: &mut Vec<Effect>) {
         if self.availability.may_send() {
-            let applied = applied.unwrap_or(NOT_STREAMED);
+            let applied = applied
+                .filter(|_| !self.flow_control.lags)
+                .unwrap_or(NOT_STREAMED);
             let payload = message::applied(self.sender(), first, applied);
             let (token, payload) = self.in_flight.offer_status(payload);
             out.push(Effect::Gcs(GcsCommand::Multicast { token, payload }));

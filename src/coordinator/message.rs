@@ -132,8 +132,10 @@ pub mod feature {
     pub const SESSION_ROLES: u8 = STRICT_PINS;
     /// The database with number 0 can be dropped and renamed like any other.
     pub const EQUAL_DATABASES: u8 = 17;
+    /// Deputies, editions of the defaults, and members that give up their homes and leases.
+    pub const DEPUTIES: u8 = 18;
     /// Newest feature of this release.
-    pub const ALL: u8 = EQUAL_DATABASES;
+    pub const ALL: u8 = DEPUTIES;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

@@ -289,6 +289,7 @@ impl Coordinator {
             }
             Event::LogRead { seq, payload } => self.log_read(seq, payload, out),
             Event::Tick => self.tick(out),
+            Event::Lagging(lags) => self.flow_control.lags = lags,
             Event::Claim(claims) => self.claim(claims),
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
@@ -420,7 +421,7 @@ impl Coordinator {
         self.dispatch.tick(out);
         self.pace_tick(out);
         for (first, applied) in self.dispatch.streams_to_report() {
-            self.say_applied(first, Some(applied), out);
+            self.say_applied(first, applied, out);
         }
         if self.availability.tick() && self.state == GroupState::Online || self.opens_for_reads() {
             self.set_state(GroupState::NoQuorum, out);

@@ -76,6 +76,8 @@ struct Awaited {
     database: u32,
     /// Number of ordered fragments.
     ordered: u32,
+    /// Ticks since the last of them.
+    ticks: u32,
 }
 
 /// How far a transaction is applied before its changeset comes.
@@ -92,6 +94,9 @@ pub enum StreamingState {
 /// All transactions that helpers stream.
 #[derive(Debug, Default)]
 pub struct StreamedApplies {
+    /// Whether the group has the new defaults. Then any transaction waits for a helper, and its origin
+    /// also waits for one that begins late.
+    pub(super) insists: bool,
     applies: BTreeMap<u64, StreamedApply>,
     awaited: BTreeMap<u64, Awaited>,
     given_up: BTreeMap<u64, GivenUp>,
@@ -129,8 +134,8 @@ impl Dispatch {
     /// Handles a fragment of another member's transaction, the last one of `fragments`.
     ///
     /// The helper that waits for the fragment gets it. If no helper streams the transaction and
-    /// `may_begin` is true, a free one begins. At most half of the helpers stream rows, so that
-    /// others remain for other work.
+    /// `may_begin` is true, a free one begins. With the old defaults, at most half of the helpers
+    /// stream rows. One helper is always kept for the next GID.
     pub fn stream_fragment(
         &mut self,
         (origin, database): (MemberId, u32),
@@ -147,7 +152,7 @@ impl Dispatch {
         let ordered = fragments.places.len() as u32;
         let number = ordered - 1;
         if let Some(awaited) = self.streamed.awaited.get_mut(&first) {
-            awaited.ordered = ordered;
+            (awaited.ordered, awaited.ticks) = (ordered, 0);
             return;
         }
         if self.streamed.early(first) == StreamingState::No {
@@ -155,17 +160,27 @@ impl Dispatch {
             if !may_begin || again.is_some_and(|a| ordered < a) {
                 return;
             }
-            let has_room = self.streamed.applies.len() < self.pool.ordinary / 2;
+            let insists = self.streamed.insists;
+            let has_room = insists || self.streamed.applies.len() < self.pool.ordinary / 2;
             let helper = self.free_for_stream(database);
             if let Some(helper) = helper.filter(|_| has_room) {
-                self.begin_stream(helper, first, origin, ordered, again.is_some(), out);
-            } else if begins_schema_change(&bytes)
+                self.begin_stream(
+                    helper,
+                    first,
+                    origin,
+                    ordered,
+                    again.is_some() && !insists,
+                    out,
+                );
+            } else if insists
+                || begins_schema_change(&bytes)
                 || has_room && self.summon_for_stream(database, out)
             {
                 let awaited = Awaited {
                     origin,
                     database,
                     ordered,
+                    ticks: 0,
                 };
                 self.streamed.awaited.insert(first, awaited);
                 return;
@@ -225,6 +240,7 @@ impl Dispatch {
                 origin,
                 database,
                 ordered,
+                ..
             } = awaited;
             if let Some(helper) = self.free_for_stream(database) {
                 self.begin_stream(helper, first, origin, ordered, false, out);
@@ -305,15 +321,32 @@ impl Dispatch {
     }
 
     /// Counts a tick. Returns the transactions whose origins wait for a busy helper and have heard
-    /// nothing for a while, each with the number of applied fragments.
-    pub fn streams_to_report(&mut self) -> Vec<(u64, u32)> {
+    /// nothing for a while, each with the number of applied fragments; `None` ends that wait.
+    pub fn streams_to_report(&mut self) -> Vec<(u64, Option<u32>)> {
         let mut due = Vec::new();
+        // All helpers may have idle transactions. So an origin waits for one only in proportion to the
+        // time for which its transaction would hold up all others.
+        for (first, awaited) in self
+            .streamed
+            .awaited
+            .iter_mut()
+            .filter(|_| self.streamed.insists)
+        {
+            awaited.ticks = awaited.ticks.saturating_add(1);
+            let round = awaited.ticks / STREAM_REPORT_TICKS;
+            if awaited.ticks.is_multiple_of(STREAM_REPORT_TICKS) && round <= awaited.ordered + 1 {
+                due.push((
+                    *first,
+                    (round <= awaited.ordered).then_some(awaited.ordered - 1),
+                ));
+            }
+        }
         for (first, apply) in &mut self.streamed.applies {
             apply.silent += 1;
             let is_awaited = !apply.behind && !apply.waits && !apply.ended && apply.gid.is_none();
             if is_awaited && apply.silent >= STREAM_REPORT_TICKS {
                 apply.silent = 0;
-                due.push((*first, apply.applied));
+                due.push((*first, Some(apply.applied)));
             }
         }
         due

@@ -2,7 +2,7 @@
 //! fast it may commit, and what its other processes see of the group. It does no I/O.
 
 use super::event::{MemberStats, Stats};
-use super::message::Role;
+use super::message::{Role, feature};
 use super::vitals::{Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{Leadership, MemberInfo, View};
@@ -18,6 +18,11 @@ use std::time::Duration;
 
 /// A new member that nobody has reached after this time says so.
 const UNREACHED_TIME: Duration = Duration::from_secs(5);
+
+/// A member whose log has taken no write for so long gives up its locks.
+const STUCK_TIME: Duration = Duration::from_millis(2500);
+/// For so long after its election, a leader looks whether the one before it has vanished.
+const SUCCESSION_TIME: Duration = Duration::from_secs(2);
 
 /// What a member knows at a tick.
 pub struct Situation<'a> {
@@ -39,6 +44,10 @@ pub struct Situation<'a> {
     pub join_timeout: Option<Duration>,
     /// `replication_idle_transaction_log_size`.
     pub idle_log_bytes: Option<u64>,
+    /// Whether the group has the new defaults, with which a member can be `lagging`.
+    pub may_lag: bool,
+    /// With `replication_drain`: whether it has given up its homes and its lease.
+    pub drain: Option<bool>,
 }
 
 /// What the server must do.
@@ -50,6 +59,8 @@ pub enum Duty {
     Warn(String),
     /// Logs that this member has become stalled, or no longer is.
     Stalled(bool),
+    /// This member can't keep up with the others, or can again.
+    Lagging(bool),
     /// Stores where the others are, in case this member loses its log.
     Remember(Vec<MemberInfo>),
     /// Aborts this transaction if it is idle, because it keeps too much of the log.
@@ -69,6 +80,13 @@ pub struct Supervisor {
     /// A GID for which a helper has found no room, and since when.
     lacks_room: Option<(Gid, Time)>,
     was_stalled: bool,
+    lags: bool,
+    /// The last leader that was another member, and when it was that.
+    predecessor: Option<(MemberId, Time)>,
+    /// The members whose hosts don't answer.
+    pub unreachable: Vec<MemberId>,
+    /// The part of [`Supervisor::surroundings`] that depends on health.
+    health: Surroundings,
     members: Vec<MemberRow>,
     open_transactions: Vec<OpenRow>,
     /// The other members as they were stored last.
@@ -88,6 +106,10 @@ impl Supervisor {
             leader: None,
             lacks_room: None,
             was_stalled: false,
+            lags: false,
+            predecessor: None,
+            unreachable: Vec::new(),
+            health: Surroundings::default(),
             members: Vec::new(),
             open_transactions: Vec::new(),
             remembered: None,
@@ -99,6 +121,7 @@ impl Supervisor {
     pub fn close(reports: &Reports) {
         reports.health.set(&[]);
         reports.pacer.set(None);
+        reports.online_as.store(GroupState::Off as u32, Relaxed);
         reports.disks.work_since.store(0, Relaxed);
     }
 
@@ -156,6 +179,7 @@ impl Supervisor {
             is_voter: self.members.iter().any(|m| m.id == self.me && m.voter),
             connected: self.peers().map(|m| m.id).collect(),
             leader: self.leader,
+            ..self.health.clone()
         }
     }
 
@@ -206,6 +230,8 @@ impl Supervisor {
         self.report(at, reports);
         let mut duties = self.exchange_vitals(at, reports);
         duties.extend(self.watch_disks(at, reports));
+        duties.extend(self.watch_fitness(at, reports));
+        self.advise_locks(at);
         duties.extend(self.watch_joining(at, reports));
         duties.extend(self.remember_members(at.stats));
         let own = at
@@ -309,6 +335,59 @@ impl Supervisor {
         let is_stalled = at.vitals.state == GroupState::Stalled;
         (std::mem::replace(&mut self.was_stalled, is_stalled) != is_stalled)
             .then_some(Duty::Stalled(is_stalled))
+    }
+
+    /// Reports whether this member lags or is drained.
+    fn watch_fitness(&mut self, at: &Situation, reports: &Reports) -> Option<Duty> {
+        // The mean of an idle log stays as it is. Only the probe tells that its disk is well again.
+        let probe = reports.disks.probe_time(at.now);
+        let flush = at
+            .vitals
+            .flush
+            .map(|mean| mean.min(probe))
+            .max(at.log_waits);
+        let lags = self.monitor.lags(flush, &self.voters(), at.now)
+            && at.may_lag
+            && at.stats.state == GroupState::Online;
+        let state = match at.drain {
+            Some(true) if self.leader != Some(self.me) => GroupState::Drained,
+            Some(_) => GroupState::Draining,
+            None if lags => GroupState::Lagging,
+            None => GroupState::Online,
+        };
+        reports.online_as.store(state as u32, Relaxed);
+        (std::mem::replace(&mut self.lags, lags) != lags).then_some(Duty::Lagging(lags))
+    }
+
+    fn advise_locks(&mut self, at: &Situation) {
+        if let Some(other) = self.leader.filter(|leader| *leader != self.me) {
+            self.predecessor = Some((other, at.now));
+        }
+        let has_vanished = |(id, last): &(MemberId, Time)| {
+            self.leader == Some(self.me)
+                && at.now - *last < SUCCESSION_TIME
+                && (self.unreachable.contains(id) || !(at.connected)(*id))
+        };
+        let yields = |m: &&MemberRow| {
+            let vitals = self
+                .monitor
+                .health(m.id, Gid::ZERO, m.connected, at.now)
+                .vitals;
+            vitals.is_some_and(|vitals| vitals.state.yields())
+        };
+        let voters = self.voters();
+        let heirs = self.monitor.fit(&voters, at.now).map(|(id, _)| id);
+        let gives_up = at.vitals.state.yields() && at.stats.common.features >= feature::DEPUTIES;
+        self.health = Surroundings {
+            vanished_leader: self.predecessor.filter(has_vanished).map(|(id, _)| id),
+            unfit: self.members.iter().filter(yields).map(|m| m.id).collect(),
+            heir: heirs
+                .min_by_key(|id| self.leader != Some(*id))
+                .filter(|_| gives_up),
+            is_sick: self.lags || self.was_stalled,
+            is_stuck: at.log_waits.is_some_and(|time| time >= STUCK_TIME),
+            ..Surroundings::default()
+        };
     }
 
     /// Tells if the group has accepted this server, and can't connect to it.

@@ -6,25 +6,27 @@
 //! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later
 //! releases may append more.
 
+mod fitness;
 mod lag;
 mod pace;
 #[cfg(test)]
 mod tests;
 mod writers;
 
-use bytes::{Buf, BufMut, Bytes};
-use lag::History;
-use pace::Pace;
-use writers::Writers;
-
 use crate::gcs::Leadership;
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::side::Side;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
-pub use lag::Time;
+use bytes::{Buf, BufMut, Bytes};
+use fitness::{Fitness, Form};
+use lag::History;
+use pace::Pace;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use writers::Writers;
+
+pub use lag::Time;
 
 const FIRST_BYTE: u8 = Side::Vitals as u8;
 /// Time between two frames to a member, unless there is news or this one is behind.
@@ -161,6 +163,7 @@ pub struct Monitor {
     told: BTreeMap<MemberId, Time>,
     history: History,
     pace: Pace,
+    fitness: Fitness,
     writers: Writers,
     /// Whether an administrator has asked for this member, and no other one has led since.
     is_chosen: bool,
@@ -188,6 +191,7 @@ impl Monitor {
             told: BTreeMap::new(),
             history: History::default(),
             pace: Pace::default(),
+            fitness: Fitness::default(),
             writers: Writers::default(),
             is_chosen: false,
         }
@@ -219,14 +223,38 @@ impl Monitor {
         voters: &[MemberId],
         now: Time,
     ) -> Option<Duration> {
-        let is_fit = |id: &&MemberId| {
-            self.recent(**id, now)
-                .is_some_and(|heard| heard.frame.vitals.is_fit())
-        };
-        let fit: Vec<_> = voters.iter().filter(is_fit).copied().collect();
+        let fit = Vec::from_iter(self.fit(voters, now).map(|(id, _)| id));
         let matters = |id| fit.contains(&id);
         self.pace
             .tick(bound, (self.own.ordered, commits), matters, now)
+    }
+
+    /// Those of the `voters` that can do all that a leader does.
+    pub fn fit(&self, voters: &[MemberId], now: Time) -> impl Iterator<Item = (MemberId, Vitals)> {
+        let heard = voters
+            .iter()
+            .filter_map(move |id| Some((*id, self.recent(*id, now)?.frame.vitals)));
+        heard.filter(|(_, vitals)| vitals.is_fit())
+    }
+
+    /// Whether this member, whose disk takes so long for a `flush`, can't keep up with the `voters`.
+    /// To be called after each [`Monitor::tick`].
+    pub fn lags(&mut self, flush: Option<Duration>, voters: &[MemberId], now: Time) -> bool {
+        let fit = self.fit(voters, now).map(
+            |(
+                _,
+                Vitals {
+                    committed, flush, ..
+                },
+            )| Form { committed, flush },
+        );
+        let (fit, committed) = (Vec::from_iter(fit), self.own.committed);
+        self.fitness.judge(
+            Form { committed, flush },
+            self.history.lag(committed, now),
+            &fit,
+            now,
+        )
     }
 
     /// Asks for another leader, for a while.
@@ -378,10 +406,8 @@ impl Monitor {
             .filter(|(_, heard)| heard.frame.vitals.is_fit())
             .collect();
         // A leader that is only catching up will be fit soon.
-        let is_unfit = matches!(
-            self.own.state,
-            GroupState::Stalled | GroupState::Failed | GroupState::Witness
-        );
+        let is_unfit = self.own.state.yields()
+            || matches!(self.own.state, GroupState::Failed | GroupState::Witness);
         if !is_stopping && !is_unfit {
             let wished = self
                 .wishes(now)

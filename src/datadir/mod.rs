@@ -7,6 +7,7 @@ pub mod diverged;
 pub mod group_file;
 pub mod left_group;
 pub mod new_copy;
+pub mod postponed;
 #[cfg(any(feature = "server", test))]
 pub mod replayed;
 pub mod room;

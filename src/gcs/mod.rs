@@ -48,6 +48,8 @@ pub enum Input {
     PeerUp(MemberId),
     /// The connection to a member is gone. Frames sent to it may be lost.
     PeerDown(MemberId),
+    /// The host of a connected member does not answer. That holds for the next tick.
+    Unreachable(MemberId),
     /// A frame from an authenticated member, in the order of sending.
     Frame {
         /// The sender.

@@ -204,7 +204,12 @@ fn check_open() -> Result<()> {
     }
     let other = "Connect to another member of the group.";
     match state {
-        GroupState::Online | GroupState::NoQuorum | GroupState::Stalled => Ok(()),
+        GroupState::Online
+        | GroupState::NoQuorum
+        | GroupState::Stalled
+        | GroupState::Lagging
+        | GroupState::Draining
+        | GroupState::Drained => Ok(()),
         GroupState::Witness => Err(closed("It has no data, as a witness of", other)),
         GroupState::Off | GroupState::Recovering if guc::gcs().is_none() => Err(closed(
             "\"replication_gcs\" is not set, and the database belongs to",

@@ -177,3 +177,14 @@ extern "C" fn pgr_show_consistency() -> *const c_char {
     };
     name.as_ptr()
 }
+
+/// See postgres_r.h.
+#[unsafe(no_mangle)]
+pub static mut pgr_rechecks_unique: bool = false;
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_check_unique(rel: sys::Relation, index: u32, tuple: sys::HeapTuple) {
+    // SAFETY: during this call, the relation is open and the tuple stays in place.
+    let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
+    boundary(|| rows::before_check(rel, index, tuple));
+}

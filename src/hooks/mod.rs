@@ -12,6 +12,7 @@ mod errors;
 mod failover;
 mod helper;
 mod locks;
+mod maintenance;
 mod notify;
 mod read;
 mod retry;

@@ -1,13 +1,12 @@
 //! Schema changes, as reported by the commands that make them.
 
-use crate::capture::invalidation;
 use crate::capture::scope::{self, Scope};
-use crate::capture::{large_object, schema};
+use crate::capture::{invalidation, large_object, schema};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::Object;
 use crate::pg::unlogged::Heap;
-use crate::pg::{maintenance, shmem, sys};
+use crate::pg::{backend, maintenance, shmem, sys};
 use crate::process::membership;
 use crate::utility::{index_builds, reindex, unlogged};
 use crate::worker::locks::rows;
@@ -148,7 +147,7 @@ unsafe extern "C" fn pgr_do_swap_index_files(new: *mut u32, old: *mut u32) -> bo
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_keeps_toast_table() -> bool {
-    boundary_nofail(membership::enabled)
+    boundary_nofail(|| membership::enabled() || backend::is_helper())
 }
 
 #[unsafe(no_mangle)]

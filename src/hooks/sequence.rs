@@ -26,3 +26,16 @@ unsafe extern "C" fn pgr_do_sequence_replaced(rel: sys::Relation) {
     let rel = unsafe { Handle::from_raw(rel) };
     boundary(|| sequence::restarted(rel));
 }
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_sequence_position(
+    rel: sys::Relation,
+    last: &mut i64,
+    called: &mut bool,
+) {
+    // SAFETY: the sequence is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    if let Some(state) = boundary(|| sequence::position(rel, *last)) {
+        (*last, *called) = (state.last, state.called);
+    }
+}

@@ -5,6 +5,7 @@ use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys};
 use crate::process::{databases, membership};
+use crate::shmem::part::Part;
 use crate::worker::locks::session;
 use crate::worker::login;
 use std::cell::RefCell;
@@ -80,7 +81,7 @@ extern "C" fn pgr_backend_gate() {
         bgworker::gate()?;
         // A pool may end a connection that it has never used.
         if membership::is_member() && group_locks::is_session() {
-            session::introduce();
+            session::introduce(Part::Session);
         }
         Ok(())
     });

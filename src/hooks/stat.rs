@@ -48,3 +48,9 @@ unsafe extern "C" fn pg_replication_copy_start(call: sys::FunctionCallInfo) -> s
 extern "C" fn pgr_copy_rows(relation: u32, after: i64) -> sys::Datum {
     boundary(|| provider::rows(relation, after.cast_unsigned()))
 }
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_blockers(call: sys::FunctionCallInfo) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::blockers(call) })
+}

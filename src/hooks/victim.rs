@@ -2,7 +2,8 @@
 
 use crate::apply::blocked;
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::pg::sys;
+use crate::pg::{backend, sys};
+use crate::worker::locks::local_wait;
 use crate::worker::{preparing, victim};
 use std::ffi::{c_char, c_int};
 use std::slice;
@@ -89,5 +90,11 @@ extern "C" fn pgr_tell_victim(message: c_int) {
 unsafe extern "C" fn pgr_do_blocked(tag: *const sys::LOCKTAG, mode: c_int) {
     // SAFETY: the tag of the lock for which this process waits.
     let tag = unsafe { &*tag };
-    boundary(|| blocked::look(tag, mode));
+    boundary(|| {
+        if backend::is_helper() {
+            blocked::look(tag, mode)
+        } else {
+            local_wait::look(tag, mode)
+        }
+    });
 }

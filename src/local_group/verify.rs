@@ -16,7 +16,9 @@ const DIFFERENCES_SHOWN: usize = 10;
 
 /// Settings for long reads, whatever a member has configured. Functions of indexes may read the
 /// last ones.
-const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 13] = [
+    // Members are compared at one GID, also if they have no majority.
+    ("replication_consistency", "eventual"),
     // Policies, constraints and views have users' code. A view may have taken the name of a table.
     ("row_security", "off"),
     ("constraint_exclusion", "off"),

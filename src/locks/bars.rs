@@ -2,7 +2,7 @@
 //!
 //! Weak locks are only in PostgreSQL's lock manager, so reads and plain writes send no message. A
 //! strong lock raises a bar on every other member, and waits there for the weak locks that are
-//! held.
+//! held. The locks of autovacuum count as weak ones.
 
 use super::frame::Ticket;
 use super::home::Answers;
@@ -12,11 +12,12 @@ use super::server::{Server, Transaction};
 use super::survey::{Edge, Wait};
 use crate::ids::{Gid, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 #[derive(Debug)]
 enum State {
-    /// A strong lock waits for weak ones.
-    Raised,
+    /// A strong lock waits for weak ones, since this time.
+    Raised(Duration),
     /// A session waits for these transactions, and keeps nobody out.
     Draining(Vec<Transaction>),
     /// A weak lock of this member waits for strong ones.
@@ -38,7 +39,7 @@ impl Entry {
             let slots = server
                 .weak_holders(self.wait.lock)
                 .into_iter()
-                .map(|t| t.slot);
+                .map(|t| server.leader(t.slot));
             ahead
                 .entry(self.wait.lock.key)
                 .or_default()
@@ -47,7 +48,7 @@ impl Entry {
     }
 
     fn is_bar(&self) -> bool {
-        matches!(self.state, State::Raised)
+        matches!(self.state, State::Raised(_))
     }
 }
 
@@ -110,12 +111,12 @@ impl Bars {
         let state = if patience == (Patience::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
-            server.board().raise_bar(lock.key.id);
-            State::Raised
+            server.board().raise_bar(lock);
+            State::Raised(server.now())
         };
         let entry = Entry { wait, state };
         if patience == (Patience::Try {}) && !self.weak_holders(server, owner, lock).is_empty() {
-            server.board().lower_bar(lock.key.id, Gid::ZERO);
+            server.board().lower_bar(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
         self.entries.push(entry);
@@ -124,7 +125,7 @@ impl Bars {
 
     /// Notes a strong lock that its owner got before this member had its tenure.
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
-        server.board().raise_bar(lock.key.id);
+        server.board().raise_bar(lock);
         self.held
             .entry(lock.key)
             .or_default()
@@ -150,7 +151,7 @@ impl Bars {
                 .filter(|e| e.wait.lock.key == wait.lock.key);
             let mut ahead = Ahead::new();
             same.for_each(|other| other.line_up(server, &mut ahead));
-            if self.bars_of(wait, &ahead).next().is_some() {
+            if self.bars_of(server, wait, &ahead).next().is_some() {
                 return out.push(answer(&entry, Answer::Busy {}));
             }
         }
@@ -160,11 +161,17 @@ impl Bars {
 
     /// The bars that keep out a weak lock. As in `JoinWaitQueue`, a session goes before a bar that
     /// waits for it anyway.
-    fn bars_of(&self, wait: Wait, ahead: &Ahead) -> impl Iterator<Item = (Owner, Lock)> {
+    fn bars_of(
+        &self,
+        server: &impl Server,
+        wait: Wait,
+        ahead: &Ahead,
+    ) -> impl Iterator<Item = (Owner, Lock)> {
         let Wait { owner, lock, .. } = wait;
+        let leader = server.leader(owner.slot);
         let held = self.held.get(&lock.key).into_iter().flatten().copied();
         let raised = (ahead.get(&lock.key).into_iter().flatten())
-            .filter(move |(_, awaited)| !awaited.contains(&owner.slot))
+            .filter(move |(_, awaited)| !awaited.contains(&leader))
             .map(|(bar, _)| (bar.owner, bar.lock.mode));
         (held.chain(raised))
             .filter(move |(other, mode)| *other != owner && mode.conflicts(lock.mode))
@@ -183,7 +190,7 @@ impl Bars {
     /// The strong locks that still wait here, and conflict with this one.
     pub fn raised_against(&self, wanted: Lock) -> Vec<Wait> {
         let is_rival = |e: &&Entry| {
-            matches!(e.state, State::Raised)
+            matches!(e.state, State::Raised(_))
                 && e.wait.lock.key == wanted.as_bar().key
                 && e.wait.lock.mode.conflicts(wanted.mode)
         };
@@ -220,8 +227,8 @@ impl Bars {
         let Some(holders) = self.held.get_mut(&key) else {
             return;
         };
-        for _ in holders.extract_if(.., |holder| ends(*holder)) {
-            server.board().lower_bar(key.id, gid);
+        for (_, mode) in holders.extract_if(.., |holder| ends(*holder)) {
+            server.board().lower_bar(Lock { key, mode }, gid);
             self.is_due = true;
         }
         if holders.is_empty() {
@@ -232,8 +239,26 @@ impl Bars {
     fn remove(&mut self, server: &impl Server, gid: Gid, ends: impl Fn(&Entry) -> bool) {
         for entry in self.entries.extract_if(.., |entry| ends(entry)) {
             if entry.is_bar() {
-                server.board().lower_bar(entry.wait.lock.key.id, gid);
+                server.board().lower_bar(entry.wait.lock, gid);
                 self.is_due = true;
+            }
+        }
+    }
+
+    /// Whether a session has a bar on an object.
+    pub fn holds(&self, owner: Owner, key: Key) -> bool {
+        self.held
+            .get(&key)
+            .is_some_and(|holders| holders.iter().any(|(other, _)| *other == owner))
+    }
+
+    /// Tells the server for how long transactions have been in the way of strong locks.
+    pub fn urge(&self, server: &impl Server) {
+        for entry in &self.entries {
+            if let State::Raised(since) = entry.state {
+                for holder in server.weak_holders(entry.wait.lock) {
+                    server.urge(holder, server.now() - since);
+                }
             }
         }
     }
@@ -257,7 +282,7 @@ impl Bars {
                 ..
             } = entry.wait;
             let gid = match entry.state {
-                State::Kept if self.bars_of(entry.wait, &ahead).next().is_none() => {
+                State::Kept if self.bars_of(server, entry.wait, &ahead).next().is_none() => {
                     server.with_table(|table| {
                         if table.is_asking(owner.slot, number) {
                             server.seat(owner.slot).announce(lock);
@@ -265,7 +290,7 @@ impl Bars {
                     });
                     server.board().last_bar(lock.key.id)
                 }
-                State::Raised | State::Draining(_) if self.awaited(server, entry).is_empty() => {
+                State::Raised(_) | State::Draining(_) if self.awaited(server, entry).is_empty() => {
                     last_gid
                 }
                 _ => {
@@ -308,7 +333,7 @@ impl Bars {
                 )
             };
             match entry.state {
-                State::Kept => out.extend(self.bars_of(entry.wait, &ahead).map(edge)),
+                State::Kept => out.extend(self.bars_of(server, entry.wait, &ahead).map(edge)),
                 _ => out.extend(self.awaited(server, entry).into_iter().map(weak).map(edge)),
             }
             entry.line_up(server, &mut ahead);

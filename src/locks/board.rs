@@ -1,10 +1,11 @@
 //! What sessions read without a lock, for each statement and each weak lock.
 
+use super::directory::EDITION;
 use super::key::{Key, Lock, Mode, Space};
 use crate::ids::Gid;
-use crate::limits::{ADVISORY_LEASE, READ_LEASE};
+use crate::limits::READ_LEASE;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 const BAR_BUCKETS: usize = 1024;
@@ -15,6 +16,7 @@ const BAR_BUCKETS: usize = 1024;
 #[derive(Debug)]
 pub struct Board {
     pub(super) is_on: AtomicBool,
+    pub(super) edition: AtomicU8,
     /// The last group that the server has left locks across members.
     pub(super) was_on: AtomicBool,
     pub(super) has_lease: AtomicBool,
@@ -28,6 +30,8 @@ pub struct Board {
     /// When the last read barrier of the tenure was asked for that was answered, in µs; 0 if none
     /// was.
     pub(super) confirmed: AtomicU64,
+    /// Until when sessions keep their advisory locks because of that, in µs.
+    advisory_until: AtomicU64,
     pub(super) must_see: AtomicU64,
     pub(super) acknowledged: AtomicU64,
     bars: [BarBucket; BAR_BUCKETS],
@@ -36,16 +40,28 @@ pub struct Board {
 #[repr(C)]
 #[derive(Debug, Default)]
 struct BarBucket {
-    /// Strong locks that are held or awaited.
-    count: AtomicU32,
+    /// Strong locks that are held or awaited, and those of them that conflict with a weak mode.
+    all: AtomicU32,
+    against_weak: AtomicU32,
     /// Highest GID under those that have ended.
     last: AtomicU64,
+}
+
+impl BarBucket {
+    fn count(&self, is_weak: bool) -> &AtomicU32 {
+        if is_weak {
+            &self.against_weak
+        } else {
+            &self.all
+        }
+    }
 }
 
 impl Default for Board {
     fn default() -> Board {
         Board {
             is_on: AtomicBool::default(),
+            edition: AtomicU8::default(),
             was_on: AtomicBool::default(),
             has_lease: AtomicBool::default(),
             has_readers: AtomicBool::default(),
@@ -53,6 +69,7 @@ impl Default for Board {
             waived: AtomicU64::default(),
             resigned: AtomicU64::default(),
             confirmed: AtomicU64::default(),
+            advisory_until: AtomicU64::default(),
             must_see: AtomicU64::default(),
             acknowledged: AtomicU64::default(),
             bars: std::array::from_fn(|_| BarBucket::default()),
@@ -65,6 +82,18 @@ impl Board {
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.is_on.load(SeqCst)
+    }
+
+    /// Whether it has got the defaults of this release, whatever its locks are now.
+    #[must_use]
+    pub fn is_updated(&self) -> bool {
+        self.edition.load(SeqCst) >= EDITION
+    }
+
+    /// Whether both are so. Then every lock that can stop a helper is the group's.
+    #[must_use]
+    pub fn has_new_defaults(&self) -> bool {
+        self.is_on() && self.is_updated()
     }
 
     /// Whether the group that this server has left is known to lock across members.
@@ -103,6 +132,12 @@ impl Board {
         let _ = self.tenure.compare_exchange(tenure, 0, SeqCst, SeqCst);
     }
 
+    pub(super) fn confirm(&self, asked: u64, advisory_lease: Duration) {
+        self.advisory_until
+            .fetch_max(asked + advisory_lease.as_micros() as u64, SeqCst);
+        self.confirmed.store(asked, SeqCst);
+    }
+
     pub(super) fn has_resigned(&self, tenure: u64) -> bool {
         self.resigned.load(SeqCst) == tenure
     }
@@ -111,6 +146,7 @@ impl Board {
     pub fn forget_group(&self) {
         self.is_on.store(false, SeqCst);
         self.resigned.store(0, SeqCst);
+        self.edition.store(0, SeqCst);
     }
 
     /// Whether this member has learnt within `lease` that it still has its tenure.
@@ -123,7 +159,10 @@ impl Board {
     /// Whether nobody else can have an advisory lock that was taken in this tenure.
     #[must_use]
     pub fn keeps_advisory(&self, tenure: u64, now: Duration) -> bool {
-        self.is_confirmed(now, ADVISORY_LEASE) && self.tenure() == tenure
+        let is_confirmed = self.confirmed.load(SeqCst) != 0;
+        is_confirmed
+            && now < Duration::from_micros(self.advisory_until.load(SeqCst))
+            && self.tenure() == tenure
             || self.waived.load(SeqCst) == tenure
     }
 
@@ -152,7 +191,7 @@ impl Board {
         let id = lock.key.id;
         // Either this sees a new bar, or the manager sees the announcement.
         seat.announce(lock);
-        if self.bar_bucket(id).count.load(SeqCst) != 0 {
+        if self.bar_bucket(id).count(lock.mode.is_weak()).load(SeqCst) != 0 {
             seat.withdraw();
             return None;
         }
@@ -168,21 +207,25 @@ impl Board {
         Gid(self.bar_bucket(id).last.load(SeqCst))
     }
 
-    pub(super) fn raise_bar(&self, id: u64) {
-        self.bar_bucket(id).count.fetch_add(1, SeqCst);
+    pub(super) fn raise_bar(&self, Lock { key, mode }: Lock) {
+        let bucket = self.bar_bucket(key.id);
+        bucket.all.fetch_add(1, SeqCst);
+        bucket.against_weak.fetch_add(mode.bars().into(), SeqCst);
     }
 
-    pub(super) fn lower_bar(&self, id: u64, gid: Gid) {
-        let bucket = self.bar_bucket(id);
+    pub(super) fn lower_bar(&self, Lock { key, mode }: Lock, gid: Gid) {
+        let bucket = self.bar_bucket(key.id);
         bucket.last.fetch_max(gid.0, SeqCst);
-        bucket.count.fetch_sub(1, SeqCst);
+        bucket.all.fetch_sub(1, SeqCst);
+        bucket.against_weak.fetch_sub(mode.bars().into(), SeqCst);
     }
 
     /// Forgets all bars. Those that ended unseen did so by `gid`.
     pub(super) fn reset_bars(&self, gid: Gid) {
         for bucket in &self.bars {
             bucket.last.store(gid.0, SeqCst);
-            bucket.count.store(0, SeqCst);
+            bucket.all.store(0, SeqCst);
+            bucket.against_weak.store(0, SeqCst);
         }
     }
 }
@@ -221,7 +264,7 @@ impl Seat {
     #[must_use]
     pub fn announced(&self) -> Option<Lock> {
         let word = self.announced.load(SeqCst);
-        let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|m| m.is_weak())?;
+        let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|_| word != 0)?;
         let id = word & ((1 << Seat::MODE_SHIFT) - 1);
         Some(Lock::new(
             Space::BARS.of(self.database.load(Relaxed)),

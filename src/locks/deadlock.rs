@@ -83,7 +83,7 @@ fn cycle(edges: &[Edge], start: Owner, counts: impl Fn(&Edge) -> bool) -> Option
 
 /// What ends a cycle through this question, if there is one.
 pub(super) fn remedy(findings: &Findings, owner: Owner, number: u64) -> Option<Remedy> {
-    findings.wait(owner).filter(|wait| wait.number == number)?;
+    findings.is_in_wait(owner, number).then_some(())?;
     let edges = &findings.edges;
     if let Some(path) = cycle(edges, owner, |edge| movable(edge, findings).is_none()) {
         return Some(Remedy::Abort(path[0].blocker));

@@ -6,6 +6,9 @@ use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::LOCK_HOMES_MAX;
 use std::collections::BTreeMap;
 
+/// The edition of the defaults that a new group has.
+pub const EDITION: u8 = 1;
+
 /// A member's right to hold locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tenure {
@@ -67,6 +70,21 @@ pub enum Order {
         /// Epoch of the old one.
         epoch: u64,
     },
+    /// The sender ends its read lease, on which it has stopped to rely.
+    Return {
+        /// That lease.
+        lease: u64,
+    },
+    /// The sender gives up all its homes.
+    Yield {
+        /// The default home from now on, if the sender was that.
+        heir: MemberId,
+    },
+    /// The group gets newer defaults.
+    Update {
+        /// Their edition.
+        edition: u8,
+    },
 }
 
 variants!(Order {
@@ -77,6 +95,9 @@ variants!(Order {
     5 => Lease {},
     6 => Revoke { member, lease },
     7 => Move { space, member, epoch },
+    8 => Return { lease },
+    9 => Yield { heir },
+    10 => Update { edition },
 });
 
 impl Order {
@@ -156,6 +177,8 @@ pub struct Directory {
     pub revoked: u64,
     /// Last GID of a transaction that was not covered by locks.
     pub uncovered: Gid,
+    /// Edition of the defaults; 0 in a group of an earlier release.
+    pub edition: u8,
 }
 
 fields!(Tenure {
@@ -164,16 +187,6 @@ fields!(Tenure {
     lease
 });
 fields!(Home { member, epoch });
-fields!(Directory {
-    version,
-    is_on,
-    tenures,
-    default,
-    homes,
-    expelled,
-    revoked,
-    uncovered
-});
 
 impl Directory {
     /// The directory of a group that locks across members from its beginning.
@@ -182,20 +195,61 @@ impl Directory {
         Directory {
             version: 1,
             is_on: true,
+            edition: EDITION,
             ..Directory::default()
         }
     }
 
-    /// The directory in a checkpoint.
+    /// The directory in a checkpoint. Earlier releases know no edition, so 0 is left out.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        self.encoded()
+        let mut out = (self.version, self.is_on).encoded();
+        self.tenures.put(&mut out);
+        self.default.put(&mut out);
+        self.homes.put(&mut out);
+        ((self.expelled, self.revoked), self.uncovered).put(&mut out);
+        out.extend((self.edition != 0).then_some(self.edition));
+        out
     }
 
     /// Reverses [`Directory::encode`].
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Directory> {
-        Directory::decoded(bytes)
+    pub fn decode(mut bytes: &[u8]) -> Option<Directory> {
+        let from = &mut bytes;
+        Some(Directory {
+            version: Codec::get(from)?,
+            is_on: Codec::get(from)?,
+            tenures: Codec::get(from)?,
+            default: Codec::get(from)?,
+            homes: Codec::get(from)?,
+            expelled: Codec::get(from)?,
+            revoked: Codec::get(from)?,
+            uncovered: Codec::get(from)?,
+            edition: match **from {
+                [] => 0,
+                [edition] if edition != 0 => edition,
+                _ => return None,
+            },
+        })
+    }
+
+    /// Whether the group locks across members, and has the defaults of this release.
+    #[must_use]
+    pub fn has_new_defaults(&self) -> bool {
+        self.is_on && self.edition >= EDITION
+    }
+
+    /// The member whose sessions have the shorter lease for advisory locks. No other one knows their
+    /// keys, so all advisory locks wait for that lease if it fails.
+    #[must_use]
+    pub fn short_leased(&self) -> Option<MemberId> {
+        (self.has_new_defaults() && self.tenures.len() > 1).then_some(self.default.member)
+    }
+
+    /// Whether a member is the home of any space.
+    #[must_use]
+    pub fn is_home(&self, member: MemberId) -> bool {
+        self.realms().any(|(_, home)| home.member == member)
     }
 
     /// The tenure of a member; 0 if it has none.
@@ -248,6 +302,7 @@ impl Directory {
                     expelled: self.expelled,
                     revoked: self.revoked,
                     uncovered: last_gid,
+                    edition: self.edition,
                     ..Directory::default()
                 };
             }
@@ -305,6 +360,17 @@ impl Directory {
                     self.drop_oldest_homes();
                 }
             }
+            (Order::Return { lease }, Some(own)) if lease != 0 && own.lease == lease => {
+                self.tenures.insert(sender, Tenure { lease: 0, ..own });
+            }
+            (Order::Yield { heir }, Some(_))
+                if heir != sender && self.tenure(heir) != 0 && self.is_home(sender) =>
+            {
+                self.vacate(sender, heir)
+            }
+            (Order::Update { edition }, _) if self.is_on && edition > self.edition => {
+                self.edition = edition
+            }
             _ => return,
         }
         self.version = next;
@@ -330,6 +396,10 @@ impl Directory {
 
     fn end(&mut self, member: MemberId, heir: MemberId) {
         self.tenures.remove(&member);
+        self.vacate(member, heir);
+    }
+
+    fn vacate(&mut self, member: MemberId, heir: MemberId) {
         let homes = self.homes.len();
         self.homes.retain(|_, home| home.member != member);
         if self.default.member == member {

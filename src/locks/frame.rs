@@ -2,6 +2,7 @@
 //!
 //! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, as `codec.rs` writes them.
 
+use super::job::Job;
 use super::key::{Lock, Mode, Space};
 use super::request::{Acquire, Answer, Patience};
 use super::stock::Cursor;
@@ -79,6 +80,17 @@ pub enum Message {
     Findings { id: u64, findings: Findings },
     /// Cancels the query of a session, or ends the session.
     Signal { pid: i32, terminates: bool },
+    /// Has a deputy do a job for a session, when its member shows GID `after`.
+    Delegate { slot: u32, job: Job, after: Gid },
+    /// Waits for the end of that job.
+    Collect { ticket: Ticket },
+    /// Like `Next`, but leaves the value in the stock, which must end with `last`.
+    Peek {
+        ticket: Ticket,
+        space: Space,
+        after: Gid,
+        last: i64,
+    },
 }
 
 variants!(Message {
@@ -92,6 +104,9 @@ variants!(Message {
     8 => Survey { id, scope },
     9 => Findings { id, findings },
     10 => Signal { pid, terminates },
+    11 => Delegate { slot, job, after },
+    12 => Collect { ticket },
+    13 => Peek { ticket, space, after, last },
 });
 
 /// What a manager sends another in one go.

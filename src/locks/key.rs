@@ -63,6 +63,19 @@ impl Key {
         Key { space, id: 0 }
     }
 
+    /// Whether the bar of this object is also raised on its owner's member. Other strong locks meet
+    /// the weak ones of that member in its lock manager.
+    #[must_use]
+    pub const fn bars_own_member(self) -> bool {
+        self.id == COMMIT_GATE || self.is_database()
+    }
+
+    /// Whether this object is a database.
+    #[must_use]
+    pub const fn is_database(self) -> bool {
+        self.id >> 32 == DATABASES as u64
+    }
+
     /// An index into an array whose length is a power of two.
     #[must_use]
     pub const fn bucket(self, length: usize) -> usize {
@@ -77,6 +90,10 @@ impl Key {
 pub const fn object(catalog: u32, oid: u32) -> u64 {
     (catalog as u64) << 32 | oid as u64
 }
+
+/// OIDs of `pg_class` and `pg_database`.
+pub(super) const RELATIONS: u32 = 1259;
+const DATABASES: u32 = 1262;
 
 /// The object that every commit locks in a weak mode. A commit with keys of whole relations locks
 /// it in a strong one, so that no other changeset is under way beside its own.

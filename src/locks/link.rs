@@ -151,6 +151,11 @@ impl Link {
         })
     }
 
+    /// Has all sent again that is not acknowledged.
+    pub fn rewind(&mut self) {
+        (self.sent, self.stalled) = (0, 0);
+    }
+
     pub fn begin_turn(&mut self) {
         self.budget = LOCKS_IN_SLICE;
     }
@@ -162,7 +167,7 @@ impl Link {
             self.stalled += 1;
         }
         if self.stalled >= self.patience {
-            (self.sent, self.stalled) = (0, 0);
+            self.rewind();
             self.patience = (self.patience * 2).min(RESEND_TICKS_MAX);
         }
     }

@@ -1,6 +1,7 @@
 //! The lock manager of a member. It is a part of the coordinator's process, does no I/O, and sees
 //! its server only through [`Server`].
 
+mod deputies;
 mod granting;
 mod promises;
 mod questions;
@@ -35,6 +36,16 @@ pub struct Surroundings {
     pub connected: BTreeSet<MemberId>,
     /// The leader.
     pub leader: Option<MemberId>,
+    /// The member that led until this one took over a moment ago, if its host is out of reach.
+    pub vanished_leader: Option<MemberId>,
+    /// The members that are to get no homes, because they are sick or being drained.
+    pub unfit: BTreeSet<MemberId>,
+    /// If this is one of them: the member that is to get its homes.
+    pub heir: Option<MemberId>,
+    /// Whether it can't keep up with the others.
+    pub is_sick: bool,
+    /// Whether its log takes no writes, so that it can't follow the directory.
+    pub is_stuck: bool,
 }
 
 /// What the manager wants done.
@@ -44,8 +55,10 @@ pub enum Output {
     Answer(Ticket, Answer),
     /// Answers its survey.
     Findings(Ticket, Findings),
-    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit.
+    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit; or a deputy.
     Wake(u32),
+    /// Starts a process for the desk with this number.
+    StartDeputy(usize),
     /// Sends a frame over the connection with a member.
     Frame(MemberId, Vec<u8>),
     /// Sends a message into the total order. It may be dropped.
@@ -80,6 +93,7 @@ pub struct Manager<S> {
     home: Home,
     bars: Bars,
     granting: granting::State,
+    deputies: deputies::State,
     promises: promises::State,
     surveys: surveys::State,
     ticks: ticks::State,
@@ -104,6 +118,7 @@ impl<S: Server> Manager<S> {
             home: Home::new(me),
             bars: Bars::new(me),
             granting: granting::State::default(),
+            deputies: deputies::State::default(),
             promises: promises::State::default(),
             surveys: surveys::State::default(),
             ticks: ticks::State::default(),
@@ -117,6 +132,11 @@ impl<S: Server> Manager<S> {
     /// The directory after the last delivery.
     pub fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Whether this member has neither a home nor a read lease.
+    pub fn has_yielded(&self) -> bool {
+        !self.directory.is_home(self.me) && self.own_tenure().is_none_or(|own| own.lease == 0)
     }
 
     /// Whether no session of the group holds or awaits anything here.
@@ -179,7 +199,7 @@ impl<S: Server> Manager<S> {
             return;
         };
         if frame.to == self.me {
-            self.heard(&frame);
+            self.heard(via, &frame);
             self.receive(frame);
         } else if frame.from == via {
             self.out.push(Output::Frame(frame.to, bytes.to_vec()));
@@ -301,7 +321,8 @@ impl<S: Server> Manager<S> {
                 let Surroundings {
                     connected, leader, ..
                 } = &self.around;
-                let relay = leader.filter(|l| !connected.contains(to) && connected.contains(l));
+                let is_cut = !connected.contains(to) || peer.is_cut_off();
+                let relay = leader.filter(|l| is_cut && connected.contains(l));
                 self.out
                     .push(Output::Frame(relay.unwrap_or(*to), frame.encode()));
             }

@@ -3,10 +3,12 @@
 mod bars;
 pub mod board;
 mod deadlock;
+pub mod desks;
 pub mod directory;
 pub mod frame;
 mod holdings;
 mod home;
+pub mod job;
 pub mod key;
 mod link;
 pub mod manager;

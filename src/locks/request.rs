@@ -1,5 +1,6 @@
 //! What a session asks its manager, and the answers.
 
+use super::job::Job;
 use super::key::{Lock, Mode, Space};
 use super::survey::Scope;
 use crate::codec::{Codec, fields, variants};
@@ -139,7 +140,8 @@ pub enum Question {
         /// What about them.
         scope: Scope,
     },
-    /// Looks for a deadlock of the question with the same number, which stays open.
+    /// Looks for a deadlock of the question with the same number, which stays open. The number may
+    /// also be the start of a wait in PostgreSQL's lock manager.
     Search {},
     /// Sends a signal to a session of another member. There is no answer.
     Signal {
@@ -155,6 +157,22 @@ pub enum Question {
         /// Whether it begins.
         is_on: bool,
     },
+    /// Gives the group the defaults of this release. There is no answer.
+    Update {},
+    /// Has the other members begin a job. There is no answer.
+    Delegate {
+        /// That job.
+        job: Job,
+    },
+    /// Waits for the end of that job. [`Answer::Busy`] says that it has failed somewhere.
+    Collect {},
+    /// Asks for the value that `Next` would get, if the unused ones reach up to `last`.
+    Peek {
+        /// The sequence.
+        space: Space,
+        /// The last value that the group has made durable.
+        last: i64,
+    },
 }
 
 variants!(Question {
@@ -168,6 +186,10 @@ variants!(Question {
     8 => Search {},
     9 => Signal { member, pid, terminates },
     10 => Switch { is_on },
+    11 => Update {},
+    12 => Delegate { job },
+    13 => Collect {},
+    14 => Peek { space, last },
 });
 
 /// The answer to a [`Question`].

@@ -34,6 +34,10 @@ pub trait Server {
     fn transaction(&self, slot: u32) -> Transaction;
     /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
     fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
+    /// Tells that one of them has been in the way for so long. Autovacuum may give way then.
+    fn urge(&self, holder: Transaction, waited: Duration);
+    /// The slot for which a parallel worker works; any other slot itself.
+    fn leader(&self, slot: u32) -> u32;
     /// The waits in PostgreSQL's lock manager: the slot, when it began to wait, and a slot in its
     /// way.
     fn local_waits(&self) -> Vec<(u32, u64, u32)>;

@@ -153,6 +153,14 @@ impl Stocks {
         })
     }
 
+    /// The next value, if all from there to `last` are unused.
+    pub(super) fn peek(&mut self, space: Space, last: i64) -> Option<i64> {
+        let mut rest = *self.cell(space);
+        let next = rest.next;
+        rest.skip(rest.count.checked_sub(1)?);
+        (rest.next == last).then_some(next)
+    }
+
     /// Whether this member knows in this epoch how many values are used.
     pub(super) fn is_known(&mut self, space: Space, epoch: u64) -> bool {
         self.cell(space).epoch == epoch

@@ -18,9 +18,20 @@ pub enum Scope {
     },
     /// What all sessions do.
     Activity {},
+    /// The results of the job of a session.
+    Job {
+        /// That session.
+        owner: Owner,
+    },
 }
 
-variants!(Scope { 0 => Waits {}, 1 => Locks {}, 2 => Session { pid }, 3 => Activity {} });
+variants!(Scope {
+    0 => Waits {},
+    1 => Locks {},
+    2 => Session { pid },
+    3 => Activity {},
+    4 => Job { owner },
+});
 
 /// The role of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -112,7 +123,7 @@ pub struct Findings {
     pub held: Vec<(Owner, Lock)>,
     /// The processes of sessions.
     pub pids: Vec<(Owner, i32)>,
-    /// What was asked about them: an encoded [`Login`] or [`Activity`].
+    /// What was asked about them: an encoded [`Login`], [`Activity`] or result of a job.
     pub details: Vec<(Owner, Vec<u8>)>,
 }
 
@@ -163,7 +174,6 @@ impl Findings {
     /// session of its own member.
     #[must_use]
     pub fn is_awaited(&self, owner: Owner, lock: Lock) -> bool {
-        let own = &self.edges[self.edges.partition_point(|edge| edge.waiter < owner)..];
         let is_rival = |blocker| {
             let its = &self.held[self
                 .held
@@ -176,13 +186,39 @@ impl Findings {
         };
         self.wait(owner)
             .is_some_and(|wait| wait.lock.as_object() == lock)
-            || (own.iter().take_while(|edge| edge.waiter == owner))
-                .any(|edge| is_rival(edge.blocker))
+            || self.edges_of(owner).any(|edge| is_rival(edge.blocker))
     }
 
     pub(super) fn wait(&self, owner: Owner) -> Option<&Wait> {
         let at = self.waits.binary_search_by_key(&owner, |w| w.owner).ok()?;
         Some(&self.waits[at])
+    }
+
+    fn edges_of(&self, owner: Owner) -> impl Iterator<Item = &Edge> {
+        let from = &self.edges[self.edges.partition_point(|edge| edge.waiter < owner)..];
+        from.iter().take_while(move |edge| edge.waiter == owner)
+    }
+
+    /// Whether a session is still in the wait with this number.
+    pub(super) fn is_in_wait(&self, owner: Owner, number: u64) -> bool {
+        self.wait(owner).is_some_and(|wait| wait.number == number)
+            || self.edges_of(owner).any(|edge| edge.wait == number)
+    }
+
+    /// Lets a session wait for those who are in the way of its deputies, as on one server.
+    pub(super) fn skip_deputies(&mut self) {
+        let is_to_deputy = |edge: &Edge| edge.is_local() && !edge.is_within_member();
+        let to_deputies = self.edges.iter().filter(|edge| is_to_deputy(edge));
+        let onward = to_deputies.flat_map(|edge| {
+            self.edges_of(edge.blocker).map(|next| Edge {
+                blocker: next.blocker,
+                ..*edge
+            })
+        });
+        let onward: Vec<Edge> = onward.collect();
+        self.edges.retain(|edge| !is_to_deputy(edge));
+        self.edges.extend(onward);
+        self.edges.sort_unstable();
     }
 
     pub(super) fn add(&mut self, mut other: Findings) {
@@ -209,7 +245,24 @@ impl Findings {
 }
 
 impl Edge {
-    /// Whether it is a wait in PostgreSQL's lock manager.
+    pub(super) fn local(waiter: Owner, wait: u64, blocker: Owner) -> Edge {
+        Edge {
+            waiter,
+            wait,
+            wanted: Lock::default(),
+            blocker,
+            held: Lock::default(),
+            is_queued: false,
+        }
+    }
+
+    /// Whether its two processes are of one member.
+    #[must_use]
+    pub fn is_within_member(&self) -> bool {
+        self.waiter.member == self.blocker.member
+    }
+
+    /// Whether it is a wait in PostgreSQL's lock manager, or for a process that works for the waiter.
     #[must_use]
     pub fn is_local(&self) -> bool {
         self.wanted == Lock::default()

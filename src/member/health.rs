@@ -32,6 +32,8 @@ pub fn watch_disks() -> Result<()> {
                 .errno
                 .store(errno.unwrap_or(0).cast_unsigned(), Relaxed);
             if result.is_ok() {
+                let took = clock::now_us() - disks.probe_since.load(Relaxed);
+                disks.probe_took.store(took, Relaxed);
                 disks.probe_since.store(0, Relaxed);
             }
             std::thread::sleep(PROBE_INTERVAL);

@@ -313,6 +313,9 @@ impl Host for PgHost {
                 self.replayed.extend(committed_xid(request));
             }
         }
+        if let (ToHelper::StreamEnd { .. }, Some(slot)) = (&message, self.helpers.slot(helper)) {
+            self.interrupt_stream(slot);
+        }
         if let Err(reason) = self.outbox.queue(helper, message) {
             self.broken = Some(reason);
         }
@@ -524,6 +527,10 @@ impl Host for PgHost {
             elog::log(sys::WARNING, &message);
         };
         site::new_trust().map_err(keep).ok()
+    }
+
+    fn unreachable(&mut self, members: Vec<MemberId>) {
+        self.supervisor.unreachable = members;
     }
 
     fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {

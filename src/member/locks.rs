@@ -14,12 +14,14 @@ use crate::locks::request::Answer;
 use crate::locks::server::{Server, Transaction};
 use crate::locks::survey::{Activity, Findings, Login};
 use crate::locks::table::Table;
+use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::{activity, elog, group_locks, latch, shmem, sys, victim};
 use crate::process::databases;
 use crate::process::wait::{self, Topic};
 use crate::shmem::imsg::message::ToWorker;
+use crate::shmem::part::Part;
 use crate::shmem::{Chain, ChainWriter, Class, ProcSlot, Shared, SlotNo, clock};
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
@@ -96,11 +98,30 @@ impl Server for Postgres {
             slot: local.process.cast_unsigned(),
             id: local.id,
         });
-        // Helpers deal with maintenance, as they do without the group's locks.
-        let is_session = |t: &Transaction| {
-            self.pid(t.slot) != 0 && self.slot(t.slot).maintenance.load(Ordering::Relaxed) == 0
+        let is_awaited =
+            |t: &Transaction| match (self.slot(t.slot).part(), shmem::board().has_new_defaults()) {
+                (Some(Part::Session | Part::Parallel | Part::Autovacuum), true) => true,
+                // Helpers deal with maintenance, as they do without the group's locks.
+                (Some(Part::Session), false) => self.slot(t.slot).upkeep().is_none(),
+                _ => false,
+            };
+        all.filter(is_awaited).collect()
+    }
+
+    fn urge(&self, holder: Transaction, waited: Duration) {
+        let holder = victim::Local {
+            process: holder.slot.cast_signed(),
+            id: holder.id,
         };
-        all.filter(is_session).collect()
+        if victim::autovacuum(holder) == victim::Autovacuum::Yes
+            && waited >= victim::deadlock_timeout()
+        {
+            victim::cancel(holder);
+        }
+    }
+
+    fn leader(&self, slot: u32) -> u32 {
+        group_locks::leader_of(slot)
     }
 
     fn local_waits(&self) -> Vec<(u32, u64, u32)> {
@@ -111,6 +132,10 @@ impl Server for Postgres {
             let mut waits = Vec::new();
             for slot in slots.values() {
                 let (since, pids) = group_locks::blocking_pids(*slot)?;
+                let leader = self.leader(*slot);
+                if leader != *slot && (since != 0 || self.seat(*slot).is_waiting()) {
+                    waits.push((leader, 0, *slot));
+                }
                 waits.extend(
                     pids.iter()
                         .filter_map(|pid| Some((*slot, since, *slots.get(pid)?))),
@@ -234,6 +259,8 @@ impl Locks {
                     outbox.answer_soon(SlotNo(ticket.slot), message);
                 }
                 Output::Wake(slot) => outbox.wake_soon(SlotNo(slot)),
+                // The manager asks again if no process comes.
+                Output::StartDeputy(desk) => drop(Background::Deputy.start(desk as u32)),
                 Output::Frame(to, bytes) => frames.push((to, bytes.into())),
                 Output::Order(order) => self.events.push_back(Event::Locks(order)),
                 // No session has the coordinator's slot.

@@ -37,10 +37,12 @@ pub enum Background {
     UnloggedLister,
     /// Looks whether it is empty.
     ContentLister,
+    /// Does maintenance for a session of another member.
+    Deputy,
 }
 
 impl Background {
-    const ALL: [Background; 15] = [
+    const ALL: [Background; 16] = [
         Self::IndexBuilder,
         Self::ViewMaker,
         Self::ViewMakerForOne,
@@ -56,6 +58,7 @@ impl Background {
         Self::DatabaseAdder,
         Self::UnloggedLister,
         Self::ContentLister,
+        Self::Deputy,
     ];
 
     /// The argument of its main function. No helper has such a number.
@@ -79,6 +82,7 @@ impl Background {
             Self::TableCopier | Self::Sender | Self::Receiver | Self::Inspector => {
                 c"replication copy"
             }
+            Self::Deputy => c"replication deputy",
             Self::SlotKeeper => c"replication slot keeper",
             Self::SlotCopier => c"replication slot copy",
             Self::DatabaseChecker

@@ -224,3 +224,10 @@ pub fn of_worker() -> u32 {
     // SAFETY: in a background worker of the library.
     unsafe { sys::pgr_shim_worker_database() }
 }
+
+/// Whether the last [`check`] has failed because of sessions, for which it has not waited.
+#[must_use]
+pub fn has_met_sessions() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_met_backends }
+}

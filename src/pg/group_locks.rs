@@ -50,10 +50,10 @@ pub fn has_key(tag: &sys::LOCKTAG, database: u32) -> bool {
         && (!is_advisory || Space(tag.locktag_field4.into(), 0).is_advisory())
 }
 
-/// The database in the tag of an object of this catalog. Roles are replicated, too.
+/// The database in the tag of an object of this catalog. Roles and databases have none.
 fn database_of(catalog: Option<u32>, database: u32) -> u32 {
     match catalog {
-        Some(sys::AuthIdRelationId | sys::AuthMemRelationId) => 0,
+        Some(sys::AuthIdRelationId | sys::AuthMemRelationId | sys::DatabaseRelationId) => 0,
         _ => database,
     }
 }
@@ -298,4 +298,24 @@ pub fn set_takes_locks() {
 pub fn set_tries_row(tries: bool) {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_tries_row = tries };
+}
+
+/// The slot for which a parallel worker works; any other slot itself.
+#[must_use]
+pub fn leader_of(slot: u32) -> u32 {
+    // SAFETY: as in `transaction_of`.
+    unsafe { sys::pgr_shim_leader_of(slot.cast_signed()) }.cast_unsigned()
+}
+
+/// Since when this process waits in the lock manager, as [`blocking_pids`] tells it.
+#[must_use]
+pub fn wait_start() -> u64 {
+    // SAFETY: reads the PGPROC of this process.
+    unsafe { sys::pgr_shim_wait_start() }
+}
+
+/// Whether all new values of deferrable unique indexes are checked again.
+pub fn set_rechecks_unique(rechecks: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_rechecks_unique = rechecks };
 }

@@ -431,3 +431,17 @@ pub fn shows_group_activity() -> Option<bool> {
     let value = unsafe { sys::replication_activity }.cast_unsigned();
     (value != sys::PGR_ACTIVITY_AUTO).then_some(value == sys::PGR_ACTIVITY_GROUP)
 }
+
+/// `replication_drain`.
+#[must_use]
+pub fn drains() -> bool {
+    // SAFETY: a setting, which only this process's main thread writes.
+    unsafe { sys::replication_drain }
+}
+
+/// Whether `replication_maintenance` is `member`.
+#[must_use]
+pub fn maintains_member_only() -> bool {
+    // SAFETY: as in `drains`.
+    unsafe { sys::replication_maintenance }.cast_unsigned() == sys::PGR_MAINTENANCE_MEMBER
+}

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::heap::{PerRow, Slot};
 use super::relation::{self, Handle};
-use super::{sys, tuple};
+use super::{list, sys, tuple};
 use crate::row::computed::{Place, Shape};
 use crate::row::layout::{Attr, Span, Writer};
 use crate::writeset::hash::Digest;
@@ -400,4 +400,19 @@ impl RowValues {
             has_entry: place.predicate.is_none_or(|p| !self.nulls[p]),
         }
     }
+}
+
+/// Locks the relations of the composite types in the columns of an index, and returns them.
+pub fn row_types(index: Handle) -> Result<Vec<u32>> {
+    // SAFETY: an open index.
+    let found = guard::call(std::ptr::null_mut(), |out, e| unsafe {
+        sys::pgr_shim_row_types(index.raw(), out, e)
+    })?;
+    // SAFETY: a list of OIDs.
+    Ok(unsafe {
+        list::cells(found)
+            .iter()
+            .map(|cell| cell.oid_value)
+            .collect()
+    })
 }

@@ -1,6 +1,7 @@
 //! Maintenance that each member does on its own.
 
 use super::guard::{self, Result};
+use super::relation::Handle;
 use super::sys;
 
 /// Gives the index `old` the file of `new`, and `new` that of `old`.
@@ -32,4 +33,10 @@ pub unsafe fn mark_clustered(statement: *mut sys::ClusterStmt) -> Result<bool> {
 pub fn commit_and_go_on() -> Result<()> {
     // SAFETY: the caller runs a utility statement.
     guard::call0(|e| unsafe { sys::pgr_shim_commit_and_go_on(e) })
+}
+
+/// Marks the index on which an open table is clustered.
+pub fn mark_index(table: Handle, index: u32) -> Result<()> {
+    // SAFETY: an open table.
+    guard::call0(|e| unsafe { sys::pgr_shim_mark_index_clustered(table.raw(), index, e) })
 }

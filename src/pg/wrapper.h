@@ -3,13 +3,14 @@
 
 #include "fmgr.h"
 #include "miscadmin.h"
-#include "utils/elog.h"
-#include "utils/memutils.h"
+#include "replication/postgres_r_maintenance.h"
 #include "storage/lockdefs.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
-#include "utils/wait_event.h"
+#include "utils/elog.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
+#include "utils/wait_event.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"

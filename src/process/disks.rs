@@ -24,6 +24,12 @@ pub fn is_stalled() -> bool {
 pub fn shown_state() -> GroupState {
     match shmem::group().state() {
         GroupState::Online | GroupState::Witness if is_stalled() => GroupState::Stalled,
+        GroupState::Online => {
+            let reported = GroupState::from_u32(shmem::reports().online_as.load(Ordering::Relaxed));
+            reported
+                .filter(|state| state.yields())
+                .unwrap_or(GroupState::Online)
+        }
         state => state,
     }
 }
@@ -39,3 +45,7 @@ pub fn problem() -> String {
         }
     }
 }
+
+/// What is wrong with a member that is lagging.
+pub const LAGS: &str =
+    "this server can't keep up, because its apply stands still or its disk is slow";

@@ -121,6 +121,11 @@ pub struct Conn {
 }
 
 impl Conn {
+    /// Whether the other side is silent, and so is the kernel of its host.
+    pub fn is_unreachable(&self) -> bool {
+        self.silent > 1 && net::is_unanswered(&self.socket)
+    }
+
     /// Creates a connection to a member. The socket is not connected yet. `hello` is the first
     /// message of the handshake.
     pub fn dial(

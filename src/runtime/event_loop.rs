@@ -117,6 +117,8 @@ pub trait Host {
     fn new_trust(&mut self) -> Option<Trust> {
         None
     }
+    /// Tells before each tick which members' hosts don't answer.
+    fn unreachable(&mut self, _members: Vec<MemberId>) {}
     /// The collation libraries that the database uses and the features that all members have, if
     /// either has changed.
     fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {
@@ -496,6 +498,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.next_tick = (self.next_tick + tick()).max(now);
         let stats = self.core.stats();
         self.adapt_to_load(now, &stats);
+        let unreachable = self.peers.unreachable();
+        self.inputs
+            .extend(unreachable.iter().copied().map(Input::Unreachable));
+        self.host.unreachable(unreachable);
         self.inputs.push(Input::Tick);
         self.events.push_back(Event::Tick);
         self.peers.tick(&mut *self.backend, &mut self.inputs);

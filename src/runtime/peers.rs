@@ -115,6 +115,17 @@ impl Peers {
         self.dials.again();
     }
 
+    /// The connected members whose hosts don't answer.
+    pub fn unreachable(&self) -> Vec<MemberId> {
+        let is_unreachable =
+            |(_, id): &(&MemberId, &ConnId)| self.conns.get(id).is_some_and(Conn::is_unreachable);
+        self.up
+            .iter()
+            .filter(is_unreachable)
+            .map(|(member, _)| *member)
+            .collect()
+    }
+
     /// Whether the member is connected.
     pub fn connected(&self, member: MemberId) -> bool {
         self.up.contains_key(&member)

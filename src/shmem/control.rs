@@ -1,5 +1,6 @@
 //! The state of the group on this server, in parts by who writes them. Any process may read.
 
+use super::blockers::Blockers;
 use super::cancels::Cancels;
 use super::conflicts::Conflicts;
 use super::databases::Databases;
@@ -206,6 +207,8 @@ pub struct Reports {
     pub engine_problem: Text,
     /// Why this server is still joining; empty if there is no reason yet.
     pub join_problem: Text,
+    /// The `GroupState` that is shown while this member is online.
+    pub online_as: AtomicU32,
     /// Whether this server's disks take writes.
     pub disks: Disks,
     /// Health of the members, for the statistics view.
@@ -240,6 +243,8 @@ pub struct Applied {
     /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.
     /// Written by helpers.
     pub patience: MaintenanceDelayBudget,
+    /// Local work that has been in the way of helpers.
+    pub blockers: Blockers,
     /// Asks the session that gives a copy of the database for its snapshot.
     pub copy: Question,
 }

@@ -16,11 +16,25 @@ pub struct Disks {
     pub probe_since: AtomicU64,
     /// The error number of the last probe; 0 for none. Written by that thread.
     pub errno: AtomicU32,
+    /// How long the last probe has taken, in µs. Written by that thread.
+    pub probe_took: AtomicU64,
     /// The group log, or a helper that has found no room. Written by the coordinator.
     pub work_since: AtomicU64,
 }
 
 impl Disks {
+    /// The time of the last probe, or of the one under way if that is longer.
+    #[must_use]
+    pub fn probe_time(&self, now: Duration) -> Duration {
+        let [since, took] = [&self.probe_since, &self.probe_took]
+            .map(|time| Duration::from_micros(time.load(Ordering::Relaxed)));
+        if since.is_zero() {
+            took
+        } else {
+            took.max(now.saturating_sub(since))
+        }
+    }
+
     /// The beginning of the longest wait.
     #[must_use]
     pub fn waiting_since(&self) -> Option<u64> {

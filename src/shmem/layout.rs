@@ -90,9 +90,10 @@ pub struct ProcSlot {
     /// For a background worker that runs on one member only, its database in the high half and its
     /// PID in the low one; otherwise 0.
     pub singleton: AtomicU64,
-    /// 1 while the process runs a maintenance command, which may keep its locks for a limited time.
-    /// Written by the process (relaxed).
+    /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.
     pub maintenance: AtomicU32,
+    /// Its [`Part`](crate::shmem::part::Part). Written by the process, before `pid`.
+    pub part: AtomicU32,
     /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.
     pub grant: Grant,
     /// What it tells the lock manager without a message.

@@ -1,6 +1,7 @@
 //! What the processes of one server share: messages, the commit order, counters. See `README.md`.
 
 pub mod answers;
+pub mod blockers;
 pub mod cancels;
 pub mod clock;
 pub mod conflicts;
@@ -16,6 +17,7 @@ pub mod layout;
 pub mod maintenance_delay;
 pub mod members;
 pub mod pacer;
+pub mod part;
 pub mod ranges;
 pub mod readers;
 pub mod role_oids;

@@ -1,6 +1,7 @@
 //! Creates sockets with the options that the backends need, and sends without waiting.
 
 use super::gather::Gather;
+use nix::libc;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockType, SockaddrStorage, bind, sendmsg, socket,
 };
@@ -88,4 +89,24 @@ pub fn send_some(socket: &TcpStream, data: &mut Gather) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether the other host has not acknowledged data within the timeout for retransmission (tcp(7)).
+/// The kernel of a host that is merely busy still does.
+#[must_use]
+#[expect(unsafe_code, reason = "nix has no TCP_INFO")]
+pub fn is_unanswered(socket: &TcpStream) -> bool {
+    let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the struct has only integers, and the kernel writes at most `length` bytes.
+    unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            (&raw mut info).cast(),
+            &raw mut length,
+        ) == 0
+            && info.tcpi_retransmits > 0
+    }
 }

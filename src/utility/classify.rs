@@ -11,13 +11,14 @@ mod in_block;
 mod no_effect;
 mod nodes;
 pub mod server_wide;
+mod stale_reads;
 mod targets;
 mod verdict;
 mod whole_server;
 
 pub use explain::is_explained_only;
 
-use super::{index_builds, libraries, maintenance, reindex};
+use super::{everywhere, index_builds, libraries, maintenance, reindex};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::transaction;
@@ -28,6 +29,7 @@ use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
+use crate::shmem::part::Upkeep;
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
@@ -45,6 +47,7 @@ pub fn install() {
     unsafe { sys::ProcessUtility_hook = Some(process_utility) };
     by_hand::install();
     explain::install();
+    stale_reads::install();
 }
 
 /// What follows a statement that has ended without an error.
@@ -54,6 +57,7 @@ enum After {
     /// The statement was maintenance, whose end must be reported.
     Maintenance {
         by_itself: bool,
+        outer: Option<Upkeep>,
     },
     /// The statement has opened a scope.
     Schema,
@@ -92,11 +96,15 @@ unsafe extern "C" fn process_utility(
     }
     match after {
         After::Nothing => {}
-        After::Maintenance { by_itself } => boundary(|| {
-            maintenance::end();
+        After::Maintenance { by_itself, outer } => boundary(|| {
+            maintenance::end(outer);
             scope::end();
             in_block::keep_lock(statement, by_itself)?;
-            reindex::end(by_itself, !is_concurrent(statement)?)
+            let settles = !is_concurrent(statement)?;
+            if outer.is_none() {
+                everywhere::end(settles)?;
+            }
+            reindex::end(by_itself, settles)
         }),
         After::Schema => boundary(|| {
             libraries::check()?;
@@ -157,10 +165,12 @@ fn utility(
         Allowed => Ok(Some(After::Nothing)),
         Apart if is_maintenance(statement) => {
             let by_itself = context == sys::PROCESS_UTILITY_TOPLEVEL && !query::in_block();
-            if !by_itself {
-                in_block::begin(statement)?;
-            } else if shmem::group().all_have(feature::SCHEMA_CHANGES) {
-                maintenance::mark_clustered(statement)?;
+            match (everywhere::begin()?, by_itself) {
+                (false, false) => in_block::begin(statement)?,
+                (false, true) if shmem::group().all_have(feature::SCHEMA_CHANGES) => {
+                    maintenance::mark_clustered(statement)?
+                }
+                _ => {}
             }
             if is_vacuum(statement) {
                 // Commits do not wait for WAL. But VACUUM marks only rows as visible to all whose
@@ -168,9 +178,9 @@ fn utility(
                 start_stop::flush_all_wal()?;
             }
             reindex::begin()?;
-            maintenance::begin()?;
+            let outer = maintenance::begin(upkeep(statement)?)?;
             scope::begin(Scope::Local);
-            Ok(Some(After::Maintenance { by_itself }))
+            Ok(Some(After::Maintenance { by_itself, outer }))
         }
         Apart => {
             scope::begin(Scope::Local);
@@ -228,7 +238,7 @@ fn utility(
                 ((*statement).type_ == sys::T_IndexStmt).then(|| node::<sys::IndexStmt>(statement))
             };
             match index {
-                Some(index) => index_builds::begin(index.unique)?,
+                Some(index) => index_builds::begin(index.unique, &changed_tables(statement)?)?,
                 None => scope::begin_several(),
             }
             Ok(Some(After::Schema))
@@ -284,6 +294,21 @@ fn is_maintenance(statement: *mut sys::Node) -> bool {
         tag,
         sys::T_VacuumStmt | sys::T_ReindexStmt | sys::T_ClusterStmt
     )
+}
+
+fn upkeep(statement: *mut sys::Node) -> Result<Upkeep> {
+    // SAFETY: a node begins with its tag, which is looked at first.
+    let is_lazy = unsafe {
+        (*statement).type_ == sys::T_VacuumStmt
+            && !has_option(node::<sys::VacuumStmt>(statement).options, c"full")?
+    };
+    Ok(if is_lazy {
+        Upkeep::Lazy
+    } else if is_concurrent(statement)? {
+        Upkeep::Concurrent
+    } else {
+        Upkeep::Exclusive
+    })
 }
 
 /// REINDEX CONCURRENTLY.

@@ -156,6 +156,23 @@ fn role_name(oid: u32) -> Result<Vec<u8>> {
         .into_bytes())
 }
 
+/// Runs PostgreSQL's checks. It waits for sessions without the lock of their database, because no
+/// helper could start there meanwhile.
+fn check(node: &sys::Node, text: &CStr) -> Result<pg::Plan> {
+    let mut first_met = None;
+    loop {
+        match pg::check(node, text) {
+            Err(_)
+                if pg::has_met_sessions()
+                    && first_met.get_or_insert_with(Instant::now).elapsed() < SESSIONS_PATIENCE =>
+            {
+                Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION).rest(RETRY_INTERVAL)?;
+            }
+            checked => return checked,
+        }
+    }
+}
+
 /// Makes the checks of this server. `None` if there is nothing to do.
 fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Option<Change>> {
     let node = match statement {
@@ -172,7 +189,7 @@ fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Optio
         database,
         template_id: template,
         owner,
-    } = pg::check(node, text)?;
+    } = check(node, text)?;
     Ok(Some(match statement {
         _ if database == 0 => return Ok(None),
         Statement::Create(_, name, _) => {

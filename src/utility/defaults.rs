@@ -43,7 +43,8 @@ pub fn update() -> Result<()> {
         return Err(not_yet("update the replication group"));
     }
     start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
-    set_locks::switch(true)
+    set_locks::switch(true)?;
+    set_locks::update()
 }
 
 fn not_yet(what: &str) -> PgError {

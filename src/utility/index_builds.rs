@@ -7,19 +7,24 @@
 //! index that has all rows there, and carries a key for certification. So this build finds every
 //! duplicate that was there before, and no new one can come.
 
+use super::everywhere;
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
 use crate::ids::Gid;
 use crate::limits::ANSWERS_KEPT;
-use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{rebuild, relation, shmem, sys};
+use crate::locks::job::Work;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::{names, rebuild, relation, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
-use crate::shmem::answers::{Answer, Subject};
+use crate::shmem::answers::Subject;
 use crate::worker::inquiry::{self, Need, Poll, Silence};
+use crate::worker::locks::{deputies, rows};
 use std::cell::Cell;
 
 thread_local! {
+    /// Whether deputies build the index of the current statement.
+    static HAS_DEPUTIES: Cell<bool> = const { Cell::new(false) };
 /// How far the table of answers was before members could answer this session.
 static MARK: Cell<u64> = const { Cell::new(0) }; }
 
@@ -29,7 +34,7 @@ pub(super) fn expect_answers() {
 }
 
 /// Called when the statement begins. Its first transaction makes the index known.
-pub fn begin(is_unique: bool) -> Result<()> {
+pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
     if is_unique {
         Need {
             what: "create a unique index concurrently",
@@ -38,6 +43,12 @@ pub fn begin(is_unique: bool) -> Result<()> {
         .check_present()?;
     }
     open_scope(Scope::Schema);
+    for table in tables.iter().filter(|_| HAS_DEPUTIES.get()) {
+        if let Some(table) = relation::open(*table, sys::ShareUpdateExclusiveLock as i32)? {
+            rows::before_storage_change(table)?;
+            relation::close(table, 0)?;
+        }
+    }
     Ok(())
 }
 
@@ -45,6 +56,7 @@ pub fn begin(is_unique: bool) -> Result<()> {
 pub(super) fn open_scope(first: Scope) {
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
+    HAS_DEPUTIES.set(shmem::board().has_new_defaults());
     expect_answers();
     scope::begin_until_commit(first, Scope::Local);
 }
@@ -56,12 +68,19 @@ pub fn await_members(index: u32, built: bool) -> Result<()> {
         return Ok(());
     }
     let is_unique = uniqueness(index)?.unwrap_or_default();
+    match (HAS_DEPUTIES.get(), built) {
+        (true, false) => {
+            let table = names::index_table(index)?.unwrap_or_default();
+            everywhere::delegate(Work::Build { table, index }, is_unique)?;
+        }
+        (true, true) => everywhere::await_deputies()?,
+        (false, false) if is_unique => await_answers(index, is_unique, Stage::Tried)?,
+        (false, false) => {}
+        (false, true) => await_answers(index, is_unique, Stage::Built)?,
+    }
     if built {
-        await_answers(index, is_unique, Stage::Built)?;
         rebuild::finish_new(index)?;
         scope::replace(Scope::Schema);
-    } else if is_unique {
-        await_answers(index, is_unique, Stage::Tried)?;
     }
     Ok(())
 }
@@ -100,7 +119,19 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
     let is_new = || rebuild::next_new(index - 1).map(|n| n.is_some_and(|n| n.index == index));
     let is_enough = |poll: &Poll| {
         if let Some(error) = poll.objection().filter(|_| stage != Stage::Tried) {
-            return Err(failed(index, error));
+            return Err(deputies::build_failed(
+                index,
+                error.member,
+                error.sqlstate,
+                &error.message,
+            ));
+        }
+        if shmem::board().has_new_defaults() {
+            return Err(PgError::new(
+                "55000",
+                "the replication group got new defaults while an index was built",
+            )
+            .hint("REINDEX the index."));
         }
         let is_over = matches!(stage, Stage::Asked(_)) && !is_new()?;
         let members = others().len();
@@ -132,15 +163,4 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
         is_enough,
     )
     .map(drop)
-}
-
-fn failed(index: u32, error: &Answer) -> PgError {
-    let name = relation::name_of(index).unwrap_or_default();
-    let code = guard::unpack_sqlstate(error.sqlstate);
-    PgError::new(
-        "55000",
-        format!("member {} could not build index \"{name}\"", error.member),
-    )
-    .detail(format!("Its error is: {} ({code}).", error.message))
-    .hint("REINDEX the index when the cause is gone, or drop it.")
 }

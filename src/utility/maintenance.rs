@@ -1,31 +1,37 @@
-//! Maintenance commands, which may delay helpers for a limited time
-//! (`replication_max_apply_delay`).
+//! The beginning and end of a maintenance command.
 
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{maintenance, sys, transaction};
 use crate::process::channel;
+use crate::shmem::part::Upkeep;
 use std::cell::{Cell, RefCell};
 use std::ffi::c_void;
 use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
     static WATCHED: Cell<bool> = const { Cell::new(false) };
+    /// The subtransaction in which the outermost command has begun.
+    static LEVEL: Cell<u32> = const { Cell::new(0) };
     /// Ids of the transactions that the last command has committed.
     static COMMITTED: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Called when a command begins that holds strong locks while it runs. It may use several
-/// transactions.
-pub fn begin() -> Result<()> {
+/// transactions. Returns the command in whose event trigger or function it runs.
+pub fn begin(kind: Upkeep) -> Result<Option<Upkeep>> {
     channel::attach(false);
     if !WATCHED.get() {
-        transaction::on_end(Some(on_xact), None)?;
+        transaction::on_end(Some(on_xact), Some(on_subxact))?;
         WATCHED.set(true);
     }
     COMMITTED.take();
-    channel::slot().maintenance.store(1, Relaxed);
-    Ok(())
+    if !channel::in_maintenance() {
+        LEVEL.set(transaction::current_subtransaction());
+    }
+    let outer = channel::slot().upkeep();
+    channel::slot().maintenance.store(kind as u32, Relaxed);
+    Ok(outer)
 }
 
 /// CLUSTER marks the index that it uses, which all members must know. So this is done before, in a
@@ -49,8 +55,10 @@ pub(super) fn mark(cluster: *mut sys::Node) -> Result<bool> {
 }
 
 /// Called when the command has ended.
-pub fn end() {
-    channel::slot().maintenance.store(0, Relaxed);
+pub fn end(outer: Option<Upkeep>) {
+    channel::slot()
+        .maintenance
+        .store(outer.map_or(0, |kind| kind as u32), Relaxed);
 }
 
 /// Whether the last command of this session has written a row with this `xmin`.
@@ -61,7 +69,7 @@ pub fn has_written(xmin: u32) -> Result<bool> {
 
 extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
     if event == sys::XACT_EVENT_ABORT {
-        boundary_nofail(end);
+        boundary_nofail(|| end(None));
     }
     if event == sys::XACT_EVENT_PRE_COMMIT && channel::in_maintenance() && transaction::has_xid() {
         boundary(|| {
@@ -69,5 +77,16 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             COMMITTED.with_borrow_mut(|ids| ids.push(id));
             Ok(())
         });
+    }
+}
+
+extern "C" fn on_subxact(
+    event: sys::SubXactEvent,
+    ended: sys::SubTransactionId,
+    _parent: sys::SubTransactionId,
+    _arg: *mut c_void,
+) {
+    if event == sys::SUBXACT_EVENT_ABORT_SUB && ended <= LEVEL.get() {
+        boundary_nofail(|| end(None));
     }
 }

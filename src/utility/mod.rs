@@ -3,6 +3,7 @@
 pub mod classify;
 pub mod databases;
 pub mod defaults;
+pub mod everywhere;
 pub mod failover;
 pub mod index_builds;
 mod libraries;

@@ -1,11 +1,11 @@
-//! REINDEX of indexes that are not valid.
+//! REINDEX of indexes that are not valid, with the old defaults. `everywhere.rs` has the new ones.
 //!
 //! A CREATE INDEX CONCURRENTLY that failed leaves an index that no member uses. All members try to
 //! build it, and keep what they have. REINDEX builds it here and then asks the others for it. If
 //! all have it, it becomes valid on all together.
 
 use super::index_builds::{Stage, await_answers, expect_answers, uniqueness};
-use super::maintenance;
+use super::{everywhere, maintenance};
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
@@ -14,7 +14,7 @@ use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
 use crate::pg::schema::Object;
-use crate::pg::{elog, local, relation, sys};
+use crate::pg::{elog, local, relation, shmem, sys};
 use crate::worker::inquiry::Need;
 use crate::worker::last_commit;
 use std::cell::RefCell;
@@ -53,8 +53,11 @@ pub fn stays_invalid(index: u32) -> Result<bool> {
 
 /// Called before REINDEX, VACUUM or CLUSTER.
 pub fn begin() -> Result<()> {
-    let before = new_indexes()?;
-    BEFORE.set(before);
+    BEFORE.set(if shmem::board().has_new_defaults() {
+        Vec::new()
+    } else {
+        new_indexes()?
+    });
     Ok(())
 }
 
@@ -107,13 +110,7 @@ fn complete(index: u32, settles: bool) -> Result<()> {
     await_answers(index, is_unique, Stage::Asked(last_commit::gid()))?;
     let is_valid = scope::within(Scope::Schema, || rebuild::make_valid(index, settles))?;
     next_transaction()?;
-    if is_valid {
-        return Ok(());
-    }
-    let name = relation::name_of(index).unwrap_or_default();
-    Err(PgError::new(
-        "55000",
-        format!("index \"{name}\" could not take a row that another member changed meanwhile"),
-    )
-    .hint("REINDEX it again."))
+    is_valid
+        .then_some(())
+        .ok_or_else(|| everywhere::lost(index))
 }

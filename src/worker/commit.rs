@@ -99,7 +99,7 @@ pub(super) fn certify(
     serializable::check_grouped()?;
     await_disk()?;
     if !has_step {
-        large::send_schema_change(&mut pending)?;
+        large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
     let replorigin = replorigin::current()?;

@@ -10,7 +10,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, query, replorigin, shmem, sys, transaction};
-use crate::process::disks::is_stalled;
+use crate::process::disks::{self, is_stalled};
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{channel, lag_bound, membership};
@@ -258,9 +258,11 @@ pub fn after_commit() {
     );
 }
 
-fn unordered() -> PgError {
+/// The error for a statement that must see what the group has acknowledged, and can't.
+#[must_use]
+pub fn unordered() -> PgError {
     let message = "cannot tell what the replication group has committed";
-    let state = shmem::group().state().name();
+    let state = disks::shown_state().name();
     PgError::new("57P03", message)
         .detail(format!(
             "The state of the replication group on this member is \"{state}\"."

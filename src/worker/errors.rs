@@ -121,13 +121,18 @@ pub fn refused_now(message: &str, state: GroupState) -> PgError {
     let error = PgError::new("25006", message);
     match state {
         GroupState::NoQuorum => error
-            .detail("This member does not reach a majority of the members of its replication group.")
-            .hint("Reads work. Writes work again when a majority is back, or on a member that has one."),
+            .detail(
+                "This member does not reach a majority of the members of its replication group.",
+            )
+            .hint("Writes work again when a majority is back, or on a member that has one."),
         GroupState::Stalled => error
             .detail(format!("{}.", capitalized(&disks::problem())))
             .hint("The transaction was rolled back. Connect to another member of the group."),
         state => error
-            .detail(format!("The state of the replication group on this member is \"{}\".", state.name()))
+            .detail(format!(
+                "The state of the replication group on this member is \"{}\".",
+                state.name()
+            ))
             .hint("See pg_stat_replication_group and this server's log."),
     }
 }

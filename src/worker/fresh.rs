@@ -42,13 +42,18 @@ pub fn is_awaited() -> bool {
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
 
-/// Notes whether a statement sees all that was acknowledged. A member without a majority serves
-/// what it has.
+/// Notes whether a statement sees all that was acknowledged.
 pub fn note(is_fresh: bool) {
     if !IS_WARNED.replace(!is_fresh) && !is_fresh {
         let message = "this member can't tell what its replication group has committed, and may show old data";
         elog::log(sys::WARNING, message);
     }
+}
+
+/// Whether the current statement must not read replicated rows, because they may be old.
+#[must_use]
+pub fn refuses_rows() -> bool {
+    IS_WARNED.get() && shmem::board().has_new_defaults() && reads() == Reads::Fresh
 }
 
 /// Tells a session once that its server has left the group, unless it accepts old data.

@@ -44,9 +44,9 @@ pub fn send_ahead() -> Result<()> {
 }
 
 /// Called at COMMIT, before anything is added to the changeset. Other members apply the whole of a
-/// large schema change ahead of its turn, for all that follows it must wait.
-pub fn send_schema_change(pending: &mut Pending) -> Result<()> {
-    if let Some(taken) = pending.take_schema_change() {
+/// large transaction ahead of its turn, for all that follows it must wait.
+pub fn send_rest(pending: &mut Pending) -> Result<()> {
+    if let Some(taken) = pending.take_rest() {
         fragments::send()?;
         fragments::put(taken);
         fragments::send()?;

@@ -141,6 +141,33 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     }
 }
 
+/// Where a sequence stands without the stock of its home, if that reaches up to its `last` value.
+/// The session has a lock that keeps nextval out on all members.
+pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
+    if !shmem::board().has_new_defaults() || backend::is_helper() || sequence::is_new(rel) {
+        return Ok(None);
+    }
+    let oid = relation::oid(rel);
+    let ((rule, _), space) = (sequence::rule(oid)?, Space(oid, membership::number()));
+    while let Some(tenure) = session::await_tenure()? {
+        session::check()?;
+        match ask::ask_for_value(Question::Peek { space, last }, tenure)? {
+            Answer::Value { value } => {
+                let before = value
+                    .checked_sub(rule.increment)
+                    .filter(|before| (rule.min..=rule.max).contains(before));
+                return Ok(Some(State {
+                    last: before.unwrap_or(value),
+                    called: before.is_some(),
+                }));
+            }
+            Answer::Busy {} => break,
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
 /// Requests values for the home. Returns the GID of the request once this member shows it, or
 /// `None` if the member has restarted.
 fn restock(oid: u32) -> Result<Option<Gid>> {

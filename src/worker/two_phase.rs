@@ -87,7 +87,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
     let (user, listed) = (
         two_phase::user(),
-        [prepare::list_locks()?, advisory].concat(),
+        [prepare::list_locks()?, advisory, locks::turns()].concat(),
     );
     let owner = role_names::hold(user)?;
     owner

@@ -66,6 +66,9 @@ fn a_member_without_majority_reads_but_refuses_writes_until_it_is_back() {
     group.execute(1, "UPDATE t SET v = 1 WHERE id = 1");
     group.wait_in_step(PATIENCE).expect("in step");
     let mut client = group.client(1);
+    client
+        .batch_execute("SET replication_consistency = eventual")
+        .expect("set");
     for number in [2, 3] {
         group
             .member(number)

@@ -2,8 +2,8 @@
 
 use crate::held::await_waiting;
 use crate::support::{
-    PATIENCE, Stop, TestGroup, check_trees, group, group_with, is_serialization_failure, options,
-    until_committed,
+    PATIENCE, Stop, TestGroup, check_trees, group, group_with, group_with_local_locks,
+    is_serialization_failure, local_locks, until_committed,
 };
 use postgres::Client;
 use postgres::error::SqlState;
@@ -162,7 +162,7 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
         "{told:?}"
     );
     await_valid(&group, "t_here", 0);
-    let mend = "REINDEX TABLE t";
+    let mend = "REINDEX INDEX CONCURRENTLY t_here";
     let error = client.batch_execute(mend).expect_err(mend);
     let told = error.as_db_error().expect("an error of the server");
     assert_eq!(told.message(), "member 2 could not build index \"t_here\"");
@@ -173,8 +173,6 @@ fn an_index_that_cannot_be_built_stays_invalid_everywhere() {
         .expect("role");
     let in_block = "BEGIN; REINDEX INDEX t_here; COMMIT";
     client.batch_execute(in_block).expect(in_block);
-    await_valid(&group, "t_here", 0);
-    client.batch_execute(mend).expect(mend);
     await_valid(&group, "t_here", 1);
     group.execute(2, "DROP TABLE t");
     group.assert_identical();
@@ -257,7 +255,7 @@ fn a_member_may_join_while_an_index_is_built() {
 
 #[test]
 fn a_large_index_does_not_hold_up_the_changes_of_others() {
-    let group = group(
+    let group = group_with_local_locks(
         "builds-large",
         2,
         // One row a page
@@ -283,9 +281,7 @@ fn a_large_index_does_not_hold_up_the_changes_of_others() {
     release(&mut holder);
     await_valid(&group, "t_held", 1);
 
-    // Until it has a unique index, a member can't tell whether a row is a duplicate. So only
-    // groups with local locks build one in the background.
-    group.use_local_locks();
+    // Until it has a unique index, a member can't tell whether a row is a duplicate.
     let mut holder = hold(&group, 2);
     group.execute(1, "CREATE UNIQUE INDEX t_once ON t (held(id))");
     group.wait_in_step(PATIENCE).expect("in step");
@@ -312,7 +308,7 @@ fn a_large_index_does_not_hold_up_the_changes_of_others() {
 /// The slot of the process that builds indexes is free only after that process has ended.
 #[test]
 fn an_index_may_come_while_the_builder_of_another_ends() {
-    let mut options = options(2);
+    let mut options = local_locks(2);
     // The process that compares rows has the other slot.
     options
         .configuration

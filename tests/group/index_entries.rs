@@ -83,7 +83,10 @@ fn what_a_session_computes_is_what_all_members_store() {
     assert_eq!(error.code().map(|c| c.code()), Some("23505"), "{error:?}");
     group.assert_identical();
     // Made anew in another time zone, the index finds other rows, which is told.
-    group.execute(2, "REINDEX INDEX t_day");
+    group.execute(
+        2,
+        "SET replication_maintenance = member; REINDEX INDEX t_day",
+    );
     let report = verify::verify(&group, PATIENCE).expect("verify");
     assert!(report.indexes > 0);
     let day = report.differences.iter().filter(|d| d.contains("t_day"));

@@ -237,7 +237,9 @@ fn what_does_not_commit_leaves_nothing() {
         .expect("pid")
         .get(0);
     group.execute(2, &format!("SELECT pg_terminate_backend({pid}, 10000)"));
+    check(&group, 40_000);
     // Another member wins on a row of it.
+    group.allow_blockers();
     let mut loser = large(&group, 2);
     loser
         .batch_execute(&format!(

@@ -159,6 +159,7 @@ fn owned(group: &TestGroup, clients: &mut [Client]) {
 }
 
 fn of_two_writers_one_fails(group: &TestGroup, clients: &mut [Client]) {
+    group.allow_blockers();
     group.execute(1, "SELECT lo_from_bytea(7001, 'one page')");
     group.wait_in_step(PATIENCE).expect("in step");
     clients[1]

@@ -26,7 +26,7 @@ fn a_transaction_may_do_maintenance_and_more() {
 
 #[test]
 fn a_lock_of_maintenance_is_judged_with_its_transaction() {
-    let group = group("maintenance-lock", 2, TABLES);
+    let group = group_with_local_locks("maintenance-lock", 2, TABLES);
     for sql in ["CLUSTER t USING t_pkey", "REINDEX TABLE t"] {
         let mut client = group.client(1);
         let begun = format!("BEGIN; {sql}; INSERT INTO done VALUES ('never')");
@@ -47,7 +47,9 @@ fn a_lock_of_maintenance_is_judged_with_its_transaction() {
          CREATE EVENT TRIGGER note ON ddl_command_end WHEN TAG IN ('REINDEX') EXECUTE FUNCTION note();",
     );
     group.execute(1, "REINDEX TABLE t");
-    assert_eq!(group.assert_identical(), 101);
+    group.execute(1, "ALTER SYSTEM UPDATE REPLICATION");
+    group.execute(1, "REINDEX TABLE t");
+    assert_eq!(group.assert_identical(), 102);
 }
 
 #[test]

@@ -54,6 +54,9 @@ fn a_survivor_that_restarts_shows_its_commits_and_can_go_on_alone() {
     group.start_quietly(1);
     await_state(first, "no_quorum");
     let mut client = group.client(1);
+    client
+        .batch_execute("SET replication_consistency = eventual")
+        .expect("set");
     let row = client
         .query_one("SELECT count(*) FROM t", &[])
         .expect("a read");

@@ -15,11 +15,12 @@ use crate::support::{TestGroup, group_with, options};
 use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 
-/// A group in which unlogged tables stay local, and only statements give members a past.
+/// A group in which unlogged tables and maintenance stay local. Only statements give members a past.
 fn group(name: &str, members: usize, init: &str) -> TestGroup {
     let mut options = options(members);
     options.configuration +=
         "replication_unlogged_tables = local\nautovacuum = off\nallow_in_place_tablespaces = on\n";
+    options.configuration += "replication_maintenance = member\n";
     let init = format!("CREATE EXTENSION injection_points; {init}");
     group_with(&format!("own-{name}"), options, &init)
 }

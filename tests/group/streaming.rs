@@ -244,6 +244,7 @@ fn a_loop_that_catches_errors_sends_nothing_in_vain() {
 #[test]
 fn two_that_overlap_end_in_their_order() {
     let group = group("streaming-two", 3, SCHEMA);
+    group.allow_blockers();
     let mut first = large(&group, 1);
     let mut second = large(&group, 2);
     for (client, sql) in [

@@ -67,6 +67,8 @@ pub struct TestGroup {
     template: Arc<Template>,
     /// Databases that the test does not write to, and that are not compared.
     pub unused: &'static [&'static str],
+    /// Whether nothing may have been in the way of a helper.
+    keeps_rule: AtomicBool,
 }
 
 /// The changesets in the group log of a member that runs, those of each member in its order.
@@ -193,9 +195,9 @@ pub fn group_with_local_locks(name: &str, members: usize, init: &str) -> TestGro
 
 /// The same with other options.
 pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
-    count(
-        options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS),
-    );
+    let has_defaults =
+        options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS);
+    count(has_defaults);
     let dir = std::env::temp_dir().join(format!("pgr-test-{name}-{}", std::process::id()));
     if dir.exists() {
         std::fs::remove_dir_all(&dir).expect("remove what an earlier run left");
@@ -209,6 +211,7 @@ pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
     let made = LocalGroup::up(&dir, &options, &mut |_| {});
     // Whatever came up is cleaned up, also when the rest did not.
     let group = TestGroup::of(LocalGroup::open(&dir).ok());
+    group.keeps_rule.store(has_defaults, Ordering::Relaxed);
     if let Err(error) = made {
         panic!("{error}");
     }
@@ -248,6 +251,7 @@ impl TestGroup {
             group,
             template: template(),
             unused: &["postgres", "template1"],
+            keeps_rule: AtomicBool::new(false),
         }
     }
 
@@ -275,12 +279,14 @@ impl TestGroup {
 
     /// Switches the running group to [`local_locks`].
     pub fn use_local_locks(&self) {
+        self.allow_blockers();
         count(false);
         self.execute(1, "ALTER DATABASE app SET replication_locks = local");
     }
 
     /// A session that asks for its rows only at COMMIT, so that it can lose them.
     pub fn optimist(&self, number: usize) -> Client {
+        self.allow_blockers();
         self.client_with(number, "replication_row_locks", "commit")
     }
 
@@ -342,12 +348,41 @@ impl TestGroup {
                 failures_of_helpers(server),
                 server.log_tail(60)
             );
-            assert_eq!(group.state, "online", "member {}", server.number);
+            if group.state == "lagging" {
+                await_state(server, "online");
+            } else {
+                assert_eq!(group.state, "online", "member {}", server.number);
+            }
+            if self.keeps_rule.load(Ordering::Relaxed) {
+                self.assert_no_blockers(server);
+            }
             let log = std::fs::read_to_string(&server.log).unwrap_or_default();
             let differing = log.lines().find(|l| l.contains("changed other rows"));
             assert_eq!(differing, None, "member {}", server.number);
         }
         report.rows
+    }
+
+    /// For a test whose sessions leave the defaults, or whose triggers run in helpers.
+    pub fn allow_blockers(&self) {
+        self.keeps_rule.store(false, Ordering::Relaxed);
+    }
+
+    /// Without a fault, a helper waits only for earlier commits, and aborts nobody.
+    fn assert_no_blockers(&self, server: &Server) {
+        let tells_of_fault = |server: &Server| {
+            std::fs::read_to_string(&server.log).is_ok_and(|log| log.contains("has lost its locks"))
+        };
+        let sql = "SELECT string_agg(b::text, ' ') FROM pg_stat_get_replication_blockers() b WHERE waits > 0";
+        let found: Option<String> = watch(server, "postgres")
+            .and_then(|mut client| client.query_one(sql, &[]))
+            .expect(sql)
+            .get(0);
+        assert!(
+            found.is_none() || self.servers.iter().any(tells_of_fault),
+            "in the way of helpers on member {}: {found:?}",
+            server.number
+        );
     }
 
     /// State of a member.

@@ -229,6 +229,7 @@ CREATE TRIGGER counted AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION tally(); 
 fn triggers_of_all_members_meet_in_one_row() {
     const EACH: i64 = 40;
     let group = group("triggers-meet", 3, COUNTER);
+    group.allow_blockers();
     // What is unlogged is not in a copy.
     for member in 1..=3 {
         group.execute(member, "INSERT INTO counter VALUES (0)");

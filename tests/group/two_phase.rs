@@ -323,6 +323,7 @@ ALTER TABLE t ENABLE ALWAYS TRIGGER counted;
 #[test]
 fn a_trigger_does_not_wait_for_a_prepared_transaction() {
     let group = group("prepare-trigger", 2, COUNTED);
+    group.allow_blockers();
     let (one, two) = (1, 2);
     // A copy has an unlogged table without its rows.
     run(

@@ -12,6 +12,9 @@ pub type Counts = BTreeMap<&'static str, u64>;
 #[derive(Default)]
 pub struct Check {
     pub counts: Counts,
+    pub members: usize,
+    /// On how many members each job was done.
+    pub jobs: BTreeMap<u64, usize>,
     pub failure: Option<String>,
     pub reference: Reference,
     /// Last GID that was committed under each lock.

@@ -2,6 +2,7 @@
 
 mod changeset;
 mod check;
+mod deputies;
 mod limits;
 mod member;
 mod reference;
@@ -48,6 +49,12 @@ fn seeds() {
         "revoke",
         "move",
         "leave",
+        "return",
+        "yield",
+        "job done",
+        "job failed",
+        "deputy dismissed",
+        "local deadlock",
         "overflow",
         "value",
         "leased read",

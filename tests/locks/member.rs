@@ -1,5 +1,6 @@
 //! A server: the production manager, table and board, beside a model of PostgreSQL's lock manager.
 
+use crate::deputies::Deputies;
 use crate::session::Session;
 use postgres_r::ids::{Gid, Incarnation, MemberId};
 use postgres_r::locks::board::{Board, Seat};
@@ -132,6 +133,12 @@ impl Server for Machine {
         Transaction { slot, id }
     }
 
+    fn urge(&self, _holder: Transaction, _waited: Duration) {}
+
+    fn leader(&self, slot: u32) -> u32 {
+        slot
+    }
+
     fn weak_holders(&self, bar: Lock) -> Vec<Transaction> {
         let lock = Lock::new(Space::OBJECTS, bar.key.id, bar.mode);
         let rivals = self.rivals(SLOTS, lock).into_iter();
@@ -167,6 +174,7 @@ impl Server for Machine {
 
 /// One incarnation of a member.
 pub struct Member {
+    pub deputies: Deputies,
     pub id: MemberId,
     pub incarnation: Incarnation,
     pub machine: Machine,
@@ -204,6 +212,7 @@ impl Member {
             barrier: None,
             next_tick: 0,
             is_stopping: false,
+            deputies: Deputies::default(),
         }
     }
 

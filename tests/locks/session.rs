@@ -2,6 +2,7 @@
 
 use crate::changeset::{Changeset, Grain, RowUse};
 use crate::check::Check;
+use crate::deputies::ENDLESS;
 use crate::member::{Local, Machine};
 use crate::rng::Rng;
 use crate::world::{Payload, Plant, Scenario};
@@ -10,12 +11,14 @@ use postgres_r::ids::Gid;
 use postgres_r::limits::READ_LEASE;
 use postgres_r::locks::directory::Claim;
 use postgres_r::locks::frame::Ticket;
-use postgres_r::locks::key::{Lock, Mode, Space};
+use postgres_r::locks::job::{Job, Work};
+use postgres_r::locks::key::{Lock, Mode, Space, object};
 use postgres_r::locks::request::{Acquire, Answer, Locks, Patience, Question};
 use postgres_r::locks::server::Server;
 use postgres_r::locks::table::Released;
 
 const DEADLOCK_TIMEOUT: u64 = 150_000;
+const PG_CLASS: u32 = 1259;
 const SEQUENCE: Space = Space(30, 7);
 
 /// What a session can reach in one step.
@@ -40,6 +43,8 @@ enum State {
     /// It waits for the home of the sequence, or for its own request for values.
     Value(i64, Option<Gid>),
     Restocking(i64),
+    /// It waits for its deputies.
+    Collecting(u64),
     Flushing,
     Multicast,
     /// Its keys are pinned from this GID on, and foreign servers commit.
@@ -134,7 +139,7 @@ impl Session {
         let state = self.state;
         match state {
             State::Ready if self.tenure == 0 => self.begin(c, may_begin),
-            State::Ready | State::Asked(..) | State::Granted(..)
+            State::Ready | State::Asked(..) | State::Granted(..) | State::Collecting(_)
                 if board.tenure() != self.tenure =>
             {
                 c.check.require(c.scenario.has_faults, || {
@@ -151,6 +156,7 @@ impl Session {
             },
             State::Asked(lock, question, gid) => self.wait(c, lock, question, gid),
             State::Granted(lock, gid) => self.take_locally(c, lock, gid),
+            State::Collecting(job) => self.collect(c, job),
             State::Value(before, after) => self.next_value(c, before, after),
             State::Restocking(before) => {
                 if let Some(gid) = self.verdict.take() {
@@ -300,7 +306,7 @@ impl Session {
     fn granted(&mut self, c: &mut Context<'_>, lock: Lock, patience: Patience, gid: Gid) {
         if lock.mode == Mode::Whole {
             self.state = State::Ready;
-        } else if lock.key.space == Space::OBJECTS && lock.mode.bars() {
+        } else if lock.key.space == Space::OBJECTS {
             self.ask_for(
                 c,
                 lock,
@@ -332,17 +338,7 @@ impl Session {
             (Some(Answer::Again {}), _) => "again",
             (Some(_), _) => "busy",
             (None, _) if c.rng.per_mille(c.scenario.cancelling) => "cancel",
-            (None, _) => {
-                if c.now > self.asked_at + DEADLOCK_TIMEOUT
-                    && c.scenario.plant != Some(Plant::NoSearch)
-                {
-                    self.asked_at = c.now;
-                    let (slot, number) = (self.slot as u32, self.number);
-                    c.questions
-                        .push((Ticket { slot, number }, Question::Search {}));
-                }
-                return;
-            }
+            (None, _) => return self.search(c, self.number),
         };
         c.check.count(why);
         if why != "again" {
@@ -363,6 +359,60 @@ impl Session {
         self.state = State::Flushing;
     }
 
+    /// Now and then looks for a deadlock of the wait with this number.
+    fn search(&mut self, c: &mut Context<'_>, number: u64) {
+        if c.now > self.asked_at + DEADLOCK_TIMEOUT && c.scenario.plant != Some(Plant::NoSearch) {
+            self.asked_at = c.now;
+            c.questions.push((
+                Ticket {
+                    slot: self.slot as u32,
+                    number,
+                },
+                Question::Search {},
+            ));
+        }
+    }
+
+    fn delegate(&mut self, c: &mut Context<'_>, table: u32) {
+        let job = Job {
+            id: c.rng.next(),
+            database: 0,
+            work: Work::Build { table, index: 9 },
+            settings: [0; 3],
+        };
+        c.questions.push((
+            Ticket {
+                slot: self.slot as u32,
+                number: 0,
+            },
+            Question::Delegate { job },
+        ));
+        self.ask(c, Question::Collect {});
+        self.state = State::Collecting(job.id);
+    }
+
+    fn collect(&mut self, c: &mut Context<'_>, job: u64) {
+        match self.answer() {
+            Some(Answer::Granted { .. }) => {
+                let done = c.check.jobs.get(&job).copied().unwrap_or_default();
+                // In the first second, members still get their tenures.
+                let may_lack = c.scenario.has_faults || self.asked_at < 1_000_000;
+                c.check
+                    .require(may_lack || done + 1 == c.check.members, || {
+                        format!("only {done} members have done a job")
+                    });
+                c.check.count("job done");
+                self.state = State::Ready;
+            }
+            Some(_) => {
+                c.check.count("job failed");
+                self.end(c, Gid::ZERO);
+            }
+            None if job.is_multiple_of(ENDLESS) && c.rng.per_mille(50) => self.end(c, Gid::ZERO),
+            None => {}
+        }
+    }
+
     fn take_locally(&mut self, c: &mut Context<'_>, lock: Lock, gid: Gid) {
         let visible = c.machine.visible();
         if visible < gid && c.scenario.plant != Some(Plant::IgnoresGid) {
@@ -376,9 +426,21 @@ impl Session {
             self.state = State::Ready;
             self.watch(c);
             c.taken = Some(lock).filter(|_| self.tenure != 0);
+            if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive {
+                self.delegate(c, lock.key.id as u32);
+            }
             return;
         }
-        self.local(c, |local| *local.awaited.get_or_insert((lock, c.now)));
+        let (_, since) = self.local(c, |local| *local.awaited.get_or_insert((lock, c.now)));
+        if matches!(self.answer.take(), Some((number, Answer::Deadlock { .. })) if number == since)
+        {
+            c.check.require(!c.scenario.has_order, || {
+                format!("a false deadlock for {lock:?}")
+            });
+            c.check.count("local deadlock");
+            return self.end(c, Gid::ZERO);
+        }
+        self.search(c, since);
         let mut reached = c.machine.blockers(self.slot);
         for _ in 0..crate::member::SLOTS {
             reached = reached
@@ -475,7 +537,7 @@ impl Session {
             }
         });
         seat.withdraw();
-        let was_asking = matches!(self.state, State::Asked(..));
+        let was_asking = matches!(self.state, State::Asked(..) | State::Collecting(_));
         (self.tenure, self.state, self.held) = (0, State::Ready, None);
         self.number += 1;
         if released == Released::Elsewhere || was_asking {
@@ -547,12 +609,12 @@ fn choose(rng: &mut Rng, is_bulk: bool) -> Lock {
         ),
         1 => Lock::new(
             Space::OBJECTS,
-            rng.between(1, 2),
+            object(PG_CLASS, rng.between(1, 2) as u32),
             rng.pick(&Mode::ALL[11..]),
         ),
         2 | 3 => Lock::new(
             Space::OBJECTS,
-            rng.between(1, 2),
+            object(PG_CLASS, rng.between(1, 2) as u32),
             rng.pick(&Mode::ALL[8..11]),
         ),
         _ => Lock::new(

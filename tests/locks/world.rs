@@ -93,6 +93,7 @@ struct Site {
     paused: u64,
     cut: u64,
     not_applying: u64,
+    yielding: u64,
     unordered: VecDeque<Payload>,
 }
 
@@ -183,6 +184,7 @@ impl World {
             last_value: 0,
             check: Check::default(),
         };
+        world.check.members = count;
         world.members = (0..count)
             .map(|at| world.boot(at, Incarnation(1)))
             .collect();
@@ -215,7 +217,9 @@ impl World {
 
     fn rests(&self) -> bool {
         let has_lease = |m: &Member| m.machine.board.fresh_from(m.machine.now()).is_some();
-        let is_idle = |m: &Member| m.sessions.iter().all(|s| s.is_idle()) && m.manager.is_idle();
+        let is_idle = |m: &Member| {
+            m.sessions.iter().all(|s| s.is_idle()) && m.manager.is_idle() && m.deputies.are_gone()
+        };
         self.members
             .iter()
             .all(|member| is_idle(member) && has_lease(member))
@@ -259,12 +263,13 @@ impl World {
             .rng
             .pick(&[SECOND / 10, SECOND, 4 * SECOND, 12 * SECOND]);
         let until = self.now() + self.rng.below(longest);
-        match self.rng.below(7) {
+        match self.rng.below(8) {
             0 => self.crash(at, until),
             1 => self.members[at].is_stopping = true,
             2 => self.sites[at].paused = until,
             3 | 4 => self.sites[at].cut = until,
             5 => self.sites[at].not_applying = until,
+            6 => self.sites[at].yielding = until,
             _ => drop(self.broken.insert((at.min(other), at.max(other)), until)),
         }
     }
@@ -288,6 +293,10 @@ impl World {
                 self.serve(at, slot, false);
             }
         }
+        let Member {
+            deputies, machine, ..
+        } = &mut self.members[at];
+        deputies.step(machine, &mut self.rng, &mut self.check);
         self.end_pins(at);
         self.drain(at);
         if self.members[at].is_stopping && self.members[at].manager.leave() {
@@ -321,6 +330,8 @@ impl World {
         self.members[at].next_tick = now + TICK;
         let all = || 0..self.members.len();
         let id = |at: usize| MemberId(at as u16 + 1);
+        let yields = |at: &usize| self.now() < self.sites[*at].yielding;
+        let leader = all().find(|other| self.is_in_touch(*other));
         let around = Surroundings {
             is_open: self.members[at].is_open(),
             is_voter: true,
@@ -328,7 +339,12 @@ impl World {
                 .filter(|other| self.is_connected(at, *other))
                 .map(id)
                 .collect(),
-            leader: all().find(|other| self.is_in_touch(*other)).map(id),
+            leader: leader.map(id),
+            vanished_leader: at.checked_sub(1).filter(|_| leader == Some(at)).map(id),
+            unfit: all().filter(yields).map(id).collect(),
+            heir: all().find(|other| yields(&at) && !yields(other)).map(id),
+            is_sick: yields(&at),
+            is_stuck: false,
         };
         self.members[at].manager.tick(around);
         (0..SLOTS).for_each(|slot| self.serve(at, slot, true));
@@ -392,6 +408,8 @@ impl World {
                     Order::Revoke { .. } => "revoke",
                     Order::Move { .. } => "move",
                     Order::Leave { .. } => "leave",
+                    Order::Return { .. } => "return",
+                    Order::Yield { .. } => "yield",
                     _ => "other order",
                 };
                 self.check.count(what);
@@ -584,7 +602,9 @@ impl World {
                 }
                 Output::Order(order) => self.sites[at].unordered.push_back(Payload::Order(order)),
                 Output::Confirm => self.members[at].barrier = Some((now, None)),
-                Output::Wake(_) | Output::Findings(..) | Output::Signal { .. } => {}
+                Output::StartDeputy(desk) => self.members[at].deputies.start(desk),
+                Output::Signal { pid, .. } => self.members[at].deputies.terminate(pid),
+                Output::Wake(_) | Output::Findings(..) => {}
             }
         }
     }

@@ -101,6 +101,8 @@ impl Server {
                     lag_bound: Some(Duration::from_secs(1)),
                     join_timeout: None,
                     idle_log_bytes: None,
+                    may_lag: true,
+                    drain: None,
                 };
                 own.supervisor.led_by(node.leadership());
                 for duty in own.supervisor.tick(&situation, &own.reports) {
@@ -109,6 +111,7 @@ impl Server {
                         Duty::Remember(others) => {
                             own.remembered = others.iter().map(|m| m.id).collect()
                         }
+                        Duty::Lagging(_) => {}
                         Duty::Warn(_) => assert!(own.connected.is_empty(), "{me} was reached"),
                         duty => panic!("{me} has no reason for {duty:?}"),
                     }

@@ -99,6 +99,8 @@ pub(super) enum AfterAppend {
 #[derive(Default)]
 pub(super) struct Peer {
     pub up: bool,
+    /// Whether its host has not answered since the last tick.
+    pub is_unreachable: bool,
     pub assembly: Assembly,
     /// Ticks since a snapshot was sent to it.
     pub snapshot_ticks: usize,
@@ -502,6 +504,7 @@ impl Gcs for Node {
             Input::Tick => self.tick(),
             Input::PeerUp(id) => self.peer_up(id),
             Input::PeerDown(id) => self.peer_down(id),
+            Input::Unreachable(id) => self.peers.entry(id).or_default().is_unreachable = true,
             Input::Frame { from, bytes } => self.frame(from, bytes),
             Input::Durable { ticket } => self.made_durable(ticket),
             Input::Join { connection, bytes } => self.join(connection, bytes),

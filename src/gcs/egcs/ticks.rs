@@ -10,6 +10,11 @@ const RESEND_TICKS: usize = ELECTION_TICKS;
 /// A snapshot without an acknowledgement is sent again after this many ticks.
 const SNAPSHOT_TICKS: usize = 30 * ELECTION_TICKS;
 
+/// A leader whose host is out of reach is not merely busy. After so many ticks of its silence, the
+/// timer for the election runs so many times as fast.
+const VANISHED_TICKS: usize = ELECTION_TICKS / 2;
+const HASTE: usize = 6;
+
 impl Node {
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
@@ -19,13 +24,20 @@ impl Node {
         let members = self.order.members();
         self.peers
             .retain(|id, peer| peer.up || members.contains_key(id));
+        let is_gone = |leader| {
+            self.peers
+                .get(&leader)
+                .is_none_or(|peer| !peer.up || peer.is_unreachable)
+        };
+        let has_vanished =
+            self.silence > VANISHED_TICKS && self.other_leader().is_some_and(is_gone);
         for peer in self.peers.values_mut() {
-            peer.told = false;
+            (peer.told, peer.is_unreachable) = (false, false);
         }
         self.tell_gone();
         if self.may_campaign() {
             self.draw_timeout();
-            let fired = self.raft.tick();
+            let fired = (0..if has_vanished { HASTE } else { 1 }).any(|_| self.raft.tick());
             if fired && !self.is_leader() {
                 self.timeout_for.0 = u64::MAX;
             }

@@ -29,6 +29,8 @@ struct Next {
     ticket: Ticket,
     space: Space,
     after: Gid,
+    /// If the value is only looked at: the last one that the stock must have.
+    peeks: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -120,7 +122,7 @@ impl<S: Server> Manager<S> {
                     lock,
                     weak,
                 };
-                if !lock.mode.is_weak() {
+                if !lock.mode.is_weak() && (from != self.me || lock.key.bars_own_member()) {
                     self.bars.raise(&self.server, wait, patience, &mut answers);
                 } else if from == self.me {
                     self.bars.pass(&self.server, wait, patience, &mut answers);
@@ -137,9 +139,37 @@ impl<S: Server> Manager<S> {
                     ticket,
                     space,
                     after,
+                    peeks: None,
                 });
             }
-            Message::Next { ticket, .. } => answers.push((from, ticket, Answer::Again {})),
+            Message::Peek {
+                ticket,
+                space,
+                after,
+                last,
+            } if self.is_current(space, version) => {
+                self.granting.nexts.push(Next {
+                    from,
+                    ticket,
+                    space,
+                    after,
+                    peeks: Some(last),
+                });
+            }
+            Message::Delegate { slot, job, after } => {
+                self.delegated(Owner { member: from, slot }, job, after)
+            }
+            Message::Collect { ticket } => {
+                let waits = self.collect(owner(ticket), ticket.number);
+                answers.extend((!waits).then_some((
+                    from,
+                    ticket,
+                    Answer::Granted { gid: Gid::ZERO },
+                )));
+            }
+            Message::Next { ticket, .. } | Message::Peek { ticket, .. } => {
+                answers.push((from, ticket, Answer::Again {}))
+            }
             Message::Release { ticket, locks, gid } => {
                 self.release(owner(ticket), version, &locks, gid);
                 if ticket.number != 0 && is_last {
@@ -170,6 +200,7 @@ impl<S: Server> Manager<S> {
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
         self.bars.release(&self.server, owner, locks, gid);
+        self.deputies.released(owner);
         let is_here =
             |l: &&Lock| !l.key.space.is(Space::BARS) && self.is_current(l.key.space, version);
         let locks: Vec<Lock> = locks.iter().filter(is_here).copied().collect();
@@ -291,6 +322,7 @@ impl<S: Server> Manager<S> {
             self.publish_realms();
         }
         self.bars.serve(&self.server, self.last_gid, &mut answers);
+        self.serve_jobs(&mut answers);
         let mut nexts = std::mem::take(&mut self.granting.nexts);
         nexts.retain(|next| {
             let answer = self.next_value(*next);
@@ -302,7 +334,15 @@ impl<S: Server> Manager<S> {
     }
 
     /// The answer to a request for a value, unless it must wait.
-    fn next_value(&mut self, Next { space, after, .. }: Next) -> Option<Answer> {
+    fn next_value(
+        &mut self,
+        Next {
+            space,
+            after,
+            peeks,
+            ..
+        }: Next,
+    ) -> Option<Answer> {
         let (now, visible) = (self.server.now(), self.server.visible());
         let realm = self.granting.realms.get(&self.directory.realm(space))?;
         if !realm.unreported.is_empty()
@@ -320,11 +360,11 @@ impl<S: Server> Manager<S> {
                 }
                 stocks.take_over(space, epoch, self.granting.cursors.remove(&space), visible);
             }
-            Some(
-                stocks
-                    .next(space, epoch)
-                    .map_or(Answer::Busy {}, |value| Answer::Value { value }),
-            )
+            let value = match peeks {
+                Some(last) => stocks.peek(space, last),
+                None => stocks.next(space, epoch),
+            };
+            Some(value.map_or(Answer::Busy {}, |value| Answer::Value { value }))
         })
     }
 }

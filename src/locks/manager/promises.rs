@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
+/// Frames go through the leader when none has come directly for so many ticks.
+const RELAY_TICKS: u32 = 3;
+
 /// Another member.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
@@ -28,6 +31,14 @@ pub(super) struct Peer {
     pub wanted: Gid,
     /// Whether it needs a frame, even without a message.
     pub is_due: bool,
+    /// Ticks since a frame has come over its own connection.
+    silence: u32,
+}
+
+impl Peer {
+    pub fn is_cut_off(&self) -> bool {
+        self.silence >= RELAY_TICKS
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +52,8 @@ pub(super) struct State {
     pub frozen_until: Duration,
     /// Whether a statement has relied on the lease in the last tick.
     had_readers: bool,
+    /// The last lease that this member has given back.
+    pub returned: u64,
 }
 
 impl State {
@@ -89,11 +102,42 @@ impl<S: Server> Manager<S> {
             self.promise_delivered();
             self.ticks.lease_changed();
         }
-        self.server.board().has_lease.store(lease != 0, SeqCst);
+        self.server
+            .board()
+            .has_lease
+            .store(lease != 0 && lease != self.promises.returned, SeqCst);
         if !self.directory.is_on {
             self.release_waiting(Gid::UNPLACED);
             self.promises.peers.clear();
             self.ticks.switched_off();
+        }
+    }
+
+    /// Gives the lease back. Statements stop to rely on it first, so nobody must wait for its end.
+    pub(super) fn return_lease(&mut self, lease: u64) {
+        self.promises.returned = lease;
+        self.server.board().has_lease.store(false, SeqCst);
+        self.order(Order::Return { lease });
+    }
+
+    /// Lets each member with a tenure hear of this one.
+    pub(super) fn tick_links(&mut self) {
+        for (member, link) in &mut self.links {
+            link.tick();
+            let peer = self.promises.peers.entry(*member).or_default();
+            (peer.is_due, peer.silence) = (true, peer.silence.saturating_add(1));
+            if peer.silence == RELAY_TICKS {
+                link.rewind();
+            }
+            if peer.is_cut_off() {
+                // It shows when the connection works again.
+                let probe = Frame {
+                    from: self.me,
+                    to: *member,
+                    ..Frame::default()
+                };
+                self.out.push(Output::Frame(*member, probe.encode()));
+            }
         }
     }
 
@@ -141,11 +185,14 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    pub(super) fn heard(&mut self, frame: &Frame) {
+    pub(super) fn heard(&mut self, via: MemberId, frame: &Frame) {
         if !self.directory.is_on {
             return;
         }
         let peer = self.promises.peers.entry(frame.from).or_default();
+        if via == frame.from {
+            peer.silence = 0;
+        }
         peer.promised = peer.promised.max(frame.promised);
         if frame.wanted != Gid::ZERO {
             peer.owed.insert(frame.wanted);

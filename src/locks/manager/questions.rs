@@ -2,9 +2,9 @@
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
-use crate::locks::directory::Order;
+use crate::locks::directory::{EDITION, Order};
 use crate::locks::frame::{Message, Ticket};
-use crate::locks::key::{COMMIT_GATE, Lock, Mode, Owner, Space};
+use crate::locks::key::{Lock, Mode, Owner, Space};
 use crate::locks::request::{Answer, Patience, Question};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
@@ -47,6 +47,9 @@ impl<S: Server> Manager<S> {
     pub fn question(&mut self, ticket: Ticket, question: Question) {
         match question {
             Question::Switch { is_on } => self.out.push(Output::Order(Order::Switch { is_on })),
+            Question::Update {} => self
+                .out
+                .push(Output::Order(Order::Update { edition: EDITION })),
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
             Question::Signal {
@@ -54,6 +57,10 @@ impl<S: Server> Manager<S> {
                 pid,
                 terminates,
             } => self.send(member, Message::Signal { pid, terminates }),
+            Question::Delegate { job } => {
+                let (slot, after) = (ticket.slot, self.last_gid);
+                self.send_to_others(&Message::Delegate { slot, job, after });
+            }
             Question::Survey { scope } => self.survey_for(ticket, scope),
             Question::Search {} => {
                 self.send(self.directory.default.member, Message::Search { ticket })
@@ -62,6 +69,7 @@ impl<S: Server> Manager<S> {
                 let awaited = self.flush(ticket);
                 self.home.recheck();
                 self.bars.recheck();
+                self.deputies.is_due = true;
                 self.open(ticket, question, awaited);
             }
             _ => {
@@ -119,9 +127,16 @@ impl<S: Server> Manager<S> {
                 .into_iter()
                 .collect();
         }
-        // Other strong locks meet the weak ones of their own member in its lock manager.
-        let own = (lock.key.id == COMMIT_GATE).then_some(self.me);
+        let own = lock.key.bars_own_member().then_some(self.me);
         self.links.keys().copied().chain(own).collect()
+    }
+
+    fn send_to_others(&mut self, message: &Message) -> SmallVec<[MemberId; 4]> {
+        let members: SmallVec<[MemberId; 4]> = self.links.keys().copied().collect();
+        members
+            .iter()
+            .for_each(|member| self.send(*member, message.clone()));
+        members
     }
 
     /// Sends a question on. Returns the members that must answer.
@@ -164,6 +179,17 @@ impl<S: Server> Manager<S> {
                 self.send(self.me, self.bar_message(ticket, lock, patience));
                 return [self.me].into_iter().collect();
             }
+            Question::Peek { space, last } => (
+                space,
+                false,
+                Message::Peek {
+                    ticket,
+                    space,
+                    after: self.server.visible(),
+                    last,
+                },
+            ),
+            Question::Collect {} => return self.send_to_others(&Message::Collect { ticket }),
             _ => unreachable!("not a question for a home"),
         };
         let home = self.directory.home(space).member;
@@ -224,6 +250,10 @@ impl<S: Server> Manager<S> {
     ) {
         let is_it = |pending: &&mut Pending| pending.number == ticket.number;
         let Some(pending) = self.pending.get_mut(&ticket.slot).filter(is_it) else {
+            // The session may wait in PostgreSQL's lock manager.
+            if matches!(answer, Answer::Deadlock { .. }) && ticket.slot < self.server.slots() {
+                self.answer(ticket, answer);
+            }
             return;
         };
         match (pending.question, answer) {
@@ -242,8 +272,8 @@ impl<S: Server> Manager<S> {
                 pending.gid = pending.gid.max(gid);
                 self.finish_if_complete(ticket.slot);
             }
-            // Other members may have raised the bar.
-            (Question::Bar { .. }, _) => self.answer(ticket, answer),
+            // Other members may have raised the bar, or be at work.
+            (Question::Bar { .. } | Question::Collect {}, _) => self.answer(ticket, answer),
             _ => {
                 self.pending.remove(&ticket.slot);
                 self.answer(ticket, answer);
@@ -331,7 +361,7 @@ impl<S: Server> Manager<S> {
             let answer = match question {
                 // It goes to the new home.
                 Question::Acquire { .. } => continue,
-                Question::Next { .. } => Answer::Again {},
+                Question::Next { .. } | Question::Peek { .. } => Answer::Again {},
                 _ => Answer::Granted { gid: self.last_gid },
             };
             self.answered(

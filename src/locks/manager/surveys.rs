@@ -8,7 +8,7 @@ use crate::ids::MemberId;
 use crate::limits::SURVEY_TICKS;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
-use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::key::{Owner, Space};
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
 use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
@@ -108,22 +108,21 @@ impl<S: Server> Manager<S> {
         };
         if matches!(scope, Scope::Waits {} | Scope::Locks {}) {
             let local = self.server.local_waits().into_iter();
-            findings
-                .edges
-                .extend(local.map(|(slot, wait, blocker)| Edge {
-                    waiter: self.owner(slot),
-                    wait,
-                    wanted: Lock::default(),
-                    blocker: self.owner(blocker),
-                    held: Lock::default(),
-                    is_queued: false,
-                }));
+            findings.edges.extend(local.map(|(slot, wait, blocker)| {
+                Edge::local(self.owner(slot), wait, self.owner(blocker))
+            }));
         }
         match scope {
             Scope::Waits {} => {
                 (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
                 self.bars.edges(&self.server, &mut findings.edges);
+                findings.edges.extend(self.edges_to_deputies());
             }
+            Scope::Job { owner } => findings.details.extend(
+                self.deputies
+                    .result(owner)
+                    .map(|result| (self.owner(0), result)),
+            ),
             Scope::Locks {} => self.server.with_table(|table| {
                 let held = table
                     .all(false)
@@ -210,12 +209,13 @@ impl<S: Server> Manager<S> {
         };
         findings.complete();
         match purpose {
-            Purpose::Session(ticket) => return self.out.push(Output::Findings(ticket, findings)),
+            Purpose::Session(ticket) => {
+                findings.skip_deputies();
+                return self.out.push(Output::Findings(ticket, findings));
+            }
             Purpose::Search(mut suspects) => {
                 let ended = &mut self.surveys.ended;
-                ended.retain(|(owner, number)| {
-                    findings.wait(*owner).is_some_and(|w| w.number == *number)
-                });
+                ended.retain(|(owner, number)| findings.is_in_wait(*owner, *number));
                 findings
                     .edges
                     .retain(|edge| !ended.contains(&(edge.waiter, edge.wait)));

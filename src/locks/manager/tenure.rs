@@ -3,7 +3,7 @@
 use super::granting::Realm;
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
-use crate::limits::{ADVISORY_LEASE, READ_LEASE, outlasting};
+use crate::limits::{ADVISORY_LEASE, HOME_ADVISORY_LEASE, READ_LEASE, outlasting};
 use crate::locks::bars::Bars;
 use crate::locks::directory::{Directory, Order, Tenure};
 use crate::locks::frame::{Held, Message};
@@ -32,6 +32,8 @@ pub(super) struct State {
     pub unknown_until: Duration,
     /// Until then, an expelled member may hand out values of sequences.
     pub values_until: Duration,
+    /// Until then, [`Directory::short_leased`] may have a longer lease from before.
+    long_until: Duration,
 }
 
 impl<S: Server> Manager<S> {
@@ -58,11 +60,17 @@ impl<S: Server> Manager<S> {
         let mut old = std::mem::replace(&mut self.directory, directory);
         self.last_gid = last_gid;
         let board = self.server.board();
+        board.edition.store(self.directory.edition, SeqCst);
         board.is_on.store(self.directory.is_on, SeqCst);
         if before != 0 && !self.directory.is_on {
             board.waived.store(before, SeqCst);
         }
         self.outlast_expelled(&old, before);
+        if self.directory.short_leased() != old.short_leased()
+            || self.directory.version != old.version + 1
+        {
+            self.tenure.long_until = self.server.now() + outlasting(ADVISORY_LEASE);
+        }
         self.follow_leases(&old);
         if self.since() != before {
             self.lose_tenure();
@@ -86,11 +94,19 @@ impl<S: Server> Manager<S> {
             return;
         }
         let now = self.server.now();
-        let knows_keys = self.directory.version == old.version + 1
-            && self.since() == before
-            && self.granting.is_ready(Space::DEFAULT);
+        let is_next = self.directory.version == old.version + 1;
+        let is_expelled = |member| self.directory.tenure(member) != old.tenure(member);
+        let until = match is_next && old.short_leased().is_some_and(is_expelled) {
+            true => self
+                .tenure
+                .long_until
+                .max(now + outlasting(HOME_ADVISORY_LEASE)),
+            false => now + outlasting(ADVISORY_LEASE),
+        };
+        let knows_keys =
+            is_next && self.since() == before && self.granting.is_ready(Space::DEFAULT);
         self.tenure.values_until = now + outlasting(READ_LEASE);
-        self.tenure.withheld_until = now + outlasting(ADVISORY_LEASE);
+        self.tenure.withheld_until = self.tenure.withheld_until.max(until);
         if !knows_keys {
             self.tenure.unknown_until = self.tenure.withheld_until;
             self.server
@@ -115,6 +131,7 @@ impl<S: Server> Manager<S> {
         (self.home, self.bars) = (Home::new(self.me), Bars::new(self.me));
         self.granting = Default::default();
         self.surveys.clear();
+        self.dismiss_all();
         self.tenure.unreported.clear();
         self.links.clear();
         self.own.clear();
@@ -268,7 +285,13 @@ impl<S: Server> Manager<S> {
             asked.filter(|_| is_reached && self.since() != 0 && !self.tenure.is_leaving)
         {
             let micros = (asked.as_micros() as u64).max(1);
-            self.server.board().confirmed.store(micros, SeqCst);
+            let is_short = self.directory.short_leased() == Some(self.me);
+            let lease = if is_short {
+                HOME_ADVISORY_LEASE
+            } else {
+                ADVISORY_LEASE
+            };
+            self.server.board().confirm(micros, lease);
             self.ask_for_standing();
         }
     }

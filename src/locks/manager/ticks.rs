@@ -15,6 +15,8 @@ const REPEAT_TICKS: u64 = 5;
 /// A member expels others only when it has been in step with the group for so many ticks. Until
 /// then their silence may be its own fault.
 const STEADY_TICKS: u32 = 3;
+/// A new leader expels its vanished predecessor after so many. It has just heard of a majority.
+const VANISHED_TICKS: u32 = 5;
 /// It asks for another lease when it has been in step for so many.
 const LEASE_AGAIN_TICKS: u32 = 10;
 /// No home moves while a member has been silent for so many, because it would have to report.
@@ -83,10 +85,8 @@ impl<S: Server> Manager<S> {
         } else {
             0
         };
-        for (member, link) in &mut self.links {
-            link.tick();
-            self.promises.peers.entry(*member).or_default().is_due = true;
-        }
+        self.tick_links();
+        self.yield_homes();
         self.ask_for_standing();
         self.ask_for_confirmation();
         self.expel_silent();
@@ -94,6 +94,8 @@ impl<S: Server> Manager<S> {
         self.flush_all();
         self.home.recheck();
         self.bars.recheck();
+        self.bars.urge(&self.server);
+        self.deputies.is_due = true;
         self.tick_promises();
         self.tick_surveys();
         if self.ticks.count.is_multiple_of(MOVE_TICKS) {
@@ -132,12 +134,17 @@ impl<S: Server> Manager<S> {
             self.order(Order::Expel { member, tenure });
         } else if !self.server.board().is_confirmed(Duration::ZERO, READ_LEASE) {
             self.ask_for_confirmation();
+        } else if own.lease != 0
+            && (self.around.heir.is_some() || own.lease == self.promises.returned)
+        {
+            self.return_lease(own.lease);
         } else if own.lease != 0 && !self.around.is_voter {
             self.order(Order::Revoke {
                 member,
                 lease: own.lease,
             });
         } else if own.lease == 0
+            && self.around.heir.is_none()
             && self.around.is_voter
             && is_confirmed
             && (!self.ticks.had_lease || self.ticks.steady >= LEASE_AGAIN_TICKS)
@@ -146,24 +153,31 @@ impl<S: Server> Manager<S> {
         }
     }
 
+    fn yield_homes(&mut self) {
+        match self.around.heir {
+            Some(_) if self.around.is_stuck => self.server.board().resign(self.since()),
+            Some(heir) if self.directory.is_home(self.me) => self.order(Order::Yield { heir }),
+            _ => {}
+        }
+    }
+
     fn expel_silent(&mut self) {
-        let patience = |member| match self.around.connected.contains(member) {
-            true => EXPEL_TICKS,
-            false => EXPEL_DOWN_TICKS,
+        let patience = |member: MemberId| match self.around.connected.contains(&member) {
+            _ if self.around.vanished_leader == Some(member) => Some(VANISHED_TICKS),
+            _ if self.ticks.steady < STEADY_TICKS => None,
+            true => Some(EXPEL_TICKS),
+            false => Some(EXPEL_DOWN_TICKS),
         };
         let silent = self
             .links
             .iter()
-            .filter(|(m, link)| link.silence >= patience(m));
+            .filter(|(m, link)| patience(**m).is_some_and(|ticks| link.silence >= ticks));
         let orders = silent.map(|(member, link)| Order::Expel {
             member: *member,
             tenure: link.tenures.1,
         });
-        if self.ticks.steady >= STEADY_TICKS {
-            orders
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|order| self.order(order));
+        for order in Vec::from_iter(orders) {
+            self.order(order);
         }
     }
 
@@ -204,7 +218,10 @@ impl<S: Server> Manager<S> {
 
     pub(super) fn propose_move(&mut self, space: Space, member: MemberId) {
         let has_moved = self.ticks.moved.iter().any(|moved| moved.contains(&space));
-        if space.is_relation() && !has_moved && self.links.values().all(|l| l.silence < QUIET_TICKS)
+        if space.is_relation()
+            && !has_moved
+            && !self.around.unfit.contains(&member)
+            && self.links.values().all(|l| l.silence < QUIET_TICKS)
         {
             let epoch = self.directory.home(space).epoch;
             self.order(Order::Move {

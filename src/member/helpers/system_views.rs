@@ -31,7 +31,13 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 9] = [
+const VIEWS: [View; 10] = [
+    View {
+        name: c"pg_stat_replication_blockers",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_blockers AS
+            SELECT * FROM pg_catalog.pg_stat_get_replication_blockers()",
+        feature: feature::DEPUTIES,
+    },
     View {
         name: c"pg_stat_replication_failover_slots",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_failover_slots AS SELECT * FROM pg_catalog.pg_stat_get_replication_failover_slots()",
@@ -89,7 +95,14 @@ struct Function {
     feature: u8,
 }
 
-const FUNCTIONS: [Function; 9] = [
+const FUNCTIONS: [Function; 10] = [
+    Function {
+        name: "pg_stat_get_replication_blockers",
+        arguments: "",
+        rest: "RETURNS TABLE (blocker text, waits int8, aborts int8, last_gid int8)
+            STABLE PARALLEL RESTRICTED ROWS 5",
+        feature: feature::DEPUTIES,
+    },
     Function {
         name: "pg_stat_get_replication_failover_slots",
         arguments: "",

@@ -1,16 +1,17 @@
 //! Tells the supervisor what this server knows, and does what that decides.
 
 use super::{PgHost, own_dir};
-use crate::coordinator::Stats;
 use crate::coordinator::supervisor::{Duty, Situation};
 use crate::coordinator::vitals::Vitals;
-use crate::ids::MemberId;
+use crate::coordinator::{Event, Stats};
+use crate::ids::{Gid, MemberId};
 use crate::member::collations;
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{elog, guc, shmem, sys, two_phase};
 use crate::process::{disks, lag_bound};
 use crate::runtime::rejoin;
 use crate::shmem::{SlotNo, clock};
+use std::sync::atomic::Ordering;
 
 impl PgHost {
     pub(super) fn supervise(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
@@ -33,11 +34,37 @@ impl PgHost {
             lag_bound: lag_bound::bound(),
             join_timeout: guc::join_timeout(),
             idle_log_bytes: guc::idle_transaction_log_bytes(),
+            may_lag: shmem::board().has_new_defaults(),
+            drain: guc::drains().then(|| self.locks.manager.has_yielded()),
         };
         for duty in self.supervisor.tick(&situation, shmem::reports()) {
             self.fulfil(duty);
         }
         collations::set_differing(self.supervisor.monitor.differing_collations());
+    }
+
+    /// Ends the work of a helper on a transaction that won't commit. It may be building an index.
+    pub(super) fn interrupt_stream(&self, helper: SlotNo) {
+        let id = self.shared.slot(helper).ticket.load(Ordering::SeqCst);
+        self.abort(
+            helper,
+            id,
+            Cause {
+                gid: Gid::UNPLACED,
+                ..Cause::LOG
+            },
+        );
+    }
+
+    fn abort(&self, slot: SlotNo, ticket: u64, cause: Cause) {
+        let (process, id) = (slot.0.cast_signed(), ticket as u32);
+        if let Err(e) = victim::request_abort(self.shared.slot(slot), Local { process, id }, cause)
+        {
+            elog::log(
+                sys::LOG,
+                &format!("replication group: could not end a transaction: {e}"),
+            );
+        }
     }
 
     fn fulfil(&mut self, duty: Duty) {
@@ -47,6 +74,17 @@ impl PgHost {
             Duty::Warn(problem) => tell(sys::WARNING, &problem),
             Duty::Stalled(true) => tell(sys::WARNING, &disks::problem()),
             Duty::Stalled(false) => tell(sys::LOG, "this server is no longer stalled"),
+            Duty::Lagging(lags) => {
+                tell(
+                    sys::LOG,
+                    if lags {
+                        disks::LAGS
+                    } else {
+                        "this server keeps up again"
+                    },
+                );
+                self.locks.events.push_back(Event::Lagging(lags));
+            }
             Duty::Fail(reason) => self.broken = Some(reason),
             Duty::Remember(others) => {
                 let dir = own_dir();
@@ -55,13 +93,7 @@ impl PgHost {
                     tell(sys::WARNING, &format!("could not store the members: {e}"));
                 }
             }
-            Duty::AbortIdle(of) => {
-                let (process, id) = (of.worker.cast_signed(), of.ticket as u32);
-                let slot = self.shared.slot(SlotNo(of.worker));
-                if let Err(e) = victim::request_abort(slot, Local { process, id }, Cause::LOG) {
-                    tell(sys::LOG, &format!("could not end an idle transaction: {e}"));
-                }
-            }
+            Duty::AbortIdle(of) => self.abort(SlotNo(of.worker), of.ticket, Cause::LOG),
         }
     }
 }

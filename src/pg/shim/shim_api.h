@@ -249,6 +249,7 @@ extern int	pgr_shim_identity_index(Relation rel, Oid *out, ErrorData **edata);
 extern int	pgr_shim_index_list(Relation rel, List **out, ErrorData **edata);
 extern int	pgr_shim_index_definition(Relation index, char **out, bool *has_predicate,
 									  ErrorData **edata);
+extern int	pgr_shim_row_types(Relation index, List **out, ErrorData **edata);
 extern int	pgr_shim_index_hash(Relation index, int column, Oid type, FmgrInfo **out,
 								ErrorData **edata);
 extern int	pgr_shim_index_search(Relation index, int column, uint16 *strategy, Oid *proc,
@@ -649,6 +650,8 @@ extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int 
 extern int	pgr_shim_lock_commits(Oid relation, ErrorData **edata);
 extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);
+extern int	pgr_shim_leader_of(int process);
+extern uint64 pgr_shim_wait_start(void);
 extern int	pgr_shim_cancel_request(int pid, const uint8 *key, int length, ErrorData **edata);
 extern bool pgr_shim_has_process(int pid);
 extern void pgr_shim_end_session(const char *message, const char *detail);
@@ -797,5 +800,20 @@ typedef struct PgrOutput
 struct LogicalDecodingContext;
 extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
 extern void pgr_shim_set_output(PgrOutput positions);
+
+/* shim_statistics.c */
+extern int	pgr_shim_written_statistics(Relation rel, List **out, ErrorData **edata);
+extern int	pgr_shim_store_statistic(bool is_extended, const uint8 *bytes, uint32 length,
+									 ErrorData **edata);
+extern int	pgr_shim_store_size(Relation rel, float4 rows, BlockNumber pages, ErrorData **edata);
+
+/* shim_deputy.c */
+struct VacuumParams;
+extern int	pgr_shim_override_setting(const char *name, const char *value, ErrorData **edata);
+extern int	pgr_shim_vacuum(Oid table, const struct VacuumParams *params, ErrorData **edata);
+extern void pgr_shim_hide_snapshots(bool hides);
+extern int	pgr_shim_build_concurrently(Oid table, Oid index, bool *done, ErrorData **edata);
+extern int	pgr_shim_write_anew(Oid table, Oid index, ErrorData **failure, ErrorData **edata);
+extern int	pgr_shim_mark_index_clustered(Relation table, Oid index, ErrorData **edata);
 
 #endif

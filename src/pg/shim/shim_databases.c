@@ -34,6 +34,7 @@
 #include "utils/varlena.h"
 
 bool		pgr_checks_database = false;
+bool		pgr_met_backends = false;
 
 static PgrDatabasePlan checked;
 
@@ -107,6 +108,7 @@ attempt(Node *statement, const char *text, Oid user, bool only_checks)
 	ErrorData  *volatile error = NULL;
 
 	checked = (PgrDatabasePlan) {0};
+	pgr_met_backends = false;
 	BeginInternalSubTransaction(NULL);
 	pgr_checks_database = only_checks;
 	PG_TRY();

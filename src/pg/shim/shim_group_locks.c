@@ -151,6 +151,22 @@ pgr_shim_role_of(int process)
 	return GetPGProcByNumber(process)->roleId;
 }
 
+/* The process for which a parallel worker works; any other process itself. */
+int
+pgr_shim_leader_of(int process)
+{
+	PGPROC	   *leader = GetPGProcByNumber(process)->lockGroupLeader;
+
+	return leader != NULL ? GetNumberFromPGProc(leader) : process;
+}
+
+/* Since when this process waits in the lock manager. */
+uint64
+pgr_shim_wait_start(void)
+{
+	return pg_atomic_read_u64(&MyProc->waitStart);
+}
+
 /* The local id of the transaction of a process; it may have ended. */
 uint32
 pgr_shim_transaction_of(int process)

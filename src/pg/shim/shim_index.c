@@ -9,12 +9,15 @@
 #include "access/detoast.h"
 #include "access/genam.h"
 #include "access/heaptoast.h"
+#include "access/relation.h"
 #include "access/sysattr.h"
 #include "access/toast_internals.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "nodes/bitmapset.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -340,4 +343,44 @@ int
 pgr_shim_index_insert_done(Relation index, IndexInfo *info, ErrorData **edata)
 {
 	GUARD(index_insert_cleanup(index, info));
+}
+
+static List *add_row_types(List *found, TupleDesc columns);
+
+static List *
+add_row_type(List *found, Oid type)
+{
+	Oid			relid;
+	Relation	rel;
+
+	if (type < FirstNormalObjectId)
+		return found;
+	check_stack_depth();
+	type = getBaseType(type);
+	relid = get_typ_typrelid(type);
+	if (!OidIsValid(relid))
+		return add_row_type(found, type_is_range(type) ? get_range_subtype(type) :
+							type_is_multirange(type) ? get_multirange_range(type) :
+							get_element_type(type));
+	if (relid < FirstNormalObjectId || list_member_oid(found, relid))
+		return found;
+	rel = relation_open(relid, AccessShareLock);
+	found = add_row_types(lappend_oid(found, relid), RelationGetDescr(rel));
+	relation_close(rel, NoLock);
+	return found;
+}
+
+static List *
+add_row_types(List *found, TupleDesc columns)
+{
+	for (int i = 0; i < columns->natts; i++)
+		found = add_row_type(found, TupleDescAttr(columns, i)->atttypid);
+	return found;
+}
+
+/* Locks the relations of the composite types in the columns of an index, at any depth. */
+int
+pgr_shim_row_types(Relation index, List **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = add_row_types(NIL, RelationGetDescr(index)));
 }

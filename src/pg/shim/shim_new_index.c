@@ -126,6 +126,7 @@ make_valid(Oid indexid, bool settles)
 	Form_pg_index form;
 	bool		is_built;
 
+	CommandCounterIncrement();
 	PushActiveSnapshot(GetTransactionSnapshot());
 	table = OidIsValid(tableid) ? try_table_open(tableid, ShareUpdateExclusiveLock) : NULL;
 	tuple = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(indexid));

@@ -239,44 +239,58 @@ pgr_shim_build_now(Oid indexid, bool always, ErrorData **edata)
 	GUARD(build_now(indexid, always));
 }
 
-/* Drops what failed REINDEX CONCURRENTLY have left behind for an index. */
-static void
-drop_leftovers(Oid indexid)
+/* One of the indexes that failed REINDEX CONCURRENTLY have left behind for an index. */
+static Oid
+find_leftover(Oid indexid)
 {
 	char	   *name = get_rel_name(indexid);
 	Oid			tableid = IndexGetRelation(indexid, true);
 	Relation	table = name != NULL && OidIsValid(tableid) ?
-		try_table_open(tableid, AccessShareLock) : NULL;
+		try_table_open(tableid, ShareUpdateExclusiveLock) : NULL;
+	List	   *indexes;
 
 	if (table == NULL)
-		return;
-	foreach_oid(other, RelationGetIndexList(table))
-	{
-		ObjectAddress address;
-
-		if (!pgr_is_leftover(other) ||
-			strncmp(get_rel_name(other), name, Min(strlen(name), NAMEDATALEN - 12)) != 0)
-			continue;
-		ObjectAddressSet(address, RelationRelationId, other);
-		performDeletion(&address, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
-	}
+		return InvalidOid;
+	indexes = RelationGetIndexList(table);
 	table_close(table, NoLock);
+	foreach_oid(other, indexes)
+		if (pgr_is_leftover(other) &&
+			strncmp(get_rel_name(other), name, Min(strlen(name), NAMEDATALEN - 12)) == 0)
+			return other;
+	return InvalidOid;
 }
 
+/* Drops them all, as DROP INDEX CONCURRENTLY does. */
 static void
-drop_leftovers_in_transaction(Oid indexid)
+drop_leftovers(Oid indexid)
 {
-	StartTransactionCommand();
-	PushActiveSnapshot(GetTransactionSnapshot());
-	drop_leftovers(indexid);
-	PopActiveSnapshot();
-	CommitTransactionCommand();
+	MemoryContext context = CurrentMemoryContext;
+	ObjectAddress address;
+
+	do
+	{
+		StartTransactionCommand();
+		/* The list of objects must outlast the first transaction. */
+		MemoryContextSwitchTo(context);
+		ObjectAddressSet(address, RelationRelationId, find_leftover(indexid));
+		if (OidIsValid(address.objectId))
+		{
+			ObjectAddresses *objects = new_object_addresses();
+
+			/* performDeletion() would take an exclusive lock. */
+			add_exact_object_address(&address, objects);
+			PushActiveSnapshot(GetTransactionSnapshot());
+			performMultipleDeletions(objects, DROP_RESTRICT,
+									 PERFORM_DELETION_INTERNAL | PERFORM_DELETION_CONCURRENTLY);
+		}
+		CommitTransactionCommand();
+	} while (OidIsValid(address.objectId));
 }
 
 int
 pgr_shim_drop_leftovers(Oid indexid, ErrorData **edata)
 {
-	GUARD(drop_leftovers_in_transaction(indexid));
+	GUARD(drop_leftovers(indexid));
 }
 
 static void

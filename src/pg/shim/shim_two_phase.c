@@ -108,6 +108,8 @@ prepare(const char *name)
 	/* A trigger may have used temporary tables, whose rows matter to nobody. */
 	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
 	PopActiveSnapshot();
+	/* PREPARE, unlike COMMIT, does not clear such flags of the process. */
+	pgr_shim_hide_snapshots(false);
 	BeginTransactionBlock();
 	CommitTransactionCommand();
 	if (!PrepareTransactionBlock(name))

@@ -2,15 +2,15 @@
 
 use super::session::{me, with};
 use crate::ids::{Gid, MemberId};
-use crate::locks::key::{Key, Lock};
+use crate::locks::key::{Lock, Mode};
 use crate::locks::request::{Acquire, Answer, Patience, Question};
 use crate::locks::survey::{Findings, Scope};
 use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, shmem, sys, victim};
+use crate::pg::{backend, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
-use crate::process::wait::{LOOK_INTERVAL, Standing, Wait};
+use crate::process::wait::{Standing, Wait};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
 use crate::worker::errors::{busy, serialization, unavailable};
 use crate::worker::{abort_request, barrier};
@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
 /// Longest wait for a survey. The manager itself waits less for other members.
 const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
+/// As on one server, the wait that closes a cycle finds it. But a search can get lost with a member.
+const SEARCH_AGAIN: Duration = Duration::from_secs(5);
 /// A statement with so many round trips fetches the home, and then again with every sixteenth.
 const FETCH_TRIPS: u32 = 64;
 const FETCH_AGAIN_TRIPS: u32 = 16;
@@ -48,7 +50,7 @@ fn next_number() -> u64 {
 }
 
 /// Returns false if the queue is full.
-fn send(number: u64, question: Question) -> bool {
+pub(super) fn send(number: u64, question: Question) -> bool {
     channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
 
@@ -57,7 +59,7 @@ pub fn tell(question: Question) -> Result<()> {
     send(0, question).then_some(()).ok_or_else(busy)
 }
 
-fn answer(wanted: u64) -> Option<Answer> {
+pub(super) fn answer(wanted: u64) -> Option<Answer> {
     channel::find(|message| match message {
         ToWorker::Locks { number, answer } if number == wanted => Some(answer),
         _ => None,
@@ -66,7 +68,7 @@ fn answer(wanted: u64) -> Option<Answer> {
 
 /// Tells the manager that something was released. If the queue is full, it finds out at its next
 /// tick.
-pub(super) fn wake_manager() {
+pub fn wake_manager() {
     send(0, Question::Flush {});
 }
 
@@ -141,15 +143,20 @@ pub(super) fn ask(
     if with_table(|t| (t.tenure() == tenure).then(|| t.set_asking(me(), number))).is_none() {
         return Ok(Outcome::Lost);
     }
+    let event = match question {
+        Question::Collect {} if transaction::in_vacuum() => sys::WAIT_EVENT_REPLICATION_MAINTENANCE,
+        Question::Collect {} => sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
+        _ => group_locks::wait_event(lock.key),
+    };
     slot().seat.set_waiting(true);
     let outcome = match send(number, question) {
-        true => wait(number, lock, tenure, timeout),
+        true => wait(number, event, lock, tenure, timeout),
         false => Err(busy()),
     };
     slot().seat.set_waiting(false);
     let is_over = match outcome {
         Ok(Outcome::Granted(_)) => true,
-        Ok(Outcome::Busy) => !matches!(question, Question::Bar { .. }),
+        Ok(Outcome::Busy) => !matches!(question, Question::Bar { .. } | Question::Collect {}),
         _ => false,
     };
     if !is_over {
@@ -159,8 +166,18 @@ pub(super) fn ask(
     outcome
 }
 
-fn wait(number: u64, lock: Lock, tenure: u64, timeout: Option<Duration>) -> Result<Outcome> {
-    let wait = Wait::on(group_locks::wait_event(lock.key)).while_member(Standing::Granting);
+pub(super) fn search_again() -> Duration {
+    victim::deadlock_timeout().max(SEARCH_AGAIN)
+}
+
+fn wait(
+    number: u64,
+    event: u32,
+    lock: Lock,
+    tenure: u64,
+    timeout: Option<Duration>,
+) -> Result<Outcome> {
+    let wait = Wait::on(event).while_member(Standing::Granting);
     let (begun, mut until_search) = (Instant::now(), victim::deadlock_timeout());
     let left = || {
         timeout.map_or(Duration::MAX, |timeout| {
@@ -173,7 +190,14 @@ fn wait(number: u64, lock: Lock, tenure: u64, timeout: Option<Duration>) -> Resu
             .find(|| answer_in(tenure, number))?
         {
             Some(Answer::Granted { gid }) => return Ok(Outcome::Granted(gid)),
-            Some(Answer::Deadlock { member, pid }) => return Err(deadlock(lock, member, pid)),
+            Some(Answer::Deadlock { member, pid }) => {
+                return Err(deadlock(
+                    lock.mode,
+                    group_locks::tag_of(lock.key, backend::database()),
+                    member,
+                    pid,
+                ));
+            }
             Some(Answer::Again {}) => return Ok(Outcome::Again),
             Some(Answer::Lost {}) => return Ok(Outcome::Lost),
             Some(Answer::Busy {} | Answer::Value { .. }) => return Ok(Outcome::Busy),
@@ -187,15 +211,19 @@ fn wait(number: u64, lock: Lock, tenure: u64, timeout: Option<Duration>) -> Resu
             None => {}
         }
         send(number, Question::Search {});
-        // A later wait in the lock manager of any member may close a cycle.
-        until_search = victim::deadlock_timeout().max(LOOK_INTERVAL);
+        until_search = search_again();
     }
 }
 
-fn deadlock(lock: Lock, member: MemberId, pid: i32) -> PgError {
+pub(super) fn deadlock(
+    mode: Mode,
+    tag: Option<sys::LOCKTAG>,
+    member: MemberId,
+    pid: i32,
+) -> PgError {
     group_locks::count_deadlock();
-    let (own, mode) = (group_locks::identity().0, lock.mode.name());
-    let what = describe(lock.key);
+    let (own, mode) = (group_locks::identity().0, mode.name());
+    let what = describe(tag);
     let blocker = match pid {
         0 => "a process".into(),
         pid => format!("process {pid}"),
@@ -207,14 +235,16 @@ fn deadlock(lock: Lock, member: MemberId, pid: i32) -> PgError {
         .hint("pg_stat_replication_lock_waits shows who waits for whom in the replication group.")
 }
 
-fn describe(key: Key) -> String {
-    let Some(tag) = group_locks::tag_of(key, backend::database()) else {
+fn describe(tag: Option<sys::LOCKTAG>) -> String {
+    let Some(tag) = tag else {
         return "the commits of the group".into();
     };
     let (a, b, c) = (tag.locktag_field1, tag.locktag_field2, tag.locktag_field3);
     match u32::from(tag.locktag_type) {
         sys::LOCKTAG_TUPLE => format!("a row of relation {b} of database {a}"),
         sys::LOCKTAG_ADVISORY => format!("advisory lock [{a},{b},{c},{}]", tag.locktag_field4),
+        sys::LOCKTAG_TRANSACTION | sys::LOCKTAG_SPECULATIVE_TOKEN => format!("transaction {a}"),
+        sys::LOCKTAG_VIRTUALTRANSACTION => format!("virtual transaction {a}/{b}"),
         sys::LOCKTAG_RELATION => format!("relation {b} of database {a}"),
         _ => format!("object {c} of class {b} of database {a}"),
     }

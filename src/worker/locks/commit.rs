@@ -2,6 +2,7 @@
 
 use super::session::{Cover, check, me, takes_part, with};
 use super::{ask, objects, rows};
+use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::locks::directory::Claim;
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
@@ -45,9 +46,10 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             "A transaction of another member has locked a row of {what}."
         )));
     }
-    exclusive
-        .into_iter()
-        .try_for_each(group_locks::lock_commits)?;
+    for turn in exclusive {
+        group_locks::lock_commits(turn.key.space.0)?;
+        prepare::await_rows(&[turn], true)?;
+    }
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
     if is_coarse || has_twins && has_overflowed {

@@ -7,6 +7,8 @@
 mod advisory;
 pub mod ask;
 pub mod commit;
+pub mod deputies;
+pub mod local_wait;
 pub mod objects;
 pub mod rows;
 pub mod session;
@@ -26,6 +28,7 @@ pub fn transaction_ended() {
         if s.transaction.round.is_some() {
             s.release(|table, me, gid| table.release_rows(me, 0, gid));
             group_locks::set_tries_row(false);
+            group_locks::set_rechecks_unique(false);
         }
         s.transaction = Transaction::new();
     });
@@ -53,6 +56,11 @@ pub fn advisory_of_transaction() -> Vec<Lock> {
         .into_iter()
         .filter(|lock| objects::is_in_lock_manager(*lock))
         .collect()
+}
+
+/// The transaction's turns to write relations whose writers exclude each other.
+pub fn turns() -> Vec<Lock> {
+    with(|s| Vec::from_iter(s.transaction.exclusive.iter().copied()))
 }
 
 /// Releases everything, because the process exits.

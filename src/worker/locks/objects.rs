@@ -15,15 +15,26 @@ use crate::process::databases;
 use crate::process::phase::Phase;
 use crate::process::wait::Standing;
 use crate::shmem::clock::since_boot;
+use crate::shmem::part::Part;
 use crate::worker::errors::{locks_lost, unavailable};
 use std::ffi::c_int;
 
 fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
-    let is_ours = group_locks::has_key(tag, backend::database()) && takes_part();
-    is_ours.then(|| Lock {
+    let lock = (group_locks::has_key(tag, backend::database()) && takes_part()).then(|| Lock {
         key: group_locks::key_of(tag, databases::number(backend::database())),
         mode: Mode::of_lock(mode),
-    })
+    })?;
+    // Only the databases of a group that has several have the same OIDs on all members.
+    let is_shared = || {
+        shmem::board().has_new_defaults()
+            && databases::are_several()
+            && databases::is_replicated(tag.locktag_field3)
+    };
+    (!is_database(lock) || is_shared()).then_some(lock)
+}
+
+fn is_database(lock: Lock) -> bool {
+    lock.key.space.is(Space::OBJECTS) && lock.key.is_database()
 }
 
 /// Called before the lock manager takes a lock. Returns false if the session doesn't wait, and one
@@ -37,6 +48,9 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     } else {
         Patience::Try {}
     };
+    if let Some(part) = slot().part().filter(|part| *part != Part::Session) {
+        return beside_sessions(part, tag, lock, patience);
+    }
     let is_advisory = lock.key.space.is_advisory();
     if !shmem::board().is_on() {
         if is_advisory {
@@ -53,9 +67,9 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         Ok(is_held(tag, mode) || acquire_advisory(lock, patience)?)
     } else if lock.mode.is_weak() {
         weak(lock.as_bar(), patience, || is_held(tag, mode))
-    } else if is_held(tag, mode) || !concerns_others(tag)? {
+    } else if is_held(tag, mode) || !concerns_others(tag, lock, patience)? {
         Ok(true)
-    } else if is_maintenance() {
+    } else if is_maintenance() || scope::current() == Scope::Local {
         maintain(lock, patience)
     } else {
         strong(lock, patience)
@@ -66,32 +80,52 @@ fn is_maintenance() -> bool {
     channel::in_maintenance() || transaction::in_vacuum()
 }
 
-fn has_group() -> bool {
+pub(super) fn has_group() -> bool {
     shmem::board().tenure() != 0 && Standing::Granting.holds()
 }
 
-/// Takes turns with the schema changes of other members. Maintenance changes only this member, so
-/// it raises no bars, and goes on without the group if it must.
+/// Takes the lock for work on this member's own files, which goes on without the group if it must.
 fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
-    // Under its first lock, it could block the helper that it would have to wait for.
-    if with(|s| s.has_locks()) || !has_group() {
+    match shmem::board().has_new_defaults() {
+        _ if !has_group() => Ok(true),
+        true => strong(lock, patience),
+        // It raises no bars. So under its first lock, it could block the helper that it waits for.
+        false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
+        false => acquire(lock, patience, false),
+    }
+}
+
+/// [`before_lock`] for a process that is no session.
+fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
+    if !shmem::board().has_new_defaults() || !has_group() || lock.key.space.is_advisory() {
         return Ok(true);
     }
-    acquire(lock, patience, false)
+    let pass = || weak(lock.as_bar(), patience, || is_in_lock_manager(lock));
+    match part {
+        Part::Parallel if lock.mode.is_weak() => pass(),
+        Part::Autovacuum if !lock.mode.bars() && !is_database(lock) => pass(),
+        Part::Builder if lock.mode.bars() && concerns_others(tag, lock, patience)? => {
+            strong(lock, patience)
+        }
+        _ => Ok(true),
+    }
 }
 
 /// Whether sessions of other members can be in the way of a strong lock.
-fn concerns_others(tag: &sys::LOCKTAG) -> Result<bool> {
-    let is_own = scope::current() == Scope::Local && !is_maintenance();
+fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
     // The creator of an object has this mode from the beginning.
-    if is_own || is_held(tag, sys::AccessExclusiveLock as c_int) {
+    if is_held(tag, sys::AccessExclusiveLock as c_int) {
         return Ok(false);
     }
     if u32::from(tag.locktag_type) != sys::LOCKTAG_RELATION {
-        return Ok(scope::current() != Scope::Open);
+        return Ok(is_database(lock) || !matches!(scope::current(), Scope::Open | Scope::Local));
     }
-    let (persistence, _) = relation::persistence_and_kind(tag.locktag_field2)?;
-    Ok(matches!(persistence, b'p' | b'u'))
+    let (persistence, kind) = relation::persistence_and_kind(tag.locktag_field2)?;
+    let is_brief = lock.mode == Mode::AccessExclusive
+        && scope::current() == Scope::Local
+        && slot().maintains_concurrently()
+        && (kind == b'i' || patience == Patience::Try {});
+    Ok(matches!(persistence, b'p' | b'u') && !is_brief)
 }
 
 /// Passes the bars for a weak lock, unless the session `has_it`. Reads go on without the group if
@@ -166,8 +200,11 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
     Ok(true)
 }
 
+/// Whether a lock keeps out weak ones, or autovacuum.
 fn has_bars(lock: Lock) -> bool {
-    lock.key.space.is(Space::OBJECTS) && lock.mode.bars()
+    let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
+    lock.key.space.is(Space::OBJECTS)
+        && (lock.mode.bars() || is_relation && shmem::board().has_new_defaults())
 }
 
 fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {
@@ -200,7 +237,11 @@ pub(super) fn release(lock: Lock) {
     with(|s| {
         if s.objects.remove(&lock) {
             s.release(|table, me, gid| {
-                let bars = has_bars(lock).then(|| table.release(me, lock.as_bar(), gid));
+                let bars = lock
+                    .key
+                    .space
+                    .is(Space::OBJECTS)
+                    .then(|| table.release(me, lock.as_bar(), gid));
                 table.release(me, lock, gid).max(bars.unwrap_or_default())
             });
         }
@@ -220,7 +261,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if slot().seat.announced() == Some(lock.as_bar()) {
         slot().seat.withdraw();
     }
-    if lock.key.space.is_advisory() || !lock.mode.is_weak() {
+    if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
     }
     // A certified transaction must not read its queue. It tells the manager at its end.
@@ -229,6 +270,12 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     } else if slot().seat.take_watch() {
         ask::wake_manager();
     }
+}
+
+/// Whether the lock stays until the transaction ends. A statement about a database rolls its checks
+/// back, because a helper needs this server's lock to carry it out.
+fn outlasts_checks(lock: Lock) -> bool {
+    is_database(lock) && scope::current() == Scope::Local
 }
 
 pub(super) fn is_in_lock_manager(Lock { key, mode }: Lock) -> bool {
@@ -249,7 +296,9 @@ pub fn unlocked_all() {
 
 /// Releases a lock for which the subtransaction was waiting in the lock manager.
 pub(super) fn subtransaction_aborted() {
-    if let Some(lock) = with(|s| s.newest.take()).filter(|lock| !is_in_lock_manager(*lock)) {
+    if let Some(lock) = with(|s| s.newest.take())
+        .filter(|lock| !is_in_lock_manager(*lock) && !outlasts_checks(*lock))
+    {
         release(lock);
     }
     slot().seat.withdraw();

@@ -2,8 +2,8 @@
 
 use super::ask::{self, Outcome};
 use super::session::{Cover, begin, me, takes_part, with};
-use crate::capture::relation::Relation;
-use crate::capture::row_locks::{self, Use, Wanted};
+use crate::capture::relation::{Relation, lookup as relation_of};
+use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::{catalog_locks, prepare, transaction as captured};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
@@ -16,6 +16,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guc, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
+use crate::shmem::part::Upkeep;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness;
 use crate::writeset::key::KEY_WRITES_ONLY;
@@ -89,19 +90,41 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 /// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
 /// another member does that first, the heap finds the row changed, as on one server.
 pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
-    if waits_for_catalogs() && catalog_locks::may_need(oid) {
-        lock_catalog_row(oid, tid, Use::Delete)?;
+    if waits_for_catalogs() && (catalog_locks::may_need(oid) || is_changed_by_analyze(oid)) {
+        lock_catalog_row(oid, tid, Use::Delete, true)?;
     }
     Ok(())
+}
+
+/// ANALYZE clears `relhassubclass`. The change stays local, but a helper would wait for the row.
+fn is_changed_by_analyze(catalog: u32) -> bool {
+    catalog == sys::RelationRelationId
+        && channel::slot().upkeep() == Some(Upkeep::Lazy)
+        && shmem::board().has_new_defaults()
+        && super::objects::has_group()
 }
 
 /// Called before a table is truncated or gets an index. Helpers then write its row of `pg_class`,
 /// which GRANT changes without a lock that would keep it away.
 pub fn before_storage_change(table: Handle) -> Result<()> {
+    lock_class_row(table, true)
+}
+
+/// Waits for such a GRANT, as ANALYZE does on one server.
+pub fn await_class_row(table: Handle) -> Result<()> {
+    lock_class_row(table, false)
+}
+
+fn lock_class_row(table: Handle, keeps: bool) -> Result<()> {
     let is_permanent = relation::form(table).relpersistence as u8 != b't';
     if waits_for_catalogs() && is_permanent && !relation::is_created_here(table) {
         let tid = group_locks::class_row(relation::oid(table))?;
-        lock_catalog_row(sys::RelationRelationId, tid, Use::Lock(LockMode::Share))?;
+        lock_catalog_row(
+            sys::RelationRelationId,
+            tid,
+            Use::Lock(LockMode::Share),
+            keeps,
+        )?;
     }
     Ok(())
 }
@@ -110,14 +133,14 @@ fn waits_for_catalogs() -> bool {
     waits() && channel::phase() == Phase::Open
 }
 
-fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use) -> Result<()> {
+fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool) -> Result<()> {
     let Some(rel) = relation::open_unlocked(oid)? else {
         return Ok(());
     };
     let locks = row_locks::of_catalog_row(rel, tid, usage)?;
     relation::close(rel, 0)?;
     if let Some(locks) = locks {
-        acquire(&locks, Patience::Wait {}, true)?;
+        acquire(&locks, Patience::Wait {}, keeps)?;
     }
     Ok(())
 }
@@ -183,6 +206,11 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
+    if !is_optimistic() && shmem::board().has_new_defaults() {
+        for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
+            change_deferrable(value.lock)?;
+        }
+    }
     if !wanted.is_empty() {
         let locks: smallvec::SmallVec<[Lock; 4]> = wanted.iter().map(|w| w.lock).collect();
         if is_optimistic() {
@@ -195,24 +223,77 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
     }
     for Wanted {
         lock,
-        usage,
+        mut usage,
         has_twins,
+        is_turn,
     } in wanted.drain(..)
     {
-        match usage {
-            // The group's lock keeps other members away. A lock of the same key on this member was
-            // on another row.
-            Some(mut usage) if has_twins && !is_optimistic() => {
-                with(|s| s.transaction.has_twins = true);
-                usage.flags |= KEY_WRITES_ONLY;
-                captured::key(lock.key.space.0, lock.key.id, usage)?;
-            }
-            Some(usage) => captured::key(lock.key.space.0, lock.key.id, usage)?,
-            None => drop(with(|s| s.transaction.exclusive.insert(lock.key.space.0))),
+        if is_turn {
+            prepare::await_rows(&[lock], true)?;
+            with(|s| s.transaction.exclusive.insert(lock));
+        } else if has_twins && !is_optimistic() {
+            // The group's lock keeps other members away. A lock of the same key on this member was on
+            // another row.
+            with(|s| s.transaction.has_twins = true);
+            usage.flags |= KEY_WRITES_ONLY;
         }
+        captured::key(lock.key.space.0, lock.key.id, usage)?;
     }
     SPARE.set(wanted);
     Ok(())
+}
+
+/// The lock that those share who remove a value of a deferrable unique index.
+fn of_removal(value: Lock, mode: Mode) -> Lock {
+    Lock::new(value.key.space, !value.key.id, mode)
+}
+
+/// Locks such a value that is added or removed. As on one server, only its check waits for others.
+/// A removal can't make a duplicate, so certification need not know of it.
+fn change_deferrable(value: Lock) -> Result<()> {
+    with(|s| s.transaction.tried = None);
+    if value.mode != Mode::Insert {
+        return acquire(
+            &[of_removal(value, Mode::RowShared)],
+            Patience::Wait {},
+            true,
+        )
+        .map(drop);
+    }
+    if let Some(gid) = acquire(&[value], Patience::Claim {}, true)? {
+        ask::await_grant(gid)?;
+        return captured::key(value.key.space.0, value.key.id, DEFERRABLE);
+    }
+    with(|s| s.transaction.rechecks = true);
+    group_locks::set_rechecks_unique(true);
+    Ok(())
+}
+
+/// Called before the value of a new row in such an index is checked.
+pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
+    let rechecks = with(|s| s.transaction.rechecks);
+    let relation = if rechecks {
+        Some(relation_of(rel)?)
+    } else {
+        awaited(rel)?
+    };
+    let Some(value) = relation.map_or(Ok(None), |relation| {
+        row_locks::of_value(rel, &relation, index, tuple)
+    })?
+    else {
+        return Ok(());
+    };
+    if rechecks {
+        acquire(&[value], Patience::Wait {}, true)?;
+        captured::enter()?;
+        captured::key(value.key.space.0, value.key.id, DEFERRABLE)?;
+    }
+    acquire(
+        &[of_removal(value, Mode::NoKeyUpdate)],
+        Patience::Wait {},
+        false,
+    )
+    .map(drop)
 }
 
 fn claim_later(locks: &[Lock]) {

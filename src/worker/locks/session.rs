@@ -8,10 +8,12 @@ use crate::locks::key::Lock;
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::Result;
-use crate::pg::{shmem, sys};
+use crate::pg::{backend, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::process::{left, membership};
+use crate::shmem::SlotNo;
+use crate::shmem::part::Part;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::last_commit;
 use std::cell::{Cell, RefCell};
@@ -57,10 +59,12 @@ pub(super) struct Transaction {
     pub(super) has_overflowed: bool,
     /// Row locks that it asks for at COMMIT.
     pub(super) claims: Vec<Lock>,
-    /// Relations whose writers commit one at a time.
-    pub(super) exclusive: BTreeSet<u32>,
+    /// Its turns to write relations whose writers commit one at a time.
+    pub(super) exclusive: BTreeSet<Lock>,
     /// Whether it has keys that equal rows share.
     pub(super) has_twins: bool,
+    /// Whether it has put off the lock of a value of a deferrable unique index.
+    pub(super) rechecks: bool,
     /// The advisory locks that it has asked for, and that end with it.
     pub(super) advisory: BTreeSet<Lock>,
 }
@@ -77,6 +81,7 @@ impl Transaction {
             claims: Vec::new(),
             exclusive: BTreeSet::new(),
             has_twins: false,
+            rechecks: false,
             advisory: BTreeSet::new(),
         }
     }
@@ -131,26 +136,39 @@ pub(super) fn me() -> u32 {
     shmem::my_slot().0
 }
 
-/// Makes this session known to the views and signals of other members.
-pub fn introduce() {
+/// Makes this process known to the manager, and to the views and signals of other members.
+pub fn introduce(part: Part) {
     channel::attach(false);
     let (pid, user) = group_locks::identity();
     slot().user.set(&user);
+    slot().part.store(part as u32, Ordering::SeqCst);
     slot().pid.store(pid.cast_unsigned(), Ordering::SeqCst);
 }
 
-/// Whether this process takes the group's locks. Helpers and parallel workers don't, because they
-/// work for a session that has them.
+/// Lets this process take part in the group's locks from now on.
+pub fn take_part_as(part: Part) {
+    introduce(part);
+    group_locks::set_takes_locks();
+    TAKES_PART.set(Some(true));
+}
+
+/// Whether this process takes part in the group's locks.
 pub fn takes_part() -> bool {
     TAKES_PART.get().unwrap_or_else(|| {
-        let takes_part = group_locks::is_session();
-        if takes_part {
-            introduce();
-            group_locks::set_takes_locks();
-        }
-        TAKES_PART.set(Some(takes_part));
-        takes_part
+        TAKES_PART.set(Some(false));
+        natural_part().map(take_part_as).is_some()
     })
+}
+
+fn natural_part() -> Option<Part> {
+    if group_locks::is_session() {
+        return Some(Part::Session);
+    }
+    if backend::is_autovacuum() {
+        return Some(Part::Autovacuum);
+    }
+    let leader = shmem::shared().slot(SlotNo(group_locks::leader_of(me())));
+    (leader.part() == Some(Part::Session)).then_some(Part::Parallel)
 }
 
 /// Called before a session takes a lock without the group. Fails if sessions of other servers may

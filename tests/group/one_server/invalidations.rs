@@ -63,7 +63,7 @@ fn every_kind_travels_with_its_commit() {
         "CREATE TEMP TABLE own (id int4 PRIMARY KEY) INHERITS (proxy) ON COMMIT DELETE ROWS",
         "CREATE TEMP TABLE second () INHERITS (proxy)",
         "INSERT INTO own VALUES (1)",
-        "ANALYZE t",
+        "SET replication_maintenance = member; ANALYZE t",
         "DISCARD TEMP",
     ] {
         run(origin, sql);

@@ -2,6 +2,7 @@
 
 mod activity;
 mod advisory;
+mod bystanders;
 mod catalogs;
 mod databases;
 mod equal_databases;
@@ -11,6 +12,7 @@ mod faults;
 mod foreign;
 mod invalidations;
 mod logins;
+mod maintenance;
 mod net;
 mod one_holder;
 mod reads;
@@ -19,6 +21,7 @@ mod rights;
 mod role_names;
 mod rows;
 mod sequences;
+mod sick;
 mod signals;
 mod switch;
 mod tables;
@@ -197,4 +200,18 @@ fn everywhere<T: Send>(
         let results = threads.into_iter().map(|t| t.join().expect("a session"));
         results.collect()
     })
+}
+
+/// The only value of a query on each member.
+fn on_each(group: &TestGroup, sql: &str) -> [String; 3] {
+    [1, 2, 3].map(|number| text(&mut group.client(number), sql))
+}
+
+/// Fails unless all members take a commit, and show it.
+fn assert_bystanders_go_on(group: &TestGroup) {
+    for member in [1, 2, 3, 1] {
+        session(group, member, "SET statement_timeout = '25s'")
+            .batch_execute("NOTIFY bystanders")
+            .expect("a bystander");
+    }
 }

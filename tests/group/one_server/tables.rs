@@ -17,6 +17,15 @@ fn schema_changes_wait_and_are_waited_for() {
         ("LOCK t IN SHARE MODE", write),
         (write, "LOCK t IN EXCLUSIVE MODE; SELECT"),
         ("ALTER TABLE t ADD d int4", "VACUUM t"),
+        (read, "VACUUM FULL t"),
+        (write, "REINDEX TABLE t"),
+        (read, "REINDEX TABLE CONCURRENTLY t"),
+        ("CLUSTER t USING t_pkey", read),
+        ("REINDEX INDEX t_pkey", write),
+        (
+            "UPDATE t SET v = 0; ANALYZE t",
+            "COMMENT ON TABLE t IS 'loaded'",
+        ),
         (read, "TRUNCATE t"),
     ];
     for (n, (first, second)) in cases.into_iter().enumerate() {
@@ -32,9 +41,9 @@ fn schema_changes_wait_and_are_waited_for() {
         .client(1)
         .batch_execute("SET lock_timeout = 50; DROP TABLE t");
     assert_eq!(code(&timed), "55P03");
-    // Neither has left anything in the way, and maintenance changes only its own member.
+    // Neither has left anything in the way.
     group.execute(1, "INSERT INTO t VALUES (1)");
-    group.execute(3, "VACUUM FULL t");
+    group.execute(3, "VACUUM t");
     run(&mut reader, "COMMIT");
     group.assert_identical();
 }

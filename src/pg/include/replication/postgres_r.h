@@ -113,6 +113,13 @@ pgr_xid_assigned(void)
 #define PGR_UNLOGGED_SHARED	1
 #define PGR_UNLOGGED_LOCAL	2
 
+/* Processes that do maintenance for sessions of other members at the same time. */
+#define PGR_DEPUTIES_MAX 16
+
+/* Values of replication_maintenance. */
+#define PGR_MAINTENANCE_AUTO	0
+#define PGR_MAINTENANCE_MEMBER	1
+
 /* Values of replication_activity. */
 #define PGR_ACTIVITY_AUTO	0
 #define PGR_ACTIVITY_GROUP	1
@@ -154,13 +161,13 @@ extern void pgr_shmem_init(void);
 
 /*
  * Worker slots that are kept for the helpers of the first database and for those
- * of all others, each one more than their setting, and for the processes that
+ * of all others, each one more than their setting, for deputies, and for the processes that
  * rebuild indexes, compare rows, visit databases, and keep and copy slots.
  */
 static inline int
 pgr_helper_slots(void)
 {
-	return pgr_takes_part ? replication_helpers + replication_max_helpers + 8 : 0;
+	return pgr_takes_part ? replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + 8 : 0;
 }
 
 /* Worker slots beside max_worker_processes: helpers and the coordinator. */
@@ -658,15 +665,16 @@ pgr_failed_xact_errcode(void)
 }
 
 /*
- * A helper is about to sleep until a heavyweight lock is free (again after each
- * wake-up): tells those in its way to abort.
+ * The process is about to sleep until a heavyweight lock is free (again after each
+ * wake-up).  A helper tells those in its way to abort.  A session looks for a
+ * deadlock across members.
  */
 extern void pgr_do_blocked(const LOCKTAG *tag, LOCKMODE mode);
 
 static inline void
 pgr_blocked(const LOCKTAG *tag, LOCKMODE mode)
 {
-	if (unlikely(pgr_is_helper))
+	if (unlikely(pgr_is_helper || pgr_enabled))
 		pgr_do_blocked(tag, mode);
 }
 
@@ -863,6 +871,18 @@ pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
 	return !pgr_is_shared_lock(tag) || pgr_do_lock(tag, mode, sessionLock, dontWait);
 }
 
+/* Another member may have a new value of a deferrable unique index, so all are checked again. */
+extern PGDLLIMPORT bool pgr_rechecks_unique;
+extern void pgr_do_check_unique(Relation table, Oid index, HeapTuple tuple);
+
+/* Such a check of a row is next: waits for those who add or remove its value elsewhere. */
+static inline void
+pgr_check_unique(Relation table, Oid index, TupleTableSlot *slot)
+{
+	if (pgr_replicated())
+		pgr_do_check_unique(table, index, ExecFetchSlotHeapTuple(slot, false, NULL));
+}
+
 /* The process no longer has a lock in this mode.  Raises nothing. */
 static inline void
 pgr_unlocked(const LOCKTAG *tag, LOCKMODE mode)
@@ -1007,6 +1027,9 @@ pgr_from_group(char relpersistence)
 /* The next value of such a sequence. */
 extern int64 pgr_do_nextval(Relation seqrel);
 
+/* Takes the values that nobody has got yet out of a copy of its state.  nextval is locked out. */
+extern void pgr_do_sequence_position(Relation seqrel, int64 *last_value, bool *is_called);
+
 /* Sets such a sequence, to a value within its limits. */
 extern void pgr_do_setval(Relation seqrel, int64 last_value, bool is_called);
 
@@ -1123,6 +1146,17 @@ extern void pgr_start_server_replication(List *args);
 /* A statement about a database is run only for its checks, and rolled back. */
 extern PGDLLIMPORT bool pgr_checks_database;
 extern void pgr_do_database_checked(Oid dbid, Oid template_id, Oid owner);
+
+/* Such a statement has found other sessions in the database. */
+extern PGDLLIMPORT bool pgr_met_backends;
+
+/* Returns true if the library waits for them, without the lock that helpers need to start. */
+static inline bool
+pgr_waits_for_backends_itself(void)
+{
+	pgr_met_backends = pgr_checks_database;
+	return pgr_met_backends;
+}
 
 /* Such a statement has passed them.  Returns true if it must return now. */
 static inline bool

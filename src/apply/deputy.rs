@@ -1,0 +1,146 @@
+//! A deputy: the process that does a job for a session of another member, outside of the order of
+//! commits (`locks/manager/deputies.rs`).
+
+use super::postponed;
+use crate::capture::scope::{self, Scope};
+use crate::commands::start_stop::flush_all_wal;
+use crate::ids::Gid;
+use crate::locks::desks::{Deputy, Desk};
+use crate::locks::job::{Failure, Job, VacuumOptions, Work};
+use crate::pg::group_locks::{self, with_table};
+use crate::pg::guard::{self, Result};
+use crate::pg::{self, deputy, elog, heap, rebuild, shmem, sys, transaction};
+use crate::process::databases;
+use crate::process::wait::Wait;
+use crate::shmem::part::{Part, Upkeep};
+use crate::utility::maintenance;
+use crate::worker::fresh;
+use crate::worker::locks::{ask, session};
+use std::cell::Cell;
+use std::mem::ManuallyDrop;
+use std::time::Duration;
+
+/// A deputy waits so long for another job. A statement may have one for each table.
+const LINGER: Duration = Duration::from_millis(300);
+
+thread_local! {
+    /// The work that the process has begun, and not completed.
+    static UNFINISHED: Cell<Option<Work>> = const { Cell::new(None) };
+}
+
+fn at_desk<T>(body: impl FnOnce(&mut Desk) -> T) -> T {
+    let number = pg::databases::of_worker() as usize;
+    with_table(|table| body(&mut table.head.desks.all[number]))
+}
+
+fn failure(sqlstate: &str, message: &str) -> Failure {
+    Failure {
+        sqlstate: guard::pack_sqlstate(sqlstate),
+        message: message.into(),
+    }
+}
+
+/// Main function of the process.
+pub fn main() -> Result<()> {
+    let me = Deputy {
+        slot: shmem::my_slot().0,
+        pid: group_locks::identity().0,
+    };
+    let Some(database) = at_desk(|desk| desk.sit_down(me)) else {
+        return Ok(());
+    };
+    transaction::before_exit(ended)?;
+    enter(databases::oid(database), Part::Deputy)?;
+    // An error that ends the process lies in this memory when it is reported.
+    let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr deputy")?);
+    while let Some((job, after)) = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
+        .at_most(LINGER)
+        .find(|| Ok(at_desk(Desk::take)))?
+    {
+        memory.reset();
+        let failed = memory
+            .within(|| run(&job, after))
+            .err()
+            .map(|error| failure(&error.sqlstate(), &error.message()));
+        if failed.is_some() {
+            memory.within(transaction::abort)?;
+            tidy_up();
+        }
+        at_desk(|desk| desk.finish(failed));
+        ask::wake_manager();
+    }
+    Ok(())
+}
+
+/// Connects a process that maintains this member's own files.
+pub(super) fn enter(database: u32, part: Part) -> Result<()> {
+    rebuild::connect(database)?;
+    scope::replace(Scope::Local);
+    session::take_part_as(part);
+    deputy::set(c"default_transaction_isolation", "read committed")?;
+    deputy::set(c"transaction_timeout", "0")
+}
+
+fn run(job: &Job, after: Gid) -> Result<()> {
+    for (name, value) in deputy::SETTINGS.into_iter().zip(job.settings) {
+        deputy::set(name, &value.to_string())?;
+    }
+    ask::await_grant(after)?;
+    fresh::await_invalidations()?;
+    UNFINISHED.set(Some(job.work));
+    perform(job.work)?;
+    UNFINISHED.set(None);
+    Ok(())
+}
+
+/// Does the work, durably. Called outside of transactions; after an error one may be open.
+pub(super) fn perform(work: Work) -> Result<()> {
+    maintenance::begin(Upkeep::Concurrent)?;
+    // VACUUM marks only rows as visible to all whose commit is on disk.
+    flush_all_wal()?;
+    match work {
+        Work::Build { table, index } if deputy::build(table, index)? => {}
+        Work::Build { index, .. } | Work::Rebuild { index, .. } => {
+            rebuild::drop_leftovers(index)?;
+            rebuild::rebuild(index)?;
+        }
+        Work::Tidy { index, .. } => rebuild::drop_leftovers(index)?,
+        Work::Vacuum { table, options } => deputy::vacuum(table, options)?,
+        Work::Horizons {} => {
+            let flags = sys::VACOPT_VACUUM | sys::VACOPT_ONLY_DATABASE_STATS;
+            deputy::vacuum(
+                0,
+                VacuumOptions {
+                    flags,
+                    ..VacuumOptions::default()
+                },
+            )?;
+        }
+    }
+    maintenance::end(None);
+    if matches!(work, Work::Build { .. } | Work::Rebuild { .. }) {
+        flush_all_wal()?;
+    }
+    Ok(())
+}
+
+/// Has the copy of an index dropped that the process leaves behind. No user would look for it here.
+fn tidy_up() {
+    if let Some(Work::Rebuild { table, index }) = UNFINISHED.take()
+        && let Err(error) = postponed::add(Work::Tidy { table, index })
+    {
+        elog::log(sys::WARNING, &error.message());
+    }
+}
+
+extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
+    guard::boundary_nofail(|| {
+        at_desk(|desk| {
+            desk.leave(failure(
+                "57P01",
+                "the process that did the work was terminated",
+            ))
+        });
+        tidy_up();
+    });
+}

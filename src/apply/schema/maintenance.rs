@@ -1,0 +1,120 @@
+//! Applies the messages of maintenance (`capture/maintenance.rs`).
+
+use super::with_open;
+use crate::apply::applier::Applier;
+use crate::apply::{current, postponed, set_aside};
+use crate::capture::maintenance::Message;
+use crate::codec::Codec;
+use crate::ids::MemberId;
+use crate::locks::job::Work;
+use crate::pg::group_locks::with_table;
+use crate::pg::guard::{Result, internal};
+use crate::pg::schema::{self, Object};
+use crate::pg::{catalog, deputy, elog, local, rebuild, relation, shmem, statistics, sys};
+use crate::worker::abort_request;
+
+impl Applier<'_> {
+    /// Handles a message. `origin` is not known while its transaction has no place in the order.
+    pub(in crate::apply) fn maintain(
+        &mut self,
+        content: &[u8],
+        origin: Option<MemberId>,
+    ) -> Result<()> {
+        let message = Message::decoded(content)
+            .ok_or_else(|| internal("a message about maintenance is damaged"))?;
+        if self.schema.announced {
+            self.begin_schema()?;
+        }
+        self.before_rows()?;
+        let memory = self.memory;
+        memory.reset();
+        memory.within(|| match message {
+            Message::Reindex { table, index } => self.reindex(table, index),
+            Message::Rewrite { table, index } => self.write_anew(table, table, index).map(drop),
+            Message::Size {
+                table,
+                relation,
+                rows,
+                pages,
+            } => {
+                relation::lock(table, sys::ShareUpdateExclusiveLock as i32)?;
+                with_open(relation, sys::AccessShareLock, |rel| {
+                    statistics::store_size(rel, f32::from_bits(rows), pages)
+                })
+            }
+            Message::Statistic { is_extended, tuple } => statistics::store(is_extended, &tuple),
+            Message::Due { id, .. }
+                if origin == Some(shmem::group().me())
+                    || with_table(|table| table.head.desks.has_done(id)) =>
+            {
+                Ok(())
+            }
+            Message::Due { work, .. } => self.catch_up_on(work),
+        })?;
+        self.show()
+    }
+
+    /// An index that can't be built again may have wrong entries, so it is set aside.
+    fn reindex(&self, table: u32, index: u32) -> Result<()> {
+        if !self.write_anew(table, 0, index)? && rebuild::set_aside(index)?.is_some() {
+            set_aside::leave_work();
+        }
+        Ok(())
+    }
+
+    /// Returns false if this member keeps its old files, for example for lack of room. It has the
+    /// same rows in any case.
+    fn write_anew(&self, table: u32, rewritten: u32, index: u32) -> Result<bool> {
+        let Some(rel) = relation::open(table, sys::ShareLock as i32)? else {
+            return Ok(false);
+        };
+        let name = relation::name(rel);
+        let failure = schema::with_settings(rel, &self.schema.settings, || {
+            relation::close(rel, 0)?;
+            deputy::write_anew(rewritten, index)
+        })?;
+        match failure {
+            None => catalog::parts(table)?
+                .into_iter()
+                .try_for_each(local::unpin)
+                .map(|()| true),
+            Some(error) if abort_request::is_made() || current::is_giving_way(&error) => Err(error),
+            Some(error) => {
+                elog::log(
+                    sys::WARNING,
+                    &format!(
+                        "could not repeat another member's maintenance of table \"{name}\": {error}"
+                    ),
+                );
+                Ok(false)
+            }
+        }
+    }
+
+    /// Handles work that the other members have done without this one.
+    fn catch_up_on(&self, work: Work) -> Result<()> {
+        let (Work::Build { table, index } | Work::Rebuild { table, index }) = work else {
+            return postponed::add(work);
+        };
+        // This waits for a deputy that was dismissed.
+        relation::lock(table, sys::ShareUpdateExclusiveLock as i32)?;
+        let Some(row) = catalog::row(Object {
+            class: sys::IndexRelationId,
+            oid: index,
+        })?
+        else {
+            return Ok(());
+        };
+        match (
+            row.is_set(sys::Anum_pg_index_indisvalid),
+            row.is_set(sys::Anum_pg_index_indisready),
+        ) {
+            (true, _) if shmem::group().is_open() => postponed::add(work),
+            // Nobody waits for a member that is closed, and its clients never see the old entries.
+            (true, _) => self.reindex(table, index),
+            // It takes entries, but may lack some.
+            (false, true) => rebuild::set_aside(index).map(drop),
+            (false, false) => Ok(()),
+        }
+    }
+}

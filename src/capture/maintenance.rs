@@ -1,0 +1,47 @@
+//! What maintenance tells the other members in the order of commits.
+
+use super::message::MAINTENANCE;
+use super::{schema, transaction};
+use crate::codec::{Codec, variants};
+use crate::locks::job::Work;
+use crate::pg::guard::Result;
+
+/// The content of a message with the prefix [`MAINTENANCE`].
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the variants explain their fields")]
+pub enum Message {
+    /// Plain REINDEX of an index.
+    Reindex { table: u32, index: u32 },
+    /// CLUSTER; VACUUM FULL if the index is 0.
+    Rewrite { table: u32, index: u32 },
+    /// The size that ANALYZE has found for a table or one of its indexes. `rows` has the bits of
+    /// `reltuples`.
+    Size {
+        table: u32,
+        relation: u32,
+        rows: u32,
+        pages: u32,
+    },
+    /// A heap tuple of its statistics. It comes after the size.
+    Statistic { is_extended: bool, tuple: Vec<u8> },
+    /// Work for each member that has not done the job with this id.
+    Due { id: u64, work: Work },
+}
+
+variants!(Message {
+    1 => Reindex { table, index },
+    2 => Rewrite { table, index },
+    3 => Size { table, relation, rows, pages },
+    4 => Statistic { is_extended, tuple },
+    5 => Due { id, work },
+});
+
+/// Appends a message to the changeset of the current transaction.
+pub fn append(message: &Message) -> Result<()> {
+    transaction::enter()?;
+    if matches!(message, Message::Reindex { .. } | Message::Rewrite { .. }) {
+        transaction::changes_schema();
+        schema::add_settings()?;
+    }
+    transaction::append(|builder| builder.message(MAINTENANCE, &message.encoded()))
+}

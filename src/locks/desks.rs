@@ -1,0 +1,167 @@
+//! Where the manager gives jobs to deputies, and gets their results. The desks are in the table of
+//! locks. All bytes 0 are their initial state.
+
+use super::job::{Failure, Job};
+use crate::codec::Codec;
+use crate::ids::Gid;
+use crate::limits::DEPUTIES_MAX;
+
+/// Room for a job, or for a failure with most of its message.
+const NOTE_BYTES: usize = 512;
+/// A job that is forgotten before its end is applied is done once more.
+const DONE_KEPT: usize = 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+enum Stage {
+    Vacant = 0,
+    /// The note has a job.
+    Offered,
+    Taken,
+    /// The note has the result.
+    Finished,
+    /// The deputy was told to end.
+    Dismissed,
+}
+
+/// The process at a desk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(C)]
+pub struct Deputy {
+    /// Its slot.
+    pub slot: u32,
+    /// Its PID; 0 for no process.
+    pub pid: i32,
+}
+
+/// The place of one deputy.
+#[derive(Clone, Copy, Debug)]
+#[repr(C)]
+pub struct Desk {
+    stage: Stage,
+    database: u32,
+    deputy: Deputy,
+    note: [u8; NOTE_BYTES],
+}
+
+impl Desk {
+    fn write(&mut self, stage: Stage, note: &impl Codec) {
+        note.put(&mut &mut self.note[..]);
+        self.stage = stage;
+    }
+
+    fn read<T: Codec>(&mut self, from: Stage, to: Stage) -> Option<T> {
+        let note = (self.stage == from).then(|| T::get(&mut &self.note[..]))??;
+        self.stage = to;
+        Some(note)
+    }
+
+    /// Its process.
+    #[must_use]
+    pub fn deputy(&self) -> Option<Deputy> {
+        Some(self.deputy).filter(|deputy| deputy.pid != 0)
+    }
+
+    /// Seats a new process. Returns the number of its database, unless it is not needed.
+    pub fn sit_down(&mut self, deputy: Deputy) -> Option<u32> {
+        (self.stage == Stage::Offered && self.deputy().is_none()).then(|| {
+            self.deputy = deputy;
+            self.database
+        })
+    }
+
+    /// Takes the job, and the GID that its session had seen.
+    pub fn take(&mut self) -> Option<(Job, Gid)> {
+        self.read(Stage::Offered, Stage::Taken)
+    }
+
+    /// Notes the result of that job.
+    pub fn finish(&mut self, mut failure: Option<Failure>) {
+        if let Some(failure) = &mut failure {
+            failure.message.truncate(NOTE_BYTES - 16);
+        }
+        if self.stage == Stage::Taken {
+            self.write(Stage::Finished, &failure);
+        }
+    }
+
+    /// Called when the process ends. A job that it has not taken gets another one.
+    pub fn leave(&mut self, unfinished: Failure) {
+        self.finish(Some(unfinished));
+        self.deputy.pid = 0;
+        if self.stage == Stage::Dismissed {
+            self.stage = Stage::Vacant;
+        }
+    }
+
+    pub(super) fn take_result(&mut self) -> Option<Option<Failure>> {
+        self.read(Stage::Finished, Stage::Vacant)
+    }
+
+    /// Takes the job back. Returns the process that must be ended for that.
+    pub(super) fn dismiss(&mut self) -> Option<Deputy> {
+        let works = matches!(self.stage, Stage::Taken | Stage::Dismissed);
+        self.stage = if works {
+            Stage::Dismissed
+        } else {
+            Stage::Vacant
+        };
+        self.deputy().filter(|_| works)
+    }
+}
+
+/// All desks.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Desks {
+    /// By their numbers.
+    pub all: [Desk; DEPUTIES_MAX],
+    done: [u64; DONE_KEPT],
+    next_done: usize,
+}
+
+impl Default for Desks {
+    fn default() -> Desks {
+        let desk = Desk {
+            stage: Stage::Vacant,
+            database: 0,
+            deputy: Deputy { slot: 0, pid: 0 },
+            note: [0; NOTE_BYTES],
+        };
+        Desks {
+            all: [desk; DEPUTIES_MAX],
+            done: [0; DONE_KEPT],
+            next_done: 0,
+        }
+    }
+}
+
+impl Desks {
+    /// Puts a job on a desk, if possible on one whose deputy is in its database already.
+    pub(super) fn offer(&mut self, job: Job, after: Gid) -> Option<usize> {
+        let fits = |desk: &Desk| {
+            desk.stage == Stage::Vacant
+                && (desk.deputy().is_none() || desk.database == job.database)
+        };
+        let fitting = self
+            .all
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, desk)| fits(desk));
+        let (number, desk) = fitting.min_by_key(|(_, desk)| desk.deputy().is_none())?;
+        desk.database = job.database;
+        desk.write(Stage::Offered, &(job, after));
+        Some(number)
+    }
+
+    pub(super) fn note_done(&mut self, job: u64) {
+        self.done[self.next_done] = job;
+        self.next_done = (self.next_done + 1) % DONE_KEPT;
+    }
+
+    /// Whether this member has lately done the job with this id.
+    #[must_use]
+    pub fn has_done(&self, job: u64) -> bool {
+        job != 0 && self.done.contains(&job)
+    }
+}

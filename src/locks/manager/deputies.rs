@@ -1,0 +1,197 @@
+//! Jobs that this member does for sessions of other members.
+//!
+//! A job ends with the bar of its session. So a cancel, an error and a lost tenure need no message
+//! of their own.
+
+use super::{Manager, Output};
+use crate::codec::Codec;
+use crate::ids::Gid;
+use crate::locks::desks::{Deputy, Desk};
+use crate::locks::frame::Ticket;
+use crate::locks::home::Answers;
+use crate::locks::job::{Failure, Job};
+use crate::locks::key::Owner;
+use crate::locks::request::Answer;
+use crate::locks::server::Server;
+use crate::locks::survey::Edge;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A process that has not come to its desk is asked for again after this time.
+const START_PATIENCE: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+enum Progress {
+    /// No desk is free.
+    Queued,
+    /// Its desk, and when a process was last asked for.
+    AtDesk(usize, Duration),
+    Finished(Option<Failure>),
+}
+
+#[derive(Debug)]
+struct Entry {
+    job: Job,
+    after: Gid,
+    progress: Progress,
+    /// Number of the question by which the session waits for the result.
+    collector: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    entries: BTreeMap<Owner, Entry>,
+    pub is_due: bool,
+}
+
+impl State {
+    /// Handles the release of a session's locks, which also withdraws its question.
+    pub fn released(&mut self, owner: Owner) {
+        if let Some(entry) = self.entries.get_mut(&owner) {
+            (entry.collector, self.is_due) = (None, true);
+        }
+    }
+
+    /// The encoded result of a session's job, once there is one.
+    pub fn result(&self, owner: Owner) -> Option<Vec<u8>> {
+        match &self.entries.get(&owner)?.progress {
+            Progress::Finished(failure) => Some(failure.encoded()),
+            _ => None,
+        }
+    }
+}
+
+fn end(Deputy { pid, .. }: Deputy) -> Output {
+    Output::Signal {
+        pid,
+        terminates: true,
+    }
+}
+
+impl<S: Server> Manager<S> {
+    pub(super) fn delegated(&mut self, owner: Owner, job: Job, after: Gid) {
+        let entry = Entry {
+            job,
+            after,
+            progress: Progress::Queued,
+            collector: None,
+        };
+        if let Some(earlier) = self.deputies.entries.insert(owner, entry) {
+            self.dismiss(&earlier);
+        }
+        self.deputies.is_due = true;
+    }
+
+    /// Lets a session wait for its job. Returns false if this member has none.
+    pub(super) fn collect(&mut self, owner: Owner, number: u64) -> bool {
+        self.deputies.is_due = true;
+        let entry = self.deputies.entries.get_mut(&owner);
+        entry.map(|entry| entry.collector = Some(number)).is_some()
+    }
+
+    fn at_desk<T>(&self, desk: usize, body: impl FnOnce(&mut Desk) -> T) -> T {
+        self.server
+            .with_table(|table| body(&mut table.head.desks.all[desk]))
+    }
+
+    fn dismiss(&mut self, entry: &Entry) {
+        if let Progress::AtDesk(desk, _) = entry.progress {
+            self.out.extend(self.at_desk(desk, Desk::dismiss).map(end));
+        }
+    }
+
+    /// Ends all jobs, also those of an earlier incarnation.
+    pub(super) fn dismiss_all(&mut self) {
+        self.deputies = State::default();
+        self.server.with_table(|table| {
+            let working = table.head.desks.all.iter_mut().filter_map(Desk::dismiss);
+            self.out.extend(working.map(end));
+        });
+    }
+
+    /// Starts and ends jobs, and answers the sessions that need not wait any more.
+    pub(super) fn serve_jobs(&mut self, answers: &mut Answers) {
+        if !std::mem::take(&mut self.deputies.is_due) {
+            return;
+        }
+        for (owner, mut entry) in std::mem::take(&mut self.deputies.entries) {
+            let has_bar = self.bars.holds(owner, entry.job.key());
+            if has_bar {
+                self.advance(&mut entry);
+            }
+            // Nobody waits for a sick member. It does the work later.
+            let lasts = has_bar
+                && (matches!(entry.progress, Progress::Finished(_)) || !self.around.is_sick);
+            let answer = match entry.progress {
+                Progress::Finished(Some(_)) => Some(Answer::Busy {}),
+                Progress::Queued | Progress::AtDesk(..) if lasts => None,
+                _ => Some(Answer::Granted { gid: self.last_gid }),
+            };
+            if let Some(answer) = answer
+                && let Some(number) = entry.collector.take()
+            {
+                if matches!(entry.progress, Progress::Finished(None)) {
+                    self.server
+                        .with_table(|table| table.head.desks.note_done(entry.job.id));
+                }
+                answers.push((
+                    owner.member,
+                    Ticket {
+                        slot: owner.slot,
+                        number,
+                    },
+                    answer,
+                ));
+            }
+            if lasts {
+                self.deputies.entries.insert(owner, entry);
+            } else {
+                self.dismiss(&entry);
+            }
+        }
+    }
+
+    fn advance(&mut self, entry: &mut Entry) {
+        let now = self.server.now();
+        let called = match entry.progress {
+            Progress::Queued if !self.around.is_sick => self
+                .server
+                .with_table(|table| table.head.desks.offer(entry.job, entry.after)),
+            Progress::AtDesk(desk, asked) => {
+                match self.at_desk(desk, |desk| (desk.take_result(), desk.deputy())) {
+                    (Some(result), _) => {
+                        entry.progress = Progress::Finished(result);
+                        None
+                    }
+                    (None, deputy) => {
+                        (deputy.is_none() && now > asked + START_PATIENCE).then_some(desk)
+                    }
+                }
+            }
+            _ => None,
+        };
+        if let Some(desk) = called {
+            entry.progress = Progress::AtDesk(desk, now);
+            self.out
+                .push(match self.at_desk(desk, |desk| desk.deputy()) {
+                    Some(deputy) => Output::Wake(deputy.slot),
+                    None => Output::StartDeputy(desk),
+                });
+        }
+    }
+
+    /// The sessions that wait for deputies of this member.
+    pub(super) fn edges_to_deputies(&self) -> impl Iterator<Item = Edge> {
+        self.deputies.entries.iter().filter_map(|(owner, entry)| {
+            let Progress::AtDesk(desk, _) = entry.progress else {
+                return None;
+            };
+            let deputy = self.at_desk(desk, |desk| desk.deputy())?;
+            Some(Edge::local(
+                *owner,
+                entry.collector?,
+                self.owner(deputy.slot),
+            ))
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! A session's side of the jobs that deputies do for it on the other members.
+
+use super::ask::{self, Outcome};
+use super::session::{self, me, with};
+use crate::capture::maintenance::Message;
+use crate::capture::message::MAINTENANCE;
+use crate::changeset::header::FLAG_SCHEMA;
+use crate::codec::Codec;
+use crate::ids::MemberId;
+use crate::locks::job::{Failure, Job, Work};
+use crate::locks::key::{Lock, Mode, Owner};
+use crate::locks::request::Question;
+use crate::locks::survey::Scope;
+use crate::pg::guard::{self, PgError, Result};
+use crate::pg::{deputy, relation, shmem};
+use crate::process::membership;
+use crate::process::view::others;
+use crate::worker::errors::{locks_lost, unavailable};
+use crate::worker::{detached, inquiry};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+
+/// Has the other members begin. The session must hold a strong lock on the table until the end.
+pub fn delegate(work: Work) -> Result<Job> {
+    let job = Job {
+        id: RandomState::new().hash_one(shmem::order().shown().0),
+        database: membership::number(),
+        work,
+        settings: deputy::settings(),
+    };
+    ask::tell(Question::Delegate { job }).map(|()| job)
+}
+
+/// Waits until the healthy members have done the job. Returns the error of one that has failed.
+pub fn collect(job: &Job) -> Result<Option<PgError>> {
+    session::check()?;
+    let lock = Lock {
+        key: job.key(),
+        mode: Mode::ShareUpdateExclusive,
+    };
+    match ask::ask(Question::Collect {}, lock, with(|s| s.tenure), None)? {
+        Outcome::Granted(gid) => ask::await_grant(gid).map(|()| None),
+        Outcome::Busy => {
+            ask::flush();
+            let mut results = results()?.into_iter();
+            let failure =
+                results.find_map(|(member, failure)| Some(failed(job.work, member, &failure?)));
+            Ok(Some(failure.unwrap_or_else(|| {
+                PgError::new(
+                    "55000",
+                    "the statement has failed on another member of the replication group",
+                )
+                .hint("See the logs of the other members.")
+            })))
+        }
+        Outcome::Closed => Err(unavailable()),
+        Outcome::Again | Outcome::Lost => Err(locks_lost()),
+    }
+}
+
+/// A member with data that has not done the job which was collected last.
+pub fn absentee() -> Result<Option<MemberId>> {
+    let results = results()?;
+    Ok(others()
+        .iter()
+        .map(|member| member.id)
+        .find(|id| results.get(id) != Some(&None)))
+}
+
+/// Tells the members that have not done the job with this id to do its work by themselves.
+pub fn conclude(id: u64, work: Work) -> Result<()> {
+    let concerns_index = matches!(work, Work::Build { .. } | Work::Rebuild { .. });
+    let (flags, message) = (
+        if concerns_index { FLAG_SCHEMA } else { 0 },
+        Message::Due { id, work },
+    );
+    let gid = inquiry::ordered(&detached::send_to(
+        membership::number(),
+        flags,
+        MAINTENANCE,
+        &message.encoded(),
+        &[],
+    )?)?;
+    // Helpers need the lock of the table for it, so the release of that lock must cover it.
+    if concerns_index {
+        ask::await_grant(gid)?;
+    }
+    Ok(())
+}
+
+fn results() -> Result<BTreeMap<MemberId, Option<Failure>>> {
+    let owner = Owner {
+        member: shmem::group().me(),
+        slot: me(),
+    };
+    let details = ask::survey(Scope::Job { owner })?
+        .unwrap_or_default()
+        .details
+        .into_iter();
+    Ok(details
+        .filter_map(|(of, result)| Some((of.member, Codec::decoded(&result)?)))
+        .collect())
+}
+
+fn failed(work: Work, member: MemberId, failure: &Failure) -> PgError {
+    let (code, message) = (
+        guard::unpack_sqlstate(failure.sqlstate),
+        String::from_utf8_lossy(&failure.message),
+    );
+    // These mean the same as if the session had done the work itself.
+    if let Some(code) = ["55P03", "40P01", "57014", "23505"]
+        .into_iter()
+        .find(|same| *same == code)
+    {
+        return PgError::new(code, message).detail(format!(
+            "That has happened on member {member} of the replication group."
+        ));
+    }
+    match work {
+        Work::Build { index, .. } | Work::Rebuild { index, .. } => {
+            build_failed(index, member, failure.sqlstate, &message)
+        }
+        _ => {
+            let name = relation::name_of(work.table()).unwrap_or_default();
+            PgError::new(
+                "55000",
+                format!("member {member} could not vacuum \"{name}\""),
+            )
+            .detail(format!("Its error is: {message} ({code})."))
+            .hint("With \"replication_maintenance\" set to \"member\", VACUUM acts on one member.")
+        }
+    }
+}
+
+/// The error for an index that another member could not build.
+#[must_use]
+pub fn build_failed(index: u32, member: MemberId, sqlstate: u32, message: &str) -> PgError {
+    let (name, code) = (
+        relation::name_of(index).unwrap_or_default(),
+        guard::unpack_sqlstate(sqlstate),
+    );
+    PgError::new(
+        "55000",
+        format!("member {member} could not build index \"{name}\""),
+    )
+    .detail(format!("Its error is: {message} ({code})."))
+    .hint("REINDEX the index when the cause is gone, or drop it.")
+}

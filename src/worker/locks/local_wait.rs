@@ -1,0 +1,85 @@
+//! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
+
+use super::ask;
+use super::session::TAKES_PART;
+use crate::locks::key::Mode;
+use crate::locks::request::{Answer, Question};
+use crate::pg::guard::Result;
+use crate::pg::{backend, group_locks, shmem, sys, victim};
+use crate::process::channel;
+use crate::process::phase::Phase;
+use crate::shmem::SlotNo;
+use crate::shmem::part::Part;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The builder may miss a cancel between two of its transactions.
+const CANCEL_AGAIN: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// The start of the current wait, and the time of its next search.
+    static WAIT: Cell<Option<(u64, Instant)>> = const { Cell::new(None) };
+}
+
+/// Called before each sleep of such a wait.
+pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
+    let is_brief = matches!(
+        u32::from(tag.locktag_type),
+        sys::LOCKTAG_RELATION_EXTEND | sys::LOCKTAG_PAGE
+    );
+    if is_brief
+        || TAKES_PART.get() != Some(true)
+        || !shmem::board().is_on()
+        || channel::phase() != Phase::Open
+    {
+        return Ok(());
+    }
+    let (number, now) = (group_locks::wait_start(), Instant::now());
+    let mut next = match WAIT.get().filter(|(known, _)| *known == number) {
+        Some((_, next)) => next,
+        // The timer of PostgreSQL's own search wakes the process.
+        None => {
+            WAIT.set(Some((number, now + victim::deadlock_timeout())));
+            return cancel_builder(tag, mode);
+        }
+    };
+    if let Some(Answer::Deadlock { member, pid }) = ask::answer(number) {
+        backend::lock_error_cleanup();
+        return Err(ask::deadlock(Mode::of_lock(mode), Some(*tag), member, pid));
+    }
+    if now >= next {
+        ask::send(number, Question::Search {});
+        next = now + ask::search_again();
+        WAIT.set(Some((number, next)));
+    }
+    wake_in(next - now)?;
+    cancel_builder(tag, mode)
+}
+
+fn wake_in(time: Duration) -> Result<()> {
+    victim::look_again_in(i32::try_from(time.as_millis() + 1).unwrap_or(i32::MAX))
+}
+
+fn cancel_builder(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
+    if u32::from(tag.locktag_type) != sys::LOCKTAG_RELATION
+        || Mode::of_lock(mode).is_weak()
+        || !shmem::board().has_new_defaults()
+        || backend::is_autovacuum()
+        || shmem::chores().rebuilding.load(Ordering::Relaxed) == 0
+    {
+        return Ok(());
+    }
+    let is_builder = |holder: &victim::Local| {
+        shmem::shared()
+            .slot(SlotNo(holder.process.cast_unsigned()))
+            .part()
+            == Some(Part::Builder)
+    };
+    victim::blockers(tag, mode)?
+        .running
+        .into_iter()
+        .filter(is_builder)
+        .for_each(victim::cancel);
+    wake_in(CANCEL_AGAIN)
+}

@@ -1,0 +1,303 @@
+//! All waiting happens at the origin, before the order.
+
+use super::{
+    TABLE, Waiting, assert_bystanders_go_on, await_any, fails, number, on_each, run, session,
+    three, watcher, whole,
+};
+use crate::held::await_waiting;
+use crate::support::TestGroup;
+
+/// Has `second` wait on member 3 for `first` on member 2, and expects its SQLSTATE.
+fn waits(group: &TestGroup, first: &str, second: &str, wanted: &str) {
+    let mut holder = session(group, 2, &format!("BEGIN; {first}"));
+    let waiting = Waiting::begin(group, group.client(3), second);
+    assert_bystanders_go_on(group);
+    run(&mut holder, "COMMIT");
+    assert_eq!(waiting.end().1, wanted, "{second} after {first}");
+}
+
+#[test]
+fn a_schema_change_cancels_autovacuum_unless_it_prevents_wraparound() {
+    let init = "CREATE TABLE t WITH (fillfactor = 10, autovacuum_freeze_max_age = 100000, autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1)
+        AS SELECT generate_series(1, 100000) i";
+    let group = whole("waits-autovacuum", 3, "autovacuum_naptime = 1s\n", init);
+    let runs = |what| {
+        await_any(
+            &mut watcher(&group, 1),
+            &format!(
+                "SELECT count(*) FROM pg_stat_activity JOIN pg_locks USING (pid) WHERE query LIKE 'autovacuum:%{what}' AND relation = 't'::regclass AND mode = 'ShareUpdateExclusiveLock'"
+            ),
+        )
+    };
+    runs("public.t");
+    group.execute(2, "ALTER TABLE t SET (autovacuum_enabled = off)");
+    group.execute(1, "DO $$BEGIN FOR i IN 1..101000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END$$");
+    runs("wraparound)");
+    let mut client = session(&group, 2, "SET lock_timeout = '1500ms'");
+    fails(&mut client, "ALTER TABLE t ADD c int4", "55P03");
+    fails(&mut client, "COMMENT ON TABLE t IS 'old'", "55P03");
+    assert_bystanders_go_on(&group);
+    group.assert_identical();
+}
+
+#[test]
+fn parallel_workers_wait_and_are_waited_for() {
+    let function =
+        "CREATE FUNCTION total(pause int4) RETURNS int8 PARALLEL SAFE STABLE LANGUAGE plpgsql
+        AS 'DECLARE n int8 := count(*) FROM t; BEGIN PERFORM pg_sleep(pause); RETURN n; END'";
+    let group = three("waits-parallel", &[TABLE, function].concat());
+    waits(
+        &group,
+        "ALTER TABLE t ADD c int4",
+        "SET debug_parallel_query = on; SELECT total(0)",
+        "00000",
+    );
+    let mut reader = session(&group, 1, "SET debug_parallel_query = on");
+    let cancel = reader.cancel_token();
+    let query = std::thread::spawn(move || fails(&mut reader, "SELECT total(1000)", "57014"));
+    await_waiting(&group, 1, "PgSleep");
+    let waiting = Waiting::begin(&group, group.client(2), "ALTER TABLE t DROP c");
+    cancel.cancel_query(postgres::NoTls).expect("cancel");
+    query.join().expect("the query");
+    waiting.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
+fn a_sequence_is_altered_where_it_stands_and_its_users_wait() {
+    let group = three(
+        "waits-sequences",
+        "CREATE SEQUENCE s MAXVALUE 20; CREATE TABLE t (id serial)",
+    );
+    let next = |member| number(&mut group.client(member), "nextval('s')");
+    assert_eq!(next(2), 1);
+    group.execute(1, "BEGIN; ALTER SEQUENCE s MAXVALUE 3; ROLLBACK");
+    assert_eq!(next(3), 2);
+    group.execute(3, "ALTER SEQUENCE s INCREMENT 5 MAXVALUE 15");
+    assert_eq!(next(1), 7);
+    waits(
+        &group,
+        "SELECT nextval('s')",
+        "ALTER SEQUENCE s RESTART",
+        "00000",
+    );
+    waits(
+        &group,
+        "ALTER SEQUENCE s RESTART 4",
+        "SELECT nextval('s')",
+        "00000",
+    );
+    assert_eq!(next(1), 9);
+    waits(
+        &group,
+        "TRUNCATE t RESTART IDENTITY",
+        "SELECT nextval('t_id_seq')",
+        "00000",
+    );
+    group.assert_identical();
+}
+
+#[test]
+fn a_deferred_unique_value_is_waited_for_at_its_check() {
+    let group = three(
+        "waits-deferred",
+        "CREATE TABLE p (id int4 PRIMARY KEY, pos int4 UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO p VALUES (1, 1)",
+    );
+    for (first, second, end, wanted) in [
+        (
+            "UPDATE p SET pos = 7",
+            "INSERT INTO p VALUES (2, 1)",
+            "ROLLBACK",
+            "23505",
+        ),
+        (
+            "UPDATE p SET pos = 7",
+            "INSERT INTO p VALUES (2, 1)",
+            "COMMIT",
+            "00000",
+        ),
+        (
+            "DELETE FROM p WHERE pos = 7",
+            "UPDATE p SET pos = 7 WHERE id = 2",
+            "COMMIT",
+            "00000",
+        ),
+        (
+            "INSERT INTO p VALUES (3, 3)",
+            "INSERT INTO p VALUES (4, 3)",
+            "COMMIT",
+            "23505",
+        ),
+        (
+            "INSERT INTO p VALUES (5, 5)",
+            "INSERT INTO p VALUES (6, 5)",
+            "ROLLBACK",
+            "00000",
+        ),
+    ] {
+        let mut holder = session(&group, 2, &format!("BEGIN; {first}"));
+        let waiting = Waiting::begin(
+            &group,
+            session(&group, 3, &format!("BEGIN; {second}")),
+            "COMMIT",
+        );
+        run(&mut holder, end);
+        assert_eq!(waiting.end().1, wanted, "{second} after {first}; {end}");
+    }
+    let mut inserter = session(&group, 2, "BEGIN; INSERT INTO p VALUES (8, 5)");
+    group.execute(3, "UPDATE p SET pos = 6 WHERE id = 6");
+    run(&mut inserter, "COMMIT");
+    assert_eq!(
+        on_each(&group, "SELECT array_agg(pos ORDER BY id) FROM p"),
+        ["{7,3,6,5}"; 3]
+    );
+    group.assert_identical();
+}
+
+#[test]
+fn a_new_attribute_of_a_key_waits_for_the_writers_of_its_table() {
+    let init = "CREATE TYPE code AS (nr int4); CREATE TYPE wrapped AS (c code); CREATE TABLE plain (k code);
+        CREATE TABLE t (k code PRIMARY KEY, v int4); INSERT INTO t VALUES (ROW(1), 0); CREATE TABLE deep (k wrapped[] UNIQUE)";
+    let group = three("waits-attributes", init);
+    let _unindexed = session(&group, 1, "BEGIN; INSERT INTO plain VALUES (ROW(1))");
+    waits(
+        &group,
+        "UPDATE t SET v = v + 1",
+        "ALTER TYPE code ADD ATTRIBUTE part int4",
+        "00000",
+    );
+    waits(
+        &group,
+        "INSERT INTO deep VALUES ('{}')",
+        "ALTER TYPE code DROP ATTRIBUTE part",
+        "00000",
+    );
+    let mut writer = session(&group, 1, "UPDATE t SET v = v + 1");
+    group.execute(2, "ALTER TYPE code ADD ATTRIBUTE price money");
+    run(&mut writer, "UPDATE t SET v = v + 1");
+    assert_eq!(on_each(&group, "SELECT v FROM t"), ["3"; 3]);
+    group.assert_identical();
+}
+
+#[test]
+fn prepared_transactions_stop_no_helper() {
+    let group = whole(
+        "waits-prepared",
+        3,
+        "max_prepared_transactions = 5\n",
+        "CREATE TABLE t (during int4range, EXCLUDE USING gist (during WITH &&))",
+    );
+    let mut own = group.local_database(1);
+    run(
+        &mut own,
+        "BEGIN; CREATE TABLE mine (); PREPARE TRANSACTION 'p'",
+    );
+    group.execute(
+        2,
+        "BEGIN; INSERT INTO t VALUES ('[1,2)'); ANALYZE t; PREPARE TRANSACTION 'p'",
+    );
+    assert_bystanders_go_on(&group);
+    let mut writer = group.client(3);
+    let insert = std::thread::spawn(move || run(&mut writer, "INSERT INTO t VALUES ('[5,6)')"));
+    await_waiting(&group, 3, "advisory");
+    group.execute(1, "COMMIT PREPARED 'p'");
+    insert.join().expect("the insert");
+    run(&mut own, "ROLLBACK PREPARED 'p'");
+    fails(&mut own, "TABLE mine", "42P01");
+    assert_eq!(on_each(&group, "SELECT count(*) FROM t"), ["2"; 3]);
+    group.assert_identical();
+}
+
+#[test]
+fn statements_about_databases_wait_without_a_lock_that_helpers_need() {
+    let group = three("waits-databases", "");
+    group.execute(1, "CREATE DATABASE shop");
+    let (user, mut writer, mut copier) = (
+        super::connect(&group, 1, "shop"),
+        super::connect(&group, 2, "shop"),
+        group.client(1),
+    );
+    let copy = std::thread::spawn(move || {
+        fails(&mut copier, "CREATE DATABASE copy TEMPLATE shop", "55006")
+    });
+    await_waiting(&group, 1, "BackendTermination");
+    run(&mut writer, "CREATE TABLE t ()");
+    assert_bystanders_go_on(&group);
+    copy.join().expect("the copy");
+    drop((user, writer));
+    waits(
+        &group,
+        "GRANT CREATE ON DATABASE shop TO PUBLIC",
+        "DROP DATABASE shop",
+        "00000",
+    );
+    group.assert_identical();
+}
+
+#[test]
+fn the_wait_that_closes_a_cycle_within_a_member_ends_it() {
+    let group = three("waits-cycle", TABLE);
+    let update = |id| format!("UPDATE t SET v = 1 WHERE id = {id}");
+    let [first, second, mut third] =
+        [(1, 1, "1h"), (2, 2, "1h"), (2, 3, "50ms")].map(|(member, id, timeout)| {
+            session(
+                &group,
+                member,
+                &format!("SET deadlock_timeout = '{timeout}'; BEGIN; {}", update(id)),
+            )
+        });
+    let (first, second) = (
+        Waiting::begin(&group, first, &update(3)),
+        Waiting::begin(&group, second, &update(1)),
+    );
+    fails(&mut third, &update(2), "40P01");
+    first.ends_with("00000");
+    second.ends_with("00000");
+}
+
+#[test]
+fn a_failed_try_keeps_no_lock() {
+    let group = three("waits-try", "");
+    for member in 1..=3 {
+        let mut holder = session(&group, member, "SELECT pg_advisory_lock(1)");
+        let mut trier = session(&group, member, "BEGIN");
+        assert_eq!(number(&mut trier, "pg_try_advisory_lock(1)::int4"), 0);
+        run(&mut holder, "SELECT pg_advisory_unlock(1)");
+        assert_eq!(
+            number(
+                &mut group.client(member % 3 + 1),
+                "pg_try_advisory_xact_lock(1)::int4"
+            ),
+            1
+        );
+    }
+}
+
+#[test]
+fn many_small_rows_are_applied_before_their_commit_has_a_place() {
+    let group = three(
+        "waits-large",
+        "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT generate_series(1, 25000)",
+    );
+    let mut writer = session(&group, 1, "BEGIN; UPDATE t SET v = 1");
+    await_any(
+        &mut group.client(2),
+        "SELECT count(*) FROM t WHERE xmax <> '0' AND v IS NULL",
+    );
+    assert_bystanders_go_on(&group);
+    run(&mut writer, "COMMIT");
+    group.assert_identical();
+}
+
+#[test]
+fn the_view_counts_a_session_that_was_in_the_way() {
+    let group = three("waits-view", TABLE);
+    let mut optimist = group.optimist(2);
+    run(&mut optimist, "BEGIN; UPDATE t SET v = 1");
+    group.execute(1, "UPDATE t SET v = 2");
+    let found = on_each(
+        &group,
+        "SELECT (blocker, waits, aborts, last_gid > 0) FROM pg_stat_replication_blockers WHERE waits > 0",
+    );
+    assert_eq!(found, ["", "(session,1,1,t)", ""]);
+}
