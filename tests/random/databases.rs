@@ -6,7 +6,7 @@ use crate::members::{Checked, checks};
 use crate::rng::Rng;
 use crate::stock::stock;
 use crate::support::{TestGroup, group_with, options};
-use crate::{COMMAND, Tap, comment, number};
+use crate::{COMMAND, Tap, number, show};
 use postgres_r::local_group::Server;
 
 const SEEDS: u64 = 1;
@@ -222,11 +222,5 @@ impl Run {
         }
         checks::identical(group)?;
         checks::healthy(group)
-    }
-}
-
-fn show(text: &str) {
-    if std::env::var_os("SHOW").is_some() {
-        comment(text);
     }
 }

@@ -1,12 +1,16 @@
 //! Seeded random statements on a group. Speaks TAP. See `README.md`.
 
+#[path = "../isolation/session.rs"]
+mod background;
 mod concurrent;
 mod databases;
 mod differential;
 mod members;
+mod overlap;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code)]
 mod rng;
+mod scripts;
 #[path = "../group/stock.rs"]
 mod stock;
 #[path = "../group/support.rs"]
@@ -34,6 +38,9 @@ fn main() {
     }
     if is_wanted("differential") {
         differential::test(&mut tap);
+    }
+    if is_wanted("overlap") {
+        overlap::test(&mut tap);
     }
     println!("1..{}", tap.tests);
     assert_eq!(tap.failed, 0, "of {} tests", tap.tests);
@@ -76,6 +83,12 @@ impl Tap {
         self.failed += 1;
         println!("not ok {} - {name}", self.tests);
         comment(why);
+    }
+}
+
+fn show(text: &str) {
+    if std::env::var_os("SHOW").is_some() {
+        comment(text);
     }
 }
 

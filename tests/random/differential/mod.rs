@@ -11,12 +11,11 @@ mod shrink;
 mod unlogged;
 mod watchdog;
 
-use crate::{COMMAND, Tap, comment, number};
+use crate::{Tap, comment, number, scripts};
 use runner::Counts;
 use script::Script;
 use servers::Servers;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The defaults of the variables with these names.
@@ -31,10 +30,8 @@ pub fn test(tap: &mut Tap) {
         group: Servers::group(),
         shrunk: BTreeSet::new(),
     };
-    if let Some(files) = std::env::var_os("REPLAY") {
-        for file in std::env::split_paths(&files) {
-            let text = std::fs::read_to_string(&file).unwrap_or_else(|e| panic!("{file:?}: {e}"));
-            let name = format!("replay {}", file.file_stem().unwrap_or_default().display());
+    if let Some(replayed) = scripts::replayed() {
+        for (name, text) in replayed {
             test.run(
                 tap,
                 &name,
@@ -102,28 +99,15 @@ impl Test {
             &format!("{phase}, at step {steps}: {}", failure.fault),
         );
         script.0.truncate(steps);
-        save(name, &script);
+        scripts::save("differential", name, &script);
         if seconds > 0 && self.shrunk.insert(failure.kind()) {
             let deadline = Instant::now() + Duration::from_secs(seconds);
             let (script, failure) =
                 shrink::shrink(script, failure, deadline, |s| run(s, Some(phase)).err());
             let fault = failure.fault.lines().next().unwrap_or_default();
             comment(&format!("-- shrunk: {fault}\n{script}"));
-            save(&format!("{name} shrunk"), &script);
+            scripts::save("differential", &format!("{name} shrunk"), &script);
         }
         Counts::default()
     }
-}
-
-/// Writes a script to a file, and prints the command that replays it.
-fn save(name: &str, script: &Script) {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let file = folder.join(name.replace(' ', "-") + ".script");
-    let written =
-        std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&file, script.to_string()));
-    written.unwrap_or_else(|e| panic!("{file:?}: {e}"));
-    comment(&format!(
-        "-- REPLAY={} {COMMAND} differential",
-        file.display()
-    ));
 }

@@ -29,8 +29,7 @@ impl Script {
     /// Reads a printed script, with or without the `# ` of TAP before each line.
     pub fn parse(text: &str) -> Script {
         let mut steps: Vec<Step> = Vec::new();
-        let lines = text.lines().map(|l| l.trim_start_matches(['#', ' ']));
-        for line in lines.filter(|l| !l.is_empty() && !l.starts_with("--")) {
+        for line in crate::scripts::lines(text) {
             match line.split_once(' ') {
                 Some((kind @ ("on" | "past"), member)) => steps.push(Step {
                     member: member.parse().expect("the number of a member"),

@@ -81,16 +81,10 @@ impl<F: FnMut(&Script) -> Option<Failure>> Shrinker<F> {
 
     /// Removes ever smaller ranges of steps or lines, from the end to the beginning.
     fn bisect(&mut self, length: fn(&Script) -> usize, index: fn(&Position) -> usize) {
-        let mut size = length(&self.script);
-        while size > 1 {
-            size = size.min(length(&self.script)).div_ceil(2);
-            let mut end = length(&self.script);
-            while end > 0 {
-                let range = end.saturating_sub(size)..end;
-                self.attempt(filter(&self.script, |at, _| !range.contains(&index(at))));
-                end = range.start.min(length(&self.script));
-            }
-        }
+        crate::scripts::bisect(length(&self.script), |range| {
+            self.attempt(filter(&self.script, |at, _| !range.contains(&index(at))));
+            length(&self.script)
+        });
     }
 
     fn attempt(&mut self, mut script: Script) -> bool {

@@ -1,0 +1,243 @@
+//! A statement that fares otherwise in the group than on one server, and when it may.
+
+use super::oracle::Turn;
+use super::script::{Name, Script};
+use super::stage::{Status, Statuses};
+use super::waits::Wait;
+use std::fmt;
+
+pub const QUEUE: &str = "the queue of a table lock";
+const DEADLOCK: &str = "40P01";
+
+pub struct Difference<'a> {
+    script: &'a Script,
+    /// The last one shows the difference.
+    turns: &'a [Turn],
+    session: Name,
+    expected: &'a Statuses,
+    found: &'a Statuses,
+}
+
+impl<'a> Difference<'a> {
+    /// Prefers the session of the last step, because the others' differences follow from its.
+    pub fn find(script: &'a Script, turns: &'a [Turn], found: &'a Statuses) -> Option<Self> {
+        let Turn {
+            step,
+            statuses: expected,
+            ..
+        } = turns.last()?;
+        let differing = expected.keys().filter(|name| expected[name] != found[name]);
+        // Nobody has waited for the end of a statement beside one that is stuck.
+        let rank = |name: &&Name| (found[name] == Status::Hangs, **name != step.session);
+        let session = *differing.min_by_key(rank)?;
+        Some(Difference {
+            script,
+            turns,
+            session,
+            expected,
+            found,
+        })
+    }
+
+    pub fn excuse(&self) -> Option<&'static str> {
+        if matches!(
+            self.found[&self.session],
+            Status::Deadlocked | Status::Hangs
+        ) {
+            return None;
+        }
+        self.by_chance().or_else(|| self.by_the_manual())
+    }
+
+    /// What one server does not always do in the same way.
+    fn by_chance(&self) -> Option<&'static str> {
+        let has_victim = |all: &Statuses| all.values().any(|status| status.kind() == DEADLOCK);
+        if has_victim(self.expected) && has_victim(self.found) {
+            return Some("another victim of a deadlock");
+        }
+        // A regclass constant takes no lock, so it may come from a cache that is out of date.
+        let is_stale = self.expected[&self.session]
+            .to_string()
+            .contains("could not open relation");
+        let has_waited = self.last().step.session != self.session;
+        if is_stale && !has_waited {
+            return Some("an old cache on one server");
+        }
+        let race = self.turns.iter().rposition(|turn| turn.is_race)?;
+        // A race that seemed to end alike may have left other rows, but no other locks of tables.
+        let is_calm = |turn: &Turn| {
+            turn.statuses
+                .values()
+                .all(|status| *status != Status::Waits)
+        };
+        let is_over = self.turns[race..self.turns.len() - 1].iter().any(is_calm);
+        let waits_for_table = self.last().for_tables.contains(&self.session)
+            && self.expected[&self.session] == Status::Waits;
+        (!is_over || !waits_for_table).then_some("a race on one server")
+    }
+
+    /// Each reason is a row of the table in `docs/differences.md`.
+    fn by_the_manual(&self) -> Option<&'static str> {
+        let (expected, found) = (
+            self.expected[&self.session].kind(),
+            self.found[&self.session].kind(),
+        );
+        let waits_more = ["waits", DEADLOCK].contains(&found);
+        let waits_less = ["waits", "55P03", DEADLOCK].contains(&expected) && found != "40001";
+        let (own, others) = (self.transaction(self.session), self.others());
+        let is = |words: &[&str]| mentions(&[self.statement()], words);
+        let meet = |a, b| is(a) && mentions(&others, b) || is(b) && mentions(&others, a);
+        let all = [&own[..], &others].concat();
+        let grants = &["GRANT", "REVOKE"][..];
+        let uses_role = &["GRANT", "REVOKE", "OWNE", "ALTER", "CREATE", "DROP"][..];
+        let schema_changes = &[uses_role, &["COMMENT", "TRUNCATE", "REFRESH"]].concat()[..];
+        let removals = ["DROP ROLE", "DROP TABLE", "DROP DATABASE", "RENAME TO"];
+        let reasons = [
+            (
+                "two GRANTs",
+                meet(grants, grants) && waits_more
+                    || is(grants) && (expected, found) == ("XX000", "succeeds"),
+            ),
+            (
+                "a GRANT and a new index",
+                waits_more && meet(grants, &["INDEX ", "CLUSTER", "VACUUM FULL", "TRUNCATE"]),
+            ),
+            (
+                "a schema change keeps its locks",
+                waits_more
+                    && mentions(&others, schema_changes)
+                    && mentions(&others, &["ROLLBACK TO", "RENAME TO n"]),
+            ),
+            (
+                "ALTER ROLE ... RENAME",
+                waits_more && meet(&["RENAME TO r"], uses_role),
+            ),
+            (
+                "a schema change names what is dropped or renamed",
+                found == "40001" && mentions(&own, schema_changes) && mentions(&all, &removals),
+            ),
+            (
+                "two COMMENTs on a database",
+                found == "40001"
+                    && [&own, &others]
+                        .iter()
+                        .all(|t| mentions(t, &["COMMENT ON DATABASE"])),
+            ),
+            (
+                "exclusion constraints",
+                waits_more && meet(&["booking"], &["booking"]),
+            ),
+            (
+                "a composite type in an index",
+                waits_more && meet(&["ALTER TYPE"], &["coded"]),
+            ),
+            (
+                QUEUE,
+                (waits_less || waits_more || found == "55P03") && has_queue(self.turns),
+            ),
+            (
+                "PREPARE refuses a schema change",
+                is(&["PREPARE TRANSACTION"])
+                    && found == "0A000"
+                    && (mentions(&own, schema_changes) || mentions(&own, &["REINDEX", "CLUSTER"])),
+            ),
+            (
+                "PREPARE keeps no lock of a reader",
+                waits_less && self.passes_prepared_reader(),
+            ),
+        ];
+        reasons
+            .into_iter()
+            .find_map(|(reason, holds)| holds.then_some(reason))
+    }
+
+    fn passes_prepared_reader(&self) -> bool {
+        self.last().for_tables.contains(&self.session) && self.last().has_prepared_reader
+    }
+
+    fn last(&self) -> &Turn {
+        self.turns.last().expect("it shows the difference")
+    }
+
+    fn statement(&self) -> &str {
+        self.transaction(self.session).pop().unwrap_or_default()
+    }
+
+    /// The statements of a session's latest transaction.
+    fn transaction(&self, session: Name) -> Vec<&str> {
+        self.transactions(session).pop().unwrap_or_default()
+    }
+
+    /// The same of all other sessions, and those of transactions that were prepared.
+    fn others(&self) -> Vec<&str> {
+        let names = || self.script.sessions.keys().copied();
+        let latest = names()
+            .filter(|n| *n != self.session)
+            .map(|n| self.transaction(n));
+        let all = names().flat_map(|name| self.transactions(name));
+        latest
+            .chain(all.filter(|t| mentions(t, &["PREPARE TRANSACTION"])))
+            .flatten()
+            .collect()
+    }
+
+    fn transactions(&self, session: Name) -> Vec<Vec<&str>> {
+        let is_end =
+            |sql: &&str| ["COMMIT", "ROLLBACK"].contains(sql) || sql.starts_with("PREPARE");
+        let own = self
+            .turns
+            .iter()
+            .filter(|turn| turn.step.session == session);
+        let mut all: Vec<Vec<&str>> = Vec::new();
+        for sql in own.filter_map(|turn| turn.step.sql()) {
+            match all.last_mut() {
+                Some(open) if open[0].starts_with("BEGIN") && !open.iter().any(is_end) => {
+                    open.push(sql)
+                }
+                _ => all.push(vec![sql]),
+            }
+        }
+        all
+    }
+}
+
+/// Whether a session has passed the queue of a table lock, and only waits for a row instead.
+pub fn has_passed_queue(turn: &Turn, session: Name, wait: &Wait) -> bool {
+    ["tuple", "transactionid"].contains(&&*wait.event)
+        && turn.for_tables.contains(&session)
+        && turn.for_tables.len() > 1
+}
+
+fn mentions(statements: &[&str], words: &[&str]) -> bool {
+    statements
+        .iter()
+        .any(|sql| words.iter().any(|word| sql.contains(word)))
+}
+
+impl fmt::Display for Difference<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, sql) = (self.session, self.statement());
+        let (expected, found) = (&self.expected[&name], &self.found[&name]);
+        let words = sql
+            .split(|c: char| !c.is_alphabetic() && c != '_')
+            .filter(|w| !w.is_empty());
+        let words = Vec::from_iter(words.take(3)).join(" ");
+        match (found.kind(), expected.kind()) {
+            (found, expected) if found == expected => writeln!(f, "{words}: other rows")?,
+            (found, expected) => writeln!(f, "{words}: {found}, not {expected}")?,
+        }
+        write!(
+            f,
+            "{name}: {sql}\nin the group it {found}\non one server it {expected}"
+        )
+    }
+}
+
+/// Whether two sessions wait for tables on one server, after the last step or before it.
+fn has_queue(turns: &[Turn]) -> bool {
+    turns
+        .iter()
+        .rev()
+        .take(2)
+        .any(|turn| turn.for_tables.len() > 1)
+}

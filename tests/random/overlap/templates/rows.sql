@@ -1,0 +1,13 @@
+-- Each script has some of these.
+3* UPDATE t SET v = v + {1..9} WHERE id = {1..2} RETURNING v
+UPDATE t SET id = {3..5} WHERE id = {1..3} RETURNING v
+2* INSERT INTO t (id, v) VALUES ({3..5}, {1..9})
+INSERT INTO t (id, v) VALUES ({2..4}, {1..9})
+    ON CONFLICT (id) DO {NOTHING|UPDATE SET v = t.v + 1} RETURNING v
+DELETE FROM t WHERE id = {1..4} RETURNING v
+MERGE INTO t USING (VALUES ({2..4})) n (id) ON t.id = n.id
+    WHEN MATCHED THEN {DELETE|UPDATE SET v = v + 1}
+    WHEN NOT MATCHED THEN INSERT (id, v) VALUES (n.id, 0) RETURNING merge_action()
+2* SELECT v FROM t WHERE id = {1..2} FOR {UPDATE|NO KEY UPDATE|SHARE|KEY SHARE}{||| NOWAIT}
+SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED
+2* SELECT sum(v) FROM t
