@@ -5,11 +5,12 @@
 //! Clients use loopback, and have no delay.
 
 use crate::delay_line::{DelayLine, hurry};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 pub const NEAR: &str = "10.77.0.1";
@@ -18,7 +19,11 @@ const DEVICE: &str = "wire";
 /// Where an IPv4 header has the source and the destination.
 const ADDRESSES: std::ops::Range<usize> = 12..20;
 
-pub struct Wire(DelayLine);
+pub struct Wire {
+    line: DelayLine,
+    /// The ports from which the connections were made that are cut.
+    cut: Arc<RwLock<BTreeSet<u16>>>,
+}
 
 impl Wire {
     /// Enters a new network namespace, and lays the wire in it. Only root may.
@@ -42,12 +47,19 @@ impl Wire {
             ],
         );
         let line = DelayLine::new();
-        let wire = Wire(line.clone());
+        let cut = Arc::<RwLock<BTreeSet<u16>>>::default();
+        let wire = Wire {
+            line: line.clone(),
+            cut: Arc::clone(&cut),
+        };
         std::thread::spawn(move || {
             hurry();
             let mut buffer = vec![0; 1 << 16];
             while let Ok(length) = (&*device).read(&mut buffer) {
-                if length < ADDRESSES.end || buffer[0] >> 4 != 4 {
+                if length < ADDRESSES.end
+                    || buffer[0] >> 4 != 4
+                    || is_cut(&buffer, &cut.read().expect("no panic"))
+                {
                     continue;
                 }
                 let (mut packet, device) = (buffer[..length].to_vec(), Arc::clone(&device));
@@ -60,8 +72,22 @@ impl Wire {
     }
 
     pub fn set_round_trip(&self, ms: u32) {
-        self.0.set(Duration::from_millis(ms.into()) / 2);
+        self.line.set(Duration::from_millis(ms.into()) / 2);
     }
+
+    /// Drops all packets of the connections from these ports. While there are any, no new connection
+    /// is made either.
+    #[allow(dead_code, reason = "not every benchmark has faults")]
+    pub fn cut(&self, ports: BTreeSet<u16>) {
+        *self.cut.write().expect("no panic") = ports;
+    }
+}
+
+fn is_cut(packet: &[u8], ports: &BTreeSet<u16>) -> bool {
+    const SYN: u8 = 2;
+    let tcp = &packet[usize::from(packet[0] & 15) * 4..];
+    let has_port = |at: usize| ports.contains(&u16::from_be_bytes([tcp[at], tcp[at + 1]]));
+    !ports.is_empty() && (has_port(0) || has_port(2) || tcp[13] & SYN != 0)
 }
 
 /// The `replication_gcs` of a member that the others reach over the wire.

@@ -8,6 +8,7 @@ use crate::wire::{self, FAR, NEAR};
 use postgres::Client;
 use postgres_r::local_group::server::{StopMode, wait_for};
 use postgres_r::local_group::{Account, Server, status};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -22,12 +23,14 @@ const COLD_MEGABYTES: u64 = 250;
 pub enum Data {
     Warm,
     Cold,
+    /// There is hardly any.
+    Small,
 }
 
 impl Data {
     fn configuration(self) -> &'static str {
         match self {
-            Data::Warm => {
+            Data::Warm | Data::Small => {
                 "shared_buffers = 512MB\nmax_connections = 1100\nmax_wal_size = 3GB\nwal_keep_size = 512MB\n"
             }
             Data::Cold => {
@@ -40,6 +43,7 @@ impl Data {
         match self {
             Data::Warm => "10",
             Data::Cold => "50",
+            Data::Small => "1",
         }
     }
 }
@@ -97,6 +101,7 @@ impl Hosts {
         match data {
             Data::Warm => hosts.warm_up(),
             Data::Cold => hosts.cool_down(),
+            Data::Small => {}
         }
         hosts.disks.iter().for_each(|disk| disk.flushes.set(FLUSH));
         hosts
@@ -194,6 +199,28 @@ impl Hosts {
         self.disks.iter().for_each(|disk| disk.reads.set(COLD_READ));
     }
 
+    /// Lets the disk of a host take so long for a flush, or the usual time.
+    pub fn slow_down(&self, place: usize, flush: Option<Duration>) {
+        self.disks[place].flushes.set(flush.unwrap_or(FLUSH));
+    }
+
+    /// The ports from which the connections between a member and the others were made.
+    pub fn ports(&self, place: usize) -> BTreeSet<u16> {
+        let (sockets, pids) = (
+            wire::tool("ss", &["-Htnp", "dst", FAR]),
+            self.members[place].processes(),
+        );
+        let own = sockets
+            .lines()
+            .filter(|line| pids.iter().any(|pid| line.contains(&format!("pid={pid},"))));
+        let ports = own
+            .flat_map(str::split_whitespace)
+            .filter_map(|address| address.split_once(':')?.1.parse().ok());
+        ports
+            .filter(|port| !(GROUP_PORT..GROUP_PORT + 3).contains(port))
+            .collect()
+    }
+
     /// The place of the leader in `members`.
     pub fn leader(&self) -> usize {
         let mut client = done(self.members[0].connect("app"));
@@ -265,7 +292,7 @@ pub fn set(server: &Server, name: &str, value: &str) {
     sql(server, "SELECT pg_reload_conf()");
 }
 
-fn number(client: &mut Client, query: &str) -> i64 {
+pub fn number(client: &mut Client, query: &str) -> i64 {
     let row = client.query_one(&format!("SELECT ({query})::int8"), &[]);
     row.unwrap_or_else(|e| panic!("{query}: {e:?}")).get(0)
 }

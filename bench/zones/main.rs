@@ -1,6 +1,7 @@
 //! A group against a stock primary with two synchronous standbys, on hosts that are some distance
 //! apart and whose disks take time. bench/README.md lists what can be set.
 
+mod bystanders;
 mod cases;
 #[path = "../comparison.rs"]
 #[allow(dead_code, reason = "these servers have settings of their own")]
@@ -14,6 +15,8 @@ mod hosts;
 mod load;
 mod measure;
 mod memory;
+mod pauses;
+mod probe;
 mod report;
 #[path = "../servers.rs"]
 mod servers;
@@ -46,6 +49,23 @@ fn main() {
     let wire = Wire::lay().expect("root");
     let wanted: Vec<String> = list("BENCH_CASES", "");
     let is_wanted = |case: &Case| wanted.iter().any(|text| case.title().contains(text));
+    if wanted.iter().any(|text| "bystanders pauses".contains(text)) {
+        let hosts = Hosts::make(Data::Small);
+        wire.set_round_trip(2);
+        for (name, part) in [
+            (
+                "pauses",
+                &(|| pauses::run(&hosts, &wire)) as &dyn Fn() -> String,
+            ),
+            ("bystanders", &|| bystanders::run(&hosts)),
+        ] {
+            if wanted.iter().any(|text| name.contains(text)) {
+                std::fs::write(settings::results().join(name).with_extension("txt"), part())
+                    .expect(name);
+            }
+        }
+        hosts.compare();
+    }
     let mut all = Vec::new();
     for data in [Data::Warm, Data::Cold] {
         let cases = Vec::from_iter(
@@ -62,6 +82,9 @@ fn main() {
             }
             hosts.compare();
         }
+    }
+    if all.is_empty() {
+        return;
     }
     let stolen = all
         .iter()

@@ -1,0 +1,109 @@
+//! How long the clients of healthy members wait while a host, a link or a disk is broken.
+
+use crate::hosts::{Hosts, done, number, set, sql};
+use crate::probe::{ADVISORY, Probes, READ, WRITE};
+use crate::settings::setting;
+use crate::wire::Wire;
+use postgres_r::limits::{ADVISORY_LEASE, outlasting};
+use postgres_r::local_group::server::{Server, wait_for};
+use postgres_r::local_group::status;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Longer than a silent connection stays open.
+const FAULT_TIME: Duration = Duration::from_secs(7);
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Fault {
+    None,
+    /// It is also the home of all locks.
+    LeaderVanishes,
+    /// One of them is that home.
+    LinkOfFollowersIsCut,
+    /// A flush takes 200 ms.
+    DiskOfLeaderCrawls,
+}
+
+/// Measures each fault a few times, and returns the table.
+pub fn run(hosts: &Hosts, wire: &Wire) -> String {
+    let mut table = String::from("The longest pauses on members 2 and 3\n");
+    for _ in 0..setting("BENCH_ROUNDS", 3) {
+        for fault in [
+            Fault::None,
+            Fault::LeaderVanishes,
+            Fault::LinkOfFollowersIsCut,
+            Fault::DiskOfLeaderCrawls,
+        ] {
+            let line = format!(
+                "{:<21} {}\n",
+                format!("{fault:?}"),
+                measure(hosts, wire, fault)
+            );
+            print!("{line}");
+            table += &line;
+        }
+    }
+    table
+}
+
+fn await_state(server: &Server, wanted: &str, patience: Duration) -> Option<()> {
+    wait_for(patience, || {
+        status::group_state(server)
+            .is_ok_and(|group| group.state == wanted)
+            .then_some(())
+    })
+}
+
+/// Makes member 1 the leader, and the member in this place the home of all locks.
+fn arrange(hosts: &Hosts, home: usize) {
+    for (drains, state) in [("on", "drained"), ("off", "online")] {
+        for other in hosts
+            .members
+            .iter()
+            .filter(|member| member.number != home + 1)
+        {
+            set(other, "replication_drain", drains);
+            await_state(other, state, PATIENCE).expect(state);
+        }
+    }
+    // A new home has the longer lease for advisory locks, and the others lack read leases at first.
+    std::thread::sleep(outlasting(ADVISORY_LEASE));
+    sql(&hosts.members[0], "ALTER DATABASE app SET LEADER NUMBER 1");
+}
+
+fn measure(hosts: &Hosts, wire: &Wire, fault: Fault) -> String {
+    arrange(hosts, usize::from(fault == Fault::LinkOfFollowersIsCut));
+    let mut holder = done(hosts.members[2].connect("app"));
+    assert_eq!(number(&mut holder, "pg_try_advisory_lock(0)::int4"), 1);
+    let probes =
+        [WRITE, READ, ADVISORY].map(|statement| Probes::start(&hosts.members[1..], statement));
+    match fault {
+        Fault::None => {}
+        Fault::LeaderVanishes => wire.cut(hosts.ports(0)),
+        Fault::LinkOfFollowersIsCut => wire.cut(&hosts.ports(1) & &hosts.ports(2)),
+        Fault::DiskOfLeaderCrawls => hosts.slow_down(0, Some(Duration::from_millis(200))),
+    }
+    let begun = Instant::now();
+    let told = (fault == Fault::DiskOfLeaderCrawls)
+        .then(|| await_state(&hosts.members[0], "lagging", FAULT_TIME))
+        .flatten();
+    let told = told.map_or_else(String::new, |()| {
+        format!("; lagging after {:.1?}", begun.elapsed())
+    });
+    std::thread::sleep(FAULT_TIME.saturating_sub(begun.elapsed()));
+    let [write, read, advisory] = probes.map(Probes::end);
+    let is_ended = holder
+        .batch_execute("SELECT pg_advisory_unlock(0)")
+        .is_err();
+    let errors = write.errors + read.errors + advisory.errors + u32::from(is_ended);
+    wire.cut(BTreeSet::new());
+    hosts.slow_down(0, None);
+    for member in &hosts.members {
+        await_state(member, "online", PATIENCE).expect("the group heals");
+    }
+    format!(
+        "write {:.2?}, read {:.2?}, advisory lock {:.2?}; {} commits, {errors} errors{told}",
+        write.gap, read.gap, advisory.gap, write.successes
+    )
+}
