@@ -13,8 +13,20 @@ pub fn set_gcs(data_dir: &Path, value: &str) -> io::Result<()> {
         Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
         read => read?,
     };
-    let content = [without_gcs(&content), gcs_line(value).into()].concat();
+    let content = [without(SETTING, &content), gcs_line(value).into()].concat();
     super::group_file::replace(data_dir, NAME, &content)
+}
+
+/// Removes a setting durably, as ALTER SYSTEM RESET does, while no server runs.
+pub fn reset(data_dir: &Path, setting: &str) -> io::Result<()> {
+    let content = match fs::read(data_dir.join(NAME)) {
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+        read => read?,
+    };
+    match without(setting, &content) {
+        rest if rest == content => Ok(()),
+        rest => super::group_file::replace(data_dir, NAME, &rest),
+    }
 }
 
 /// Takes the value of the original out of a copy that does not run yet.
@@ -22,7 +34,7 @@ pub fn reset_gcs(data_dir: &Path) -> io::Result<()> {
     let file = data_dir.join(NAME);
     match fs::read(&file) {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        read => fs::write(file, without_gcs(&read?)),
+        read => fs::write(file, without(SETTING, &read?)),
     }
 }
 
@@ -36,13 +48,13 @@ pub fn gcs_line(value: &str) -> String {
     format!("{SETTING} = '{quoted}'\n")
 }
 
-fn without_gcs(content: &[u8]) -> Vec<u8> {
+fn without(setting: &str, content: &[u8]) -> Vec<u8> {
     let sets_it = |line: &[u8]| {
         let name = line
             .trim_ascii_start()
             .split(|b| b" \t='".contains(b))
             .next();
-        name.is_some_and(|name| name.eq_ignore_ascii_case(SETTING.as_bytes()))
+        name.is_some_and(|name| name.eq_ignore_ascii_case(setting.as_bytes()))
     };
     let lines = content.split_inclusive(|b| *b == b'\n');
     let mut rest: Vec<u8> = lines
@@ -64,7 +76,7 @@ mod tests {
     fn other_lines_stay_and_the_value_stays_text() {
         let content = b"# replication_gcs\r\n Replication_GCS='a'\r\nreplication_gcs 'b'\nreplication_gcs.x = '\xe4'";
         assert_eq!(
-            without_gcs(content),
+            without(SETTING, content),
             b"# replication_gcs\r\nreplication_gcs.x = '\xe4'\n"
         );
         assert_eq!(gcs_line("a'\\\nb"), "replication_gcs = 'a''\\\\\\nb'\n");

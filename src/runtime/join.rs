@@ -11,7 +11,7 @@ use crate::gcs::egcs::auth::{Handshake, Local, Session};
 use crate::gcs::egcs::members::{Identity, JoinReply, JoinRequest};
 use crate::gcs::egcs::recover;
 use crate::gcs::egcs::secret::{AuthError, Secret};
-use crate::gcs::egcs::tls::{Channel, Credentials};
+use crate::gcs::egcs::tls::{Channel, Credentials, Trust};
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
 use crate::limits::{KEEPALIVE_TICKS, SECRET_BYTES};
 use bytes::{Bytes, BytesMut};
@@ -235,6 +235,31 @@ pub fn greet(site: &Site, address: SocketAddr, group: GroupId, member: MemberId)
             "member {} answers there",
             session.peer
         ))),
+        Err(Ask::Failed(e)) => Err(e),
+        Err(Ask::Stopped) => Err(ErrorKind::Interrupted.into()),
+    }
+}
+
+/// Completes a guest's handshake with a member of any group, and ends the connection. The caller
+/// needs no server.
+pub fn knock(trust: &Trust, address: &str) -> io::Result<()> {
+    let mut asking = Asking {
+        local: Local {
+            group: GroupId::ANY,
+            member: MemberId(0),
+            incarnation: Incarnation(0),
+            kind: 0,
+            fingerprint: String::new(),
+            secrets: trust.secrets.clone(),
+        },
+        credentials: trust.credentials.clone(),
+        takes_plain: false,
+        nonces: Nonces::new()?,
+        request: Bytes::new(),
+        go_on: &mut |_| true,
+    };
+    match asking.connect(address) {
+        Ok(_) => Ok(()),
         Err(Ask::Failed(e)) => Err(e),
         Err(Ask::Stopped) => Err(ErrorKind::Interrupted.into()),
     }

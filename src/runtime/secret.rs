@@ -73,7 +73,12 @@ pub fn load(path: &Path) -> Result<Vec<Secret>, SecretError> {
         .take(FILE_BYTES_MAX)
         .read_to_end(&mut text)
         .map_err(SecretError::Io)?;
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text);
+    parse(&text)
+}
+
+/// The same from the content of such a file.
+pub fn parse(text: &[u8]) -> Result<Vec<Secret>, SecretError> {
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Option<Vec<Secret>> = lines.filter(|l| !l.is_empty()).map(secret).collect();
     secrets
