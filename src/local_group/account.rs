@@ -1,7 +1,7 @@
 //! The unprivileged account under which servers run.
 
 use super::{LocalGroupError, Result};
-use nix::unistd::{Gid, Uid, User, chown, geteuid};
+use nix::unistd::{Gid, Uid, User, chown, geteuid, initgroups, setgid, setuid};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -101,6 +101,26 @@ impl Account {
             .gid(gid.as_raw())
             .exec();
         Err(LocalGroupError::new(step, error))
+    }
+
+    /// If this process is root's, lets it go on under the account, with what it has read so far.
+    /// It must have only one thread.
+    #[expect(unsafe_code, reason = "libpq and children find their files by HOME")]
+    pub fn adopt(&self) -> Result<()> {
+        let Some((uid, gid)) = self.ids else {
+            return Ok(());
+        };
+        let change = || -> std::io::Result<()> {
+            let home = User::from_uid(uid)?
+                .map(|user| user.dir)
+                .unwrap_or_default();
+            // SAFETY: no other thread reads the environment.
+            unsafe { std::env::set_var("HOME", home) };
+            initgroups(&std::ffi::CString::new(&*self.name)?, gid)?;
+            setgid(gid)?;
+            Ok(setuid(uid)?)
+        };
+        change().map_err(|e| LocalGroupError::new(format!("running as account {}", self.name), e))
     }
 
     /// Gives a file or folder to the account.

@@ -19,26 +19,16 @@ manual=$(echo "$tree"/usr/share/doc/postgres-r-*)
 check "it has the manual" cmp "$top/docs/backups.md" "$manual/backups.md"
 check "it has PostgreSQL's copyright" grep -q 'PostgreSQL Global Development Group' "$manual/copyright"
 
-# Does what systemd does with the unit: starts the server, waits until it says that it is ready, and stops it.
+# With a server that is in no group. run-inputs.sh has a member.
 serves() {
-	local unit=$tree/lib/systemd/system/postgres-r@.service home=$work/home start
-	setting() { sed -n "s/^$1=//p" "$unit"; }
-	install -d -o "$(account)" "$home"
-	start=$(setting ExecStart | sed "s|^|$tree|; s|/var/lib/postgres-r/%i|$home/data|")
-	[ "$(setting Type)" = notify ] && cd "$home" &&
-		as_account "$(dirname "${start%% *}")/initdb" -N -D data --locale=C.UTF-8 &&
-		as_account /usr/bin/python3 - "$(setting KillSignal)" $start -h '' -k "$home" <<-'PYTHON'
-			import os, signal, socket, subprocess, sys
-			manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-			manager.bind("notify")
-			manager.settimeout(60)
-			server = subprocess.Popen(sys.argv[2:], env={"NOTIFY_SOCKET": os.path.abspath("notify")})
-			try:
-			    assert manager.recv(100) == b"READY=1"
-			finally:
-			    server.send_signal(signal.Signals[sys.argv[1]])
-			assert server.wait(60) == 0
-		PYTHON
+	local home=$work/home bin
+	bin=$(echo "$tree"/usr/lib/postgres-r/*/bin)
+	install -d -o "$(account)" "$home" && cd "$home" || return 1
+	sed "s|=/usr/|=$tree/usr/|; s|/var/lib/postgres-r/%i|data|; s|/etc/postgres-r/%i|main|" \
+		"$tree/lib/systemd/system/postgres-r@.service" >unit
+	echo "PGR_SERVER_OPTIONS=--listen_addresses= -k $home" >main.env
+	as_account "$bin/initdb" -N -D data -U postgres --locale=C.UTF-8 &&
+		as_account /usr/bin/python3 - unit "$bin/pg_isready" -h "$home" <"$top/tests/build/lib/service.py"
 }
 quietly() { ("$@") >"$work/log" 2>&1; }
 check "the server of its service says that it is ready, and stops in order" quietly serves

@@ -1,6 +1,7 @@
 //! The command line.
 
 use clap::{Parser, Subcommand};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 /// Creates, watches, breaks and checks a group of PostgreSQL servers with synchronous replication.
@@ -16,6 +17,22 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 pub enum Command {
+    /// Run a member in the foreground: start the data that is there, or else join the peers
+    ///
+    /// A new group takes POSTGRES_PASSWORD, POSTGRES_USER, POSTGRES_DB and the other variables of
+    /// PostgreSQL's official image.
+    Run(Run),
+    /// Wait until a member is online; exit 1 if it is not in time
+    Wait {
+        #[command(flatten)]
+        server: OneServer,
+        /// Also wait until so many members are online or witnesses
+        #[arg(long, default_value_t = 1)]
+        members: usize,
+        /// Seconds to wait; 0 asks once
+        #[arg(long, default_value_t = 300)]
+        timeout: u64,
+    },
     /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres
     Up {
         /// Number of members
@@ -192,4 +209,51 @@ pub struct Member {
     pub dir: Dir,
     /// Number of the member, from 1
     pub member: usize,
+}
+
+#[derive(clap::Args)]
+pub struct OneServer {
+    /// Data directory of a server on this machine (PGDATA)
+    #[arg(short = 'D')]
+    pub dir: Option<PathBuf>,
+    /// Connection to the member instead; with -D, only who connects
+    pub connection: Option<String>,
+}
+
+#[derive(clap::Args)]
+pub struct Run {
+    /// Data directory (PGDATA)
+    #[arg(short = 'D')]
+    pub dir: Option<PathBuf>,
+    /// All machines of the group as HOST or HOST:PORT, with commas; the same everywhere (PGR_PEERS)
+    #[arg(long)]
+    pub peers: Option<String>,
+    /// File with the group's secret (PGR_SECRET_FILE, or the secret itself in PGR_SECRET)
+    #[arg(long)]
+    pub secret_file: Option<PathBuf>,
+    /// Let the first peer form a group when all others say that they are empty (PGR_FORM)
+    #[arg(long)]
+    pub form: bool,
+    /// Name of a new group; by default main (PGR_GROUP)
+    #[arg(long)]
+    pub group: Option<String>,
+    /// Folder with scripts that run once, before the group is formed (PGR_INIT_SCRIPTS)
+    #[arg(long)]
+    pub init_scripts: Option<PathBuf>,
+    /// Address at which the others reach this machine; by default its entry in --peers
+    /// (PGR_ADVERTISE)
+    #[arg(long)]
+    pub advertise: Option<String>,
+    /// Address on which to listen for other members (PGR_LISTEN)
+    #[arg(long)]
+    pub listen: Option<String>,
+    /// Port for clients (PGR_PORT)
+    #[arg(long)]
+    pub port: Option<NonZeroU16>,
+    /// HOST:PORT of the health checks, or off; by default 127.0.0.1:8008 (PGR_HEALTH)
+    #[arg(long)]
+    pub health: Option<String>,
+    /// Arguments for postgres, such as -c shared_buffers=1GB
+    #[arg(last = true)]
+    pub server: Vec<String>,
 }

@@ -1,10 +1,11 @@
 //! The commands of `pgr`, one function for each.
 
-use crate::arguments::{Command, NewServer};
+use crate::arguments::{Command, NewServer, OneServer};
 use crate::connect::alter;
 use crate::console::{print_report, programs, progress};
 use crate::new_member::{self, Request};
-use crate::{demo, health, log, members};
+use crate::target::Target;
+use crate::{demo, health, log, members, wait};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, UpOptions, status, verify};
@@ -16,6 +17,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub fn run(command: Command) -> Result<ExitCode> {
     match command {
+        Command::Run(flags) => crate::run::run(flags)?,
+        Command::Wait {
+            server,
+            members,
+            timeout,
+        } => {
+            wait::wait(&target(server)?, members, Duration::from_secs(timeout))?;
+        }
         Command::Up {
             members,
             dir,
@@ -126,6 +135,10 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Log { dir, check } => log::check(&dir, !check)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn target(server: OneServer) -> Result<Target> {
+    Target::new(server.dir, server.connection.as_deref())
 }
 
 fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {

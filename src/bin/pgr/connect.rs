@@ -65,3 +65,8 @@ pub fn alter(connection: &str, action: &str) -> Result<()> {
     let statement = format!("ALTER DATABASE {} {action}", name.text(0));
     member.execute(&statement).map_err(failed)
 }
+
+/// A name in double quotes.
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}

@@ -1,10 +1,11 @@
 //! `pgr health`: answers load balancers, Prometheus and browsers about one member.
 
-use super::connect::{NO_GROUP, parse};
+use super::connect::NO_GROUP;
 use super::http::{self, Response};
 use super::report::Report;
+use super::target::Target;
 use super::{metrics, page};
-use postgres_r::local_group::libpq::{self, Connection, Conninfo};
+use postgres_r::local_group::libpq::{self, Connection};
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::net::TcpListener;
 use std::sync::mpsc;
@@ -33,16 +34,27 @@ const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
 const PAGE: &str = "/status";
 
 /// Answers HTTP requests on an address until the process ends.
-pub fn serve(listen: &str, connection: &str) -> Result<()> {
-    let conninfo = parse(connection)?
+pub fn serve(address: &str, connection: &str) -> Result<()> {
+    let (target, listener) = (Target::new(None, Some(connection))?, listen(address)?);
+    let bound = listener
+        .local_addr()
+        .map_err(|e| LocalGroupError::new("listening", e))?;
+    println!("listening on {bound}");
+    answer(&listener, target)
+}
+
+pub fn listen(address: &str) -> Result<TcpListener> {
+    TcpListener::bind(address)
+        .map_err(|e| LocalGroupError::new(format!("listening on {address}"), e))
+}
+
+pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
+    target.conninfo = (target.conninfo)
         .with("connect_timeout", PATIENCE.as_secs())
         .with("tcp_user_timeout", PATIENCE.as_millis())
         .with_default("application_name", "pgr health");
-    let failed = |e| LocalGroupError::new(format!("listening on {listen}"), e);
-    let listener = TcpListener::bind(listen).map_err(failed)?;
-    println!("listening on {}", listener.local_addr().map_err(failed)?);
     let mut member = Member {
-        conninfo,
+        target,
         client: None,
     };
     let (requests, waiting) = mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
@@ -52,7 +64,10 @@ pub fn serve(listen: &str, connection: &str) -> Result<()> {
             let _ = reply.send(member.answer(&path));
         }
     });
-    http::serve(&listener, move |path| {
+    http::serve(listener, move |path| {
+        if path == "/alive" {
+            return Response::text(200, "alive");
+        }
         let (reply, answer) = mpsc::channel();
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
@@ -69,7 +84,7 @@ fn unavailable(path: &str, why: &str) -> Response {
 
 /// The member that is asked. The connection is kept.
 struct Member {
-    conninfo: Conninfo,
+    target: Target,
     client: Option<Connection>,
 }
 
@@ -104,7 +119,7 @@ impl Member {
                 .map(|report| Response::html(200, page::of_group(&report))),
             _ => Some(Response::text(
                 404,
-                "/writable, /readable, /in-step, /metrics, /status",
+                "/writable, /readable, /in-step, /alive, /metrics, /status",
             )),
         })
     }
@@ -113,7 +128,7 @@ impl Member {
         let client = match self.client.take() {
             Some(client) => client,
             None => {
-                let mut client = Connection::open_at_once(&self.conninfo)?;
+                let mut client = self.target.open().map_err(libpq::Error::new)?;
                 client.execute(&format!("SET statement_timeout = {}", PATIENCE.as_millis()))?;
                 client
             }

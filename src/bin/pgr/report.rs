@@ -133,6 +133,15 @@ impl Report {
         self.members.iter().find(|m| m.id == self.member_id)
     }
 
+    /// The other members that have joined, are connected, and are online or witnesses.
+    pub fn others_in_service(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|m| {
+            m.id != self.member_id
+                && m.problem().is_none()
+                && m.state.as_deref().is_some_and(is_sound)
+        })
+    }
+
     pub fn leader(&self) -> Option<&Member> {
         self.members.iter().find(|m| m.is_leader == Some(true))
     }

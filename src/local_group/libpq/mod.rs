@@ -25,7 +25,8 @@ pub struct Error {
 }
 
 impl Error {
-    fn new(message: impl fmt::Display) -> Error {
+    /// An error that does not come from a statement.
+    pub fn new(message: impl fmt::Display) -> Error {
         Error {
             code: None,
             message: message.to_string().trim_end().to_owned(),

@@ -57,7 +57,7 @@ for i in "${!machines[@]}"; do
 	ip -n "$net$name" link set net0 up
 	ip -n "$net$name" link set lo up
 	mkdir -m 755 "$homes/$name"
-	mkdir -m 1777 "$homes/$name/tmp"
+	mkdir -m 1777 "$homes/$name"/{tmp,run}
 	chown "$(account)" "$homes/$name"
 done
 
@@ -71,12 +71,22 @@ CONF
 echo "listen_addresses = '*'" >>data/postgresql.conf
 SH
 
+# What root does on a machine before each command. Names come only from $homes/hosts.
+echo '127.0.0.1 localhost' >"$homes/hosts"
+sed 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf >"$homes/nsswitch.conf"
+cat >"$homes/boot" <<'SH'
+set -e
+mount --bind "$HOME/tmp" /tmp
+for file in hosts nsswitch.conf; do mount --bind "$HOME/../$file" "/etc/$file"; done
+[ ! -d /run/postgresql ] || mount --bind "$HOME/run" /run/postgresql
+SH
+
 # Runs a command with the programs of $programs.
 on() { # machine, command…
 	local home=$homes/$1
 	# shellcheck disable=SC2016
-	local enter='mount --bind "$HOME/tmp" /tmp && mount -t tmpfs none "$CHECKOUT" && cd "$HOME" && exec setpriv --reuid "$OWNER" --regid "$GROUP" --clear-groups "$@"'
-	ip netns exec "$net$1" unshare --mount env -u PGDATABASE -u PGOPTIONS -u PGR_BINDIR HOME="$home" LC_ALL=C.UTF-8 PATH="$programs:$PATH" \
+	local enter='. "$HOME/../boot" && mount -t tmpfs none "$CHECKOUT" && cd "$HOME" && exec setpriv --reuid "$OWNER" --regid "$GROUP" --clear-groups "$@"'
+	ip netns exec "$net$1" unshare --mount --uts env -u PGDATABASE -u PGOPTIONS -u PGR_BINDIR HOME="$home" LC_ALL=C.UTF-8 PATH="$programs:$PATH" \
 		CHECKOUT="$top" OWNER="$(account)" GROUP="$(id -g "$(account)")" bash -c "$enter" - "${@:2}"
 }
 
@@ -121,7 +131,7 @@ kill_all() { # machine
 }
 lose() { # machine; with all that it has
 	kill_all "$1"
-	rm -rf "$homes/$1"/{data,log,password} "$homes/$1/tmp"/.s.PGSQL.*
+	rm -rf "$homes/$1"/{data,log,password} "$homes/$1"/{tmp,run}/.s.PGSQL.*
 }
 
 url='postgresql://postgres@10.0.0.1,10.0.0.2,10.0.0.3/app?target_session_attrs=read-write&connect_timeout=2'

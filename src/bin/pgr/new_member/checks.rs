@@ -1,7 +1,7 @@
 //! Finds out, before anything is copied, whether a new server can run as the user has asked.
 
 use super::configuration::Setting;
-use super::folder::Folder;
+use super::folder::{Folder, has_room_beside};
 use super::source::Source;
 use super::{Request, during};
 use postgres_r::gcs::options::Address;
@@ -107,7 +107,7 @@ impl Plan {
     }
 }
 
-fn resolve(host: &str) -> Vec<IpAddr> {
+pub fn resolve(host: &str) -> Vec<IpAddr> {
     let found = (host, 0).to_socket_addrs().into_iter().flatten();
     found.map(|address| address.ip()).collect()
 }
@@ -152,8 +152,11 @@ fn client_hosts(of_source: &str, own: &str) -> Vec<String> {
     hosts.into_iter().map(String::from).collect()
 }
 
-/// Makes the log file beside the data directory.
+/// Makes the log file beside the data directory, or else names one in it.
 fn make_log(data: &Path) -> Result<PathBuf> {
+    if !has_room_beside(data) {
+        return Ok(data.join("server.log"));
+    }
     let log = data.with_added_extension("log");
     let made = OpenOptions::new()
         .append(true)

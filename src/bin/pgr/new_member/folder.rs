@@ -2,6 +2,7 @@
 //! repeated.
 
 use super::during;
+use nix::unistd::{AccessFlags, access};
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
@@ -9,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// A folder that this command fills. A file beside it says so, because initdb and pg_basebackup
-/// accept none inside.
+/// accept none inside. Where only the folder is writable, the user empties it after a failure.
 pub struct Folder {
     data: PathBuf,
     _lock: File,
@@ -19,12 +20,31 @@ fn mark_of(data: &Path) -> PathBuf {
     data.with_added_extension("unfinished")
 }
 
+/// Whether files can be made beside a folder. As a rule they can't beside a mounted volume.
+pub fn has_room_beside(data: &Path) -> bool {
+    data.parent()
+        .is_some_and(|parent| access(parent, AccessFlags::W_OK).is_ok())
+}
+
 /// Whether a folder is empty or missing.
 pub fn is_free(folder: &Path) -> io::Result<bool> {
     match fs::read_dir(folder) {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(true),
         entries => Ok(entries?.next().is_none()),
     }
+}
+
+/// Removes all that is in a folder, except the entry `kept`.
+pub fn empty(folder: &Path, kept: Option<&str>) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            _ if kept.is_some_and(|kept| entry.file_name() == kept) => {}
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    Ok(())
 }
 
 impl Folder {
@@ -56,10 +76,13 @@ impl Folder {
         let take = || {
             fs::create_dir_all(data)?;
             fs::set_permissions(data, Permissions::from_mode(0o700))?;
-            let mark = File::options()
-                .append(true)
-                .create(true)
-                .open(mark_of(data))?;
+            let mark = match has_room_beside(data) {
+                true => File::options()
+                    .append(true)
+                    .create(true)
+                    .open(mark_of(data))?,
+                false => File::open(data)?,
+            };
             mark.try_lock()
                 .map_err(|_| io::Error::other("another pgr fills it"))?;
             let folder = Folder {
@@ -82,19 +105,16 @@ impl Folder {
             .into_iter()
             .filter(|folder| folder.exists())
         {
-            for entry in fs::read_dir(folder)? {
-                let entry = entry?;
-                match entry.file_type()?.is_dir() {
-                    true => fs::remove_dir_all(entry.path())?,
-                    false => fs::remove_file(entry.path())?,
-                }
-            }
+            empty(folder, None)?;
         }
         Ok(())
     }
 
     /// Called when the server runs. Its data stays from now on.
     pub fn keep(&self) -> Result<()> {
+        if !mark_of(&self.data).exists() {
+            return Ok(());
+        }
         fs::remove_file(mark_of(&self.data)).map_err(during("finishing the data directory"))
     }
 }

@@ -8,7 +8,10 @@ mod server;
 mod source;
 mod witness;
 
+pub use checks::{is_wildcard, resolve};
+pub use folder::{empty, is_free};
 pub use join::join;
+pub use server::program;
 pub use witness::witness;
 
 use postgres_r::local_group::LocalGroupError;
@@ -28,6 +31,6 @@ pub struct Request {
 }
 
 /// Makes an error of a step from its cause.
-fn during<E: Display>(step: &str) -> impl Fn(E) -> LocalGroupError {
+pub fn during<E: Display>(step: &str) -> impl Fn(E) -> LocalGroupError {
     move |cause| LocalGroupError::new(step, cause)
 }

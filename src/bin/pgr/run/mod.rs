@@ -1,0 +1,18 @@
+//! `pgr run`: the same command on every machine. It starts the data that is there, or gets some.
+//!
+//! Invariant: what it does next follows from the data directory and the peers' answers alone. So
+//! it can be killed and repeated at any step.
+
+mod children;
+mod data;
+mod founding;
+mod initialize;
+mod lobby;
+mod log;
+mod options;
+mod place;
+mod secret;
+mod server;
+mod steps;
+
+pub use steps::run;

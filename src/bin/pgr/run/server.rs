@@ -1,0 +1,97 @@
+//! The server of a data directory, as a child of `pgr run`.
+
+use super::children::{Child, Kind, is_stopping};
+use super::data::PRIVATE;
+use super::log::say;
+use super::options::Options;
+use super::secret;
+use crate::new_member::{during, program};
+use crate::target::{Answer, Target};
+use crate::wait::pause_after;
+use nix::unistd::{AccessFlags, access};
+use postgres_r::local_group::libpq::Connection;
+use postgres_r::local_group::{LocalGroupError, Result};
+use std::path::Path;
+use std::process::{Command, ExitStatus};
+use std::time::Instant;
+
+/// Where the clients of Debian and Red Hat look for a socket. Ours look in `/tmp`.
+const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Clients,
+    /// The server lacks the group's roles and databases. A client would take its errors for final,
+    /// and try no other host. Its WAL must not reach an archive either.
+    Setup,
+}
+
+pub struct Server(Child);
+
+fn postgres(options: &Options) -> Result<Command> {
+    let mut command = program("postgres")?;
+    command.arg("-D").arg(&options.data).args(&options.server);
+    for name in [secret::VARIABLE, "POSTGRES_PASSWORD", "PGPASSWORD"] {
+        command.env_remove(name);
+    }
+    Ok(command)
+}
+
+/// The value that a server would start with.
+pub fn setting(options: &Options, name: &str) -> Result<String> {
+    let step = "reading the server's configuration";
+    let output = postgres(options)?
+        .args(["-C", name])
+        .output()
+        .map_err(during(step))?;
+    if !output.status.success() {
+        return Err(LocalGroupError::new(
+            step,
+            String::from_utf8_lossy(&output.stderr),
+        ));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().into())
+}
+
+impl Server {
+    pub fn start(options: &Options, purpose: Purpose) -> Result<Server> {
+        let mut command = postgres(options)?;
+        let sockets = setting(options, "unix_socket_directories")?;
+        if purpose == Purpose::Setup {
+            command.args([PRIVATE, "--archive_mode=off", "--restart_after_crash=on"]);
+        }
+        if sockets == "/tmp" && access(SYSTEM_SOCKETS, AccessFlags::W_OK).is_ok() {
+            command.arg(format!("--unix_socket_directories=/tmp,{SYSTEM_SOCKETS}"));
+        }
+        // In a new container, a thread of ours may have the id of the last postmaster. The server
+        // would then take its stale lock files for those of a running one.
+        let stale =
+            std::fs::read_to_string(options.data.join("postmaster.pid")).unwrap_or_default();
+        if let Some(pid) = stale.lines().next()
+            && Path::new("/proc/self/task").join(pid).exists()
+        {
+            command.env("PG_GRANDPARENT_PID", pid);
+        }
+        Child::start("starting the server", &mut command, Kind::Server).map(Server)
+    }
+
+    /// Asks until the answer is good, and logs the bad ones.
+    pub fn until<T>(&self, target: &Target, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
+        let begun = Instant::now();
+        loop {
+            if let Some(status) = self.0.end_within(pause_after(begun)) {
+                return Err(LocalGroupError::new("the server has ended", status));
+            }
+            if !is_stopping() {
+                match target.open_any().and_then(&ask) {
+                    Ok(answer) => return Ok(answer),
+                    Err(why) => say(&why),
+                }
+            }
+        }
+    }
+
+    pub fn end(self) -> ExitStatus {
+        self.0.end()
+    }
+}

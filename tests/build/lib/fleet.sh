@@ -1,0 +1,109 @@
+# Three machines that run the same command, and what they must get through without an operator.
+# The test defines `member MACHINE`, which runs the command, `is_ready MACHINE`, and the arrays
+# `host_of` and `data_of`. The group has a table `items` in database `app`.
+# shellcheck shell=bash disable=SC2154
+. "$(dirname "${BASH_SOURCE[0]}")/machines.sh"
+declare -A job_of host_of data_of
+
+# Waits for a condition, on however slow a machine.
+at_last() { # command…
+	local end=$((SECONDS + 180))
+	until "$@"; do
+		[ $SECONDS -lt $end ] || { echo "in vain: $*" >>"$work/log" && return 1; }
+		sleep 0.1
+	done
+}
+# A check that the later ones depend on.
+step() { # name, command…
+	: >"$work/log"
+	check "$@"
+	[ "$failures" -ne 0 ] || return 0
+	tail -n 30 "$homes"/?/log "$homes/d/errors" 2>/dev/null | sed 's/^/# /' || true
+	exit 1
+}
+each() { # command, machines…
+	local machine
+	for machine in "${@:2}"; do $1 "$machine" || return 1; done
+}
+
+publish() { # machine; its name resolves from now on
+	local address
+	address=$(ip -n "$net$1" -4 -o address show dev net0 | awk -F '[ /]+' '{print $4}')
+	echo "$address ${host_of[$1]}" >>"$homes/hosts"
+}
+boot() { # machine
+	: >"$homes/$1/log"
+	member "$1" >>"$homes/$1/log" 2>&1 &
+	job_of[$1]=$!
+}
+signal() { # signal, machine; to pgr alone
+	local pid
+	for pid in $(ip netns pids "$net$2"); do
+		if grep -qzx run "/proc/$pid/cmdline" 2>/dev/null; then kill "-$1" "$pid" && return; fi
+	done
+	return 1
+}
+is_off() { [ -z "$(ip netns pids "$net$1")" ]; }
+has_ended() { at_last is_off "$1" && wait "${job_of[$1]}"; }
+halt() { signal TERM "$1" && has_ended "$1"; }
+kill_some() { ip netns pids "$net$1" | xargs -r kill -KILL 2>/dev/null; is_off "$1"; }
+crash() { at_last kill_some "$1" && rm -f "$homes/$1"/{tmp,run}/.s.PGSQL.*; }
+wipe() { crash "$1" && find "${data_of[$1]}" -mindepth 1 -delete; }
+says() { at_last grep -qE -- "$2" "$homes/$1/log"; } # machine, expression
+is_blank() { [ -z "$(ls -A "${data_of[$1]}")" ]; }
+gets_ready() { at_last is_ready "$1"; }
+http_status() { # machine, port and path
+	on d curl -s --noproxy '*' -m 10 -o /dev/null -w '%{http_code}' "http://${host_of[$1]}:$2"
+}
+answers() { [ "$(ask "$1" "$2")" = "$3" ]; } # machine, query, result
+has_three() {
+	answers "$1" "SELECT count(*), bool_and(connected AND role = 'voter')
+		FROM pg_stat_replication_members" '3|t'
+}
+is_whole() { each gets_ready a b c && each 'at_last has_three' a b c; }
+writes_on() { at_last has_written $(($(written) + 5)); }
+
+replaced() { wipe "$1" && boot "$1" && is_whole && writes_on; }
+
+# Machine c is empty, too, so a majority would agree to a new group.
+first_stays_empty() {
+	wipe a && each crash b c && boot a && says a "${host_of[c]}:7501: Connection refused" &&
+		is_blank a && mv "${data_of[c]}" "$homes/disk" && boot c &&
+		says a "${host_of[c]}:7501: it is empty" && ! is_ready a && halt c && each is_blank a c &&
+		mv -T "$homes/disk" "${data_of[c]}"
+}
+others_return() { each boot b c && is_whole && writes_on; }
+
+renumbered() {
+	local machine number=10
+	each 'signal TERM' a b c && each has_ended a b c || return 1
+	echo '127.0.0.1 localhost' >"$homes/hosts"
+	for machine in a b c; do
+		ip -n "$net$machine" address flush dev net0
+		ip -n "$net$machine" address add "10.0.0.$((++number))/24" dev net0
+		# As Kubernetes does with a volume.
+		chmod -R g+rwX "${data_of[$machine]}"
+		boot "$machine"
+	done
+	says c 'waiting until' && each publish c a b && is_whole && writes_on
+}
+
+restarted() { halt "$1" && boot "$1" && gets_ready "$1" && writes_on; }
+
+go_through_all() {
+	local machine
+	url="postgresql://postgres@${host_of[a]},${host_of[b]},${host_of[c]}/app?${url#*\?}"
+	begin_writes
+	step "a client writes" writes_on
+	step "the first machine, wiped, forms no group while a peer is silent" first_stays_empty
+	step "it takes its old place when the others return" others_return
+	for machine in b c; do
+		step "machine $machine is wiped, and takes its old place" replaced "$machine"
+	done
+	step "all restart with new addresses, on volumes that a group may write" renumbered
+	step "all restart one by one" each restarted a b c
+	end_writes
+	step "no machine has lost one of $(written) acknowledged rows" each nothing_lost a b c
+	step "the client has never met a server without the group's data" never_met_empty
+}
+never_met_empty() { ! grep -E 'does not exist|authentication' "$homes/d/errors" >>"$work/log"; }
