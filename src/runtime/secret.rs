@@ -1,6 +1,7 @@
 //! The group's secret: a file with 64 hexadecimal digits. More lines are secrets that are accepted
 //! as well, while the group changes its secret. The rules for the file's mode are those of
-//! PostgreSQL for `ssl_key_file`.
+//! PostgreSQL for `ssl_key_file`, but a group's rights don't count in a folder that is closed to
+//! it.
 
 use super::nonce::Nonces;
 use crate::gcs::egcs::secret::Secret;
@@ -60,10 +61,20 @@ pub fn open(path: &Path) -> Result<File, SecretError> {
     let file = File::open(path).map_err(SecretError::Io)?;
     let found = file.metadata().map_err(SecretError::Io)?;
     let mode = found.permissions().mode() & 0o7777;
-    if mode & forbidden(found.uid()) != 0 {
+    let excess = mode & forbidden(found.uid());
+    // Kubernetes gives a group rights on every file of a volume.
+    if excess & 0o007 != 0 || excess != 0 && !is_in_private_folder(path, found.uid()) {
         return Err(SecretError::Open(mode));
     }
     Ok(file)
+}
+
+fn is_in_private_folder(path: &Path, owner: u32) -> bool {
+    let folder = path
+        .canonicalize()
+        .ok()
+        .and_then(|file| file.parent()?.metadata().ok());
+    folder.is_some_and(|folder| folder.uid() == owner && folder.mode() & 0o077 == 0)
 }
 
 /// Reads the secret, and those that are accepted beside it.
@@ -131,6 +142,24 @@ pub fn store(path: &Path, secrets: &[Secret]) -> Result<(), SecretError> {
 mod tests {
     use super::*;
     use std::fs::{self, Permissions};
+
+    #[test]
+    fn rights_of_a_group_count_only_if_it_can_enter_the_folder() {
+        let folder = std::env::temp_dir().join(format!("pgr-volume-{}", std::process::id()));
+        let path = folder.join("secret");
+        fs::create_dir(&folder).unwrap();
+        create(&path).unwrap();
+        for (outer, inner, is_good) in [
+            (0o700, 0o660, true),
+            (0o750, 0o660, false),
+            (0o700, 0o664, false),
+        ] {
+            fs::set_permissions(&folder, Permissions::from_mode(outer)).unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(inner)).unwrap();
+            assert_eq!(load(&path).is_ok(), is_good, "{outer:o} {inner:o}");
+        }
+        fs::remove_dir_all(&folder).unwrap();
+    }
 
     #[test]
     fn a_secret_is_made_once_read_back_and_kept_to_its_owner() {
