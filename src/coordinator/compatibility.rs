@@ -12,16 +12,21 @@ use crate::gcs::egcs::kind::{self, ByLibrary};
 /// changesets is a [feature] instead.
 const COMPATIBLE_SINCE: (&str, &str) = ("0.1.0", "cbf6806c86921b28");
 
+/// PostgreSQL's major version. Rows of catalogs travel as they are, so a group has only one.
+const MAJOR: u16 = 18;
+/// Fingerprints don't name this one, so that they stay those of earlier releases.
+const FIRST_MAJOR: u16 = 18;
+
 /// The properties as a text, which members compare when they connect. The parameters are the
 /// versions of the collation libraries.
 #[must_use]
 pub fn fingerprint(libc: &str, icu: &str) -> String {
-    of_format(VERSION, libc, icu)
+    of_format(VERSION, MAJOR, libc, icu)
 }
 
-fn of_format(version: u8, libc: &str, icu: &str) -> String {
+fn of_format(version: u8, major: u16, libc: &str, icu: &str) -> String {
     let (release, patches) = COMPATIBLE_SINCE;
-    let rest = format!(
+    let mut rest = format!(
         "postgres_r {release} format {version} patches {patches} {} {}-endian",
         std::env::consts::ARCH,
         if cfg!(target_endian = "little") {
@@ -30,6 +35,9 @@ fn of_format(version: u8, libc: &str, icu: &str) -> String {
             "big"
         },
     );
+    if major != FIRST_MAJOR {
+        rest += &format!(" on PostgreSQL {major}");
+    }
     kind::join(&rest, [libc, icu])
 }
 
@@ -68,8 +76,19 @@ mod tests {
     }
 
     #[test]
+    fn members_of_other_major_versions_neither_meet_nor_join() {
+        let upstream = include_str!("../../pg-patches/UPSTREAM");
+        assert!(upstream.contains(&format!("\nUPSTREAM_VERSION={MAJOR}.")));
+        let [own, next] = [MAJOR, MAJOR + 1].map(|major| of_format(VERSION, major, "2.36", "72"));
+        for (first, second) in [(&own, &next), (&next, &own)] {
+            assert_eq!(meet(first, second), Some(AuthError::Kind));
+            assert!(!kind::may_join(first, second, [false; 2]));
+        }
+    }
+
+    #[test]
     fn members_whose_changesets_have_other_formats_do_not_meet() {
-        let of = |version| of_format(version, "2.36", "72");
+        let of = |version| of_format(version, MAJOR, "2.36", "72");
         assert_eq!(fingerprint("2.36", "72"), of(VERSION));
         assert_eq!(meet(&of(VERSION), &of(VERSION)), None);
         for other in [VERSION - 1, VERSION + 1] {

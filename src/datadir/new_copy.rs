@@ -260,6 +260,15 @@ pub fn complete(data_dir: &Path, terms: &Terms) -> io::Result<()> {
             "the server that was copied belongs to another group",
         ));
     }
+    let major = |dir: &Path| fs::read_to_string(dir.join(VERSION));
+    let (theirs, ours) = (major(&copy)?, major(data_dir)?);
+    if theirs != ours {
+        return Err(io::Error::other(format!(
+            "the server that was copied runs PostgreSQL {}, and this one {}",
+            theirs.trim(),
+            ours.trim()
+        )));
+    }
     match terms.successor {
         Successor::SameMember => replace(&copy, KEEPS_MEMBER, &[])?,
         Successor::Newcomer => replace(&copy, FOR_NEWCOMER, &[])?,

@@ -220,3 +220,18 @@ fn a_stream_that_is_not_whole_or_leaves_the_copy_is_refused() {
         assert_eq!([servers.with("new"), servers.with("old")], ["", &old]);
     }
 }
+
+#[test]
+fn a_copy_of_another_major_version_replaces_nothing() {
+    let servers = Servers::new("major");
+    servers.write("19\n", "other/PG_VERSION");
+    let stream = servers.stream("backup_label", Ok(()));
+    servers.unpack(&stream).unwrap();
+    let terms = Terms {
+        successor: Successor::NewMember,
+        dispensable: [5].into(),
+    };
+    let refusal = complete(&servers.own(), &terms).unwrap_err().to_string();
+    assert!(refusal.ends_with("PostgreSQL 19, and this one 18"));
+    assert_eq!(adopt(&servers.own()).unwrap(), Adoption::NoCopy);
+}
