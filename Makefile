@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb image help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -21,7 +21,7 @@ test: pg-check ## every test: pure, simulation, PostgreSQL's suites, real groups
 test-quick: pg-check ## unit tests, and a choice of those with real groups
 	scripts/test --quick
 
-test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults
+test-long: pg-check pg-stock ## more seeds, Miri, loom, longer faults, the image and the chart
 	scripts/test --long
 
 fuzz: setup ## the decoders of changesets, frames, pins, log segments and failover slots, each for FUZZ_SECONDS (600)
@@ -74,6 +74,9 @@ tar: pg ## an archive that runs where it is unpacked, in build/dist
 
 deb: pg ## a Debian package beside the distribution's PostgreSQL, in build/dist
 	scripts/package deb
+
+image: pg ## the container image postgres-r, with podman or docker
+	scripts/image
 
 lib: setup ## the library alone, in the tree of build/pgsql
 	scripts/build-pg pgsql library

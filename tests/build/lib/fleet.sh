@@ -5,22 +5,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/machines.sh"
 declare -A job_of host_of data_of
 
-# Waits for a condition, on however slow a machine.
-at_last() { # command…
-	local end=$((SECONDS + 180))
-	until "$@"; do
-		[ $SECONDS -lt $end ] || { echo "in vain: $*" >>"$work/log" && return 1; }
-		sleep 0.1
-	done
-}
-# A check that the later ones depend on.
-step() { # name, command…
-	: >"$work/log"
-	check "$@"
-	[ "$failures" -ne 0 ] || return 0
-	tail -n 30 "$homes"/?/log "$homes/d/errors" 2>/dev/null | sed 's/^/# /' || true
-	exit 1
-}
+explain() { tail -n 30 "$homes"/?/log "$homes/d/errors" 2>/dev/null; }
 each() { # command, machines…
 	local machine
 	for machine in "${@:2}"; do $1 "$machine" || return 1; done

@@ -27,6 +27,42 @@ check() { # name, command…
 	fi
 }
 
+# A check that the later ones depend on. After a failure, the test's `explain` shows more.
+step() { # name, command…
+	: >"$work/log"
+	check "$@"
+	[ "$failures" -ne 0 ] || return 0
+	explain | sed 's/^/# /' || true
+	exit 1
+}
+explain() { :; }
+logged() { "$@" >>"$work/log" 2>&1; }
+
+# Waits for a condition, on however slow a machine.
+at_last() { # command…
+	local end=$((SECONDS + 180))
+	until "$@"; do
+		[ $SECONDS -lt $end ] || { echo "in vain: $*" >>"$work/log" && return 1; }
+		sleep 0.1
+	done
+}
+
+gives() { # output, command…
+	local output
+	output=$("${@:2}" 2>>"$work/log") && [ "$output" = "$1" ] && return
+	echo "expected \"$1\", got \"$output\"" >>"$work/log"
+	return 1
+}
+
+# Skips the whole file if something is missing.
+needs_root_and() { # programs…
+	local program
+	[ "$(id -u)" -eq 0 ] || { skip "${0##*/}" "it needs root" && exit 0; }
+	for program; do
+		command -v "$program" >/dev/null || { skip "${0##*/}" "it needs $program" && exit 0; }
+	done
+}
+
 # Reports tests that can't run here.
 skip() { # name, reason
 	echo "ok - $1 # SKIP $2"
