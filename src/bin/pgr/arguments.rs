@@ -111,6 +111,15 @@ pub enum Command {
         /// Number of the member, as `pgr status` shows it
         member: u16,
     },
+    /// Take all members out of the group that are not among the peers
+    Shrink {
+        /// The members that stay, as for `pgr run`
+        #[arg(long)]
+        peers: String,
+        /// Connection to one of them; by default to the first. The others are expected at the same
+        /// port of their hosts
+        connection: Option<String>,
+    },
     /// Make a member the leader
     Leader {
         /// Connection to any member

@@ -5,7 +5,7 @@ use crate::connect::alter;
 use crate::console::{print_report, programs, progress};
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, health, log, members, wait};
+use crate::{demo, health, log, members, shrink, wait};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, UpOptions, status, verify};
@@ -83,6 +83,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Remove { connection, member } => {
             alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
         }
+        Command::Shrink { peers, connection } => shrink::shrink(&peers, connection.as_deref())?,
         Command::Leader { connection, member } => {
             alter(&connection, &format!("SET LEADER NUMBER {member}"))?;
         }

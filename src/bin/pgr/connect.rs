@@ -57,7 +57,11 @@ fn ask_password() -> io::Result<String> {
 
 /// Runs ALTER DATABASE with this action for the replicated database of a member.
 pub fn alter(connection: &str, action: &str) -> Result<()> {
-    let mut member = connect(connection)?;
+    alter_at(&mut connect(connection)?, action)
+}
+
+/// The same in an open session.
+pub fn alter_at(member: &mut Connection, action: &str) -> Result<()> {
     let failed = |e| LocalGroupError::new(format!("running {action}"), e);
     let name = "SELECT quote_ident(database) FROM pg_stat_get_replication_group()";
     let name = member.query_opt(name).map_err(failed)?;

@@ -17,6 +17,7 @@ mod page;
 mod peers;
 mod report;
 mod run;
+mod shrink;
 mod status;
 mod target;
 mod wait;

@@ -36,7 +36,7 @@ pub fn reach(connection: &str, database: Option<&str>) -> Result<Members> {
 }
 
 /// Looks for a member on the host of its address.
-fn look(like: &Conninfo, member: &Member) -> std::result::Result<Conninfo, String> {
+pub fn look(like: &Conninfo, member: &Member) -> std::result::Result<Conninfo, String> {
     let address = &*member.address;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let (host, port) = (

@@ -44,6 +44,18 @@ impl Target {
         Ok(Target { conninfo, data })
     }
 
+    /// The server of a connection string, or else the one on this host.
+    pub fn on_host(host: &str, connection: Option<&str>) -> Result<Target> {
+        let mut conninfo = Target::new(None, connection)?.conninfo;
+        if connection.is_none() {
+            conninfo = conninfo.with("host", host);
+        }
+        Ok(Target {
+            conninfo,
+            data: None,
+        })
+    }
+
     /// The way to the server as it runs now.
     pub fn entrance(&self) -> Answer<Conninfo> {
         let Some(data) = &self.data else {

@@ -40,14 +40,17 @@ pub struct Data {
 }
 
 impl Data {
-    /// Makes the folder if it is missing. Root goes on under the server's account.
-    pub fn make(path: &Path) -> Result<()> {
-        let nearest = path.ancestors().find(|folder| folder.exists());
-        let account = Account::for_dir(nearest.unwrap_or(path))?;
-        let step = format!("making {} as {}", path.display(), account.name);
-        fs::create_dir_all(path).map_err(during(&step))?;
-        if is_free(path).map_err(during(&step))? {
-            account.own(path)?;
+    /// Makes the folder, and that for WAL, if they are missing. Root goes on under the server's
+    /// account.
+    pub fn make(data: &Path, wal: Option<&Path>) -> Result<()> {
+        let nearest = data.ancestors().find(|folder| folder.exists());
+        let account = Account::for_dir(nearest.unwrap_or(data))?;
+        for path in [data].into_iter().chain(wal) {
+            let step = format!("making {} for {}", path.display(), account.name);
+            fs::create_dir_all(path).map_err(during(&step))?;
+            if is_free(path).map_err(during(&step))? {
+                account.own(path)?;
+            }
         }
         account.adopt()
     }

@@ -26,6 +26,7 @@ pub struct Recipe {
     database: String,
     host_method: String,
     initdb: Vec<String>,
+    pub wal: Option<PathBuf>,
 }
 
 impl Recipe {
@@ -33,7 +34,8 @@ impl Recipe {
         let (user, arguments) = (superuser()?, "POSTGRES_INITDB_ARGS");
         let mut initdb = shlex::split(&value(arguments)?.unwrap_or_default())
             .ok_or_else(|| wrong(arguments, "a quotation has no end"))?;
-        initdb.extend(plain("POSTGRES_INITDB_WALDIR")?.map(|wal| format!("--waldir={wal}")));
+        let wal = plain("POSTGRES_INITDB_WALDIR")?;
+        initdb.extend(wal.iter().map(|wal| format!("--waldir={wal}")));
         Ok(Recipe {
             password: value(PASSWORD)?,
             database: value("POSTGRES_DB")?.unwrap_or_else(|| user.clone()),
@@ -41,6 +43,7 @@ impl Recipe {
                 .unwrap_or_else(|| "scram-sha-256".into()),
             user,
             initdb,
+            wal: wal.map(PathBuf::from),
         })
     }
 

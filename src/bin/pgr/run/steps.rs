@@ -42,7 +42,7 @@ pub fn run(flags: Run) -> Result<()> {
         .transpose()?
         .unwrap_or_default();
     let target = Target::new(Some(options.data.clone()), None)?;
-    Data::make(&options.data)?;
+    Data::make(&options.data, recipe.wal.as_deref())?;
     serve_signals(&options)?;
     let data = Data::take(&options.data)?;
     if let Some(address) = &options.health {

@@ -1,0 +1,39 @@
+# Required: the image of `make image`, in a registry of yours.
+image: ""
+imagePullSecrets: []
+# Required: a Secret with the keys `password` (the superuser's) and `secret` (the group's).
+secretName: ""
+
+# Change this only by `helm upgrade`, which also takes surplus members out of the group.
+members: 3
+# Lets the first pod form a group when all others say that they are empty.
+form: true
+
+superuser: postgres
+database: app
+# File names and contents. They run once, before the group is formed.
+initScripts: {}
+# Settings of the server, such as shared_buffers: 1GB. A change restarts one pod after the other.
+settings: {}
+
+storage:
+  size: 10Gi
+  className: ""
+resources: {}
+nodeSelector: {}
+tolerations: []
+# ScheduleAnyway or DoNotSchedule: what happens if pods can't be spread evenly.
+spread:
+  zones: ScheduleAnyway
+  nodes: ScheduleAnyway
+
+service:
+  type: ClusterIP
+metrics:
+  # Needs the Prometheus operator. Pods have the annotations prometheus.io/* in any case.
+  podMonitor: false
+
+# For the members' containers: more variables, or files such as certificates.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

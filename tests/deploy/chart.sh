@@ -1,0 +1,111 @@
+#!/usr/bin/env bash
+# The Helm chart on a real API server. There is no kubelet: the commands and probes that the server
+# has stored run on three machines, under a load.
+# shellcheck disable=SC2034,SC2154,SC2016
+. "$(dirname "$0")/../build/lib/fleet.sh"
+needs_root_and helm etcd kube-apiserver kube-controller-manager kubectl
+programs=$(unpack install | tail -n 1)
+
+# The control plane runs on the loopback of the client's machine.
+export KUBECONFIG=$work/kubeconfig
+control() { ip netns exec "${net}d" env HOME="$work" "$@"; }
+at_exit=('crash d' "${at_exit[@]}")
+control_plane() {
+	local token
+	token=$(openssl rand -hex 16)
+	echo "$token,admin,admin,system:masters" >"$work/tokens"
+	openssl genrsa -out "$work/key" 2048
+	control etcd --data-dir "$work/etcd" >"$work/etcd.log" 2>&1 &
+	control kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir "$work/certs" \
+		--bind-address 127.0.0.1 --advertise-address 10.0.0.4 --token-auth-file "$work/tokens" \
+		--service-account-{key,signing-key}-file="$work/key" --service-account-issuer test \
+		--service-cluster-ip-range 10.1.0.0/24 >"$homes/d/log" 2>&1 &
+	control kubectl config set-cluster test --server https://127.0.0.1:6443 \
+		--certificate-authority "$work/certs/apiserver.crt"
+	control kubectl config set-credentials admin --token "$token"
+	control kubectl config set-context test --cluster test --user admin
+	control kubectl config use-context test
+	at_last control kubectl label namespace default pod-security.kubernetes.io/enforce=restricted ||
+		return 1
+	control kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+		--controllers statefulset,job,serviceaccount,disruption,garbagecollector \
+		>"$work/controllers.log" 2>&1 &
+}
+step "an API server runs" logged control_plane
+
+cd "$top" || exit
+step "the chart has no default secret" refused 'set secretName' \
+	control helm install db deploy/chart --set image=x
+step "it passes lint" logged control helm lint --strict deploy/chart \
+	--set image=x,secretName=x,metrics.podMonitor=true
+from_page() { # heading
+	control bash -ec "$(sed -n "/^## $1/,/^\`\`\`\$/p" docs/kubernetes.md | grep -E '^(kubectl|helm) ')"
+}
+step "the manual's commands install it" logged from_page Install
+cat >"$work/values.yaml" <<'YAML'
+initScripts:
+  items.sql: |
+    CREATE TABLE items (id int8 PRIMARY KEY);
+settings:
+  app.text: it's "$$" and $(PGDATA)
+  temp_file_limit: 10000000
+  log_checkpoints: off
+YAML
+upgrade() { control helm upgrade db deploy/chart --reuse-values "$@"; }
+step "an upgrade needs no running group" logged upgrade -f "$work/values.yaml"
+field() { control kubectl get "$1" -o "jsonpath={$2}"; }
+step "three pods pass the restricted security standard" at_last gives 'db-0 db-1 db-2' \
+	field pods '.items[*].metadata.name'
+step "the disruption budget keeps two" at_last gives 2 field pdb/db .status.desiredHealthy
+
+pod() { # machine, object
+	control python3 tests/deploy/kubelet.py "$2" "$homes/$1/pod" &&
+		chown -R "$(account)" "$homes/$1/pod"
+}
+echo '[ ! -e "$HOME/hostname" ] || hostname -F "$HOME/hostname"' >>"$homes/boot"
+for i in 0 1 2; do
+	name=${machines[i]}
+	field "pod/db-$i" .spec.hostname >"$homes/$name/hostname"
+	host_of[$name]=$(cat "$homes/$name/hostname").$(field "pod/db-$i" .spec.subdomain).default.svc
+	data_of[$name]=$homes/$name/pod/var/lib/postgresql/member
+done
+PGPASSWORD=$(field secret/db .data.password | base64 -d)
+export PGPASSWORD
+member() { pod "$1" statefulset/db && on "$1" sh pod/command; }
+passes() { [ "$(http_status "$1" "$(cat "$homes/$1/pod/$2" 2>/dev/null)")" = 200 ]; }
+is_ready() { passes "$1" readinessProbe; }
+
+waiting() { boot b && publish b && at_last passes b livenessProbe && ! is_ready b; }
+step "a pod that waits for the others is alive, and not ready" waiting
+formed() { each boot c a && each publish a c && is_whole; }
+step "the pods form a group" formed
+step "settings arrive as they were written" gives "it's \"\$\$\" and \$(PGDATA)|10000000kB" \
+	ask c "SELECT current_setting('app.text'), current_setting('temp_file_limit')"
+annotation() { field pod/db-0 ".metadata.annotations.prometheus\\.io/$1"; }
+step "metrics are where the annotations say" gives 200 \
+	http_status a "$(annotation port)$(annotation path)"
+go_through_all
+
+# One surplus member runs, and one is lost.
+scaled_down() {
+	local helm job
+	crash c && at_last gives 2 ask a 'SELECT count(*) FROM pg_stat_replication_members WHERE connected' ||
+		return 1
+	upgrade --set members=1 &
+	helm=$!
+	has_job() { job=$(control kubectl get pods -l job-name=db-shrink -o name) && [ -n "$job" ]; }
+	at_last has_job && gives 3 field statefulset/db .spec.replicas && pod d job/db-shrink &&
+		on d sh pod/command &&
+		control kubectl patch "$job" --subresource status -p '{"status": {"phase": "Succeeded"}}' &&
+		wait "$helm" && gives 1 field statefulset/db .spec.replicas && halt b &&
+		gives 1 ask a 'SELECT count(*) FROM pg_stat_replication_members' &&
+		ask a 'INSERT INTO items VALUES (0)'
+}
+step "a list with a mistake takes no member out" refused 'typo:7501 is to stay' \
+	on d pgr shrink --peers "${host_of[a]},typo"
+step "scaling down takes members out before their pods end" logged scaled_down
+scaled_up() {
+	upgrade --set members=3 && boot b && says b 'has left its group; to join' && ! is_ready b &&
+		each wipe b c && each boot b c && is_whole && each nothing_lost a b c
+}
+step "scaling up works with new volumes, and names an old one" logged scaled_up
