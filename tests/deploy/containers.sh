@@ -83,7 +83,6 @@ alone() {
 		-e POSTGRES_INITDB_WALDIR=/var/lib/postgresql/wal postgres-r -c work_mem=7MB &&
 		at_last is_healthy one
 }
-install -d -o 999 "$work/volume/wal"
 step "a container gets healthy on an empty volume of root's" logged alone
 step "it has the locale and the arguments" gives 'en_US.UTF-8|7MB|a b' sql "SELECT datcollate,
 	current_setting('work_mem'), current_setting('cluster_name') FROM pg_database WHERE oid = 1"

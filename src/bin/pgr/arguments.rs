@@ -141,6 +141,19 @@ pub enum Command {
         #[arg(long, default_value_t = 60)]
         timeout: u64,
     },
+    /// Move a database to another server or group by logical replication, while clients write
+    Move {
+        step: MoveStep,
+        /// Connection to the database that clients use now, as a superuser
+        #[arg(long)]
+        from: String,
+        /// Connection to the one that they are to use, which has the same schema
+        #[arg(long)]
+        to: String,
+        /// Seconds to wait for sessions to end, and for --to to catch up
+        #[arg(long, default_value_t = 60)]
+        timeout: u64,
+    },
     /// Kill every process of a member (kill -9)
     Kill(Member),
     /// Shut down a member
@@ -265,4 +278,16 @@ pub struct Run {
     /// Arguments for postgres, such as -c shared_buffers=1GB
     #[arg(last = true)]
     pub server: Vec<String>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum MoveStep {
+    /// Close --to for clients, copy the rows, and let changes follow
+    Start,
+    /// Compare all rows; clients are kept out only while both ends take a snapshot
+    Compare,
+    /// Close --from, carry the sequences over, let changes flow back, and open --to
+    Switch,
+    /// End the replication between the two
+    Finish,
 }

@@ -5,7 +5,7 @@ use crate::connect::alter;
 use crate::console::{print_report, programs, progress};
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, health, log, members, shrink, wait};
+use crate::{demo, health, log, members, moving, shrink, wait};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, UpOptions, status, verify};
@@ -103,6 +103,12 @@ pub fn run(command: Command) -> Result<ExitCode> {
             };
             return Ok(print_report(&report));
         }
+        Command::Move {
+            step,
+            from,
+            to,
+            timeout,
+        } => moving::run(step, &from, &to, Duration::from_secs(timeout))?,
         Command::Kill(m) => LocalGroup::open(&m.dir.dir)?.member(m.member)?.kill()?,
         Command::Stop(m) => LocalGroup::open(&m.dir.dir)?
             .member(m.member)?

@@ -12,6 +12,7 @@ mod json;
 mod log;
 mod members;
 mod metrics;
+mod moving;
 mod new_member;
 mod page;
 mod peers;
