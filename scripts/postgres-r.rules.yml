@@ -13,7 +13,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} takes no writes: it is {{ $labels.state }}"}
       - alert: PostgresRNotOpen
-        expr: postgres_r_state{state=~"joining|recovering"} == 1
+        expr: postgres_r_state{state=~"joining|recovering|lagging|draining|drained"} == 1
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is still {{ $labels.state }}"}

@@ -6,6 +6,7 @@ page=$top/docs/one-command.md
 programs=$(unpack install | tail -n 1)
 command=$(grep -m 1 'pgr run -D' "$page")
 member() { on "$1" env PGR_HEALTH=0.0.0.0:8008 PGR_INIT_SCRIPTS=../init bash -c "$command"; }
+drain() { on "$1" pgr drain -D data --grace 0 "${@:2}"; }
 is_ready() { on "$1" pgr wait -D data --timeout 2 2>>"$work/log"; }
 
 # The files are as an editor on Windows saves them.
@@ -61,6 +62,20 @@ step "pgr wait counts the members" refused 'only [1-3] of 4 members' \
 	on a pgr wait -D data --members 4 --timeout 0
 
 go_through_all
+only_one() {
+	drain a && at_last answers b "SELECT count(*) FROM pg_stat_replication_health
+		WHERE state = 'online'" 2 && refused 'no majority' drain b --timeout 0 && gets_ready b
+}
+step "a second member is not drained" logged only_one
+undone() { ! is_ready a && on a pgr drain -D data --undo && gets_ready a; }
+step "a drain can be undone" undone
+outlasted() { drain a && crash a && boot a && is_whole; }
+step "it does not outlast a crash" logged outlasted
+handed_over() {
+	at_last on a pgr wait -D data --members 3 && halt a && says a '"replication_drain" changed' &&
+		! grep replication_drain "${data_of[a]}/postgresql.auto.conf" && boot a && is_whole
+}
+step "SIGTERM hands over, too" logged handed_over
 step "the members are equal" attempt d pgr verify 'host=a user=postgres'
 wipe b
 step "a machine that would join a group with a wrong secret says so" other_secret

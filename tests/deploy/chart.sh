@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The Helm chart on a real API server. There is no kubelet: the commands and probes that the server
 # has stored run on three machines, under a load.
-# shellcheck disable=SC2034,SC2154,SC2016
+# shellcheck disable=SC2034,SC2154,SC2016,SC2317
 . "$(dirname "$0")/../build/lib/fleet.sh"
 needs_root_and helm etcd kube-apiserver kube-controller-manager kubectl
 programs=$(unpack install | tail -n 1)
@@ -27,8 +27,8 @@ control_plane() {
 	control kubectl config use-context test
 	at_last control kubectl label namespace default pod-security.kubernetes.io/enforce=restricted ||
 		return 1
-	control kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
-		--controllers statefulset,job,serviceaccount,disruption,garbagecollector \
+	control kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false \
+		--secure-port 0 --controllers statefulset,job,serviceaccount,disruption,garbagecollector \
 		>"$work/controllers.log" 2>&1 &
 }
 step "an API server runs" logged control_plane
@@ -39,7 +39,8 @@ step "the chart has no default secret" refused 'set secretName' \
 step "it passes lint" logged control helm lint --strict deploy/chart \
 	--set image=x,secretName=x,metrics.podMonitor=true
 from_page() { # heading
-	control bash -ec "$(sed -n "/^## $1/,/^\`\`\`\$/p" docs/kubernetes.md | grep -E '^(kubectl|helm) ')"
+	control bash -ec "$(sed -n "/^## $1/,/^\`\`\`\$/p" docs/kubernetes.md |
+		grep -E '^(kubectl|helm) ')"
 }
 step "the manual's commands install it" logged from_page Install
 cat >"$work/values.yaml" <<'YAML'
@@ -74,6 +75,7 @@ export PGPASSWORD
 member() { pod "$1" statefulset/db && on "$1" sh pod/command; }
 passes() { [ "$(http_status "$1" "$(cat "$homes/$1/pod/$2" 2>/dev/null)")" = 200 ]; }
 is_ready() { passes "$1" readinessProbe; }
+drain() { on "$1" sh pod/preStop; }
 
 waiting() { boot b && publish b && at_last passes b livenessProbe && ! is_ready b; }
 step "a pod that waits for the others is alive, and not ready" waiting
@@ -89,8 +91,8 @@ go_through_all
 # One surplus member runs, and one is lost.
 scaled_down() {
 	local helm job
-	crash c && at_last gives 2 ask a 'SELECT count(*) FROM pg_stat_replication_members WHERE connected' ||
-		return 1
+	crash c && at_last gives 2 ask a 'SELECT count(*) FROM pg_stat_replication_members
+		WHERE connected' || return 1
 	upgrade --set members=1 &
 	helm=$!
 	has_job() { job=$(control kubectl get pods -l job-name=db-shrink -o name) && [ -n "$job" ]; }

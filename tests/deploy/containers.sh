@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The image and the compose file, with podman, on a base that debootstrap makes in build/debian.
 # PACKAGE names a Debian package to use. Containers have their storage and networks to themselves.
-# shellcheck disable=SC2154,SC2016
+# shellcheck disable=SC2154,SC2016,SC2317
 . "$(dirname "$0")/../build/lib/tap.sh"
 needs_root_and podman podman-compose debootstrap runc /usr/lib/podman/aardvark-dns iptables zstd
 net=pgr$$
@@ -50,7 +50,8 @@ built() {
 	fi
 	[ -n "${PACKAGE:-}" ] || DIST=$work "$top/scripts/package" deb check || return 1
 	tar -C "$build/debian" -c . | podman import - localhost/base &&
-		ENGINE=podman PACKAGE=${PACKAGE:-$(echo "$work"/*.deb)} "$top/scripts/image" "${options[@]}" &&
+		ENGINE=podman PACKAGE=${PACKAGE:-$(echo "$work"/*.deb)} \
+			"$top/scripts/image" "${options[@]}" &&
 		command podman build "${options[@]}" -t postgres-r-balancer "$top/deploy/balancer"
 }
 step "the images are built" logged built
@@ -78,7 +79,8 @@ is_healthy() { logged podman healthcheck run "$1"; }
 alone() {
 	podman run -d --name one --network host -v "$work/volume:/var/lib/postgresql" \
 		-v "$work/init:/docker-entrypoint-initdb.d:ro" -v "$work/password:/password:ro" \
-		-e POSTGRES_PASSWORD_FILE=/password -e "POSTGRES_USER=$PGUSER" -e "POSTGRES_DB=$PGDATABASE" \
+		-e POSTGRES_PASSWORD_FILE=/password \
+		-e "POSTGRES_USER=$PGUSER" -e "POSTGRES_DB=$PGDATABASE" \
 		-e "POSTGRES_INITDB_ARGS=--set 'cluster_name=a b'" \
 		-e POSTGRES_INITDB_WALDIR=/var/lib/postgresql/wal postgres-r -c work_mem=7MB &&
 		at_last is_healthy one
@@ -113,7 +115,10 @@ rm -f .env
 echo 'CREATE TABLE items (id int8 PRIMARY KEY)' >initdb.d/items.sql
 step "the compose file asks for a secret" refused 'set PGR_SECRET' inside podman-compose up -d
 members() { gives 3 sql "SELECT count(*) FROM pg_stat_replication_health WHERE state = 'online'"; }
-is_up() { for i in 1 2 3; do at_last is_healthy "trial_member${i}_1" || return 1; done; at_last members; }
+is_up() {
+	for i in 1 2 3; do at_last is_healthy "trial_member${i}_1" || return 1; done
+	at_last members
+}
 composed() {
 	inside bash -ec "$(sed -n '/^(umask 077/,/^podman-compose up/p' "$top/docs/containers.md")" &&
 		PGUSER=postgres PGDATABASE=app PGPASSWORD=$(sed -n 's/^POSTGRES_PASSWORD=//p' .env) && is_up

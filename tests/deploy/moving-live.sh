@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The commands of docs/moving-live.md under pgbench: from PostgreSQL 15 into a group, back, in again,
-# and on to a second group. It prints how long each step has kept clients from writing.
+# The commands of docs/moving-live.md under pgbench: from PostgreSQL 15 into a group, back, in
+# again, and on to a second group. It prints how long each step has kept clients from writing.
 # shellcheck disable=SC2154,SC2016
 . "$(dirname "$0")/../build/lib/page.sh"
 page=$top/docs/moving-live.md
@@ -16,7 +16,8 @@ sql() { "$bin/psql" -XqAt -v ON_ERROR_STOP=1 "$1" -c "$2"; }
 explain() { tail -n 15 "$place"/*.log; }
 
 cat >"$place/more.sql" <<'SQL'
-CREATE TABLE "it's Odd" (id serial PRIMARY KEY, t timestamptz DEFAULT now(), x float8 DEFAULT random(),
+CREATE TABLE "it's Odd" (id serial PRIMARY KEY, t timestamptz DEFAULT now(),
+	x float8 DEFAULT random(),
 	twice int4 GENERATED ALWAYS AS (id * 2) STORED) PARTITION BY RANGE (id);
 CREATE TABLE part PARTITION OF "it's Odd" DEFAULT;
 CREATE VIEW between_them AS SELECT 0 AS bid;
@@ -26,7 +27,8 @@ CREATE OR REPLACE VIEW between_them AS TABLE inner_view;
 CREATE UNLOGGED TABLE cache (id int4 PRIMARY KEY);
 SQL
 step "there is an old server" run '
-	"$OLD/initdb" -N -D old -U postgres --locale=C.UTF-8 -A scram-sha-256 --pwfile <(echo "$PGPASSWORD")
+	"$OLD/initdb" -N -D old -U postgres --locale=C.UTF-8 -A scram-sha-256 \
+		--pwfile <(echo "$PGPASSWORD")
 	"$OLD/pg_ctl" -D old -l old.log -o "-p 28600 -k /tmp -c wal_level=logical -c TimeZone=CET" start
 	psql -p 28600 -c "CREATE USER shop PASSWORD \$\$$PGPASSWORD\$\$" \
 		-c "CREATE DATABASE app OWNER shop CONNECTION LIMIT 50"
@@ -111,7 +113,8 @@ resumed() {
 	sql "$first" "SELECT pg_create_physical_replication_slot('full' || n)
 		FROM generate_series(1, 10) n" >/dev/null && fails_with 'both ends may be closed' Switch &&
 		fails_with 'both ends are closed' Finish &&
-		logged sql "$first" 'SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots' &&
+		logged sql "$first" 'SELECT pg_drop_replication_slot(slot_name)
+			FROM pg_replication_slots' &&
 		follow Switch && follow Switch && writes_on
 }
 step "a switch that has broken off is repeated" resumed

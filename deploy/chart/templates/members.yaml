@@ -68,6 +68,9 @@ spec:
             httpGet: {port: health, path: /alive}
             timeoutSeconds: 5
             failureThreshold: 6
+          lifecycle:
+            preStop:
+              exec: {command: [pgr, drain, --timeout, "20"]}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/postgresql}

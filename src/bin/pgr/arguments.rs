@@ -33,6 +33,23 @@ pub enum Command {
         #[arg(long, default_value_t = 300)]
         timeout: u64,
     },
+    /// Take a member out of the balancer, and let it hand over its duties, before a restart
+    Drain {
+        #[command(flatten)]
+        server: OneServer,
+        /// Seconds that balancers get to notice
+        #[arg(long, default_value_t = 5)]
+        grace: u64,
+        /// Seconds to wait for the other members, the handover and open transactions
+        #[arg(long, default_value_t = 60)]
+        timeout: u64,
+        /// Also if the others are no majority without this member
+        #[arg(long)]
+        force: bool,
+        /// Put the member back into service; a start by `pgr run` does that, too
+        #[arg(long, conflicts_with_all = ["force", "grace"])]
+        undo: bool,
+    },
     /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres
     Up {
         /// Number of members

@@ -5,7 +5,7 @@ use crate::connect::alter;
 use crate::console::{print_report, programs, progress};
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, health, log, members, moving, shrink, wait};
+use crate::{demo, drain, health, log, members, moving, shrink, wait};
 use nix::sys::signal::Signal;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, UpOptions, status, verify};
@@ -24,6 +24,19 @@ pub fn run(command: Command) -> Result<ExitCode> {
             timeout,
         } => {
             wait::wait(&target(server)?, members, Duration::from_secs(timeout))?;
+        }
+        Command::Drain {
+            server, undo: true, ..
+        } => drain::undo(&target(server)?)?,
+        Command::Drain {
+            server,
+            grace,
+            timeout,
+            force,
+            ..
+        } => {
+            let [grace, timeout] = [grace, timeout].map(Duration::from_secs);
+            drain::drain(&target(server)?, grace, timeout, force)?;
         }
         Command::Up {
             members,

@@ -5,6 +5,7 @@ mod commands;
 mod connect;
 mod console;
 mod demo;
+mod drain;
 mod environment;
 mod health;
 mod http;

@@ -83,7 +83,10 @@ impl Member {
         }
         // A member that is online may be known as `recovering` for a moment more. A long recovery
         // shows as lag.
-        if let Some(state @ ("stalled" | "failed" | "no_quorum")) = self.state.as_deref() {
+        if let Some(
+            state @ ("stalled" | "failed" | "no_quorum" | "lagging" | "draining" | "drained"),
+        ) = self.state.as_deref()
+        {
             return Some(format!("is {state}"));
         }
         if self.role == "learner" {

@@ -29,6 +29,9 @@ pub fn online(session: &mut Connection) -> Answer<Report> {
     let report = Report::ask(session)?;
     match (&*report.state, &report.failure) {
         ("online" | "witness", _) => Ok(report),
+        (state @ ("draining" | "drained"), _) => Err(format!(
+            "the member is {state}; `pgr drain --undo` ends that"
+        )),
         (state, None) => Err(format!("the member is {state}")),
         (state, Some(failure)) => Err(format!("the member is {state}: {failure}")),
     }

@@ -1,6 +1,6 @@
 # Three machines that run the same command, and what they must get through without an operator.
-# The test defines `member MACHINE`, which runs the command, `is_ready MACHINE`, and the arrays
-# `host_of` and `data_of`. The group has a table `items` in database `app`.
+# The test defines `member MACHINE`, which runs the command, `is_ready MACHINE`, `drain MACHINE`,
+# and the arrays `host_of` and `data_of`. The group has a table `items` in database `app`.
 # shellcheck shell=bash disable=SC2154
 . "$(dirname "${BASH_SOURCE[0]}")/machines.sh"
 declare -A job_of host_of data_of
@@ -73,7 +73,45 @@ renumbered() {
 	says c 'waiting until' && each publish c a b && is_whole && writes_on
 }
 
-restarted() { halt "$1" && boot "$1" && gets_ready "$1" && writes_on; }
+is_out() { # machine; of every balancer
+	local path
+	for path in writable readable in-step; do
+		gives 503 http_status "$1" "8008/$path" || return 1
+	done
+}
+# Meanwhile clients of the others contend for one row, and never retry.
+restarted() { # machine
+	local other loads=() load number
+	number=$(ask "$1" 'SELECT member_id FROM pg_stat_replication_group') &&
+		at_last logged ask "$1" "ALTER DATABASE app SET LEADER NUMBER $number" || return 1
+	for other in a b c; do
+		[ "$other" != "$1" ] || continue
+		on d pgbench -n -c 2 -T 3600 -f ../contend -h "${host_of[$other]}" -U postgres app \
+			>"$work/load.$other" 2>&1 &
+		loads+=("$other:$!")
+		at_last answers "$other" "SELECT count(*) > 0 FROM pg_stat_activity
+			WHERE query ^@ 'UPDATE counter'" t || return 1
+	done
+	logged drain "$1" && is_out "$1" &&
+		gives f ask "$1" "SELECT is_leader FROM pg_stat_replication_health
+			WHERE member_id = $number" &&
+		halt "$1" && writes_on && boot "$1" && gets_ready "$1" || return 1
+	# That is how pgbench learns that its time is over.
+	for load in $(ip netns pids "${net}d"); do
+		! grep -qsx pgbench "/proc/$load/comm" || kill -ALRM "$load"
+	done
+	for load in "${loads[@]}"; do
+		wait "${load#*:}" && grep -q 'failed transactions: 0 ' "$work/load.${load%:*}" && continue
+		cat "$work/load.${load%:*}" >>"$work/log"
+		return 1
+	done
+}
+rolled() {
+	printf '%s\n' 'BEGIN;' 'UPDATE counter SET n = n + 1;' '\sleep 20 ms' 'END;' >"$homes/contend"
+	logged ask a 'CREATE TABLE counter (id int4 PRIMARY KEY, n int8);
+		INSERT INTO counter VALUES (1, 0)' &&
+		each restarted a b c && echo "# $(ask a 'SELECT n FROM counter') transactions on the others"
+}
 
 go_through_all() {
 	local machine
@@ -86,7 +124,7 @@ go_through_all() {
 		step "machine $machine is wiped, and takes its old place" replaced "$machine"
 	done
 	step "all restart with new addresses, on volumes that a group may write" renumbered
-	step "all restart one by one" each restarted a b c
+	step "each is drained and restarted as the leader, and the others fail no transaction" rolled
 	end_writes
 	step "no machine has lost one of $(written) acknowledged rows" each nothing_lost a b c
 	step "the client has never met a server without the group's data" never_met_empty

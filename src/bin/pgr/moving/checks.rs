@@ -19,7 +19,8 @@ pub fn fit(from: &mut End, to: &mut End) -> Result<()> {
         end.refuse(what, &keyless)?;
     }
     let relations = "SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'S', 'm')
-        AND relpersistence <> 't' AND oid >= 16384 AND relnamespace::regnamespace::text <> 'pgr_move'";
+        AND relpersistence <> 't' AND oid >= 16384
+        AND relnamespace::regnamespace::text <> 'pgr_move'";
     let [here, there] = [from.list(relations)?, to.list(relations)?].map(BTreeSet::from_iter);
     match Vec::from_iter(here.symmetric_difference(&there).cloned()).join(", ") {
         names if names.is_empty() => Ok(()),

@@ -51,7 +51,8 @@ impl Move {
             to.execute(OWN_OBJECTS)?;
             from.execute(&format!(
                 "{OWN_OBJECTS}; INSERT INTO pgr_move.state
-                 SELECT gen_random_uuid(), datconnlimit FROM pg_database WHERE oid = {THIS_DATABASE}"
+                 SELECT gen_random_uuid(), datconnlimit
+                 FROM pg_database WHERE oid = {THIS_DATABASE}"
             ))?;
             subscribe(to, from, source, true)?;
         }

@@ -21,9 +21,9 @@ for pgr_script; do
 		if [ -x "$pgr_script" ]; then "$pgr_script"; else . "$pgr_script"; fi
 		;;
 	*.sql) "${psql[@]}" -f "$pgr_script" ;;
-	*.sql.gz) gzip -dc <"$pgr_script" | docker_process_sql ;;
-	*.sql.xz) xz -dc <"$pgr_script" | docker_process_sql ;;
-	*.sql.zst) zstd -dc <"$pgr_script" | docker_process_sql ;;
+	*.sql.gz) gzip -dc <"$pgr_script" | "${psql[@]}" ;;
+	*.sql.xz) xz -dc <"$pgr_script" | "${psql[@]}" ;;
+	*.sql.zst) zstd -dc <"$pgr_script" | "${psql[@]}" ;;
 	*) echo "pgr: ignored, because it is no .sh, .sql, .sql.gz, .sql.xz or .sql.zst" ;;
 	esac
 done

@@ -14,7 +14,7 @@ use crate::environment::wrong;
 use crate::new_member::during;
 use crate::report::Report;
 use crate::target::{Answer, JOINING, Target};
-use crate::{health, wait};
+use crate::{drain, health, wait};
 use postgres_r::datadir::left_group::Left;
 use postgres_r::datadir::{auto_conf, group_file};
 use postgres_r::gcs::egcs::secret::Secret;
@@ -43,7 +43,7 @@ pub fn run(flags: Run) -> Result<()> {
         .unwrap_or_default();
     let target = Target::new(Some(options.data.clone()), None)?;
     Data::make(&options.data, recipe.wal.as_deref())?;
-    serve_signals(&options)?;
+    serve_signals(&options, target.clone())?;
     let data = Data::take(&options.data)?;
     if let Some(address) = &options.health {
         let (listener, target) = (health::listen(address)?, target.clone());
@@ -56,9 +56,14 @@ pub fn run(flags: Run) -> Result<()> {
         target,
         data,
     };
-    let status = match machine.start() {
+    let ended = machine.start().map(Server::end);
+    if children::is_stopping() {
+        // The next start may be one without pgr.
+        machine.end_drain()?;
+    }
+    let status = match ended {
         Err(_) if children::is_stopping() => return Ok(()),
-        server => server?.end(),
+        ended => ended?,
     };
     if !status.success() {
         return Err(LocalGroupError::new("the server has ended", status));
@@ -66,7 +71,7 @@ pub fn run(flags: Run) -> Result<()> {
     Ok(())
 }
 
-fn serve_signals(options: &Options) -> Result<()> {
+fn serve_signals(options: &Options, target: Target) -> Result<()> {
     let (source, data) = (options.secret.clone(), options.data.clone());
     let before_reload = move || {
         if let Some(source) = source
@@ -77,7 +82,12 @@ fn serve_signals(options: &Options) -> Result<()> {
             say(&format!("the secret stays as it was: {error}"));
         }
     };
-    children::serve_signals(before_reload, || {})
+    let before_stop = move || {
+        if let Err(why) = drain::before_stop(&target) {
+            say(&format!("stopping without a complete handover: {why}"));
+        }
+    };
+    children::serve_signals(before_reload, before_stop)
 }
 
 impl Machine {
@@ -117,6 +127,7 @@ impl Machine {
         let (options, data) = (&self.options, &self.data);
         let content = data.content()?;
         data.mend_modes()?;
+        self.end_drain()?;
         let former = if content == Content::Empty {
             None
         } else {
@@ -181,6 +192,10 @@ impl Machine {
             }
             (Way::Form, _) => Ok(true),
         }
+    }
+
+    fn end_drain(&self) -> Result<()> {
+        auto_conf::reset(&self.data.path, drain::SETTING).map_err(during("ending the drain"))
     }
 
     fn configured(&self) -> Result<Option<gcs::Options>> {
