@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What pgr run makes of wrong input and of existing data, and the service that runs it.
-# shellcheck disable=SC2034,SC2154
+# shellcheck disable=SC2034,SC2154,SC2317
 . "$(dirname "$0")/lib/fleet.sh"
 programs=$(unpack install | tail -n 1)
 for name in a b c; do
@@ -57,6 +57,24 @@ second_secret() {
 		cmp "$homes/secret" "${data_of[b]}/pg_group.secret"
 }
 step "SIGHUP takes a second secret" second_secret
+# A parent that never waits keeps its child a zombie.
+unreaped() {
+	halt b || return 1
+	on b bash -c 'postgres -D data & exec sleep infinity' >"$homes/b/log" 2>&1 &
+	is_alone() { [ "$(ip netns pids "${net}b" | wc -l)" -eq 1 ]; }
+	gets_ready b && kill -KILL "$(head -n 1 "${data_of[b]}/postmaster.pid")" && at_last is_alone &&
+		parent=$(ip netns pids "${net}b") && boot b && gets_ready b && kill "$parent"
+}
+step "a killed server that nobody has reaped is not in the way" logged unreaped
+# Recovery stands still while it opens this file.
+recovering() {
+	local label=${data_of[b]}/backup_label
+	mkfifo "$label" && kill -KILL "$(on b psql -XAt -U postgres -c "SELECT pid FROM pg_stat_activity
+		WHERE backend_type = 'walwriter'")" &&
+		says b reinitializing && signal TERM b && at_last is_off b &&
+		rm "$label" && boot b && gets_ready b
+}
+step "SIGTERM stops a server that restarts after a crash" logged recovering
 
 install -d -o "$(account)" "$homes/volume"
 step "pgr join needs nothing but its volume" attempt c pgr join -D ../volume --no-vote \

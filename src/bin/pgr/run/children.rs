@@ -45,10 +45,11 @@ pub fn is_stopping() -> bool {
     children().is_stopping
 }
 
-/// Takes the signals in a thread. No other thread may exist yet.
+/// Takes the signals in a thread. No other thread may exist yet. `before_stop` returns the signal
+/// for the server.
 pub fn serve_signals(
     before_reload: impl Fn() + Send + 'static,
-    before_stop: impl Fn() + Send + 'static,
+    before_stop: impl Fn() -> Signal + Send + 'static,
 ) -> Result<()> {
     use Signal::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
     let signals = SigSet::from_iter([SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM]);
@@ -65,14 +66,12 @@ pub fn serve_signals(
                     pass_on(SIGHUP, None);
                 }
                 _ => {
-                    if begin_stop() && signal != SIGQUIT {
-                        before_stop();
-                    }
-                    // On SIGTERM the server would wait for its clients.
-                    pass_on(
-                        if signal == SIGQUIT { SIGQUIT } else { SIGINT },
-                        Some(SIGTERM),
-                    );
+                    let to_server = match (begin_stop(), signal) {
+                        (_, SIGQUIT) => SIGQUIT,
+                        (true, _) => before_stop(),
+                        (false, _) => SIGINT,
+                    };
+                    pass_on(to_server, Some(SIGTERM));
                 }
             }
         }
@@ -101,7 +100,7 @@ fn pass_on(to_server: Signal, to_steps: Option<Signal>) {
     }
 }
 
-/// A process. It ends in order when this is dropped, or when `pgr` is killed.
+/// A process. It ends in order when this is dropped, and at once when `pgr` is killed.
 pub struct Child(Pid);
 
 impl Child {
@@ -110,7 +109,7 @@ impl Child {
         let parent = getpid();
         let prepare = move || {
             set_pdeathsig(if kind == Kind::Server {
-                Signal::SIGINT
+                Signal::SIGQUIT
             } else {
                 Signal::SIGKILL
             })?;

@@ -8,8 +8,9 @@ use super::secret;
 use crate::new_member::{during, program};
 use crate::target::{Answer, Target};
 use crate::wait::pause_after;
+use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
-use postgres_r::local_group::libpq::Connection;
+use postgres_r::local_group::libpq::{Connection, Ping};
 use postgres_r::local_group::{LocalGroupError, Result};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
@@ -53,6 +54,24 @@ pub fn setting(options: &Options, name: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim_end().into())
 }
 
+/// The id of a killed postmaster, if it seems alive: nobody has reaped it yet, or a thread of ours
+/// has its id in a new container.
+fn dead_postmaster(data: &Path) -> Option<String> {
+    let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
+    let pid: u32 = file.lines().next()?.parse().ok()?;
+    let is_zombie = std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.is_empty());
+    (is_zombie || Path::new(&format!("/proc/self/task/{pid}")).exists()).then(|| pid.to_string())
+}
+
+/// A fast shutdown, unless the server restarts after a crash or with a new copy. It then counts as
+/// ready, but takes no clients, and PostgreSQL 18 would wait for its checkpointer for ever.
+pub fn stop_signal(target: &Target) -> Signal {
+    match target.entrance().map(|ready| Connection::ping(&ready)) {
+        Ok(Ok(Ping::Closed | Ping::Silent)) => Signal::SIGQUIT,
+        _ => Signal::SIGINT,
+    }
+}
+
 impl Server {
     pub fn start(options: &Options, purpose: Purpose) -> Result<Server> {
         let mut command = postgres(options)?;
@@ -63,13 +82,8 @@ impl Server {
         if sockets == "/tmp" && access(SYSTEM_SOCKETS, AccessFlags::W_OK).is_ok() {
             command.arg(format!("--unix_socket_directories=/tmp,{SYSTEM_SOCKETS}"));
         }
-        // In a new container, a thread of ours may have the id of the last postmaster. The server
-        // would then take its stale lock files for those of a running one.
-        let stale =
-            std::fs::read_to_string(options.data.join("postmaster.pid")).unwrap_or_default();
-        if let Some(pid) = stale.lines().next()
-            && Path::new("/proc/self/task").join(pid).exists()
-        {
+        if let Some(pid) = dead_postmaster(&options.data) {
+            // The server takes lock files with this id for stale.
             command.env("PG_GRANDPARENT_PID", pid);
         }
         Child::start("starting the server", &mut command, Kind::Server).map(Server)

@@ -86,6 +86,7 @@ fn serve_signals(options: &Options, target: Target) -> Result<()> {
         if let Err(why) = drain::before_stop(&target) {
             say(&format!("stopping without a complete handover: {why}"));
         }
+        server::stop_signal(&target)
     };
     children::serve_signals(before_reload, before_stop)
 }
