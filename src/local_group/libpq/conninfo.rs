@@ -90,7 +90,8 @@ impl Conninfo {
             ("sslnegotiation", "postgres"),
             ("gssencmode", "disable"),
             ("channel_binding", "prefer"),
-            ("require_auth", ""),
+            // An empty list would allow no password. This method exists only on Windows.
+            ("require_auth", "!sspi"),
             ("options", ""),
         ];
         (relaxed.iter()).fold(self.at(host, port), |own, (k, value)| own.with(k, value))
