@@ -85,6 +85,7 @@ switched() { measured "$1" && gives 0 limit "$2" && gives 50 limit "$3"; } # hea
 step "clients write" writes_on
 step "the roles move" follow Roles
 step "a table without a key is named" fails_with 'FULL: public.pgbench_history' "Schema and rows"
+step "the new database is closed even so" gives 0 limit "$first"
 step "there is no switch before the start" fails_with 'gets no rows' Switch
 sql "$old" 'ALTER TABLE pgbench_history REPLICA IDENTITY FULL'
 sql "$first dbname=postgres" 'DROP DATABASE app (FORCE)'

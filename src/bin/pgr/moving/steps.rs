@@ -48,6 +48,8 @@ impl Move {
             checks::fit(from, to)?;
             checks::is_empty(to)?;
             to.close(*timeout)?;
+            // The first look keeps a database in use from being closed; only this one is final.
+            checks::is_empty(to)?;
             to.execute(OWN_OBJECTS)?;
             from.execute(&format!(
                 "{OWN_OBJECTS}; INSERT INTO pgr_move.state
