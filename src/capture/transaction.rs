@@ -208,6 +208,11 @@ pub fn take_ahead() -> Option<Taken<ChainWriter<'static>>> {
     })
 }
 
+/// Takes the correction for fragments that were sent ahead and then rolled back.
+pub fn take_correction() -> Option<Taken<ChainWriter<'static>>> {
+    with(|state| state.builder.as_mut()?.take_correction(sink()))
+}
+
 /// Whether the next change would fail for want of memory.
 pub fn lacks_room() -> bool {
     let own = bytes();

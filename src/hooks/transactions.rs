@@ -9,6 +9,7 @@ use crate::pg::{sys, transaction};
 use crate::process::phase::Phase;
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
+use crate::worker::large;
 use crate::worker::locks::{self, session};
 use crate::worker::{self, fragments, fresh, victim};
 use std::cell::Cell;
@@ -87,6 +88,7 @@ extern "C" fn on_subxact(
             serializable::subtransaction_aborted();
             victim::subtransaction_aborted();
             locks::subtransaction_aborted(ended);
+            large::subtransaction_aborted();
         }
         _ => {}
     });

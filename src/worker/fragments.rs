@@ -104,6 +104,22 @@ pub fn send() -> Result<()> {
     look()
 }
 
+/// Sends as many waiting entries as it can without a wait. Returns whether that was all. A later
+/// [`send`] goes on, and reports any error.
+pub fn try_send() -> bool {
+    let may_send = || {
+        look().is_ok()
+            && channel::slot().requests_up.room() > 1
+            && with(|ahead| {
+                ahead
+                    .as_ref()
+                    .is_some_and(|a| a.unordered < 2 * FRAGMENTS_AHEAD)
+            })
+    };
+    while are_left() && may_send() && send_next().is_ok() {}
+    !are_left()
+}
+
 /// Waits until all fragments are ordered and applied by the members that stream them. Otherwise
 /// other transactions would have to wait for that work at the commit. Serves interrupts.
 pub fn settle() -> Result<()> {

@@ -43,6 +43,18 @@ pub fn send_ahead() -> Result<()> {
     fragments::send()
 }
 
+/// Tells other members at once what a rollback has undone of a schema change. Their helpers hold
+/// its locks, and the session may now stay idle.
+pub fn subtransaction_aborted() {
+    if captured::has_changed_schema()
+        && fragments::try_send()
+        && let Some(correction) = captured::take_correction()
+    {
+        fragments::put(correction);
+        fragments::try_send();
+    }
+}
+
 /// Called at COMMIT, before anything is added to the changeset. Other members apply the whole of a
 /// large transaction ahead of its turn, for all that follows it must wait.
 pub fn send_rest(pending: &mut Pending) -> Result<()> {

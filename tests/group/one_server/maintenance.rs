@@ -252,3 +252,29 @@ fn a_concurrent_build_waits_as_on_one_server() {
     waiting.ends_with("00000");
     group.assert_identical();
 }
+
+#[test]
+fn a_rollback_to_a_savepoint_frees_the_table_on_all_members() {
+    let group = indexed("maintenance-undone");
+    let locks = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
+        WHERE relation = 't'::regclass AND backend_type = 'replication helper'";
+    for work in ["REINDEX TABLE t", "CLUSTER t USING t_pkey"] {
+        let mut origin = session(
+            &group,
+            1,
+            "BEGIN; CREATE TABLE IF NOT EXISTS kept (); SAVEPOINT s",
+        );
+        for is_by_error in [false, true] {
+            run(&mut origin, work);
+            await_any(&mut watcher(&group, 2), locks);
+            if is_by_error {
+                fails(&mut origin, "SELECT 1 / 0", "22012");
+            } else {
+                run(&mut origin, "ROLLBACK TO s");
+            }
+            group.execute(2, "SET lock_timeout = '1min'; UPDATE t SET v = v + 1");
+        }
+        run(&mut origin, "ROLLBACK TO s; COMMIT");
+    }
+    group.assert_identical();
+}
