@@ -165,7 +165,10 @@ fn utility(
         Allowed => Ok(Some(After::Nothing)),
         Apart if is_maintenance(statement) => {
             let by_itself = context == sys::PROCESS_UTILITY_TOPLEVEL && !query::in_block();
-            match (everywhere::begin()?, by_itself) {
+            match (
+                everywhere::begin()? && !clusters_catalog(statement)?,
+                by_itself,
+            ) {
                 (false, false) => in_block::begin(statement)?,
                 (false, true) if shmem::group().all_have(feature::SCHEMA_CHANGES) => {
                     maintenance::mark_clustered(statement)?
@@ -294,6 +297,16 @@ fn is_maintenance(statement: *mut sys::Node) -> bool {
         tag,
         sys::T_VacuumStmt | sys::T_ReindexStmt | sys::T_ClusterStmt
     )
+}
+
+/// Such a CLUSTER stays on its member, but all must know which index it uses.
+fn clusters_catalog(statement: *mut sys::Node) -> Result<bool> {
+    // SAFETY: a node begins with its tag, which is looked at first.
+    let name = unsafe {
+        ((*statement).type_ == sys::T_ClusterStmt)
+            .then(|| node::<sys::ClusterStmt>(statement).relation)
+    };
+    name.map_or(Ok(false), |name| verdict::is_system(name))
 }
 
 fn upkeep(statement: *mut sys::Node) -> Result<Upkeep> {

@@ -369,7 +369,7 @@ fn on_restarted(relation: *mut sys::RangeVar) -> Result<Verdict> {
 }
 
 /// Whether the relation exists since initdb. COPY has none if it copies the rows of a query.
-fn is_system(relation: *const sys::RangeVar) -> Result<bool> {
+pub(super) fn is_system(relation: *const sys::RangeVar) -> Result<bool> {
     Ok(named_relation(relation)?.is_some_and(|oid| oid < FIRST_NORMAL_OID))
 }
 
