@@ -9,7 +9,7 @@ use crate::limits::SURVEY_TICKS;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Owner, Space};
-use crate::locks::request::Answer;
+use crate::locks::request::{self, Answer, Patience};
 use crate::locks::server::Server;
 use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,6 +117,7 @@ impl<S: Server> Manager<S> {
                 (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
                 self.bars.edges(&self.server, &mut findings.edges);
                 findings.edges.extend(self.edges_to_deputies());
+                self.edges_behind_bars(&mut findings.edges);
             }
             Scope::Job { owner } => findings.details.extend(
                 self.deputies
@@ -145,6 +146,25 @@ impl<S: Server> Manager<S> {
             }
         }
         findings
+    }
+
+    /// A session that waits for its bars has not entered PostgreSQL's lock manager yet. It will wait
+    /// for the weak locks of its own member there, so a cycle through them is a deadlock already.
+    fn edges_behind_bars(&self, out: &mut Vec<Edge>) {
+        for (slot, pending) in &self.pending {
+            if let request::Question::Bar {
+                lock,
+                patience: Patience::Wait {},
+            } = pending.question
+            {
+                let holders = self.server.weak_holders(lock).into_iter();
+                let others = holders.filter(|holder| self.server.leader(holder.slot) != *slot);
+                out.extend(others.map(|holder| Edge {
+                    wanted: lock,
+                    ..Edge::local(self.owner(*slot), pending.number, self.owner(holder.slot))
+                }));
+            }
+        }
     }
 
     pub(super) fn found(&mut self, from: MemberId, id: u64, findings: Findings) {
