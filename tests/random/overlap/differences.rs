@@ -128,6 +128,13 @@ impl<'a> Difference<'a> {
                 waits_more && meet(&["booking"], &["booking"]),
             ),
             (
+                "a duplicate in a deferrable key",
+                self.script.to_string().contains("DEFERRABLE")
+                    && [expected, found].contains(&"23505")
+                    && (waits_less || waits_more || found == "55P03")
+                    && mentions(&own, &["(id, u)", "SET u"]),
+            ),
+            (
                 "a composite type in an index",
                 waits_more && meet(&["ALTER TYPE"], &["coded"]),
             ),

@@ -13,7 +13,8 @@ const SETTINGS: &str = "SELECT set_config(name, value, false) FROM pg_settings J
     ('DateStyle', 'ISO'), ('IntervalStyle', 'postgres'), ('TimeZone', 'UTC'), ('lc_monetary', 'C'),
     ('extra_float_digits', '3'), ('bytea_output', 'hex'), ('application_name', 'pgr move'),
     ('statement_timeout', '0'), ('transaction_timeout', '0'), ('idle_session_timeout', '0'),
-    ('idle_in_transaction_session_timeout', '0'), ('synchronous_commit', 'on')
+    ('idle_in_transaction_session_timeout', '0'), ('synchronous_commit', 'on'),
+    ('replication_maintenance', 'member')
     ) wanted(name, value) USING (name)";
 
 pub const THIS_DATABASE: &str = "(SELECT oid FROM pg_database WHERE datname = current_database())";

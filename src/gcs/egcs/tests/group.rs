@@ -3,8 +3,9 @@
 use super::checker::state;
 use super::memory_group::{MemoryGroup, id};
 use crate::gcs::egcs::members::JoinReply;
-use crate::gcs::{Gcs, Refused};
+use crate::gcs::{Gcs, Input, Refused};
 use crate::ids::{Gid, MemberId};
+use crate::limits::ELECTION_TICKS;
 use bytes::Bytes;
 
 fn payload(n: u64) -> Bytes {
@@ -170,6 +171,26 @@ fn removed_members_know() {
     c.run_until("a new leader", |c| c.leader().is_some());
     c.multicast(rest[0], payload(1)).unwrap();
     c.run_until("ordered", |c| c.servers[&rest[1]].app.seq == 1);
+}
+
+#[test]
+fn a_silent_leader_is_replaced_early_only_if_its_host_is_out_of_reach() {
+    for is_unreachable in [false, true] {
+        let mut c = MemoryGroup::of(8, 3);
+        c.run(2);
+        let leader = c.leader().unwrap();
+        let followers: Vec<_> = c.up().into_iter().filter(|id| *id != leader).collect();
+        for _ in 1..ELECTION_TICKS {
+            for &follower in &followers {
+                if is_unreachable {
+                    c.step(follower, Input::Unreachable(leader));
+                }
+                c.step(follower, Input::Tick);
+                c.settle();
+            }
+        }
+        assert_eq!(c.leader() != Some(leader), is_unreachable);
+    }
 }
 
 #[test]
