@@ -115,7 +115,7 @@ impl Hosts {
         let first = &self.members[0];
         let gcs = |n: u16| wire::gcs(GROUP_PORT + n);
         fill(first, data, &format!("replication_gcs = '{}'\n", gcs(0)));
-        sql(first, "ALTER DATABASE app START REPLICATION IN GROUP app");
+        sql(first, "ALTER SYSTEM START REPLICATION IN GROUP app");
         for (n, member) in (0..).zip(&self.members).skip(1) {
             let (folder, from) = (member.data.to_string_lossy(), first.url("postgres"));
             done(member.run(
