@@ -140,7 +140,10 @@ impl<'a> Difference<'a> {
             ),
             (
                 QUEUE,
-                (waits_less || waits_more || found == "55P03") && has_queue(self.turns),
+                (waits_less || waits_more || found == "55P03") && has_queue(self.turns)
+                    || found == "55P03"
+                        && is(&["MODE NOWAIT"])
+                        && !self.last().for_tables.is_empty(),
             ),
             (
                 "PREPARE refuses a schema change",

@@ -11,7 +11,7 @@ pub struct Turn {
     pub statuses: Statuses,
     /// It woke several sessions, so the scheduler had a say in all that follows.
     pub is_race: bool,
-    /// The sessions that waited for the lock of a table, or may have done so before they failed.
+    /// The sessions that waited for a table or another object, or may have before they failed.
     pub for_tables: Vec<Name>,
     /// While there are such sessions: a prepared transaction has a table that it has not written.
     pub has_prepared_reader: bool,
@@ -83,7 +83,9 @@ fn play(site: &Site, script: &Script, pace: Pace) -> Checked<Vec<Turn>> {
             None => may_wait(**name),
         });
         let is_for_table = |name: &Name| match after.get(name) {
-            Some(wait) => wait.event.contains("relation"),
+            Some(wait) => ["relation", "object"]
+                .iter()
+                .any(|kind| wait.event.contains(kind)),
             None => ["55P03", "40P01"].contains(&statuses[name].kind()),
         };
         let for_tables = Vec::from_iter(statuses.keys().copied().filter(is_for_table));
