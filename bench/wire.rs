@@ -75,8 +75,8 @@ impl Wire {
         self.line.set(Duration::from_millis(ms.into()) / 2);
     }
 
-    /// Drops all packets of the connections from these ports. While there are any, no new connection
-    /// is made either.
+    /// Drops all packets of the connections from these ports. While there are any, no new
+    /// connection is made either.
     #[allow(dead_code, reason = "not every benchmark has faults")]
     pub fn cut(&self, ports: BTreeSet<u16>) {
         *self.cut.write().expect("no panic") = ports;

@@ -4,9 +4,9 @@
 //! that fails is set aside on this member: no plan uses it, and it gets no entries until it is
 //! rebuilt. So is a new index of a large table.
 //!
-//! With the old defaults it also builds the index of a CREATE INDEX CONCURRENTLY, and tells the others
-//! when it has that, or why not. With the new ones a deputy does so, and this process does the
-//! maintenance that was postponed.
+//! With the old defaults it also builds the index of a CREATE INDEX CONCURRENTLY, and tells the
+//! others when it has that, or why not. With the new ones a deputy does so, and this process does
+//! the maintenance that was postponed.
 
 use super::{current, deputy, postponed};
 use crate::capture::schema;

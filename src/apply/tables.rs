@@ -458,8 +458,8 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
             table.finger = Finger::new(handle, index)?;
         }
         table.is_unique |= form.indisunique && form.indimmediate;
-        // The members that have not built it yet let duplicates in. Its origin builds it last, and finds
-        // them.
+        // The members that have not built it yet let duplicates in. Its origin builds it last, and
+        // finds them.
         let is_enforced = form.indisvalid || !shmem::board().has_new_defaults();
         let is_btree = relation::form(index).relam == sys::BTREE_AM_OID;
         let checks = form.indisunique || form.indisexclusion;

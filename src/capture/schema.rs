@@ -127,7 +127,8 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
             )
         };
         if mode == SHARE_UPDATE_EXCLUSIVE && shmem::board().has_new_defaults() {
-            // It conflicts with itself, but not with an update of the object's row, which has the same key.
+            // It conflicts with itself, but not with an update of the object's row, which has the
+            // same key.
             key(hash, LockMode::KeyShare)?;
             key(!hash, LockMode::Update)?;
         } else {

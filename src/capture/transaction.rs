@@ -460,8 +460,8 @@ pub fn take() -> Option<Pending> {
 }
 
 impl Pending {
-    /// Takes out the entries of a schema change, or the last ones of a large transaction, unless they
-    /// are few.
+    /// Takes out the entries of a schema change, or the last ones of a large transaction, unless
+    /// they are few.
     pub fn take_rest(&mut self) -> Option<Taken<ChainWriter<'static>>> {
         let builder = &mut self.builder;
         let has_entries = builder.counts().1 > 0;

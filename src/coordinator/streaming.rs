@@ -94,8 +94,8 @@ pub enum StreamingState {
 /// All transactions that helpers stream.
 #[derive(Debug, Default)]
 pub struct StreamedApplies {
-    /// Whether the group has the new defaults. Then any transaction waits for a helper, and its origin
-    /// also waits for one that begins late.
+    /// Whether the group has the new defaults. Then any transaction waits for a helper, and its
+    /// origin also waits for one that begins late.
     pub(super) insists: bool,
     applies: BTreeMap<u64, StreamedApply>,
     awaited: BTreeMap<u64, Awaited>,
@@ -324,8 +324,8 @@ impl Dispatch {
     /// nothing for a while, each with the number of applied fragments; `None` ends that wait.
     pub fn streams_to_report(&mut self) -> Vec<(u64, Option<u32>)> {
         let mut due = Vec::new();
-        // All helpers may have idle transactions. So an origin waits for one only in proportion to the
-        // time for which its transaction would hold up all others.
+        // All helpers may have idle transactions. So an origin waits for one only in proportion to
+        // the time for which its transaction would hold up all others.
         for (first, awaited) in self
             .streamed
             .awaited

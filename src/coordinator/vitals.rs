@@ -237,8 +237,8 @@ impl Monitor {
         heard.filter(|(_, vitals)| vitals.is_fit())
     }
 
-    /// Whether this member, whose disk takes so long for a `flush`, can't keep up with the `voters`.
-    /// To be called after each [`Monitor::tick`].
+    /// Whether this member, whose disk takes so long for a `flush`, can't keep up with the
+    /// `voters`. To be called after each [`Monitor::tick`].
     pub fn lags(&mut self, flush: Option<Duration>, voters: &[MemberId], now: Time) -> bool {
         let fit = self.fit(voters, now).map(
             |(

@@ -239,8 +239,8 @@ impl Directory {
         self.is_on && self.edition >= EDITION
     }
 
-    /// The member whose sessions have the shorter lease for advisory locks. No other one knows their
-    /// keys, so all advisory locks wait for that lease if it fails.
+    /// The member whose sessions have the shorter lease for advisory locks. No other one knows
+    /// their keys, so all advisory locks wait for that lease if it fails.
     #[must_use]
     pub fn short_leased(&self) -> Option<MemberId> {
         (self.has_new_defaults() && self.tenures.len() > 1).then_some(self.default.member)

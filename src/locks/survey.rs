@@ -262,7 +262,8 @@ impl Edge {
         self.waiter.member == self.blocker.member
     }
 
-    /// Whether it is a wait in PostgreSQL's lock manager, or for a process that works for the waiter.
+    /// Whether it is a wait in PostgreSQL's lock manager, or for a process that works for the
+    /// waiter.
     #[must_use]
     pub fn is_local(&self) -> bool {
         self.wanted == Lock::default()

@@ -15,7 +15,8 @@ use crate::support::{TestGroup, group_with, options};
 use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 
-/// A group in which unlogged tables and maintenance stay local. Only statements give members a past.
+/// A group in which unlogged tables and maintenance stay local. Only statements give members a
+/// past.
 fn group(name: &str, members: usize, init: &str) -> TestGroup {
     let mut options = options(members);
     options.configuration +=

@@ -148,8 +148,9 @@ impl<S: Server> Manager<S> {
         findings
     }
 
-    /// A session that waits for its bars has not entered PostgreSQL's lock manager yet. It will wait
-    /// for the weak locks of its own member there, so a cycle through them is a deadlock already.
+    /// A session that waits for its bars has not entered PostgreSQL's lock manager yet. It will
+    /// wait for the weak locks of its own member there, so a cycle through them is a deadlock
+    /// already.
     fn edges_behind_bars(&self, out: &mut Vec<Edge>) {
         for (slot, pending) in &self.pending {
             if let request::Question::Bar {

@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
 /// Longest wait for a survey. The manager itself waits less for other members.
 const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
-/// As on one server, the wait that closes a cycle finds it. But a search can get lost with a member.
+/// As on one server, the wait that closes a cycle finds it. But a search can get lost with a
+/// member.
 const SEARCH_AGAIN: Duration = Duration::from_secs(5);
 /// A statement with so many round trips fetches the home, and then again with every sixteenth.
 const FETCH_TRIPS: u32 = 64;

@@ -232,8 +232,8 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
             prepare::await_rows(&[lock], true)?;
             with(|s| s.transaction.exclusive.insert(lock));
         } else if has_twins && !is_optimistic() {
-            // The group's lock keeps other members away. A lock of the same key on this member was on
-            // another row.
+            // The group's lock keeps other members away. A lock of the same key on this member was
+            // on another row.
             with(|s| s.transaction.has_twins = true);
             usage.flags |= KEY_WRITES_ONLY;
         }
