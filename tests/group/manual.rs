@@ -16,8 +16,28 @@ use std::process::{Command, Stdio};
 pub const MORE_DATABASES: &str = "\n\\c postgres
     CREATE DATABASE shop TEMPLATE app; CREATE DATABASE crm TEMPLATE app";
 
-/// Pages that scripts in `tests/build` follow from top to bottom.
-const FOLLOWED: [&str; 4] = ["backups", "moving", "setup", "three-machines"];
+/// Pages that scripts in `tests/build` and `tests/deploy` follow from top to bottom.
+const FOLLOWED: [&str; 5] = [
+    "backups",
+    "moving",
+    "moving-live",
+    "setup",
+    "three-machines",
+];
+
+/// Sections that need machines or containers, so they are left to such scripts.
+const DEPLOYED: [&str; 7] = [
+    // The commands come from the page.
+    "one-command: Start a group",
+    "containers: Three members with compose",
+    "kubernetes: Install",
+    // The scripts have their own form of the command.
+    "one-command: Restart one after the other",
+    "containers: One container",
+    "kubernetes: Scale",
+    // No test has systemd. One runs the command of the unit.
+    "one-command: Run as a service",
+];
 
 fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")
@@ -140,7 +160,11 @@ fn every_section_with_a_recipe_has_a_test() {
         };
         for (heading, _) in blocks(page) {
             let section = format!("\"{page}: {heading}\"");
-            assert!(tests.contains(&section), "no test follows {section}");
+            let is_deployed = DEPLOYED.contains(&section.trim_matches('"'));
+            assert!(
+                is_deployed || tests.contains(&section),
+                "no test follows {section}"
+            );
         }
     }
 }
