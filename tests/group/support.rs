@@ -69,6 +69,8 @@ pub struct TestGroup {
     pub unused: &'static [&'static str],
     /// Whether nothing may have been in the way of a helper.
     keeps_rule: AtomicBool,
+    /// Those of its members when it came up.
+    incarnations: Vec<Option<i32>>,
 }
 
 /// The changesets in the group log of a member that runs, those of each member in its order.
@@ -210,11 +212,12 @@ pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
     options.template = Some(template.0.clone());
     let made = LocalGroup::up(&dir, &options, &mut |_| {});
     // Whatever came up is cleaned up, also when the rest did not.
-    let group = TestGroup::of(LocalGroup::open(&dir).ok());
+    let mut group = TestGroup::of(LocalGroup::open(&dir).ok());
     group.keeps_rule.store(has_defaults, Ordering::Relaxed);
     if let Err(error) = made {
         panic!("{error}");
     }
+    group.incarnations = group.current_incarnations();
     group
 }
 
@@ -252,6 +255,7 @@ impl TestGroup {
             template: template(),
             unused: &["postgres", "template1"],
             keeps_rule: AtomicBool::new(false),
+            incarnations: Vec::new(),
         }
     }
 
@@ -368,18 +372,32 @@ impl TestGroup {
         self.keeps_rule.store(false, Ordering::Relaxed);
     }
 
+    fn current_incarnations(&self) -> Vec<Option<i32>> {
+        let sql = "SELECT incarnation FROM pg_stat_get_replication_group()";
+        let of = |server| {
+            watch(server, "postgres")
+                .ok()?
+                .query_one(sql, &[])
+                .ok()?
+                .get(0)
+        };
+        self.servers.iter().map(of).collect()
+    }
+
     /// Without a fault, a helper waits only for earlier commits, and aborts nobody.
     fn assert_no_blockers(&self, server: &Server) {
         let tells_of_fault = |server: &Server| {
             std::fs::read_to_string(&server.log).is_ok_and(|log| log.contains("has lost its locks"))
         };
+        // A coordinator that ends in order takes its locks with it, and logs no loss.
+        let has_restarted = || !self.current_incarnations().starts_with(&self.incarnations);
         let sql = "SELECT string_agg(b::text, ' ') FROM pg_stat_get_replication_blockers() b WHERE waits > 0";
         let found: Option<String> = watch(server, "postgres")
             .and_then(|mut client| client.query_one(sql, &[]))
             .expect(sql)
             .get(0);
         assert!(
-            found.is_none() || self.servers.iter().any(tells_of_fault),
+            found.is_none() || self.servers.iter().any(tells_of_fault) || has_restarted(),
             "in the way of helpers on member {}: {found:?}",
             server.number
         );
