@@ -79,6 +79,10 @@ pub fn await_members(index: u32, built: bool) -> Result<()> {
         (false, true) => await_answers(index, is_unique, Stage::Built)?,
     }
     if built {
+        // PostgreSQL releases the session's lock before this transaction commits.
+        if let Some(table) = names::index_table(index)?.filter(|_| HAS_DEPUTIES.get()) {
+            relation::lock(table, sys::ShareUpdateExclusiveLock as i32)?;
+        }
         rebuild::finish_new(index)?;
         scope::replace(Scope::Schema);
     }

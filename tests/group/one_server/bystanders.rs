@@ -301,3 +301,25 @@ fn the_view_counts_a_session_that_was_in_the_way() {
     );
     assert_eq!(found, ["", "(session,1,1,t)", ""]);
 }
+
+#[test]
+fn an_index_is_not_dropped_while_it_becomes_valid() {
+    let group = three("valid-drop", TABLE);
+    let pause = "CREATE FUNCTION pause() RETURNS event_trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_advisory_xact_lock(1); END';
+        CREATE EVENT TRIGGER pause ON ddl_command_end WHEN TAG IN ('CREATE INDEX')
+            EXECUTE FUNCTION pause()";
+    group.execute(1, pause);
+    let mut holder = session(&group, 1, "SELECT pg_advisory_lock(1)");
+    let builds = Waiting::begin(
+        &group,
+        group.client(2),
+        "CREATE INDEX CONCURRENTLY i ON t (v)",
+    );
+    await_waiting(&group, 2, "advisory");
+    let drops = Waiting::begin(&group, group.client(3), "DROP INDEX i");
+    run(&mut holder, "SELECT pg_advisory_unlock(1)");
+    builds.ends_with("00000");
+    drops.ends_with("00000");
+    group.assert_identical();
+}
