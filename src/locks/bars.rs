@@ -180,11 +180,15 @@ impl Bars {
 
     /// The transactions that a strong lock waits for.
     fn awaited(&self, server: &impl Server, entry: &Entry) -> Vec<Transaction> {
-        let mut holders = self.weak_holders(server, entry.wait.owner, entry.wait.lock);
-        if let State::Draining(first) = &entry.state {
-            holders.retain(|holder| first.binary_search(holder).is_ok());
-        }
-        holders
+        let State::Draining(first) = &entry.state else {
+            return self.weak_holders(server, entry.wait.owner, entry.wait.lock);
+        };
+        // As in `WaitForLockers`, only the end of a transaction counts, and not that of its lock.
+        let goes_on = |t: &Transaction| {
+            server.seat(t.slot).watch();
+            t.id != 0 && server.transaction(t.slot) == *t
+        };
+        first.iter().copied().filter(goes_on).collect()
     }
 
     /// The strong locks that still wait here, and conflict with this one.

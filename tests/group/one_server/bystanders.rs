@@ -323,3 +323,21 @@ fn an_index_is_not_dropped_while_it_becomes_valid() {
     drops.ends_with("00000");
     group.assert_identical();
 }
+
+#[test]
+fn a_concurrent_statement_waits_for_a_transaction_beyond_its_lock() {
+    let group = three(
+        "drain-savepoint",
+        &format!("{TABLE} CREATE INDEX i ON t (v)"),
+    );
+    let mut holder = session(&group, 2, "BEGIN; SAVEPOINT p; TABLE t");
+    let drops = Waiting::begin(&group, group.client(3), "DROP INDEX CONCURRENTLY i");
+    run(&mut holder, "ROLLBACK TO p");
+    await_any(
+        &mut group.client(1),
+        "SELECT count(*) FROM pg_stat_replication_lock_waits",
+    );
+    run(&mut holder, "COMMIT");
+    drops.ends_with("00000");
+    group.assert_identical();
+}
