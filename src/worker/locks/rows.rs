@@ -4,16 +4,18 @@ use super::ask::{self, Outcome};
 use super::session::{Cover, begin, me, takes_part, with};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
+use crate::capture::scope::{self, Scope};
 use crate::capture::{catalog_locks, prepare, transaction as captured};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
 use crate::locks::key::{Lock, Mode};
 use crate::locks::request::{Acquire, Locks, Patience};
+use crate::pg::catalog::Row;
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guc, shmem, sys, transaction};
+use crate::pg::{guc, schema, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::shmem::part::Upkeep;
@@ -138,6 +140,24 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
         return Ok(());
     };
     let locks = row_locks::of_catalog_row(rel, tid, usage)?;
+    // DROP DATABASE changes this row only at its turn, where nobody may be in its way.
+    if oid == sys::DatabaseRelationId
+        && locks.is_some()
+        && shmem::board().has_new_defaults()
+        && let Some(row) = group_locks::live_row(
+            rel,
+            Place {
+                tid,
+                command: u32::MAX,
+            },
+            false,
+        )?
+        && let Some(database) = Row::of(rel, row)?.object()
+    {
+        scope::within(Scope::Local, || {
+            schema::lock(database, sys::AccessShareLock as i32)
+        })?;
+    }
     relation::close(rel, 0)?;
     if let Some(locks) = locks {
         acquire(&locks, Patience::Wait {}, keeps)?;

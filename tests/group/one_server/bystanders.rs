@@ -235,6 +235,19 @@ fn statements_about_databases_wait_without_a_lock_that_helpers_need() {
 }
 
 #[test]
+fn a_database_is_not_dropped_while_its_row_is_changed() {
+    let group = three("alter-drop", TABLE);
+    for change in [
+        "ALTER DATABASE d CONNECTION LIMIT 5",
+        "GRANT CREATE ON DATABASE d TO PUBLIC",
+    ] {
+        group.execute(1, "CREATE DATABASE d");
+        waits(&group, change, "DROP DATABASE d", "00000");
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn the_wait_that_closes_a_cycle_within_a_member_ends_it() {
     let group = three("waits-cycle", TABLE);
     let update = |id| format!("UPDATE t SET v = 1 WHERE id = {id}");
