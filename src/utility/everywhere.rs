@@ -96,7 +96,7 @@ fn reaches(reach: Reach) -> bool {
     channel::in_maintenance() && scope::current() == Scope::Local && REACH.get() >= reach
 }
 
-fn is_catalog(table: Handle) -> bool {
+fn is_builtin(table: Handle) -> bool {
     relation::oid(table) < FIRST_NORMAL_OID
 }
 
@@ -113,7 +113,7 @@ pub fn vacuum(table: Option<Handle>, params: &sys::VacuumParams) -> Result<()> {
     match table {
         _ if !reaches(Reach::Group) => Ok(()),
         None => deputies::conclude(0, Work::Horizons {}),
-        Some(table) if is_catalog(table) => deputies::conclude(0, work(table)),
+        Some(table) if is_builtin(table) => deputies::conclude(0, work(table)),
         Some(table) if persistence(table) == b'p' => delegate(work(table), false),
         Some(_) => Ok(()),
     }
@@ -122,7 +122,7 @@ pub fn vacuum(table: Option<Handle>, params: &sys::VacuumParams) -> Result<()> {
 /// Whether the other members build an index again, too.
 fn shares(index: Handle, by_reindex: bool) -> Result<bool> {
     let (oid, form) = (relation::oid(index), relation::index_form(index));
-    if is_catalog(index) || !form.indislive || !reaches(Reach::InvalidIndexes) {
+    if is_builtin(index) || !form.indislive || !reaches(Reach::InvalidIndexes) {
         return Ok(false);
     }
     if is_invalid_everywhere(index) {
@@ -217,7 +217,7 @@ pub fn reindex(table: Handle, index: Handle, by_reindex: bool) -> Result<()> {
 /// Called before VACUUM FULL or CLUSTER writes a table anew.
 pub fn rewrite(rel: Handle, index: u32) -> Result<()> {
     keep_grants_away(rel)?;
-    if !reaches(Reach::Group) || is_catalog(rel) || persistence(rel) == b't' {
+    if !reaches(Reach::Group) || is_builtin(rel) || persistence(rel) == b't' {
         return Ok(());
     }
     let table = relation::oid(rel);
@@ -237,7 +237,7 @@ pub fn rewrite(rel: Handle, index: u32) -> Result<()> {
 }
 
 fn keep_grants_away(table: Handle) -> Result<()> {
-    if reaches(Reach::InvalidIndexes) && !is_catalog(table) {
+    if reaches(Reach::InvalidIndexes) && !is_builtin(table) {
         rows::before_storage_change(table)?;
     }
     Ok(())
@@ -261,7 +261,7 @@ pub fn analyzed(rel: Handle) -> Result<()> {
     if !reaches(Reach::Group) || persistence(rel) != b'p' {
         return Ok(());
     }
-    if is_catalog(rel) {
+    if is_builtin(rel) {
         let options = VacuumOptions {
             flags: sys::VACOPT_ANALYZE,
             ..VacuumOptions::default()

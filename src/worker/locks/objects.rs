@@ -80,14 +80,14 @@ fn is_maintenance() -> bool {
     channel::in_maintenance() || transaction::in_vacuum()
 }
 
-pub(super) fn has_group() -> bool {
+pub(super) fn can_ask() -> bool {
     shmem::board().tenure() != 0 && Standing::Granting.holds()
 }
 
 /// Takes the lock for work on this member's own files, which goes on without the group if it must.
 fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
     match shmem::board().has_new_defaults() {
-        _ if !has_group() => Ok(true),
+        _ if !can_ask() => Ok(true),
         true => strong(lock, patience),
         // It raises no bars. So under its first lock, it could block the helper that it waits for.
         false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
@@ -97,7 +97,7 @@ fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
 
 /// [`before_lock`] for a process that is no session.
 fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
-    if !shmem::board().has_new_defaults() || !has_group() || lock.key.space.is_advisory() {
+    if !shmem::board().has_new_defaults() || !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
     let pass = || weak(lock.as_bar(), patience, || is_in_lock_manager(lock));
@@ -308,7 +308,7 @@ pub(super) fn subtransaction_aborted() {
 /// Waits for the transactions of other members whose weak locks conflict with this lock now.
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // A concurrent statement does its local work under a lock of the group.
-    let is_own = scope::current() == Scope::Local && !(has_group() && with(|s| s.has_locks()));
+    let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()));
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::board().is_on() && !is_own) else {
         return Ok(());
     };

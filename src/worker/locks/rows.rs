@@ -103,7 +103,7 @@ fn is_changed_by_analyze(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
         && channel::slot().upkeep() == Some(Upkeep::Lazy)
         && shmem::board().has_new_defaults()
-        && super::objects::has_group()
+        && super::objects::can_ask()
 }
 
 /// Called before a table is truncated or gets an index. Helpers then write its row of `pg_class`,
