@@ -70,7 +70,7 @@ fn no_member_and_no_row_is_lost() {
     let group = &group("storm", 3, "CREATE TABLE t (id int4 PRIMARY KEY, n int4, v text); INSERT INTO t SELECT i, 0, i FROM generate_series(1, 300) i;
         CREATE MATERIALIZED VIEW m AS SELECT id, n FROM t; CREATE UNIQUE INDEX ON m (id);");
     values(group, "CREATE TABLESPACE other LOCATION ''");
-    // A known gap: in rare runs, a helper that changes `pg_index` aborts a DROP INDEX.
+    // Some runs meet the known faults in `docs/locks.md`.
     group.allow_blockers();
     let done = &AtomicBool::new(false);
     let written: usize = std::thread::scope(|scope| {
