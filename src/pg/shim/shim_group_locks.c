@@ -74,6 +74,18 @@ pgr_shim_live_row(Relation rel, const ItemPointerData *tid, CommandId cid, bool 
 	PGR_GUARD(edata, *out = live_row(rel, tid, cid, key_share));
 }
 
+/* A B-tree can't be asked about an entry with a null, unless nulls are equal there. */
+bool
+pgr_do_rechecks_entry(Relation index, const bool *isnull)
+{
+	Form_pg_index form = index->rd_index;
+
+	for (int i = 0; i < form->indnkeyatts && !form->indnullsnotdistinct; i++)
+		if (isnull[i])
+			return false;
+	return !form->indimmediate;
+}
+
 static void
 keep_lock(Oid catalog, Oid object, LOCKMODE mode)
 {

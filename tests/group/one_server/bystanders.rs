@@ -144,6 +144,15 @@ fn a_deferred_unique_value_is_waited_for_at_its_check() {
         run(&mut holder, end);
         assert_eq!(waiting.end().1, wanted, "{second} after {first}; {end}");
     }
+    // After a value that another member has, too, all entries are checked; but none with a null.
+    let mut holder = session(&group, 2, "BEGIN; INSERT INTO p VALUES (20, 20)");
+    let mut later = session(
+        &group,
+        3,
+        "BEGIN; INSERT INTO p VALUES (21, 20), (22, NULL)",
+    );
+    run(&mut holder, "ROLLBACK");
+    run(&mut later, "COMMIT; DELETE FROM p WHERE id > 20");
     let mut inserter = session(&group, 2, "BEGIN; INSERT INTO p VALUES (8, 5)");
     group.execute(3, "UPDATE p SET pos = 6 WHERE id = 6");
     run(&mut inserter, "COMMIT");

@@ -873,6 +873,14 @@ pgr_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock, bool dontWait)
 
 /* Another member may have a new value of a deferrable unique index, so all are checked again. */
 extern PGDLLIMPORT bool pgr_rechecks_unique;
+extern bool pgr_do_rechecks_entry(Relation index, const bool *isnull);
+
+static inline bool
+pgr_rechecks_entry(Relation index, const bool *isnull)
+{
+	return unlikely(pgr_rechecks_unique) && pgr_do_rechecks_entry(index, isnull);
+}
+
 extern void pgr_do_check_unique(Relation table, Oid index, HeapTuple tuple);
 
 /* Such a check of a row is next: waits for those who add or remove its value elsewhere. */
