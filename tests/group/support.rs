@@ -122,6 +122,18 @@ impl Drop for TestGroup {
         };
         if std::thread::panicking() {
             for server in &group.servers {
+                // A crash may lie far before the end of a log. The runner shows lines with "panicked".
+                let log = std::fs::read_to_string(&server.log).unwrap_or_default();
+                let is_crash = |line: &&str| {
+                    ["TRAP:", "PANIC:", "panic at"]
+                        .iter()
+                        .any(|word| line.contains(word))
+                };
+                for line in log.lines().filter(is_crash).take(3) {
+                    eprintln!("member {} panicked: {line}", server.number);
+                }
+            }
+            for server in &group.servers {
                 eprintln!(
                     "--- log of member {} ---\n{}",
                     server.number,
