@@ -235,7 +235,7 @@ pub const EXPEL_TICKS: u32 = 30;
 /// Likewise if its connection is gone.
 pub const EXPEL_DOWN_TICKS: u32 = 10;
 /// A relation gets a new home at most once in so many ticks.
-pub const MOVE_TICKS: u64 = 10;
+pub const MOVE_TICKS: u64 = 20;
 /// A question about the sessions of all members waits so many ticks for answers.
 pub const SURVEY_TICKS: u32 = 10;
 

@@ -15,6 +15,7 @@ use crate::pg::guard::Result;
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::Handle;
 use crate::pg::sys;
+use crate::row::layout::Span;
 use crate::writeset::key::KEY_UNIQUE;
 
 /// Catalogs of the parts of a table. A statement locks the table before it changes these.
@@ -38,6 +39,13 @@ pub(super) fn is_contested(catalog: u32, usage: KeyUse) -> bool {
     } else {
         !catalog::is_known_by_name(catalog) && !PARTS.contains(&catalog)
     }
+}
+
+/// Whether a new row is that of a TOAST table or its index. Their names are made of an OID.
+pub(super) fn is_named_by_oid(catalog: u32, (spans, data): (&[Span], &[u8])) -> bool {
+    catalog == sys::RelationRelationId
+        && spans[sys::Anum_pg_class_relnamespace as usize - 1].of(data)
+            == Some(&sys::PG_TOAST_NAMESPACE.to_ne_bytes())
 }
 
 /// Whether another member could change this row, too.

@@ -7,7 +7,8 @@ use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use super::{
-    entries, roles, row_hashes, row_locks, schema, serializable, subscription, table_lock, trigger,
+    catalog_locks, entries, roles, row_hashes, row_locks, schema, serializable, subscription,
+    table_lock, trigger,
 };
 use crate::changeset::LockMode;
 use crate::changeset::entry::IndexEntries;
@@ -192,7 +193,11 @@ fn insert_row(
     }
     for unique in &relation.uniques {
         if let Some(key) = unique_key(relation, unique, computed.as_ref(), (&s.new, row.data))? {
-            row_locks::key(rel, relation, key, unique_use(unique), Mode::Insert)?;
+            if catalog_locks::is_named_by_oid(relation.oid, (&s.new, row.data)) {
+                transaction::key(relation.oid, key, unique_use(unique))?;
+            } else {
+                row_locks::key(rel, relation, key, unique_use(unique), Mode::Insert)?;
+            }
         }
     }
     if relation.oid == METADATA {

@@ -6,18 +6,21 @@
 
 use super::catalog_locks;
 use super::evaluate::{Evaluated, Evaluator};
-use super::relation::{self, Kind, Relation};
+use super::relation::{self, Kind, Relation, Unique};
 use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use crate::changeset::LockMode;
+use crate::locks::ahead::SerialKey;
 use crate::locks::key::{Lock, Mode, Space};
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
+use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{sequence, sys};
+use crate::pg::{heap, sequence, sys};
 use crate::process::membership;
 use crate::writeset::database::is_of_server;
+use crate::writeset::hash::{KeyHash, VALUE_SEED, What};
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_UNIQUE};
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -68,7 +71,9 @@ pub fn collect(wanted: Vec<Wanted>, capture: impl FnOnce() -> Result<()>) -> Res
     captured.map(|()| wanted)
 }
 
-fn space(relation: &Relation) -> Space {
+/// The space of a relation's rows.
+#[must_use]
+pub fn space(relation: &Relation) -> Space {
     Space(
         relation.oid,
         if is_of_server(relation.oid) {
@@ -169,6 +174,25 @@ pub enum Use {
     Delete,
     /// It keeps a new row out.
     Duplicate,
+}
+
+impl Use {
+    /// It is locked in this mode of the heap.
+    #[must_use]
+    pub fn lock(mode: sys::LockTupleMode) -> Use {
+        Use::Lock(lock_mode(mode))
+    }
+}
+
+/// A mode of the heap, as writesets have it.
+#[must_use]
+pub fn lock_mode(mode: sys::LockTupleMode) -> LockMode {
+    match mode {
+        sys::LockTupleKeyShare => LockMode::KeyShare,
+        sys::LockTupleShare => LockMode::Share,
+        sys::LockTupleNoKeyExclusive => LockMode::NoKeyUpdate,
+        _ => LockMode::Update,
+    }
 }
 
 /// The relation, if other members can reach its rows.
@@ -305,4 +329,69 @@ pub fn of_value(
         let hash = unique_key(relation, unique, None, (&s.new, row.data))?;
         Ok(hash.map(|hash| Lock::new(space(relation), hash, Mode::Insert)))
     })
+}
+
+/// The keys of a row that are made of plain columns, and checked at once.
+fn plain_keys(rel: Handle, relation: &Relation, tuple: Tuple) -> Result<SmallVec<[u64; 4]>> {
+    with_scratch(|s| {
+        let (_, row) = whole(rel, relation, tuple, &mut s.new)?;
+        let mut keys = unique_values(relation, (&s.new, row.data))?;
+        // A trigger or a sequence is still to fill such a column.
+        if !(relation.identity_columns.iter()).any(|c| s.new[usize::from(*c)].is_null()) {
+            keys.extend(relation.row_key(&s.new, row.data)?);
+        }
+        Ok(keys)
+    })
+}
+
+/// The locks for the keys that a row is going to lose and to get, as far as no function of an index
+/// must run for that.
+pub fn of_new_version(
+    rel: Handle,
+    relation: &Relation,
+    old: Option<Tuple>,
+    new: Tuple,
+) -> Result<Locks> {
+    let before = old.map_or(Ok(SmallVec::new()), |old| plain_keys(rel, relation, old))?;
+    let after = plain_keys(rel, relation, new)?;
+    let lock = |mode| move |hash: &u64| Lock::new(space(relation), *hash, mode);
+    let lost = before.iter().filter(|hash| !after.contains(hash));
+    let got = after.iter().filter(|hash| !before.contains(hash));
+    Ok(lost
+        .map(lock(Mode::Write))
+        .chain(got.map(lock(Mode::Insert)))
+        .collect())
+}
+
+/// The key that consists of just this integer column, which counts from 0.
+#[must_use]
+pub fn serial_key(relation: &Relation, column: u16) -> Option<SerialKey> {
+    let is_it =
+        |u: &&Unique| u.columns == [column] && u.source.definition().is_none() && !u.deferrable;
+    let what = match relation.identity_columns == [column] {
+        true => What::Row,
+        false => What::Unique(relation.uniques.iter().find(is_it)?.digest),
+    };
+    Some(SerialKey {
+        space: space(relation),
+        prefix: KeyHash::new(relation.oid, what),
+    })
+}
+
+/// The lock of a new name in a schema. `index` is the catalog's unique index on these two.
+pub fn of_name(catalog: Handle, index: u32, name: &Name, schema: u32) -> Result<Option<Lock>> {
+    let relation = relation::lookup(catalog)?;
+    let Some(unique) = relation.uniques.iter().find(|unique| unique.index == index) else {
+        return Ok(None);
+    };
+    let mut hash = KeyHash::new(relation.oid, What::Unique(unique.digest));
+    let values = [name.datum(), schema as sys::Datum];
+    for ((function, collation), value) in unique.source.hashes().into_iter().zip(values) {
+        hash = hash.add(heap::hash(function, collation, value, VALUE_SEED)?);
+    }
+    Ok(Some(Lock::new(
+        space(&relation),
+        hash.finish(),
+        Mode::Insert,
+    )))
 }

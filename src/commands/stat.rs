@@ -8,6 +8,8 @@ use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
 use crate::process::{databases, disks};
 use crate::shmem::conflicts::Kind;
+use crate::shmem::trips::Purpose;
+use crate::worker::trips;
 use std::ffi::{CString, c_char, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -230,6 +232,30 @@ pub unsafe fn blockers(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
             some(waits),
             some(aborts),
             some(gid).filter(|_| gid != 0),
+        ])?;
+    }
+    Ok(null())
+}
+
+/// `pg_stat_get_replication_round_trips()`: one row for each purpose.
+///
+/// # Safety
+/// `call` must be the call data of this function.
+pub unsafe fn round_trips(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
+    // SAFETY: by the caller.
+    let Some(mut rows) = unsafe { begin(call) }? else {
+        return Ok(null());
+    };
+    let milliseconds = |time: Duration| some(time.as_micros() as f64 / 1000.0);
+    for purpose in Purpose::ALL {
+        let (all, all_time) = shmem::sessions().trips.of(purpose);
+        let (own, own_time) = trips::of_session(purpose);
+        rows.add(&[
+            some(purpose.name()),
+            some(all),
+            milliseconds(all_time),
+            some(own),
+            milliseconds(own_time),
         ])?;
     }
     Ok(null())

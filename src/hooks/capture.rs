@@ -1,7 +1,6 @@
 //! Changes and locks of rows, as reported by heapam.c and others.
 
-use crate::capture::{change, large_object, message, roles, table_lock, truncate};
-use crate::changeset::LockMode;
+use crate::capture::{change, large_object, message, roles, row_locks, table_lock, truncate};
 use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
@@ -48,11 +47,12 @@ unsafe extern "C" fn pgr_do_capture_multi_insert(
     ntuples: c_int,
 ) {
     let n = ntuples as usize;
+    // SAFETY: the relation is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    // SAFETY: heap_multi_insert passes `ntuples` tuples, which stay in place during this call.
+    let tuple = move |i: usize| unsafe { Tuple::from_raw(*tuples.add(i)) };
+    boundary(|| worker::ahead::before_copied_rows(rel, (0..n).map(tuple)));
     capture(|| {
-        // SAFETY: the relation is open during this call.
-        let rel = unsafe { Handle::from_raw(rel) };
-        // SAFETY: heap_multi_insert passes `ntuples` tuples, which stay in place during this call.
-        let tuple = |i: usize| unsafe { Tuple::from_raw(*tuples.add(i)) };
         // SAFETY: it passes as many slots.
         let slot = |i: usize| unsafe { Slot::from_raw(*slots.add(i)) };
         change::insert_many(rel, n, tuple, |i| heap::slot_tuple(slot(i)))
@@ -94,16 +94,7 @@ unsafe extern "C" fn pgr_do_capture_lock(
 ) {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
-    capture(|| change::lock(rel, tuple, lock_mode(mode)));
-}
-
-pub(super) fn lock_mode(mode: sys::LockTupleMode) -> LockMode {
-    match mode {
-        sys::LockTupleKeyShare => LockMode::KeyShare,
-        sys::LockTupleShare => LockMode::Share,
-        sys::LockTupleNoKeyExclusive => LockMode::NoKeyUpdate,
-        _ => LockMode::Update,
-    }
+    capture(|| change::lock(rel, tuple, row_locks::lock_mode(mode)));
 }
 
 #[unsafe(no_mangle)]

@@ -43,6 +43,11 @@ extern "C" fn pgr_do_unlocked_all() {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_unlocks_session(begins: bool) {
+    boundary_nofail(|| objects::unlocks_all(begins));
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) {
     boundary(|| objects::wait_for_lockers(tag, mode));
 }
@@ -62,7 +67,7 @@ unsafe extern "C" fn pgr_do_lock_row(
         sys::LockWaitError => Policy::Fail,
         _ => Policy::Wait,
     };
-    let usage = Use::Lock(super::capture::lock_mode(mode));
+    let usage = Use::lock(mode);
     boundary(|| rows::before_old(rel, Place { tid, command }, usage, policy))
 }
 

@@ -3,6 +3,7 @@
 //! [`guard::boundary`](crate::pg::guard::boundary) around one call of the layer that does the work.
 #![allow(clippy::missing_safety_doc)] // That header states the contracts.
 
+mod ahead;
 mod bgworker;
 mod capture;
 mod commit;

@@ -4,13 +4,13 @@ use crate::pg::guard::boundary;
 use crate::pg::relation::Handle;
 use crate::pg::sys;
 use crate::sequence::State;
-use crate::worker::sequence;
+use crate::worker::{ahead, sequence};
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_nextval(rel: sys::Relation) -> i64 {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| sequence::nextval(rel))
+    boundary(|| ahead::before_nextval(rel).and_then(|()| sequence::nextval(rel)))
 }
 
 #[unsafe(no_mangle)]

@@ -54,3 +54,11 @@ unsafe extern "C" fn pg_stat_get_replication_blockers(call: sys::FunctionCallInf
     // SAFETY: PostgreSQL passes the call.
     boundary(|| unsafe { stat::blockers(call) })
 }
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pg_stat_get_replication_round_trips(
+    call: sys::FunctionCallInfo,
+) -> sys::Datum {
+    // SAFETY: PostgreSQL passes the call.
+    boundary(|| unsafe { stat::round_trips(call) })
+}

@@ -132,6 +132,19 @@ impl Bars {
             .push((owner, lock.mode));
     }
 
+    /// Grants a strong lock if nobody has or awaits a lock in its way. Returns whether it has.
+    pub fn hold_if_free(&mut self, server: &impl Server, owner: Owner, lock: Lock) -> bool {
+        if self.entries.iter().any(|e| e.wait.lock.key == lock.key) {
+            return false;
+        }
+        self.hold(server, owner, lock);
+        let is_free = self.weak_holders(server, owner, lock).is_empty();
+        if !is_free {
+            self.lower(server, lock.key, Gid::ZERO, |h| h == (owner, lock.mode));
+        }
+        is_free
+    }
+
     /// Handles a session of this member that wants a weak lock.
     pub fn pass(
         &mut self,

@@ -20,6 +20,11 @@ pub struct Board {
     /// The last group that the server has left locks across members.
     pub(super) was_on: AtomicBool,
     pub(super) has_lease: AtomicBool,
+    /// Other members have a tenure, too.
+    pub(super) has_peers: AtomicBool,
+    /// This member is the home of all spaces.
+    pub(super) serves_all: AtomicBool,
+    pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
     pub(super) tenure: AtomicU64,
@@ -64,6 +69,9 @@ impl Default for Board {
             edition: AtomicU8::default(),
             was_on: AtomicBool::default(),
             has_lease: AtomicBool::default(),
+            has_peers: AtomicBool::default(),
+            serves_all: AtomicBool::default(),
+            leads: AtomicBool::default(),
             has_readers: AtomicBool::default(),
             tenure: AtomicU64::default(),
             waived: AtomicU64::default(),
@@ -94,6 +102,24 @@ impl Board {
     #[must_use]
     pub fn has_new_defaults(&self) -> bool {
         self.is_on() && self.is_updated()
+    }
+
+    /// Whether other members may hold locks, too.
+    #[must_use]
+    pub fn has_peers(&self) -> bool {
+        self.has_peers.load(Relaxed)
+    }
+
+    /// Whether this member is the home of all spaces. It is only a hint.
+    #[must_use]
+    pub fn serves_all(&self) -> bool {
+        self.serves_all.load(Relaxed)
+    }
+
+    /// Whether this member was the leader at the last tick.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.leads.load(Relaxed)
     }
 
     /// Whether the group that this server has left is known to lock across members.

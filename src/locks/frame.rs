@@ -2,6 +2,7 @@
 //!
 //! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, as `codec.rs` writes them.
 
+use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
 use super::key::{Lock, Mode, Space};
 use super::request::{Acquire, Answer, Patience};
@@ -91,6 +92,18 @@ pub enum Message {
         after: Gid,
         last: i64,
     },
+    /// Asks a home for early locks and values, for a transaction of this round.
+    Ahead {
+        ticket: Ticket,
+        round: u32,
+        request: Ahead,
+    },
+    /// The answer to that.
+    Grant { ticket: Ticket, grant: Grant },
+    /// Withdraws such a request, with all that it has got.
+    Withdraw { ticket: Ticket },
+    /// Returns values that a session has not used.
+    PutBack { values: Values },
 }
 
 variants!(Message {
@@ -107,6 +120,10 @@ variants!(Message {
     11 => Delegate { slot, job, after },
     12 => Collect { ticket },
     13 => Peek { ticket, space, after, last },
+    14 => Ahead { ticket, round, request },
+    15 => Grant { ticket, grant },
+    16 => Withdraw { ticket },
+    17 => PutBack { values },
 });
 
 /// What a manager sends another in one go.

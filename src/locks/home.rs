@@ -3,7 +3,7 @@
 use super::frame::Ticket;
 use super::holdings::{Holdings, Name};
 use super::key::{Key, Lock, Mode, Owner, Space};
-use super::request::{Acquire, Answer, Patience};
+use super::request::{Acquire, Answer, Locks, Patience};
 use super::survey::Edge;
 use super::table::Table;
 use crate::ids::{Gid, MemberId};
@@ -170,6 +170,21 @@ impl Home {
         (whole.into_iter().chain(locks.iter().copied()))
             .find(is_blocked)
             .map(|lock| lock.key)
+    }
+
+    /// Whether a request for this lock would be granted at once.
+    pub fn is_free(&self, table: &Table<'_>, owner: Owner, lock: Lock, patience: Patience) -> bool {
+        let waiter = Waiter {
+            owner,
+            number: 0,
+            round: 0,
+            request: Acquire {
+                locks: Locks::first_of(&[lock]),
+                patience,
+                keeps: true,
+            },
+        };
+        self.obstacle(table, &waiter, None).is_none()
     }
 
     /// Grants a request, refuses it, or queues it.

@@ -24,6 +24,8 @@ fn weight(message: &Message) -> usize {
     match message {
         Message::Release { locks, .. } => locks.len().max(1),
         Message::Report { held, .. } => held.len().max(1),
+        Message::Ahead { request, .. } => request.locks.len().max(1),
+        Message::Grant { grant, .. } => grant.locks.len().max(1),
         _ => 1,
     }
 }
@@ -143,7 +145,7 @@ impl Link {
         let (version, part) = (*version, split(first, self.budget));
         let is_last = part.is_none();
         let message = part.or_else(|| Some(self.inbox.pop_front()?.1))?;
-        self.budget -= weight(&message);
+        self.budget = self.budget.saturating_sub(weight(&message));
         Some(Slice {
             version,
             message,

@@ -2,13 +2,16 @@
 //! its server only through [`Server`].
 
 mod deputies;
+mod early;
 mod granting;
+mod homes;
 mod promises;
 mod questions;
 mod surveys;
 mod tenure;
 mod ticks;
 
+use super::ahead::Grant;
 use super::bars::Bars;
 use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
@@ -23,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Frames of tenures that this member doesn't know yet are kept up to this number. Others are sent
 /// again.
-const EARLY_FRAMES_MAX: usize = 256;
+const PREMATURE_FRAMES_MAX: usize = 256;
 
 /// What the manager is told at each tick.
 #[derive(Clone, Default, Debug)]
@@ -53,6 +56,8 @@ pub struct Surroundings {
 pub enum Output {
     /// Answers a session.
     Answer(Ticket, Answer),
+    /// Answers its request for early locks and values.
+    Grant(Ticket, Grant),
     /// Answers its survey.
     Findings(Ticket, Findings),
     /// Wakes the session in a slot, because `Board::acknowledged` covers its commit; or a deputy.
@@ -86,13 +91,15 @@ pub struct Manager<S> {
     around: Surroundings,
     tenure: tenure::State,
     links: BTreeMap<MemberId, Link>,
-    early: Vec<Frame>,
+    premature: Vec<Frame>,
     /// Messages of this member to itself, with their versions.
     own: VecDeque<(u64, Message)>,
     pending: BTreeMap<u32, questions::Pending>,
     home: Home,
     bars: Bars,
     granting: granting::State,
+    early: early::State,
+    homes: homes::State,
     deputies: deputies::State,
     promises: promises::State,
     surveys: surveys::State,
@@ -112,12 +119,14 @@ impl<S: Server> Manager<S> {
             around: Surroundings::default(),
             tenure: tenure::State::default(),
             links: BTreeMap::new(),
-            early: Vec::new(),
+            premature: Vec::new(),
             own: VecDeque::new(),
             pending: BTreeMap::new(),
             home: Home::new(me),
             bars: Bars::new(me),
             granting: granting::State::default(),
+            early: early::State::default(),
+            homes: homes::State::default(),
             deputies: deputies::State::default(),
             promises: promises::State::default(),
             surveys: surveys::State::default(),
@@ -144,12 +153,16 @@ impl<S: Server> Manager<S> {
         let is_unused = self
             .server
             .with_table(|table| table.all(true).next().is_none());
-        is_unused && self.pending.is_empty() && self.home.is_empty() && self.bars.is_empty()
+        is_unused
+            && self.pending.is_empty()
+            && self.early.is_idle()
+            && self.home.is_empty()
+            && self.bars.is_empty()
     }
 
     /// Whether [`Manager::drain`] has work as soon as the server shows another GID.
     pub fn awaits_apply(&self) -> bool {
-        self.promises.awaits_apply() || self.granting.awaits_apply()
+        self.promises.awaits_apply() || self.granting.awaits_apply() || self.early.awaits_apply()
     }
 
     /// Whether [`Manager::drain`] has another slice of work at once.
@@ -209,8 +222,8 @@ impl<S: Server> Manager<S> {
     fn receive(&mut self, frame: Frame) {
         let (from, (theirs, mine)) = (frame.from, frame.tenures);
         if theirs.max(mine) > self.directory.version {
-            if !frame.messages.is_empty() && self.early.len() < EARLY_FRAMES_MAX {
-                self.early.push(frame);
+            if !frame.messages.is_empty() && self.premature.len() < PREMATURE_FRAMES_MAX {
+                self.premature.push(frame);
             }
         } else if let Some(link) = self
             .links
@@ -239,6 +252,7 @@ impl<S: Server> Manager<S> {
         let version = slice.version;
         match slice.message {
             Message::Answer { ticket, answer } => self.answered(from, version, ticket, answer),
+            Message::Grant { ticket, grant } => self.granted(from, version, ticket, grant),
             Message::Search { ticket } => self.search(from, ticket),
             Message::Survey { id, scope } => {
                 let findings = self.findings(scope);

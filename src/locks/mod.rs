@@ -1,5 +1,6 @@
 //! Locks, sequences and read leases that span the group. See `README.md`.
 
+pub mod ahead;
 mod bars;
 pub mod board;
 mod deadlock;

@@ -1,5 +1,6 @@
 //! What a session asks its manager, and the answers.
 
+use super::ahead::Values;
 use super::job::Job;
 use super::key::{Lock, Mode, Space};
 use super::survey::Scope;
@@ -173,6 +174,11 @@ pub enum Question {
         /// The last value that the group has made durable.
         last: i64,
     },
+    /// Returns values that the session has got early, and not used. There is no answer.
+    PutBack {
+        /// Those values.
+        values: Values,
+    },
 }
 
 variants!(Question {
@@ -190,6 +196,7 @@ variants!(Question {
     12 => Delegate { job },
     13 => Collect {},
     14 => Peek { space, last },
+    15 => PutBack { values },
 });
 
 /// The answer to a [`Question`].

@@ -26,6 +26,8 @@ pub trait Server {
     fn board(&self) -> &Board;
     /// Runs `body` under the lock of the table.
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
+    /// The hash of an integer of any size, as keys have it.
+    fn hash_integer(&self, value: i64) -> u64;
     /// Number of process slots.
     fn slots(&self) -> u32;
     /// What the session in a slot tells without a message.

@@ -3,6 +3,7 @@
 //! Every member learns of these values when it applies the request for them. Only the home knows
 //! how many are used. So it tells its successor, and a successor that is not told drops all it has.
 
+use super::ahead::Values;
 use super::key::{Key, Space};
 use crate::codec::fields;
 use crate::ids::Gid;
@@ -151,6 +152,32 @@ impl Stocks {
             cell.skip(1);
             value
         })
+    }
+
+    /// Hands out up to `count` values, if this member knows them in this epoch.
+    pub(super) fn draw(&mut self, sequence: Space, epoch: u64, count: u32) -> Values {
+        let cell = self.cell(sequence);
+        let left = if cell.epoch == epoch { cell.count } else { 0 };
+        let values = Values {
+            sequence,
+            first: cell.next,
+            step: cell.step,
+            count: left.min(count.into()) as u32,
+            since: cell.since,
+        };
+        cell.skip(values.count.into());
+        values
+    }
+
+    /// Takes back values that nobody has seen, if they are still the last ones handed out.
+    pub(super) fn put_back(&mut self, values: Values, epoch: u64) {
+        let cell = self.cell(values.sequence);
+        if (cell.epoch, cell.since, cell.step) == (epoch, values.since, values.step)
+            && cell.next == values.nth(values.count)
+        {
+            cell.next = values.first;
+            cell.count += u64::from(values.count);
+        }
     }
 
     /// The next value, if all from there to `last` are unused.

@@ -29,11 +29,17 @@ pub struct Record {
     older: u32,
     newer: u32,
     mode: Mode,
+    /// Whether the session has not used it yet (`ahead.rs`).
+    is_early: bool,
 }
 
 impl Record {
     fn lock(&self) -> Lock {
         Lock::new(self.space, self.id, self.mode)
+    }
+
+    fn is_row(&self) -> bool {
+        self.space.is_relation() && !self.is_early
     }
 }
 
@@ -46,11 +52,15 @@ pub struct Lists {
     row_count: u32,
     /// Newest of its other locks.
     objects: u32,
+    /// Newest of its early locks, of any kind.
+    early: u32,
     /// Newest of the locks whose homes must be told that they are released, and the GID under them.
     released: u32,
     released_gid: Gid,
     /// Counts its transactions that had row locks.
     round: u32,
+    /// The relations that were counted as used by that transaction, a bit for each hash.
+    counted: u64,
     /// Whether that transaction has passed [`Table::begin_commit`].
     commits: bool,
     /// Number of the question whose answer it waits for; 0 for none.
@@ -96,7 +106,7 @@ pub struct Head {
     /// The same for the relations with a home of their own, sorted.
     homes: [(Space, u64); LOCK_HOMES_MAX],
     home_count: usize,
-    /// Requests of this member's sessions since the manager has looked, by space.
+    /// Transactions of this member since the manager has looked, by space.
     uses: [u32; USE_BUCKETS],
     buckets: [Bucket; BUCKETS],
     /// Values of sequences.
@@ -181,10 +191,76 @@ impl Table<'_> {
         self.chain(key).map(|(_, r)| (r.slot, r.mode))
     }
 
-    /// Whether a session has this lock, or one that covers it.
+    /// Whether this member is the home of a space.
+    #[must_use]
+    pub fn serves(&self, space: Space) -> bool {
+        self.served(space) != 0
+    }
+
+    /// Whether a session uses this lock, or one that covers it.
     #[must_use]
     pub fn holds(&self, slot: u32, lock: Lock) -> bool {
-        (self.holders(lock.key)).any(|(holder, mode)| holder == slot && mode.covers(lock.mode))
+        (self.chain(lock.key))
+            .any(|(_, r)| r.slot == slot && !r.is_early && r.mode.covers(lock.mode))
+    }
+
+    /// The early lock of a session that can stand for this one. It is no stronger for other
+    /// lockers. Nor does an unused key of a new row cover anything.
+    fn early(&self, slot: u32, Lock { key, mode }: Lock) -> Option<u32> {
+        let fits = |early: Mode| {
+            early == mode
+                || matches!(
+                    (early, mode),
+                    (Mode::NoKeyWrite, Mode::NoKeyUpdate)
+                        | (Mode::NoKeyUpdate, Mode::NoKeyWrite)
+                        | (Mode::Write, Mode::Update)
+                )
+        };
+        let is_it = |(_, r): &(u32, &Record)| r.slot == slot && r.is_early && fits(r.mode);
+        self.chain(key).find(is_it).map(|(at, _)| at)
+    }
+
+    /// Whether a session has this lock early.
+    #[must_use]
+    pub fn has_early(&self, slot: u32, lock: Lock) -> bool {
+        self.early(slot, lock).is_some()
+    }
+
+    /// Makes an early lock the newest one that the session uses. Returns false if it has none.
+    pub fn adopt(&mut self, slot: u32, lock: Lock) -> bool {
+        let Some(at) = self.early(slot, lock) else {
+            return false;
+        };
+        let lock = self.unlink(at).lock();
+        self.free(at);
+        self.record(slot, lock);
+        true
+    }
+
+    /// The early locks of a session.
+    pub fn early_locks(&self, slot: u32) -> impl Iterator<Item = Lock> {
+        self.listed(self.lists[slot as usize].early)
+            .map(Record::lock)
+    }
+
+    /// Releases them.
+    pub fn release_early(&mut self, slot: u32, gid: Gid) -> Released {
+        let mut released = Released::Quietly;
+        while let at @ 1.. = self.lists[slot as usize].early {
+            released = released.max(self.release_at(at, gid));
+        }
+        released
+    }
+
+    /// How many early locks a session may get without coming nearer to [`Table::overflows`] than
+    /// half the way.
+    #[must_use]
+    pub fn early_room(&self, slot: u32) -> usize {
+        self.room().saturating_sub(self.kept_room(slot)) / 2
+    }
+
+    fn kept_room(&self, slot: u32) -> usize {
+        (self.row_count(slot) as usize).max(self.records.len() / 8)
     }
 
     /// Records that sessions may still ask for. Each may have one request under way.
@@ -198,7 +274,7 @@ impl Table<'_> {
     /// found, or the last eighth is reached, which is for other locks.
     #[must_use]
     pub fn overflows(&self, slot: u32) -> bool {
-        self.room() <= (self.row_count(slot) as usize).max(self.records.len() / 8)
+        self.room() <= self.kept_room(slot)
     }
 
     /// Number of a session's row locks.
@@ -217,6 +293,7 @@ impl Table<'_> {
     pub fn next_round(&mut self, slot: u32) -> u32 {
         let lists = &mut self.lists[slot as usize];
         (lists.round, lists.commits) = (lists.round.wrapping_add(1), false);
+        lists.counted = 0;
         lists.round
     }
 
@@ -263,7 +340,13 @@ impl Table<'_> {
         {
             return None;
         }
-        self.count_use(space);
+        let (counted, bit) = (
+            &mut self.lists[slot as usize].counted,
+            1 << Key::whole(space).bucket(64),
+        );
+        if std::mem::replace(counted, *counted | bit) & bit == 0 {
+            self.count_use(space);
+        }
         if keeps {
             locks.iter().for_each(|lock| self.record(slot, *lock));
         }
@@ -324,7 +407,9 @@ impl Table<'_> {
 
     fn list(&mut self, record: &Record) -> &mut u32 {
         let lists = &mut self.lists[record.slot as usize];
-        if record.space.is_relation() {
+        if record.is_early {
+            &mut lists.early
+        } else if record.space.is_relation() {
             &mut lists.rows
         } else {
             &mut lists.objects
@@ -348,7 +433,7 @@ impl Table<'_> {
             NONE => *self.list(&record) = record.older,
             newer => self.records[newer as usize].older = record.older,
         }
-        self.lists[record.slot as usize].row_count -= u32::from(record.space.is_relation());
+        self.lists[record.slot as usize].row_count -= u32::from(record.is_row());
         record
     }
 
@@ -362,6 +447,19 @@ impl Table<'_> {
 impl Table<'_> {
     /// Records a lock that a session has got. It had [`Table::room`] when it asked.
     pub(super) fn record(&mut self, slot: u32, lock: Lock) {
+        self.link(slot, lock, false);
+    }
+
+    /// Records an early lock, if there is room for it.
+    pub(super) fn record_early(&mut self, slot: u32, lock: Lock) -> bool {
+        let has_room = !self.overflows(slot);
+        if has_room {
+            self.link(slot, lock, true);
+        }
+        has_room
+    }
+
+    fn link(&mut self, slot: u32, lock: Lock, is_early: bool) {
         let at = match self.head.free {
             NONE => self.head.touched + 1,
             free => free,
@@ -380,11 +478,12 @@ impl Table<'_> {
             older: NONE,
             newer: NONE,
             mode: lock.mode,
+            is_early,
         };
         record.older = std::mem::replace(self.list(&record), at);
         self.records[record.older as usize].newer = at;
         self.records[at as usize] = record;
-        self.lists[slot as usize].row_count += u32::from(lock.key.space.is_relation());
+        self.lists[slot as usize].row_count += u32::from(record.is_row());
     }
 
     /// The GID that the next holder of these locks must see.
@@ -456,9 +555,10 @@ impl Table<'_> {
     /// All locks with their slots; those of rows only if `with_rows`.
     pub(super) fn all(&self, with_rows: bool) -> impl Iterator<Item = (u32, Lock)> {
         let firsts = (self.lists.iter())
-            .flat_map(move |l| [l.objects, if with_rows { l.rows } else { NONE }]);
+            .flat_map(move |l| [l.objects, l.early, if with_rows { l.rows } else { NONE }]);
         firsts
             .flat_map(|first| self.listed(first))
+            .filter(move |record| with_rows || !record.space.is_relation())
             .map(|record| (record.slot, record.lock()))
     }
 
@@ -479,7 +579,7 @@ impl Table<'_> {
         self.head.withholds_advisory = withholds;
     }
 
-    /// Requests that this member's sessions have made in these spaces since the last call.
+    /// Transactions of this member that have used these spaces since the last call.
     pub(super) fn take_uses(&mut self, spaces: impl Iterator<Item = Space>) -> Vec<u32> {
         let of = |space| self.head.uses[Key::whole(space).bucket(USE_BUCKETS)];
         let uses = spaces.map(of).collect();

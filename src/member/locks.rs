@@ -1,7 +1,7 @@
 //! The lock manager in the coordinator's process: its view of the server, and what it wants done.
 
 use super::outbox::Outbox;
-use crate::changeset::sink::Sink;
+use crate::codec::Codec;
 use crate::coordinator::Event;
 use crate::coordinator::message::feature;
 use crate::ids::{Gid, Incarnation, MemberId};
@@ -12,17 +12,18 @@ use crate::locks::key::Lock;
 use crate::locks::manager::{Manager, Output};
 use crate::locks::request::Answer;
 use crate::locks::server::{Server, Transaction};
-use crate::locks::survey::{Activity, Findings, Login};
+use crate::locks::survey::{Activity, Login};
 use crate::locks::table::Table;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
-use crate::pg::{activity, elog, group_locks, latch, shmem, sys, victim};
+use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
 use crate::process::databases;
 use crate::process::wait::{self, Topic};
 use crate::shmem::imsg::message::ToWorker;
 use crate::shmem::part::Part;
-use crate::shmem::{Chain, ChainWriter, Class, ProcSlot, Shared, SlotNo, clock};
+use crate::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
+use crate::writeset::hash::VALUE_SEED;
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -30,8 +31,8 @@ use std::time::{Duration, Instant};
 
 /// A member that stops goes on for at most so long, to give up its tenure.
 const LEAVE_TIME: Duration = Duration::from_millis(500);
-/// A session can take the answer to its survey for so long.
-const FINDINGS_TIME: Duration = Duration::from_secs(5);
+/// A session can take a long answer for so long.
+const LONG_ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// PostgreSQL, as the lock manager sees it.
 pub struct Postgres(Shared);
@@ -73,6 +74,10 @@ impl Server for Postgres {
 
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
         group_locks::with_table(body)
+    }
+
+    fn hash_integer(&self, value: i64) -> u64 {
+        heap::hash_integer(value, VALUE_SEED)
     }
 
     fn slots(&self) -> u32 {
@@ -201,8 +206,8 @@ pub struct Locks {
     outputs: Vec<Output>,
     /// What the core gets in the next turn.
     pub events: VecDeque<Event>,
-    /// Answers to surveys, oldest first. Their sessions may never take them.
-    findings: VecDeque<(Instant, Chain)>,
+    /// Long answers, oldest first. Their sessions may never take them.
+    posted: VecDeque<(Instant, Chain)>,
     leaving_since: Option<Instant>,
     /// [`Board::standing`] after the last turn.
     standing: (bool, u64, u64),
@@ -217,7 +222,7 @@ impl Locks {
             shared,
             outputs: Vec::new(),
             events: VecDeque::new(),
-            findings: VecDeque::new(),
+            posted: VecDeque::new(),
             leaving_since: None,
             standing: Default::default(),
         }
@@ -255,8 +260,19 @@ impl Locks {
                     outbox.answer_soon(SlotNo(slot), ToWorker::Locks { number, answer });
                 }
                 Output::Findings(ticket, findings) => {
-                    let message = self.post(ticket.number, &findings);
+                    let message = self.post(ticket.number, &findings.encode());
                     outbox.answer_soon(SlotNo(ticket.slot), message);
+                }
+                Output::Grant(Ticket { slot, number }, grant) => {
+                    let gid = grant.gid;
+                    let message = match grant.is_plain() {
+                        true => ToWorker::Locks {
+                            number,
+                            answer: Answer::Granted { gid },
+                        },
+                        false => self.post(number, &grant.encoded()),
+                    };
+                    outbox.answer_soon(SlotNo(slot), message);
                 }
                 Output::Wake(slot) => outbox.wake_soon(SlotNo(slot)),
                 // The manager asks again if no process comes.
@@ -286,21 +302,18 @@ impl Locks {
         }
     }
 
-    fn post(&mut self, number: u64, findings: &Findings) -> ToWorker {
-        let pool = self.shared.pool();
-        let mut writer = ChainWriter::new(pool, Class::Local, shmem::my_slot());
-        if writer.append(&findings.encode()).is_err() {
+    fn post(&mut self, number: u64, bytes: &[u8]) -> ToWorker {
+        let Some(answer) = self.shared.pool().post_bytes(bytes, shmem::my_slot()) else {
             let answer = Answer::Busy {};
             return ToWorker::Locks { number, answer };
-        }
-        let findings = pool.post(writer.finish());
-        self.findings.push_back((Instant::now(), findings));
-        ToWorker::Findings { number, findings }
+        };
+        self.posted.push_back((Instant::now(), answer));
+        ToWorker::Long { number, answer }
     }
 
-    /// Frees the answers to surveys that have waited for so long.
-    fn free_findings(&mut self, age: Duration) {
-        while let Some((_, chain)) = self.findings.pop_front_if(|(at, _)| at.elapsed() >= age) {
+    /// Frees the long answers that have waited for so long.
+    fn free_posted(&mut self, age: Duration) {
+        while let Some((_, chain)) = self.posted.pop_front_if(|(at, _)| at.elapsed() >= age) {
             self.shared.pool().free(chain);
         }
     }
@@ -308,7 +321,7 @@ impl Locks {
     /// Handles a tick.
     pub fn tick(&mut self, around: crate::locks::manager::Surroundings) {
         self.manager.tick(around);
-        self.free_findings(FINDINGS_TIME);
+        self.free_posted(LONG_ANSWER_TIME);
     }
 
     /// Gives up the tenure, so that the others need not wait for its end. Returns whether the
@@ -321,7 +334,7 @@ impl Locks {
     /// Ends the incarnation. `has_left`: the server is no member any more.
     pub fn close(&mut self, has_left: bool) {
         self.manager.close(has_left);
-        self.free_findings(Duration::ZERO);
+        self.free_posted(Duration::ZERO);
         (0..self.shared.slots().len() as u32)
             .filter(|slot| Postgres(self.shared).pid(*slot) != 0)
             .for_each(|slot| latch::wake(SlotNo(slot)));

@@ -1,7 +1,7 @@
 //! Reads rows of catalogs.
 
 use super::guard::{self, Result};
-use super::list::cells;
+use super::list;
 use super::relation::{Handle, Tuple};
 use super::schema::Object;
 use super::sys;
@@ -87,15 +87,11 @@ fn collect(
     shim: impl FnOnce(*mut *mut sys::List, *mut *mut sys::ErrorData) -> c_int,
 ) -> Result<Vec<Row>> {
     let list = guard::call(ptr::null_mut(), shim)?;
-    // SAFETY: the list has `length` cells, each of which points to a palloc'd row.
-    unsafe {
-        let rows = cells(list)
-            .iter()
-            .map(|c| Row(*c.ptr_value.cast()))
-            .collect();
-        sys::list_free_deep(list);
-        Ok(rows)
-    }
+    // SAFETY: a new list of palloc'd rows.
+    Ok(unsafe { list::into_vec(list) }
+        .into_iter()
+        .map(Row)
+        .collect())
 }
 
 /// The rows with these OIDs or integers in the first columns of an index, without the changes of
@@ -198,4 +194,13 @@ pub fn relation_of_file(tablespace: u32, file: u32) -> Result<Option<u32>> {
 pub fn is_known_by_name(catalog: u32) -> bool {
     // SAFETY: a function of a number.
     unsafe { sys::pgr_shim_name_index(catalog) != 0 }
+}
+
+/// Where an open catalog has the row of an object.
+pub fn position(catalog: Handle, object: u32) -> Result<Option<sys::ItemPointerData>> {
+    // SAFETY: an open catalog. All bytes 0 are a valid position, which the shim replaces.
+    let tid = guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
+        sys::pgr_shim_object_row(catalog.raw(), object, out, e)
+    })?;
+    Ok(Some(tid).filter(|tid| tid.ip_posid != 0))
 }

@@ -92,6 +92,13 @@ pub fn hash(function: HashProc, collation: u32, value: sys::Datum, seed: u64) ->
     Ok(out)
 }
 
+/// The same for an integer of any size.
+#[must_use]
+pub fn hash_integer(value: i64, seed: u64) -> u64 {
+    // SAFETY: plain integers; the function raises no error.
+    unsafe { sys::pgr_shim_hash_integer(value, seed) }
+}
+
 /// Fetches a value that is stored out of line. Returns its bytes, still compressed if they were, in
 /// the current memory context.
 pub fn detoast<'a>(pointer: &[u8]) -> Result<&'a [u8]> {

@@ -16,6 +16,20 @@ pub unsafe fn cells<'a>(list: *const sys::List) -> &'a [sys::ListCell] {
     }
 }
 
+/// Copies of the structs in a list, which is freed.
+///
+/// # Safety
+/// `list` must be null, or a list of palloc'd `T` that nobody else has.
+pub unsafe fn into_vec<T: Copy>(list: *mut sys::List) -> Vec<T> {
+    // SAFETY: by the caller.
+    unsafe {
+        let all = cells(list).iter().map(|cell| *cell.ptr_value.cast::<T>());
+        let all = all.collect();
+        sys::list_free_deep(list);
+        all
+    }
+}
+
 /// Copies of the texts in a list.
 ///
 /// # Safety

@@ -134,3 +134,25 @@ pub fn boolean(option: &sys::DefElem) -> Result<bool> {
 pub fn server_object_oid(class: u32, name: &CStr) -> Result<u32> {
     Ok(plain(class, name)?.unwrap_or(0))
 }
+
+/// A name as catalogs store it.
+#[derive(Clone, Copy)]
+pub struct Name(sys::NameData);
+
+impl Name {
+    /// The first name that PostgreSQL tries for an object that is named after others.
+    pub fn made_of(first: &CStr, second: Option<&CStr>, label: Option<&CStr>) -> Result<Name> {
+        let raw = |text: Option<&CStr>| text.map_or(std::ptr::null(), CStr::as_ptr);
+        // SAFETY: C strings or null. All bytes 0 are an empty name, which the shim replaces.
+        guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
+            sys::pgr_shim_object_name(first.as_ptr(), raw(second), raw(label), out, e)
+        })
+        .map(Name)
+    }
+
+    /// The name as a value, which is valid as long as this is.
+    #[must_use]
+    pub fn datum(&self) -> sys::Datum {
+        (&raw const self.0).expose_provenance()
+    }
+}

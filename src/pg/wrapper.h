@@ -70,6 +70,7 @@
 #include "nodes/pg_list.h"
 #include "replication/origin.h"
 #include "replication/postgres_r.h"
+#include "replication/postgres_r_ahead.h"
 #include "replication/postgres_r_failover.h"
 #include "replication/postgres_r_timeline.h"
 #include "storage/itemptr.h"

@@ -20,6 +20,7 @@ use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use super::table_sync::Copying;
+use super::trips::Trips;
 use super::turn::Turn;
 use super::unlogged::Unlogged;
 use super::watchers::Watched;
@@ -272,6 +273,8 @@ pub struct Sessions {
     pub counters: Counters,
     /// Conflicts by kind and relation.
     pub conflicts: Conflicts,
+    /// Round trips of sessions to other members.
+    pub trips: Trips,
     /// What SERIALIZABLE transactions search for, as a hint for writers.
     pub search_hints: SearchHints,
     /// Values of sequences that belong to this member. Protected by a lock of their own; see

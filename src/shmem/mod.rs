@@ -28,6 +28,7 @@ pub mod slot_no;
 pub mod swap;
 mod sync;
 pub mod table_sync;
+pub mod trips;
 pub mod turn;
 pub mod unlogged;
 pub mod watchers;

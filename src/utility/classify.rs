@@ -4,6 +4,7 @@
 //! Statements come through `ProcessUtility_hook`. Most of them change the schema, and are captured
 //! by what they do (`capture/catalog.rs`). `verdict.rs` names the others.
 
+mod ahead;
 mod by_hand;
 mod explain;
 mod group_commands;
@@ -30,6 +31,8 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
 use crate::shmem::part::Upkeep;
+use crate::worker::locks::early;
+use crate::worker::locks::session::Asker;
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
@@ -107,6 +110,7 @@ unsafe extern "C" fn process_utility(
             reindex::end(by_itself, settles)
         }),
         After::Schema => boundary(|| {
+            early::done(Asker::Schema);
             libraries::check()?;
             scope::end();
             Ok(())
@@ -232,6 +236,7 @@ fn utility(
             }
             drop_leftovers(statement)?;
             scope::begin(Scope::Schema);
+            ahead::ask(statement, &tables)?;
             Ok(Some(After::Schema))
         }
         InSeveral => {

@@ -5,7 +5,7 @@ use super::locks::{self as group_locks, session};
 use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, large, last_commit,
-    outcome, retry, sequence,
+    outcome, retry, sequence, trips,
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
@@ -28,6 +28,7 @@ use crate::process::{commit_order, disks, left, singleton};
 use crate::shmem::Chain;
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use crate::shmem::trips::Purpose;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -124,6 +125,7 @@ pub(super) fn certify(
         claim,
     )?;
     let gid = wait_verdict(&sent)?;
+    trips::note(Purpose::Commit, 1, sent.since);
     backend::end_transaction_timeout();
     fairness::won();
     last_commit::passed(gid);

@@ -2,6 +2,7 @@
 //! waits for the members that have one (`src/locks/manager/promises.rs`).
 
 use super::locks::ask;
+use super::trips;
 use crate::ids::Gid;
 use crate::locks::request::Question;
 use crate::pg::guard::Result;
@@ -13,6 +14,7 @@ use crate::process::wait::{self, Standing, Topic, Wait};
 use crate::process::{channel, left};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 thread_local! {
     /// Whether the session was told that it may read old data, and has read nothing fresh since.
@@ -114,10 +116,15 @@ fn is_acknowledged(gid: Gid) -> bool {
 /// Waits until statements on all members see the session's commit. Returns false if that can't be
 /// known, or the session was interrupted.
 pub fn await_commit(gid: Gid) -> bool {
+    if gid == Gid::ZERO {
+        return true;
+    }
+    let since = Instant::now();
     Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
         .while_member(Standing::Granting)
         .or_interrupt()
         .until_quietly(|| is_acknowledged(gid) || !channel::has_coordinator());
+    trips::note_promises(since);
     is_acknowledged(gid)
 }
 

@@ -8,6 +8,8 @@ pub mod demand;
 #[cfg(feature = "server")]
 pub mod abort_request;
 #[cfg(feature = "server")]
+pub mod ahead;
+#[cfg(feature = "server")]
 pub mod barrier;
 #[cfg(feature = "server")]
 pub mod commit;
@@ -47,6 +49,8 @@ pub mod retry;
 pub mod roles;
 #[cfg(feature = "server")]
 pub mod sequence;
+#[cfg(feature = "server")]
+pub mod trips;
 #[cfg(feature = "server")]
 pub mod two_phase;
 #[cfg(feature = "server")]

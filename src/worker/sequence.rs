@@ -2,8 +2,8 @@
 
 use super::demand::Demand;
 use super::detached::{self, Sent};
-use super::locks::{ask, session};
-use super::{barrier, consistency, errors, fresh, outcome, outgoing};
+use super::locks::{ask, early, session};
+use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::changeset::entry::SequenceChange;
 use crate::changeset::header::FLAG_AWAITED;
@@ -15,6 +15,7 @@ use crate::locks::request::{Answer, Question};
 use crate::locks::stock::FOR_HOME;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result};
+use crate::pg::locks::Tentative;
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, extensions, guc, shmem, sys, transaction};
@@ -25,6 +26,7 @@ use crate::process::{left, membership};
 use crate::sequence::{Rule, State, advance};
 use crate::shmem::clock::since_boot;
 use crate::shmem::ranges::{Answer as Granted, Ranges, name};
+use crate::shmem::trips::Purpose;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::RefCell;
@@ -36,6 +38,8 @@ const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
 const DEMANDS_KEPT: usize = 16;
 /// Least number of values in a request, unless `replication_sequence_range` is set.
 const RANGE: u32 = 32;
+/// A request for the home lasts for so many statements like the one that has found it empty.
+const STATEMENTS_IN_STOCK: u32 = 8;
 
 thread_local! {
     /// The last requests of the session, for some sequences. Two sequences with the same place
@@ -56,6 +60,10 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     let oid = relation::oid(rel);
     if sequence::is_new(rel) {
         return take_here(rel);
+    }
+    if let Some(value) = early::next_value(Space(oid, membership::number())) {
+        taken(oid);
+        return Ok(value);
     }
     if let Some(value) = from_home(rel)? {
         return Ok(value);
@@ -83,15 +91,39 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     }
 }
 
+/// Whether a sequence with this CACHE has a home that hands out its values.
+fn has_home(cache: i64) -> bool {
+    cache == 1
+        && shmem::board().is_on()
+        && guc::sequence_range().is_none()
+        && membership::is_member()
+}
+
+/// Whether the session may ask for values of a sequence before it calls nextval.
+pub fn may_draw_ahead(oid: u32, is_identity: bool) -> Result<bool> {
+    if relation::persistence_and_kind(oid)? != (b'p', b'S')
+        || transaction::is_read_only()
+        || !(is_identity || sequence::may_draw(oid)?)
+    {
+        return Ok(false);
+    }
+    // A statement without rows neither waits for the sequence nor keeps a lock on it.
+    let (mut lock, mut may) = (Tentative::default(), false);
+    if lock.add(oid, sys::AccessShareLock as i32)?
+        && let Some(rel) = relation::open(oid, 0)?
+    {
+        may = !sequence::is_new(rel) && has_home(sequence::rule(oid)?.1);
+        relation::close(rel, 0)?;
+    }
+    lock.give_back().map(|()| may)
+}
+
 /// Gets the next value from the sequence's home, so that values rise over all members. `None` if
 /// this member takes ranges for itself.
 fn from_home(rel: Handle) -> Result<Option<i64>> {
-    if !shmem::board().is_on() || guc::sequence_range().is_some() || !membership::is_member() {
-        return Ok(None);
-    }
     let oid = relation::oid(rel);
     let (rule, cache) = sequence::rule(oid)?;
-    if cache != 1 {
+    if !has_home(cache) {
         return Ok(None);
     }
     channel::attach(false);
@@ -127,7 +159,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
             Answer::Busy {} if was_ended => return Err(ended(rel, rule)),
             Answer::Busy {} => {
                 was_ended = advance(sequence::read(rel)?.state(), rule, 1).is_none();
-                let gid = restock(oid)?;
+                let gid = restock(oid, 1)?;
                 was_ended &= gid.is_some();
                 after = gid.unwrap_or(after);
             }
@@ -168,10 +200,15 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     Ok(None)
 }
 
-/// Requests values for the home. Returns the GID of the request once this member shows it, or
-/// `None` if the member has restarted.
-fn restock(oid: u32) -> Result<Option<Gid>> {
-    let (want, ticket) = (demand(oid, RANGE), with_ranges(Ranges::ticket));
+/// Requests values for the home, for statements that take `count` each. Returns the GID of the
+/// request once this member shows it, or `None` if the member has restarted.
+pub fn restock(oid: u32, count: u32) -> Result<Option<Gid>> {
+    let least = RANGE.max(count * STATEMENTS_IN_STOCK);
+    let (want, ticket, since) = (
+        demand(oid, least),
+        with_ranges(Ranges::ticket),
+        Instant::now(),
+    );
     let sent = send(
         oid,
         SequenceChange::Take {
@@ -184,6 +221,7 @@ fn restock(oid: u32) -> Result<Option<Gid>> {
     let Some(gid) = sent.await_order(EVENT)? else {
         return Ok(None);
     };
+    trips::note(Purpose::Values, 1, since);
     Ok(barrier::await_visible_unless(gid, EVENT, || false)?.then_some(gid))
 }
 
@@ -216,6 +254,7 @@ pub fn setval(rel: Handle, to: State) -> Result<()> {
     if sequence::is_new(rel) {
         return set_here(rel, to);
     }
+    early::drop_values(Space(relation::oid(rel), membership::number()));
     if without_group(|| set_here(rel, to))?.is_some() {
         return Ok(());
     }

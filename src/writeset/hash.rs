@@ -37,8 +37,10 @@ pub enum What {
 }
 
 /// A key hash under construction.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyHash(u64);
+
+crate::codec::fields!(KeyHash { 0 });
 
 impl KeyHash {
     /// Begins the key of a relation, a row or an index entry.

@@ -56,6 +56,14 @@ fn seeds() {
         "deputy dismissed",
         "local deadlock",
         "overflow",
+        "early lock",
+        "early bar",
+        "early value",
+        "serial key",
+        "skipped",
+        "given back",
+        "put back",
+        "withdrawn",
         "value",
         "leased read",
         "relayed",
@@ -84,6 +92,8 @@ fn plants_are_caught() {
         (Plant::TrustsPrepared, "wrong verdict"),
         (Plant::TrustsExpelled, "wrong verdict"),
         (Plant::TrustsTwins, "wrong verdict"),
+        (Plant::IgnoresEarlyGid, "does not see"),
+        (Plant::KeepsEarly, "false deadlock"),
     ] {
         let shows = |seed| World::run(seed, Some(plant)).is_err_and(|why| why.contains(symptom));
         assert!((0..600).any(shows), "{plant:?} is not caught");

@@ -120,6 +120,10 @@ impl Server for Machine {
         })
     }
 
+    fn hash_integer(&self, value: i64) -> u64 {
+        value.cast_unsigned()
+    }
+
     fn slots(&self) -> u32 {
         self.seats.len() as u32
     }

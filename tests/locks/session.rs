@@ -1,5 +1,7 @@
 //! A client's session. It uses the table, the board and the manager as `src/worker/locks` does.
 
+mod ahead;
+
 use crate::changeset::{Changeset, Grain, RowUse};
 use crate::check::Check;
 use crate::deputies::ENDLESS;
@@ -9,6 +11,7 @@ use crate::world::{Payload, Plant, Scenario};
 use postgres_r::certifier::pins::Step;
 use postgres_r::ids::Gid;
 use postgres_r::limits::READ_LEASE;
+use postgres_r::locks::ahead::{Ahead, Grant};
 use postgres_r::locks::directory::Claim;
 use postgres_r::locks::frame::Ticket;
 use postgres_r::locks::job::{Job, Work};
@@ -32,6 +35,8 @@ pub struct Context<'a> {
     pub multicasts: &'a mut Vec<Payload>,
     /// The lock that it has got in this step.
     pub taken: Option<Lock>,
+    /// The request for early locks that it has made in this step, and the home that it fetches.
+    pub ahead: Option<(Ticket, Ahead, Option<Space>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -40,6 +45,8 @@ enum State {
     Ready,
     Asked(Lock, Question, Gid),
     Granted(Lock, Gid),
+    /// It has asked ahead, when this was the highest value of the sequence.
+    Ahead(i64),
     /// It waits for the home of the sequence, or for its own request for values.
     Value(i64, Option<Gid>),
     Restocking(i64),
@@ -70,6 +77,9 @@ pub struct Session {
     number: u64,
     asked_at: u64,
     pub answer: Option<(u64, Answer)>,
+    pub grant: Option<(u64, Grant)>,
+    /// The GID of its early locks.
+    early_gid: Gid,
     /// The verdict on its changeset: a GID, or none.
     pub verdict: Option<Option<Gid>>,
 }
@@ -88,6 +98,8 @@ impl Session {
             number: 0,
             asked_at: 0,
             answer: None,
+            grant: None,
+            early_gid: Gid::ZERO,
             verdict: None,
         }
     }
@@ -139,7 +151,11 @@ impl Session {
         let state = self.state;
         match state {
             State::Ready if self.tenure == 0 => self.begin(c, may_begin),
-            State::Ready | State::Asked(..) | State::Granted(..) | State::Collecting(_)
+            State::Ready
+            | State::Asked(..)
+            | State::Granted(..)
+            | State::Collecting(_)
+            | State::Ahead(_)
                 if board.tenure() != self.tenure =>
             {
                 c.check.require(c.scenario.has_faults, || {
@@ -157,6 +173,7 @@ impl Session {
             State::Asked(lock, question, gid) => self.wait(c, lock, question, gid),
             State::Granted(lock, gid) => self.take_locally(c, lock, gid),
             State::Collecting(job) => self.collect(c, job),
+            State::Ahead(before) => self.await_early(c, before),
             State::Value(before, after) => self.next_value(c, before, after),
             State::Restocking(before) => {
                 if let Some(gid) = self.verdict.take() {
@@ -231,6 +248,9 @@ impl Session {
             self.plan.dedup_by_key(|lock| lock.key);
             self.plan.truncate(2);
         }
+        if c.rng.per_mille(c.scenario.guessing) {
+            self.ask_ahead(c);
+        }
     }
 
     fn lock(&mut self, c: &mut Context<'_>, lock: Lock) {
@@ -259,6 +279,11 @@ impl Session {
                 ),
             }
             return;
+        }
+        if self.adopt(c, lock) {
+            self.objects
+                .extend(Some(lock).filter(|_| !space.is_relation()));
+            return self.granted(c, lock, patience, self.early_gid);
         }
         let whole = Lock::new(space, 0, Mode::Whole);
         let (room, has_whole, overflows) = c
@@ -298,6 +323,7 @@ impl Session {
     }
 
     fn ask_for(&mut self, c: &mut Context<'_>, lock: Lock, question: Question, gid: Gid) {
+        self.before_wait(c);
         self.ask(c, question);
         self.state = State::Asked(lock, question, gid);
     }
@@ -306,6 +332,8 @@ impl Session {
     fn granted(&mut self, c: &mut Context<'_>, lock: Lock, patience: Patience, gid: Gid) {
         if lock.mode == Mode::Whole {
             self.state = State::Ready;
+        } else if lock.key.space == Space::OBJECTS && self.adopt(c, bar(lock)) {
+            self.state = State::Granted(lock, gid.max(self.early_gid));
         } else if lock.key.space == Space::OBJECTS {
             self.ask_for(
                 c,
@@ -374,6 +402,7 @@ impl Session {
     }
 
     fn delegate(&mut self, c: &mut Context<'_>, table: u32) {
+        self.give_back(c);
         let job = Job {
             id: c.rng.next(),
             database: 0,
@@ -431,6 +460,7 @@ impl Session {
             }
             return;
         }
+        self.before_wait(c);
         let (_, since) = self.local(c, |local| *local.awaited.get_or_insert((lock, c.now)));
         if matches!(self.answer.take(), Some((number, Answer::Deadlock { .. })) if number == since)
         {
@@ -454,6 +484,7 @@ impl Session {
     }
 
     fn commit(&mut self, c: &mut Context<'_>) {
+        self.give_back(c);
         let claim = Claim {
             tenure: self.tenure,
             slot: self.slot as u32,
@@ -533,11 +564,15 @@ impl Session {
                 released = released.max(table.release(slot, lock, gid));
             }
             if may_release {
+                released = released.max(table.release_early(slot, gid));
                 released = released.max(table.release_rows(slot, 0, gid));
             }
         });
         seat.withdraw();
-        let was_asking = matches!(self.state, State::Asked(..) | State::Collecting(_));
+        let was_asking = matches!(
+            self.state,
+            State::Asked(..) | State::Collecting(_) | State::Ahead(_)
+        );
         (self.tenure, self.state, self.held) = (0, State::Ready, None);
         self.number += 1;
         if released == Released::Elsewhere || was_asking {

@@ -44,6 +44,10 @@ pub enum Plant {
     TrustsExpelled,
     /// They take a lock of the same key for one of an equal row.
     TrustsTwins,
+    /// A session uses an early lock before it sees its GID.
+    IgnoresEarlyGid,
+    /// It waits while it has early locks.
+    KeepsEarly,
 }
 
 /// What a seed has chosen. Rates are per thousand steps.
@@ -55,6 +59,8 @@ pub struct Scenario {
     pub dawdling: u64,
     pub cancelling: u64,
     pub fetching: u64,
+    /// Of a thousand transactions, so many ask ahead.
+    pub guessing: u64,
     /// Of a thousand transactions, so many are prepared, commit on foreign servers, have inexact
     /// keys, and use a row without the group's lock.
     pub preparing: u64,
@@ -153,6 +159,7 @@ impl World {
             dawdling: rng.pick(&[0, 500, 900, 995]),
             cancelling: rng.pick(&[0, 0, 20]),
             fetching: rng.pick(&[0, 100]),
+            guessing: rng.pick(&[0, 300, 1000]),
             preparing: rng.pick(&[0, 0, 200]),
             holding: rng.pick(&[0, 500]),
             blurring: rng.pick(&[0, 300, 900]),
@@ -505,14 +512,18 @@ impl World {
             questions: &mut questions,
             multicasts: &mut multicasts,
             taken: None,
+            ahead: None,
         };
         match is_timer {
             true => member.sessions[slot].watch(&mut context),
             false => member.sessions[slot].step(&mut context, now < BUSY && !member.is_stopping),
         }
-        let taken = context.taken;
+        let (taken, ahead) = (context.taken, context.ahead);
         for (ticket, question) in questions {
             member.manager.question(ticket, question);
+        }
+        if let Some((ticket, request, fetches)) = ahead {
+            member.manager.ahead(ticket, request, fetches);
         }
         self.sites[at].unordered.extend(multicasts);
         if let Some(lock) = taken {
@@ -589,6 +600,10 @@ impl World {
                 Output::Answer(ticket, answer) => {
                     self.members[at].sessions[ticket.slot as usize].answer =
                         Some((ticket.number, answer))
+                }
+                Output::Grant(ticket, grant) => {
+                    self.members[at].sessions[ticket.slot as usize].grant =
+                        Some((ticket.number, grant))
                 }
                 Output::Frame(to, bytes) => {
                     if Frame::decode(&bytes).expect("a frame").to != to {

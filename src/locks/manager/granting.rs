@@ -69,12 +69,12 @@ impl State {
 
 impl<S: Server> Manager<S> {
     /// Whether a message of this version is for this member as the home of a space.
-    fn is_current(&self, space: Space, version: u64) -> bool {
+    pub(super) fn is_current(&self, space: Space, version: u64) -> bool {
         let home = self.directory.home(space);
         home.member == self.me && version >= home.epoch
     }
 
-    fn is_served(&self, space: Space) -> bool {
+    pub(super) fn is_served(&self, space: Space) -> bool {
         self.granting.is_ready(self.directory.realm(space))
             && !(space.is_advisory() && self.server.now() < self.tenure.unknown_until)
     }
@@ -100,7 +100,8 @@ impl<S: Server> Manager<S> {
                 round,
                 request,
             } if self.is_current(request.locks.space(), version) => {
-                self.ticks.count_request(request.locks.space(), from);
+                self.homes
+                    .count_use(request.locks.space(), owner(ticket), Some(round));
                 let (owner, number) = (owner(ticket), ticket.number);
                 self.granting.deferred.push(Waiter {
                     owner,
@@ -133,7 +134,7 @@ impl<S: Server> Manager<S> {
                 space,
                 after,
             } if self.is_current(space, version) => {
-                self.ticks.count_request(space, from);
+                self.homes.count_use(space, owner(ticket), None);
                 self.granting.nexts.push(Next {
                     from,
                     ticket,
@@ -156,6 +157,13 @@ impl<S: Server> Manager<S> {
                     peeks: Some(last),
                 });
             }
+            Message::Ahead {
+                ticket,
+                round,
+                request,
+            } => self.asked_ahead((from, version), ticket, round, request),
+            Message::Withdraw { ticket } => self.withdrawn(owner(ticket), ticket.number, version),
+            Message::PutBack { values } => self.put_back(values),
             Message::Delegate { slot, job, after } => {
                 self.delegated(Owner { member: from, slot }, job, after)
             }
@@ -195,7 +203,7 @@ impl<S: Server> Manager<S> {
         self.send_answers(answers);
     }
 
-    fn release(&mut self, owner: Owner, version: u64, locks: &[Lock], gid: Gid) {
+    pub(super) fn release(&mut self, owner: Owner, version: u64, locks: &[Lock], gid: Gid) {
         let granting = &mut self.granting;
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
@@ -331,6 +339,7 @@ impl<S: Server> Manager<S> {
         });
         self.granting.nexts = nexts;
         self.send_answers(answers);
+        self.grant_early();
     }
 
     /// The answer to a request for a value, unless it must wait.
@@ -343,6 +352,17 @@ impl<S: Server> Manager<S> {
             ..
         }: Next,
     ) -> Option<Answer> {
+        let epoch = self.open_stock(space, after)?;
+        let value = self.server.with_table(|table| match peeks {
+            Some(last) => table.head.stocks.peek(space, last),
+            None => table.head.stocks.next(space, epoch),
+        });
+        Some(value.map_or(Answer::Busy {}, |value| Answer::Value { value }))
+    }
+
+    /// The epoch in which this home hands out the values of a sequence. `None` while it can't, or
+    /// does not show GID `after`.
+    pub(super) fn open_stock(&mut self, space: Space, after: Gid) -> Option<u64> {
         let (now, visible) = (self.server.now(), self.server.visible());
         let realm = self.granting.realms.get(&self.directory.realm(space))?;
         if !realm.unreported.is_empty()
@@ -360,11 +380,7 @@ impl<S: Server> Manager<S> {
                 }
                 stocks.take_over(space, epoch, self.granting.cursors.remove(&space), visible);
             }
-            let value = match peeks {
-                Some(last) => stocks.peek(space, last),
-                None => stocks.next(space, epoch),
-            };
-            Some(value.map_or(Answer::Busy {}, |value| Answer::Value { value }))
+            Some(epoch)
         })
     }
 }

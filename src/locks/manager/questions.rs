@@ -61,6 +61,10 @@ impl<S: Server> Manager<S> {
                 let (slot, after) = (ticket.slot, self.last_gid);
                 self.send_to_others(&Message::Delegate { slot, job, after });
             }
+            Question::PutBack { values } => {
+                let home = self.directory.home(values.sequence).member;
+                self.send(home, Message::PutBack { values });
+            }
             Question::Survey { scope } => self.survey_for(ticket, scope),
             Question::Search {} => {
                 self.send(self.directory.default.member, Message::Search { ticket })
@@ -121,7 +125,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// The members that must know of a lock.
-    fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
+    pub(super) fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
         if !lock.key.space.is(Space::BARS) {
             return [self.directory.home(lock.key.space).member]
                 .into_iter()
@@ -212,6 +216,21 @@ impl<S: Server> Manager<S> {
             // Its grant may be under way.
             locks.extend(pending.kept());
         }
+        let (awaited, bars) = self.withdraw_ahead(ticket.slot);
+        told.extend(awaited.into_iter().map(|member| (member, Vec::new())));
+        locks.extend(bars);
+        self.tell_released(ticket, told, locks, gid)
+    }
+
+    /// Sends a release to the homes of these locks, and to the members that are in `told` already.
+    /// Returns them all.
+    pub(super) fn tell_released(
+        &mut self,
+        ticket: Ticket,
+        mut told: BTreeMap<MemberId, Vec<Lock>>,
+        locks: Vec<Lock>,
+        gid: Gid,
+    ) -> SmallVec<[MemberId; 4]> {
         for lock in locks {
             for member in self.homes(lock) {
                 told.entry(member).or_default().push(lock);
@@ -228,7 +247,8 @@ impl<S: Server> Manager<S> {
     pub(super) fn flush_all(&mut self) {
         let slots = self.server.with_table(|table| {
             let mut slots = table.releasing();
-            slots.retain(|slot| !self.pending.contains_key(slot));
+            slots.retain(|slot| !self.pending.contains_key(slot) && !self.early.is_open(*slot));
+            slots.extend(self.early.abandoned(table));
             let is_void = |(slot, p): &(&u32, &Pending)| {
                 !p.locks().is_empty() && !table.is_asking(**slot, p.number)
             };

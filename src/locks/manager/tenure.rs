@@ -62,6 +62,10 @@ impl<S: Server> Manager<S> {
         let board = self.server.board();
         board.edition.store(self.directory.edition, SeqCst);
         board.is_on.store(self.directory.is_on, SeqCst);
+        let has_peers = self.directory.tenures.keys().any(|m| *m != self.me);
+        let serves_all = self.directory.realms().all(|(_, h)| h.member == self.me);
+        board.has_peers.store(has_peers, SeqCst);
+        board.serves_all.store(serves_all, SeqCst);
         if before != 0 && !self.directory.is_on {
             board.waived.store(before, SeqCst);
         }
@@ -81,7 +85,7 @@ impl<S: Server> Manager<S> {
             self.follow_homes(&old);
             self.open_if_reported();
         }
-        for frame in std::mem::take(&mut self.early) {
+        for frame in std::mem::take(&mut self.premature) {
             self.receive(frame);
         }
         self.read_links();
@@ -123,6 +127,7 @@ impl<S: Server> Manager<S> {
         let tenure = self.since();
         self.server.with_table(|table| table.clear(tenure));
         self.refuse_all();
+        self.refuse_early();
         // The keys of expelled members go with the home.
         self.tenure.unknown_until = self.tenure.withheld_until;
         let withholds = self.server.now() < self.tenure.unknown_until;
@@ -158,6 +163,7 @@ impl<S: Server> Manager<S> {
             self.tenure.unreported.remove(&member);
             self.granting.forget_member(member, gid);
             self.forget_asked(member);
+            self.forget_early(member);
             self.forget_surveyed(member);
         }
         for (member, tenure) in self.directory.tenures.clone() {
@@ -239,7 +245,7 @@ impl<S: Server> Manager<S> {
                 .push(lock);
         }
         for (realm, home) in moved {
-            self.ticks.moved(realm);
+            self.homes.moved(realm);
             if home.epoch >= self.since() {
                 let cursors = cursors.remove(&realm).unwrap_or_default();
                 self.report(

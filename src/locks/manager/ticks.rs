@@ -1,13 +1,12 @@
-//! What the manager asks of the total order, and when: its own tenure and lease, the end of those
-//! of silent members, and new homes.
+//! What the manager asks of the total order, and when: its own tenure and lease, and the end of
+//! those of silent members.
 
 use super::{Manager, Output, Surroundings};
 use crate::ids::MemberId;
 use crate::limits::{EXPEL_DOWN_TICKS, EXPEL_TICKS, MOVE_TICKS, READ_LEASE};
 use crate::locks::directory::Order;
-use crate::locks::key::Space;
 use crate::locks::server::Server;
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// An order that has had no effect is sent again after at most so many ticks.
@@ -19,11 +18,6 @@ const STEADY_TICKS: u32 = 3;
 const VANISHED_TICKS: u32 = 5;
 /// It asks for another lease when it has been in step for so many.
 const LEASE_AGAIN_TICKS: u32 = 10;
-/// No home moves while a member has been silent for so many, because it would have to report.
-const QUIET_TICKS: u32 = 3;
-/// A relation moves to a member that has made nine tenths of its requests in [`MOVE_TICKS`], and at
-/// least so many.
-const MOVE_REQUESTS_MIN: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -34,28 +28,9 @@ pub(super) struct State {
     steady: u32,
     /// Whether this incarnation has had a lease.
     had_lease: bool,
-    /// Requests of other members for this member's relations.
-    requests: BTreeMap<Space, BTreeMap<MemberId, u32>>,
-    /// Relations that have moved in this period of [`MOVE_TICKS`], and in the one before.
-    moved: [BTreeSet<Space>; 2],
 }
 
 impl State {
-    pub fn count_request(&mut self, space: Space, from: MemberId) {
-        if space.is_relation() {
-            *self
-                .requests
-                .entry(space)
-                .or_default()
-                .entry(from)
-                .or_default() += 1;
-        }
-    }
-
-    pub fn moved(&mut self, space: Space) {
-        self.moved[0].insert(space);
-    }
-
     pub fn lease_changed(&mut self) {
         self.steady = 0;
     }
@@ -69,6 +44,8 @@ impl State {
 impl<S: Server> Manager<S> {
     /// Handles a tick of the coordinator.
     pub fn tick(&mut self, around: Surroundings) {
+        let leads = around.leader == Some(self.me);
+        self.server.board().leads.store(leads, Relaxed);
         self.around = around;
         if !self.directory.is_on {
             return;
@@ -98,6 +75,7 @@ impl<S: Server> Manager<S> {
         self.deputies.is_due = true;
         self.tick_promises();
         self.tick_surveys();
+        self.follow_leader();
         if self.ticks.count.is_multiple_of(MOVE_TICKS) {
             self.move_homes();
         }
@@ -195,40 +173,6 @@ impl<S: Server> Manager<S> {
         }
         if is_over(&mut self.tenure.withheld_until) {
             self.home.free_withheld();
-        }
-    }
-
-    fn move_homes(&mut self) {
-        self.ticks.moved.swap(0, 1);
-        self.ticks.moved[0].clear();
-        let requests = std::mem::take(&mut self.ticks.requests);
-        let uses = (self.server).with_table(|table| table.take_uses(requests.keys().copied()));
-        for ((space, by_member), own) in requests.into_iter().zip(uses) {
-            let all = by_member.values().map(|n| u64::from(*n)).sum::<u64>() + u64::from(own);
-            let most = by_member.into_iter().max_by_key(|(_, count)| *count);
-            if let Some((member, count @ MOVE_REQUESTS_MIN..)) = most
-                && u64::from(count) * 10 >= all * 9
-                && self.directory.home(space).member == self.me
-                && member != self.me
-            {
-                self.propose_move(space, member);
-            }
-        }
-    }
-
-    pub(super) fn propose_move(&mut self, space: Space, member: MemberId) {
-        let has_moved = self.ticks.moved.iter().any(|moved| moved.contains(&space));
-        if space.is_relation()
-            && !has_moved
-            && !self.around.unfit.contains(&member)
-            && self.links.values().all(|l| l.silence < QUIET_TICKS)
-        {
-            let epoch = self.directory.home(space).epoch;
-            self.order(Order::Move {
-                space,
-                member,
-                epoch,
-            });
         }
     }
 }

@@ -31,7 +31,13 @@ struct View {
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
-const VIEWS: [View; 10] = [
+const VIEWS: [View; 11] = [
+    View {
+        name: c"pg_stat_replication_round_trips",
+        create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_round_trips AS
+            SELECT * FROM pg_catalog.pg_stat_get_replication_round_trips()",
+        feature: feature::DEPUTIES,
+    },
     View {
         name: c"pg_stat_replication_blockers",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_blockers AS
@@ -95,7 +101,14 @@ struct Function {
     feature: u8,
 }
 
-const FUNCTIONS: [Function; 10] = [
+const FUNCTIONS: [Function; 11] = [
+    Function {
+        name: "pg_stat_get_replication_round_trips",
+        arguments: "",
+        rest: "RETURNS TABLE (purpose text, round_trips int8, total_time float8,
+            session_round_trips int8, session_time float8) VOLATILE PARALLEL RESTRICTED ROWS 5",
+        feature: feature::DEPUTIES,
+    },
     Function {
         name: "pg_stat_get_replication_blockers",
         arguments: "",

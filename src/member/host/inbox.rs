@@ -1,10 +1,12 @@
 //! Turns the messages of this server's processes into events of the core.
 
 use super::PgHost;
+use crate::codec::Codec;
 use crate::coordinator::{Event, Failure};
 use crate::datadir::crashes::CRASHES_MAX;
 use crate::datadir::diverged;
 use crate::gcs::Chunks;
+use crate::locks::ahead::Ahead;
 use crate::locks::frame::Ticket;
 use crate::member::healing::has_crashed_on;
 use crate::pg::{guard, shmem};
@@ -55,6 +57,17 @@ impl PgHost {
                     },
                     question,
                 );
+            }
+            ToCoordinator::Ahead {
+                number,
+                request,
+                fetches,
+            } => {
+                let request = self.shared.pool().accept_bytes(request, shmem::my_slot());
+                if let Some(request) = request.and_then(|bytes| Ahead::decoded(&bytes)) {
+                    let slot = from.0;
+                    (self.locks.manager).ahead(Ticket { slot, number }, request, fetches);
+                }
             }
             ToCoordinator::Fragment { ticket, fragment } => {
                 if let Some(fragment) = self.accept(fragment) {

@@ -30,7 +30,64 @@
 typedef struct PgrComputer PgrComputer;
 typedef struct PgrFinger PgrFinger;
 typedef struct PgrHashScan PgrHashScan;
+typedef struct PgrRows PgrRows;
 typedef struct PgrTriggers PgrTriggers;
+
+/* A call of a volatile function in a plan. */
+typedef struct PgrCall
+{
+	char		symbol[NAMEDATALEN];	/* empty unless it is written in C */
+	Oid			sequence;		/* its only argument, if that is a constant regclass */
+} PgrCall;
+
+/* What a plan does besides reading tables. */
+typedef struct PgrPlanFacts
+{
+	List	   *calls;			/* of PgrCall */
+	bool		is_opaque;		/* it has a node whose work is not known */
+	bool		may_stop;		/* a node may take only some rows of its child */
+} PgrPlanFacts;
+
+/* A column of an INSERT that is just the next value of a sequence. */
+typedef struct PgrSerial
+{
+	AttrNumber	column;
+	bool		is_identity;
+	Oid			sequence;
+} PgrSerial;
+
+/* What a ModifyTable or LockRows node does. */
+typedef struct PgrNodeFacts
+{
+	bool		locks_only;
+	bool		skips;			/* SKIP LOCKED */
+	bool		has_tables;		/* others may lock the rows of its targets */
+	bool		may_have_triggers;	/* BEFORE ROW ones */
+	int			nserials;
+	PgrSerial	serials[4];
+} PgrNodeFacts;
+
+/* A row that such a node will lock (CMD_SELECT), insert, update or delete. */
+typedef struct PgrTarget
+{
+	Relation	rel;
+	CmdType		command;
+	ItemPointerData tid;
+	LockTupleMode mode;			/* also for the row that ON CONFLICT updates */
+	OnConflictAction on_conflict;
+	Oid			arbiter;
+	int			nth;			/* among the node's targets */
+} PgrTarget;
+
+/* Columns of a table, and those of another one that have the same values. */
+typedef struct PgrReference
+{
+	CmdType		command;		/* the change that follows the reference */
+	Oid			table;
+	int			ncolumns;
+	AttrNumber	own[INDEX_MAX_KEYS];
+	AttrNumber	columns[INDEX_MAX_KEYS];
+} PgrReference;
 
 /* Properties of a column on which the layout of rows depends. */
 typedef struct PgrAttribute
@@ -631,6 +688,39 @@ extern int	pgr_shim_finger_find(PgrFinger *finger, Snapshot snapshot, const Datu
 extern int	pgr_shim_finger_prefetch(PgrFinger *finger, const Datum *values, bool rows,
 									 ErrorData **edata);
 extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
+
+/* shim_plan_rows.c */
+extern int	pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function,
+								  ErrorData **edata);
+extern int	pgr_shim_plan_facts(PlannedStmt *statement, PgrPlanFacts *out, ErrorData **edata);
+extern int	pgr_shim_node_facts(PlanState *node, PgrNodeFacts *out, ErrorData **edata);
+extern int	pgr_shim_rows_ahead(PlanState *node, const PgrSerial *open, int nopen, PgrRows **out,
+								ErrorData **edata);
+extern int	pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, ErrorData **edata);
+extern void pgr_shim_rows_reset(PgrRows *rows);
+extern int	pgr_shim_rows_hand_out(PgrRows *rows, HeapTuple row, TupleTableSlot **out,
+								   ErrorData **edata);
+extern int	pgr_shim_rows_targets(PgrRows *rows, HeapTuple row, PgrTarget *out, int room, int *n,
+								  ErrorData **edata);
+extern int	pgr_shim_rows_new_version(PgrRows *rows, const PgrTarget *target, HeapTuple old,
+									  const int64 *serials, int n, HeapTuple *out,
+									  ErrorData **edata);
+
+/* shim_references.c */
+extern int	pgr_shim_references(Relation rel, List **out, ErrorData **edata);
+extern int	pgr_shim_index_for(Relation table, const PgrReference *key, Oid *out,
+							   ErrorData **edata);
+extern int	pgr_shim_find_rows(Relation table, Relation index, const PgrReference *key,
+							   Relation from, HeapTuple row, ItemPointerData *out, int room,
+							   int *n, ErrorData **edata);
+extern int	pgr_shim_keeps_values(Relation rel, const PgrReference *key, HeapTuple old,
+								  HeapTuple new, bool *out, ErrorData **edata);
+extern int	pgr_shim_object_row(Relation catalog, Oid object, ItemPointerData *out,
+								ErrorData **edata);
+extern int	pgr_shim_object_name(const char *first, const char *second, const char *label,
+								 NameData *out, ErrorData **edata);
+extern int	pgr_shim_may_draw(Oid sequence, bool *out, ErrorData **edata);
+extern uint64 pgr_shim_hash_integer(int64 value, uint64 seed);
 
 /* shim_group_locks.c */
 extern void pgr_shim_lock_table_lock(void);

@@ -7,6 +7,7 @@ use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::Claim;
+use crate::locks::key::Space;
 use crate::locks::request::{Answer, Question};
 
 /// The words are not a message of this conversation.
@@ -31,6 +32,15 @@ pub enum ToCoordinator {
         number: u64,
         /// The question.
         question: Question,
+    },
+    /// A request for early locks and values. The coordinator now owns the chain.
+    Ahead {
+        /// Its number, as a question.
+        number: u64,
+        /// [`crate::locks::ahead::Ahead`].
+        request: Chain,
+        /// A relation whose home should come here.
+        fetches: Option<Space>,
     },
     /// A fragment of a transaction, sent ahead of its changeset. The coordinator now owns the
     /// chain.
@@ -247,12 +257,12 @@ pub enum ToWorker {
         /// The answer.
         answer: Answer,
     },
-    /// The answer to a survey. The worker may take the chain for a while.
-    Findings {
+    /// An answer that is too long for an imessage. The worker may take the chain for a while.
+    Long {
         /// Number of the question.
         number: u64,
-        /// [`crate::locks::survey::Findings`].
-        findings: Chain,
+        /// [`crate::locks::survey::Findings`] or [`crate::locks::ahead::Grant`].
+        answer: Chain,
     },
     /// START or STOP has succeeded.
     Done,
@@ -434,6 +444,7 @@ variants!(ToCoordinator {
     24 => Diverged,
     25 => SetLeader { member },
     26 => RemoveMember { member },
+    27 => Ahead { number, request, fetches },
 });
 
 variants!(ToWorker {
@@ -449,7 +460,7 @@ variants!(ToWorker {
     10 => Refused { ticket, reason },
     11 => Fenced { ticket },
     12 => Locks { number, answer },
-    13 => Findings { number, findings },
+    13 => Long { number, answer },
     14 => Done,
     15 => Failed,
 });
@@ -491,7 +502,8 @@ in_rings!(ToCoordinator, ToWorker, HelperWork);
 #[cfg(all(test, not(pgr_loom)))]
 mod tests {
     use super::*;
-    use crate::locks::key::{Lock, Mode, Space};
+    use crate::locks::ahead::Values;
+    use crate::locks::key::{Lock, Mode};
     use crate::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
     use std::fmt::Debug;
 
@@ -543,6 +555,23 @@ mod tests {
                 ticket,
                 changeset,
                 claim: Some(claim),
+            },
+            ToCoordinator::Ahead {
+                number,
+                request: changeset,
+                fetches: Some(locks.space()),
+            },
+            ToCoordinator::Locks {
+                number,
+                question: Question::PutBack {
+                    values: Values {
+                        sequence: locks.space(),
+                        first: i64::MIN,
+                        step: -1,
+                        count: u32::MAX,
+                        since: Gid(u64::MAX),
+                    },
+                },
             },
             ToCoordinator::Locks {
                 number,
@@ -610,9 +639,9 @@ mod tests {
                 number,
                 answer: Answer::Value { value: -1 },
             },
-            ToWorker::Findings {
+            ToWorker::Long {
                 number,
-                findings: changeset,
+                answer: changeset,
             },
             ToWorker::Conflict {
                 ticket,

@@ -286,6 +286,23 @@ impl<'a> Pool<'a> {
         Some(Chain { owner: to, ..chain })
     }
 
+    /// Accepts a chain from a message, and returns its bytes in place of it.
+    #[must_use]
+    pub fn accept_bytes(&self, chain: Chain, me: SlotNo) -> Option<Vec<u8>> {
+        let chain = self.accept(chain, me)?;
+        let bytes = self.copy(chain);
+        self.free(chain);
+        Some(bytes)
+    }
+
+    /// Puts a copy of these bytes in transit. `None` if there is no room for them.
+    #[must_use]
+    pub fn post_bytes(&self, bytes: &[u8], me: SlotNo) -> Option<Chain> {
+        let mut writer = ChainWriter::new(*self, Class::Local, me);
+        writer.append(bytes).ok()?;
+        Some(self.post(writer.finish()))
+    }
+
     /// Frees all blocks of a process that exits. Only that process itself may call it.
     pub fn reclaim(&self, owner: SlotNo) -> u32 {
         self.give_back_all(|_, has| has & IN_MESSAGE == owned_by(owner))

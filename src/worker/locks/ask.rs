@@ -1,8 +1,10 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
-use super::session::{me, with};
+use super::session::{Session, me, with};
+use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
-use crate::locks::key::{Lock, Mode};
+use crate::locks::ahead::{Ahead, Grant};
+use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Answer, Patience, Question};
 use crate::locks::survey::{Findings, Scope};
 use crate::locks::table::Released;
@@ -12,8 +14,9 @@ use crate::pg::{backend, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Standing, Wait};
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use crate::shmem::trips::Purpose;
 use crate::worker::errors::{busy, serialization, unavailable};
-use crate::worker::{abort_request, barrier};
+use crate::worker::{abort_request, barrier, trips};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -78,11 +81,13 @@ pub fn wake_manager() {
 pub(super) fn flush() {
     let released = with(|s| std::mem::take(&mut s.released));
     if released == Released::Elsewhere {
+        let since = Instant::now();
         ask_quietly(
             Question::Flush {},
             Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(FLUSH_PATIENCE),
             || false,
         );
+        trips::note(Purpose::Release, 1, since);
     } else if slot().seat.take_watch() || released == Released::Awaited {
         wake_manager();
     }
@@ -109,11 +114,119 @@ fn answer_in(tenure: u64, number: u64) -> Result<Option<Answer>> {
 /// Asks for a value of a sequence.
 pub fn ask_for_value(question: Question, tenure: u64) -> Result<Answer> {
     let number = next_number();
+    let _trip = Trip::of(question);
     send(number, question).then_some(()).ok_or_else(busy)?;
     Wait::on(sys::WAIT_EVENT_REPLICATION_SEQUENCE)
         .while_member(Standing::Granting)
         .find(|| answer_in(tenure, number))?
         .ok_or_else(unavailable)
+}
+
+/// A round trip to another member, which is counted when it is dropped.
+struct Trip(Purpose, Instant);
+
+impl Trip {
+    /// `None` if this member answers by itself.
+    fn to(space: Space, purpose: Purpose) -> Option<Trip> {
+        let is_here = with_table(|table| table.serves(space));
+        (!is_here).then(|| Trip(purpose, Instant::now()))
+    }
+
+    fn for_lock(space: Space) -> Option<Trip> {
+        match space.is_relation() {
+            true => Trip::to(space, Purpose::Rows),
+            false => Trip::to(space, Purpose::Objects),
+        }
+    }
+
+    fn of(question: Question) -> Option<Trip> {
+        match question {
+            Question::Acquire { request, .. } => Trip::for_lock(request.locks.space()),
+            Question::Bar { lock, .. } => Trip::for_lock(lock.key.space),
+            Question::Next { space, .. } | Question::Peek { space, .. } => {
+                Trip::to(space, Purpose::Values)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Drop for Trip {
+    fn drop(&mut self) {
+        trips::note(self.0, 1, self.1);
+    }
+}
+
+/// Asks for early locks and values. `None` if that can't be done now; the ordinary requests that
+/// follow will tell why.
+pub(super) fn ask_ahead(
+    request: &Ahead,
+    fetches: Option<Space>,
+    tenure: u64,
+) -> Result<Option<Grant>> {
+    let (number, pool) = (next_number(), shmem::shared().pool());
+    let Some(chain) = pool.post_bytes(&request.encoded(), shmem::my_slot()) else {
+        return Ok(None);
+    };
+    let message = ToCoordinator::Ahead {
+        number,
+        request: chain,
+        fetches,
+    };
+    if !begin_asking(number, tenure) || channel::request(message).is_err() {
+        pool.free(chain);
+        return Ok(None);
+    }
+    let (_trip, event) = match request.locks.first() {
+        Some(first) => (
+            Trip::for_lock(first.key.space),
+            sys::WAIT_EVENT_REPLICATION_ANSWER,
+        ),
+        None => (
+            (request.draws.iter()).find_map(|draw| Trip::to(draw.sequence, Purpose::Values)),
+            sys::WAIT_EVENT_REPLICATION_SEQUENCE,
+        ),
+    };
+    let look = || match long_answer(number) {
+        None if abort_request::is_deferred() => Err(serialization()),
+        None if shmem::board().tenure() == tenure => Ok(None),
+        Some(Ok(bytes)) => Ok(Some(Grant::decoded(&bytes))),
+        Some(Err(Answer::Granted { gid })) => Ok(Some(Some(Grant {
+            gid,
+            ..Grant::default()
+        }))),
+        _ => Ok(Some(None)),
+    };
+    let grant = Wait::on(event).while_member(Standing::Granting).find(look);
+    if !matches!(grant, Ok(Some(Some(_)))) {
+        give_up();
+    }
+    grant.map(Option::flatten)
+}
+
+/// The bytes of the answer to a question, or the short answer that came in their place.
+fn long_answer(wanted: u64) -> Option<std::result::Result<Vec<u8>, Answer>> {
+    channel::find(|message| match message {
+        ToWorker::Long { number, answer } if number == wanted => {
+            let bytes = shmem::shared()
+                .pool()
+                .accept_bytes(answer, shmem::my_slot());
+            Some(bytes.ok_or(Answer::Busy {}))
+        }
+        ToWorker::Locks { number, answer } if number == wanted => Some(Err(answer)),
+        _ => None,
+    })
+}
+
+/// Returns false if the tenure has ended.
+fn begin_asking(number: u64, tenure: u64) -> bool {
+    with_table(|t| (t.tenure() == tenure).then(|| t.set_asking(me(), number))).is_some()
+}
+
+/// Has the next [`flush`] withdraw the open question.
+fn give_up() {
+    with_table(|table| table.set_asking(me(), 0));
+    with(|s| s.released = Released::Elsewhere);
 }
 
 /// What came of a question for a lock.
@@ -141,9 +254,10 @@ pub(super) fn ask(
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
     let number = next_number();
-    if with_table(|t| (t.tenure() == tenure).then(|| t.set_asking(me(), number))).is_none() {
+    if !begin_asking(number, tenure) {
         return Ok(Outcome::Lost);
     }
+    let _trip = Trip::of(question);
     let event = match question {
         Question::Collect {} if transaction::in_vacuum() => sys::WAIT_EVENT_REPLICATION_MAINTENANCE,
         Question::Collect {} => sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
@@ -161,8 +275,7 @@ pub(super) fn ask(
         _ => false,
     };
     if !is_over {
-        with_table(|table| table.set_asking(me(), 0));
-        with(|s| s.released = Released::Elsewhere);
+        give_up();
     }
     outcome
 }
@@ -275,24 +388,15 @@ pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     if is_lost() || !send(wanted, Question::Survey { scope }) {
         return Ok(None);
     }
-    let answer = |message| match message {
-        ToWorker::Findings { number, findings } if number == wanted => Some(Some(findings)),
-        ToWorker::Locks { number, .. } if number == wanted => Some(None),
-        _ => None,
+    let look = || {
+        long_answer(wanted)
+            .map(|answer| answer.ok())
+            .or_else(|| is_lost().then_some(None))
     };
     let found = Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER)
         .at_most(SURVEY_PATIENCE)
-        .find(|| Ok(channel::find(answer).or_else(|| is_lost().then_some(None))))?;
-    let pool = shmem::shared().pool();
-    let Some(chain) = found
-        .flatten()
-        .and_then(|chain| pool.accept(chain, shmem::my_slot()))
-    else {
-        return Ok(None);
-    };
-    let bytes = pool.copy(chain);
-    pool.free(chain);
-    Ok(Findings::decode(&bytes))
+        .find(|| Ok(look()))?;
+    Ok(found.flatten().and_then(|bytes| Findings::decode(&bytes)))
 }
 
 /// Asks for locks at their home, unless the session can take them by itself. `lock_timeout` counts
@@ -324,18 +428,21 @@ pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
 }
 
 /// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
-/// first.
+/// first. So does a session with early locks, which must give them back before it waits.
 pub(super) fn patiently(
     patience: Patience,
     ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
-    let timeout = group_locks::lock_timeout()
-        .filter(|_| matches!(patience, Patience::Wait {} | Patience::Drain {}));
-    if timeout.is_some() && patience == (Patience::Wait {}) {
+    let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
+    let timeout = group_locks::lock_timeout().filter(|_| waits);
+    if (timeout.is_some() || with(|s| s.early.has_locks)) && patience == (Patience::Wait {}) {
         match ask(Patience::Try {}, None)? {
             Outcome::Busy => {}
             outcome => return Ok(outcome),
         }
+    }
+    if waits {
+        with(Session::give_back_early);
     }
     ask(patience, timeout)
 }

@@ -1,7 +1,7 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
 use super::session::{Cover, check, me, takes_part, with};
-use super::{ask, objects, rows};
+use super::{ask, early, objects, rows};
 use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::locks::directory::Claim;
@@ -46,6 +46,7 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             "A transaction of another member has locked a row of {what}."
         )));
     }
+    early::give_back();
     for turn in exclusive {
         group_locks::lock_commits(turn.key.space.0)?;
         prepare::await_rows(&[turn], true)?;

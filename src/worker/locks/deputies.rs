@@ -38,6 +38,7 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
         key: job.key(),
         mode: Mode::ShareUpdateExclusive,
     };
+    super::early::give_back();
     match ask::ask(Question::Collect {}, lock, with(|s| s.tenure), None)? {
         Outcome::Granted(gid) => ask::await_grant(gid).map(|()| None),
         Outcome::Busy => {

@@ -1,7 +1,7 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
-use super::ask;
 use super::session::TAKES_PART;
+use super::{ask, early};
 use crate::locks::key::Mode;
 use crate::locks::request::{Answer, Question};
 use crate::pg::guard::Result;
@@ -35,6 +35,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     {
         return Ok(());
     }
+    early::give_back();
     let (number, now) = (group_locks::wait_start(), Instant::now());
     let mut next = match WAIT.get().filter(|(known, _)| *known == number) {
         Some((_, next)) => next,

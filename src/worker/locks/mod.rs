@@ -8,6 +8,7 @@ mod advisory;
 pub mod ask;
 pub mod commit;
 pub mod deputies;
+pub mod early;
 pub mod local_wait;
 pub mod objects;
 pub mod rows;
@@ -19,12 +20,13 @@ use crate::locks::key::Lock;
 use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
 use crate::process::channel::slot;
-use session::{TAKES_PART, Transaction, me, with};
+use session::{Session, TAKES_PART, Transaction, me, with};
 use std::sync::atomic::Ordering;
 
 /// Called when a transaction has ended at all levels, before its locks of this server end.
 pub fn transaction_ended() {
     with(|s| {
+        s.give_back_early();
         if s.transaction.round.is_some() {
             s.release(|table, me, gid| table.release_rows(me, 0, gid));
             group_locks::set_tries_row(false);
@@ -42,6 +44,7 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 /// Releases the row locks of a subtransaction that was rolled back.
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
+        with(Session::give_back_early);
         if let Some(kept) = with(|s| s.transaction.marks.rolled_back(ended)) {
             rows::release(kept);
         }

@@ -2,8 +2,12 @@
 
 use super::advisory;
 use super::ask::{self, Outcome};
-use super::session::{Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with};
+use super::early;
+use super::session::{
+    Asker, Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with,
+};
 use crate::capture::scope::{self, Scope};
+use crate::ids::Gid;
 use crate::limits::READ_LEASE;
 use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};
@@ -17,7 +21,13 @@ use crate::process::wait::Standing;
 use crate::shmem::clock::since_boot;
 use crate::shmem::part::Part;
 use crate::worker::errors::{locks_lost, unavailable};
+use std::cell::Cell;
 use std::ffi::c_int;
+
+thread_local! {
+    /// Set between the two calls of [`unlocks_all`].
+    static UNLOCKS_ALL: Cell<bool> = const { Cell::new(false) };
+}
 
 fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     let lock = (group_locks::has_key(tag, backend::database()) && takes_part()).then(|| Lock {
@@ -201,25 +211,39 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
 }
 
 /// Whether a lock keeps out weak ones, or autovacuum.
-fn has_bars(lock: Lock) -> bool {
+#[must_use]
+pub fn has_bars(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
     lock.key.space.is(Space::OBJECTS)
         && (lock.mode.bars() || is_relation && shmem::board().has_new_defaults())
 }
 
 fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {
-    let (locks, keeps) = (Locks::first_of(&[lock]), true);
-    let first = ask::acquire(
-        Acquire {
-            locks,
-            patience,
-            keeps,
-        },
-        tenure,
-    )?;
+    // One request for both, if nobody is in the way.
+    if bars && patience == (Patience::Wait {}) && !lock.key.bars_own_member() {
+        early::ask_for_locks(Asker::Request, &[lock, lock.as_bar()])?;
+    }
+    let first = match early::adopt(lock, tenure) {
+        true => Outcome::Granted(Gid::ZERO),
+        false => {
+            let (locks, keeps) = (Locks::first_of(&[lock]), true);
+            ask::acquire(
+                Acquire {
+                    locks,
+                    patience,
+                    keeps,
+                },
+                tenure,
+            )?
+        }
+    };
     let (Outcome::Granted(gid), true) = (first, bars) else {
         return Ok(first);
     };
+    if early::adopt(lock.as_bar(), tenure) {
+        early::done(Asker::Request);
+        return Ok(first);
+    }
     Ok(match ask_for_bars(lock, patience, tenure)? {
         Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
         outcome => outcome,
@@ -266,9 +290,20 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     }
     // A certified transaction must not read its queue. It tells the manager at its end.
     if channel::phase() == Phase::Open {
-        ask::flush();
+        if !UNLOCKS_ALL.get() {
+            ask::flush();
+        }
     } else if slot().seat.take_watch() {
         ask::wake_manager();
+    }
+}
+
+/// Called before and after the session releases all its advisory locks, one by one. One message
+/// tells of them all.
+pub fn unlocks_all(begins: bool) {
+    UNLOCKS_ALL.set(begins);
+    if !begins && takes_part() {
+        ask::flush();
     }
 }
 

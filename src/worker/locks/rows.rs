@@ -1,7 +1,8 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
-use super::session::{Cover, begin, me, takes_part, with};
+use super::early;
+use super::session::{Asker, Cover, begin, me, takes_part, with};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
@@ -10,7 +11,7 @@ use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
 use crate::locks::key::{Lock, Mode};
-use crate::locks::request::{Acquire, Locks, Patience};
+use crate::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
 use crate::pg::catalog::Row;
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
@@ -46,7 +47,9 @@ fn is_optimistic() -> bool {
     guc::locks_rows_at_commit() && !fairness::keeps_losing()
 }
 
-fn waits() -> bool {
+/// Whether the session gets the group's lock of a row before it touches that.
+#[must_use]
+pub fn waits() -> bool {
     shmem::board().is_on() && takes_part() && !is_optimistic()
 }
 
@@ -332,6 +335,7 @@ fn claim_later(locks: &[Lock]) {
 pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
     locks.sort_unstable();
     locks.dedup();
+    early::ask_for_locks(Asker::Commit, locks)?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
         if acquire(same, Patience::Claim {}, true)?.is_none() {
             return Ok(Some(same[0].key.space.0));
@@ -345,14 +349,22 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
 fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
     let mut rest = locks;
     let mut gid = Gid::ZERO;
+    // After each ordinary request, which may have waited, it asks for all the rest again.
+    let is_many = locks.len() > KEYS_MAX && patience != (Patience::Try {});
+    let mut asks_ahead = is_many;
     while let Some(first) = rest.first() {
         let Some(tenure) = begin()? else {
             return Ok(Some(gid));
         };
         let whole = Lock::new(first.key.space, 0, Mode::Whole);
-        let (request, count) = match next_request(rest, whole, keeps) {
+        let (request, count) = match next_request(rest, (whole, tenure), keeps) {
             Step::Held => {
                 rest = &rest[1..];
+                continue;
+            }
+            Step::Ask(asked, true) if asked.len() < rest.len() && asks_ahead => {
+                asks_ahead = false;
+                early::ask_for_locks(Asker::Request, rest)?;
                 continue;
             }
             Step::Overflow => (
@@ -382,7 +394,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
                     0
                 }
             });
-            (rest, gid) = (&rest[count..], gid.max(granted));
+            (rest, gid, asks_ahead) = (&rest[count..], gid.max(granted), is_many);
             continue;
         }
         // The grant may have come just as the session gave up.
@@ -395,6 +407,9 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
             }
             _ => ask::flush(),
         }
+    }
+    if is_many {
+        early::done(Asker::Request);
     }
     if patience != (Patience::Claim {}) {
         ask::await_grant(gid)?;
@@ -411,7 +426,7 @@ enum Step {
     Ask(Locks, bool),
 }
 
-fn next_request(locks: &[Lock], whole: Lock, keeps: bool) -> Step {
+fn next_request(locks: &[Lock], (whole, tenure): (Lock, u64), keeps: bool) -> Step {
     let (me, subtransaction) = (me(), transaction::current_subtransaction());
     with(|s| {
         let t = &mut s.transaction;
@@ -419,12 +434,19 @@ fn next_request(locks: &[Lock], whole: Lock, keeps: bool) -> Step {
         with_table(|table| {
             t.round.get_or_insert_with(|| table.next_round(me));
             let first = Locks::first_of(locks);
+            let is_early =
+                |lock| s.early.has_locks && table.tenure() == tenure && table.has_early(me, lock);
             match first
                 .iter()
-                .take_while(|lock| !table.holds(me, **lock))
+                .take_while(|lock| !table.holds(me, **lock) && !is_early(**lock))
                 .count()
             {
-                0 => Step::Held,
+                0 => {
+                    if keeps && !table.holds(me, first[0]) && table.adopt(me, first[0]) {
+                        t.rows += 1;
+                    }
+                    Step::Held
+                }
                 count => {
                     let new = Locks::first_of(&first[..count]);
                     if !keeps || t.has_overflowed && table.holds(me, whole) {

@@ -4,15 +4,19 @@ use super::advisory::{self, end_if_lost};
 use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
+use crate::locks::ahead::Values;
 use crate::locks::key::Lock;
+use crate::locks::request::Question;
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::Result;
+use crate::pg::plan_rows::Query;
 use crate::pg::{backend, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::process::{left, membership};
 use crate::shmem::SlotNo;
+use crate::shmem::imsg::message::ToCoordinator;
 use crate::shmem::part::Part;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::last_commit;
@@ -43,6 +47,31 @@ pub(super) struct Session {
     /// What the manager must be told.
     pub(super) released: Released,
     pub(super) transaction: Transaction,
+    pub(super) early: Early,
+}
+
+/// What the session has got ahead of its use (`early.rs`). The locks are in the table.
+pub(super) struct Early {
+    /// Whether it may have any.
+    pub(super) has_locks: bool,
+    pub(super) values: Vec<Values>,
+    /// The outermost statement that has asked for some of that.
+    pub(super) asker: Option<Asker>,
+    /// How often all was given back.
+    pub(super) generation: u64,
+}
+
+/// A statement that asks ahead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Asker {
+    /// A query, or COPY.
+    Query(Query),
+    /// A schema change.
+    Schema,
+    /// A request for many locks, or for a lock with its bars.
+    Request,
+    /// The COMMIT of a transaction that has put off its locks.
+    Commit,
 }
 
 /// The part of [`Session`] that ends with a transaction.
@@ -101,6 +130,28 @@ impl Session {
         self.transaction.rows > 0 || !self.objects.is_empty()
     }
 
+    /// Releases the early locks. The manager learns of that with the next question.
+    pub(super) fn give_back_early(&mut self) {
+        if std::mem::take(&mut self.early.has_locks) {
+            self.release(|table, me, gid| table.release_early(me, gid));
+        }
+        for values in self
+            .early
+            .values
+            .drain(..)
+            .filter(|values| values.count > 0)
+        {
+            // If the queue is full, they leave a gap.
+            let question = Question::PutBack { values };
+            let _ = channel::request(ToCoordinator::Locks {
+                number: 0,
+                question,
+            });
+        }
+        self.early.asker = None;
+        self.early.generation += 1;
+    }
+
     /// Runs `body` on the table, if that still has the session's locks and they may be released.
     pub(super) fn release(&mut self, body: impl FnOnce(&mut Table<'_>, u32, Gid) -> Released) {
         let (tenure, gid) = (
@@ -122,6 +173,12 @@ thread_local! {
             newest: None,
             released: Released::Quietly,
             transaction: Transaction::new(),
+            early: Early {
+                has_locks: false,
+                values: Vec::new(),
+                asker: None,
+                generation: 0,
+            },
         }))
     };
     /// Whether this process takes part; `None` until that is known.

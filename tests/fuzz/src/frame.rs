@@ -12,8 +12,10 @@ use postgres_r::gcs::egcs::members::{JoinReply, JoinRequest};
 use postgres_r::gcs::egcs::store;
 use postgres_r::gcs::egcs::wire::{Assembly, Change, Frame, decode_batch, encode_batch};
 use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
+use postgres_r::locks::ahead::{Ahead, Choice, Draw, Grant};
 use postgres_r::locks::directory::Order;
 use postgres_r::locks::frame as locks;
+use postgres_r::locks::key::{Lock, Mode, Space};
 use postgres_r::locks::survey::Findings;
 use raft::eraftpb::{Message, MessageType};
 
@@ -136,9 +138,36 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ..Findings::default()
     };
     let ticket = locks::Ticket { slot: 1, number: 2 };
+    let lock = Lock::new(Space(20, 7), 1, Mode::Write);
+    let request = Ahead {
+        locks: vec![lock],
+        choice: Some(Choice {
+            limit: 1,
+            seen: Gid(1),
+        }),
+        draws: vec![Draw {
+            sequence: lock.key.space,
+            count: 2,
+            after: Gid(1),
+            key: None,
+        }],
+    };
+    let grant = Grant {
+        busy: vec![lock],
+        ..Grant::default()
+    };
     let messages = vec![
         (1, locks::Message::Findings { id: 1, findings }),
         (1, locks::Message::Search { ticket }),
+        (
+            1,
+            locks::Message::Ahead {
+                ticket,
+                round: 3,
+                request,
+            },
+        ),
+        (1, locks::Message::Grant { ticket, grant }),
     ];
     let frame = locks::Frame {
         messages,

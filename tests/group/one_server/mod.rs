@@ -25,6 +25,7 @@ mod sick;
 mod signals;
 mod switch;
 mod tables;
+mod trips;
 mod two_phase;
 mod whole_server;
 

@@ -815,6 +815,7 @@ extern bool pgr_do_lock(const LOCKTAG *tag, LOCKMODE mode, bool sessionLock,
 						bool dontWait);
 extern void pgr_do_unlocked(const LOCKTAG *tag, LOCKMODE mode);
 extern void pgr_do_unlocked_all(void);
+extern void pgr_do_unlocks_session(bool begins);
 extern void pgr_do_wait_for_lockers(const LOCKTAG *tag, LOCKMODE mode);
 extern bool pgr_do_lock_row(Relation rel, const ItemPointerData *tid, CommandId cid,
 							LockTupleMode mode, LockWaitPolicy policy);
@@ -908,6 +909,14 @@ pgr_unlocked_all(LOCKMETHODID method)
 {
 	if (unlikely(pgr_takes_locks) && method == USER_LOCKMETHOD)
 		pgr_do_unlocked_all();
+}
+
+/* Around the release of all locks of the session, one by one.  Raises nothing. */
+static inline void
+pgr_unlocks_session(bool begins)
+{
+	if (unlikely(pgr_takes_locks))
+		pgr_do_unlocks_session(begins);
 }
 
 /* Waits for the transactions of other members whose locks conflict with this one. */

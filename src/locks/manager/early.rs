@@ -1,0 +1,347 @@
+//! Requests for early locks and values (`ahead.rs`): on their session's member, and on their homes.
+
+use super::{Manager, Output};
+use crate::ids::{Gid, MemberId};
+use crate::locks::ahead::{Ahead, EARLY_MAX, Grant, Values};
+use crate::locks::frame::{Message, Ticket};
+use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::request::{Answer, Patience};
+use crate::locks::server::Server;
+use crate::locks::table::Table;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A request of this member, until all homes have answered.
+#[derive(Debug)]
+struct Open {
+    number: u64,
+    awaited: BTreeSet<MemberId>,
+    /// Version of the directory with which it was sent.
+    version: u64,
+    /// Its bars, each with the number of members that have raised it.
+    bars: BTreeMap<Lock, usize>,
+    grant: Grant,
+}
+
+/// A request at its home.
+#[derive(Debug)]
+struct Asked {
+    owner: Owner,
+    number: u64,
+    round: u32,
+    /// Version of the directory for which it was made.
+    version: u64,
+    request: Ahead,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    open: BTreeMap<u32, Open>,
+    /// Requests that wait until the home serves their spaces.
+    deferred: Vec<Asked>,
+    /// The last grant for each session, which it may withdraw before it has seen it.
+    granted: BTreeMap<Owner, (u64, Vec<Lock>, Vec<Values>)>,
+}
+
+impl State {
+    pub fn awaits_apply(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.deferred.is_empty()
+    }
+
+    pub fn is_open(&self, slot: u32) -> bool {
+        self.open.contains_key(&slot)
+    }
+
+    /// Slots whose sessions have given up on their requests.
+    pub fn abandoned(&self, table: &Table<'_>) -> Vec<u32> {
+        let all = self.open.iter();
+        let void = all.filter(|(slot, open)| !table.is_asking(**slot, open.number));
+        void.map(|(slot, _)| *slot).collect()
+    }
+}
+
+/// The session's member.
+impl<S: Server> Manager<S> {
+    /// Handles a request of a session. The answer is [`Output::Grant`], or [`Answer::Lost`].
+    /// `fetches` is a relation whose home should come here.
+    pub fn ahead(&mut self, ticket: Ticket, request: Ahead, fetches: Option<Space>) {
+        if self.since() == 0 {
+            return self.answer(ticket, Answer::Lost {});
+        }
+        self.flush(Ticket {
+            number: 0,
+            ..ticket
+        });
+        let (mut parts, mut bars) = (BTreeMap::<MemberId, Ahead>::new(), BTreeMap::new());
+        for lock in request.locks {
+            if lock.key.space.is(Space::BARS) && bars.insert(lock, 0).is_some() {
+                continue;
+            }
+            for home in self.homes(lock) {
+                parts.entry(home).or_default().locks.push(lock);
+            }
+        }
+        for draw in request.draws {
+            let home = self.directory.home(draw.sequence).member;
+            parts.entry(home).or_default().draws.push(draw);
+        }
+        let open = Open {
+            number: ticket.number,
+            awaited: parts.keys().copied().collect(),
+            version: self.directory.version,
+            bars,
+            grant: Grant::default(),
+        };
+        self.early.open.insert(ticket.slot, open);
+        let round = self.server.with_table(|table| table.round(ticket.slot));
+        for (home, mut part) in parts {
+            part.choice = request.choice;
+            let message = Message::Ahead {
+                ticket,
+                round,
+                request: part,
+            };
+            self.send(home, message);
+        }
+        if let Some(space) = fetches.filter(|s| self.directory.home(*s).member != self.me) {
+            self.propose_move(space, self.me);
+        }
+        self.finish_ahead(ticket.slot);
+        self.settle();
+    }
+
+    /// Handles the answer of a home, which was made for this version of the directory.
+    pub(super) fn granted(&mut self, from: MemberId, version: u64, ticket: Ticket, grant: Grant) {
+        let is_it = |open: &&mut Open| open.number == ticket.number;
+        let Some(open) = self.early.open.get_mut(&ticket.slot).filter(is_it) else {
+            return;
+        };
+        // A new home knows nothing of them. Its predecessor has forgotten them.
+        let is_current = |lock: &&Lock| version >= self.directory.home(lock.key.space).epoch;
+        let is_bar = |lock: &&Lock| lock.key.space.is(Space::BARS);
+        let locks = grant.locks.iter().filter(|l| !is_bar(l)).filter(is_current);
+        let record = |table: &mut Table<'_>| {
+            let unrecorded = locks.filter(|lock| !table.record_early(ticket.slot, **lock));
+            unrecorded.copied().collect::<Vec<_>>()
+        };
+        // If the session has given up, it withdraws the request, and that takes the grant back.
+        let Some(surplus) = (self.server).with_table(|table| {
+            let is_asking = table.is_asking(ticket.slot, ticket.number);
+            is_asking.then(|| record(table))
+        }) else {
+            return;
+        };
+        open.awaited.remove(&from);
+        for bar in grant.locks.iter().filter(is_bar) {
+            open.bars.entry(*bar).and_modify(|count| *count += 1);
+        }
+        open.grant.busy.extend(grant.busy);
+        open.grant.changed.extend(grant.changed);
+        open.grant.values.extend(grant.values);
+        open.grant.gid = open.grant.gid.max(grant.gid);
+        self.give_back(ticket.slot, surplus);
+        self.finish_ahead(ticket.slot);
+    }
+
+    fn finish_ahead(&mut self, slot: u32) {
+        if !self.early.open[&slot].awaited.is_empty() {
+            return;
+        }
+        let open = self.early.open.remove(&slot).expect("it was just there");
+        // A member with a new tenure was not asked.
+        let members = (open.version == self.directory.version).then_some(self.links.len());
+        let partial = self.server.with_table(|table| {
+            let is_asking = table.is_asking(slot, open.number);
+            let mut bars = open.bars;
+            bars.retain(|bar, count| {
+                !(is_asking && Some(*count) == members && table.record_early(slot, *bar))
+            });
+            bars.into_keys().collect()
+        });
+        self.give_back(slot, partial);
+        let number = open.number;
+        self.out
+            .push(Output::Grant(Ticket { slot, number }, open.grant));
+    }
+
+    /// Releases locks that a home may have granted, and that the session has not got.
+    fn give_back(&mut self, slot: u32, locks: Vec<Lock>) {
+        self.tell_released(
+            Ticket { slot, number: 0 },
+            BTreeMap::new(),
+            locks,
+            Gid::ZERO,
+        );
+    }
+
+    /// Withdraws the open request of a session. Returns the members that were still to answer, and
+    /// the bars that others may have raised.
+    pub(super) fn withdraw_ahead(&mut self, slot: u32) -> (BTreeSet<MemberId>, Vec<Lock>) {
+        let Some(open) = self.early.open.remove(&slot) else {
+            return Default::default();
+        };
+        let number = open.number;
+        for member in &open.awaited {
+            let ticket = Ticket { slot, number };
+            self.send(*member, Message::Withdraw { ticket });
+        }
+        (open.awaited, open.bars.into_keys().collect())
+    }
+
+    /// Forgets a member whose tenure has ended.
+    pub(super) fn forget_early(&mut self, member: MemberId) {
+        let early = &mut self.early;
+        early.deferred.retain(|asked| asked.owner.member != member);
+        early.granted.retain(|owner, _| owner.member != member);
+        let awaited = early.open.iter_mut();
+        let slots = awaited.filter_map(|(slot, o)| o.awaited.remove(&member).then_some(*slot));
+        for slot in Vec::from_iter(slots) {
+            self.finish_ahead(slot);
+        }
+    }
+
+    /// Tells all sessions that wait that the tenure is lost.
+    pub(super) fn refuse_early(&mut self) {
+        for (slot, Open { number, .. }) in std::mem::take(&mut self.early).open {
+            self.answer(Ticket { slot, number }, Answer::Lost {});
+        }
+    }
+}
+
+/// The home.
+impl<S: Server> Manager<S> {
+    pub(super) fn asked_ahead(
+        &mut self,
+        (from, version): (MemberId, u64),
+        Ticket { slot, number }: Ticket,
+        round: u32,
+        mut request: Ahead,
+    ) {
+        request.locks.truncate(EARLY_MAX);
+        self.early.deferred.push(Asked {
+            owner: Owner { member: from, slot },
+            number,
+            round,
+            version,
+            request,
+        });
+    }
+
+    /// Takes back what a request has got, because its session has not waited for the answer.
+    pub(super) fn withdrawn(&mut self, owner: Owner, number: u64, version: u64) {
+        self.early.deferred.retain(|asked| asked.owner != owner);
+        let last = self.early.granted.remove(&owner);
+        if let Some((_, locks, values)) = last.filter(|last| last.0 == number) {
+            self.release(owner, version, &locks, Gid::ZERO);
+            values.into_iter().for_each(|values| self.put_back(values));
+        }
+    }
+
+    /// Lets the next sessions have values that one has not used, unless later ones are taken.
+    pub(super) fn put_back(&mut self, values: Values) {
+        let home = self.directory.home(values.sequence);
+        if home.member == self.me {
+            (self.server).with_table(|table| table.head.stocks.put_back(values, home.epoch));
+        }
+    }
+
+    /// Answers the requests whose spaces are served, or have moved away.
+    pub(super) fn grant_early(&mut self) {
+        for asked in std::mem::take(&mut self.early.deferred) {
+            if !self.can_answer(&asked) {
+                self.early.deferred.push(asked);
+                continue;
+            }
+            let (Owner { member, slot }, number) = (asked.owner, asked.number);
+            let (ticket, grant) = (Ticket { slot, number }, self.offer(&asked));
+            if member == self.me {
+                // Its locks are recorded now, so nothing may come in between.
+                self.granted(member, self.directory.version, ticket, grant);
+            } else {
+                let kept = (number, grant.locks.clone(), grant.values.clone());
+                self.early.granted.insert(asked.owner, kept);
+                self.send(member, Message::Grant { ticket, grant });
+            }
+        }
+    }
+
+    fn can_answer(&mut self, asked: &Asked) -> bool {
+        let Ahead { locks, draws, .. } = &asked.request;
+        let is_awaited = |space: Space| {
+            !space.is(Space::BARS)
+                && self.is_current(space, asked.version)
+                && !self.is_served(space)
+        };
+        !locks.iter().any(|lock| is_awaited(lock.key.space))
+            && draws.iter().all(|draw| {
+                !self.is_current(draw.sequence, asked.version)
+                    || self.open_stock(draw.sequence, draw.after).is_some()
+            })
+    }
+
+    fn offer(&mut self, asked: &Asked) -> Grant {
+        let Asked {
+            owner,
+            round,
+            version,
+            ..
+        } = *asked;
+        let (mut grant, mut locks) = (Grant::default(), Vec::new());
+        for draw in &asked.request.draws {
+            if !self.is_current(draw.sequence, version) {
+                continue;
+            }
+            let epoch = self.directory.home(draw.sequence).epoch;
+            let count = draw.count.min(EARLY_MAX as u32);
+            let values =
+                (self.server).with_table(|t| t.head.stocks.draw(draw.sequence, epoch, count));
+            self.homes.count_use(draw.sequence, owner, None);
+            if let Some(key) = draw.key {
+                let hashes = (0..values.count).map(|n| self.server.hash_integer(values.nth(n)));
+                locks.extend(hashes.map(|hash| key.lock(hash)));
+            }
+            grant.values.push(values);
+        }
+        locks.extend(&asked.request.locks);
+        for bar in locks.extract_if(.., |lock| lock.key.space.is(Space::BARS)) {
+            if owner.member != self.me && self.bars.hold_if_free(&self.server, owner, bar) {
+                grant.locks.push(bar);
+                grant.gid = self.last_gid;
+            }
+        }
+        locks.retain(|l| self.is_current(l.key.space, version) && self.is_served(l.key.space));
+        for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
+            self.homes.count_use(same[0].key.space, owner, Some(round));
+        }
+        let choice = asked.request.choice;
+        let patience = choice.map_or(Patience::Wait {}, |_| Patience::Try {});
+        self.server.with_table(|table| {
+            let mut left = choice.map_or(u32::MAX, |choice| choice.limit);
+            for lock in locks {
+                let is_free = left > 0 && self.home.is_free(table, owner, lock, patience);
+                if left == 0 || !is_free && choice.is_none() {
+                    break;
+                }
+                if !is_free {
+                    grant.busy.push(lock);
+                    continue;
+                }
+                let gid = table.last_gid(&[lock]);
+                grant.gid = grant.gid.max(gid);
+                if choice.is_some_and(|choice| gid > choice.seen) {
+                    grant.changed.push(lock);
+                    continue;
+                }
+                if owner.member != self.me {
+                    self.home.hold(table, owner, lock, round);
+                }
+                grant.locks.push(lock);
+                left -= 1;
+            }
+        });
+        grant
+    }
+}

@@ -1,0 +1,114 @@
+//! When homes move. Each move stops the grants of its spaces for a round trip or two, and helps only
+//! if it lasts. So a relation leaves the default home only while one member has it nearly alone.
+
+use super::Manager;
+use crate::ids::MemberId;
+use crate::limits::LOCK_HOMES_MAX;
+use crate::locks::directory::Order;
+use crate::locks::key::{Owner, Space};
+use crate::locks::server::Server;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// No home moves while a member has been silent for so many ticks, because it would have to report.
+const QUIET_TICKS: u32 = 3;
+/// The default home follows a leader that has led for so many.
+const LEAD_TICKS: u32 = 20;
+/// A relation moves only if it had so many transactions in a period.
+const USES_MIN: u64 = 8;
+/// A full directory makes room for other relations once in so many periods.
+const FULL_PERIODS: u32 = 30;
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// Transactions of this period that have asked the manager, by relation and member.
+    uses: BTreeMap<Space, BTreeMap<MemberId, u64>>,
+    /// The last round of each session that was counted.
+    counted: BTreeMap<(Space, Owner), u32>,
+    /// Relations that have moved in this period, and in the one before.
+    moved: [BTreeSet<Space>; 2],
+    /// The leader, and for how many ticks it has been that.
+    leader: (Option<MemberId>, u32),
+    /// Periods for which the directory has been full.
+    full: u32,
+}
+
+impl State {
+    /// Counts a request. Those of one round count once; a request for values has none.
+    pub fn count_use(&mut self, space: Space, owner: Owner, round: Option<u32>) {
+        let is_new = |round| self.counted.insert((space, owner), round) != Some(round);
+        if space.is_relation() && round.is_none_or(is_new) {
+            let members = self.uses.entry(space).or_default();
+            *members.entry(owner.member).or_default() += 1;
+        }
+    }
+
+    pub fn moved(&mut self, space: Space) {
+        self.moved[0].insert(space);
+    }
+}
+
+impl<S: Server> Manager<S> {
+    fn may_move_to(&self, member: MemberId) -> bool {
+        !self.around.unfit.contains(&member)
+            && self.links.values().all(|link| link.silence < QUIET_TICKS)
+    }
+
+    /// Hands the default home to the leader, whose transactions then need no trip but their commit.
+    pub(super) fn follow_leader(&mut self) {
+        let (leader, ticks) = &mut self.homes.leader;
+        let is_same = std::mem::replace(leader, self.around.leader) == self.around.leader;
+        *ticks = if is_same { ticks.saturating_add(1) } else { 0 };
+        let has_lease =
+            |member| (self.directory.tenures.get(&member)).is_some_and(|t| t.lease != 0);
+        if let (Some(heir), LEAD_TICKS..) = self.homes.leader
+            && self.directory.has_new_defaults()
+            && self.directory.default.member == self.me
+            && heir != self.me
+            && has_lease(heir)
+            && self.may_move_to(heir)
+        {
+            self.order(Order::Yield { heir });
+        }
+    }
+
+    /// Ends a period. A relation goes to the member with nine tenths of its transactions. It returns
+    /// to the default home if its own has less than two thirds.
+    pub(super) fn move_homes(&mut self) {
+        let homes = &mut self.homes;
+        homes.moved.swap(0, 1);
+        homes.moved[0].clear();
+        homes.counted.clear();
+        let is_full = self.directory.homes.len() >= LOCK_HOMES_MAX;
+        homes.full = if is_full { homes.full + 1 } else { 0 };
+        let uses = std::mem::take(&mut homes.uses);
+        let own = (self.server).with_table(|table| table.take_uses(uses.keys().copied()));
+        for ((space, mut members), own) in uses.into_iter().zip(own) {
+            *members.entry(self.me).or_default() += u64::from(own);
+            let (all, own) = (members.values().sum::<u64>(), members[&self.me]);
+            let member = match members.into_iter().find(|(_, uses)| uses * 10 >= all * 9) {
+                Some((member, _)) => member,
+                None if own * 3 < all * 2 => self.directory.default.member,
+                None => self.me,
+            };
+            if all >= USES_MIN && member != self.me && self.directory.home(space).member == self.me
+            {
+                self.propose_move(space, member);
+            }
+        }
+    }
+
+    pub(super) fn propose_move(&mut self, space: Space, member: MemberId) {
+        let has_moved = self.homes.moved.iter().any(|moved| moved.contains(&space));
+        let has_room = self.directory.homes.len() < LOCK_HOMES_MAX
+            || self.directory.homes.contains_key(&space)
+            || self.homes.full >= FULL_PERIODS;
+        if space.is_relation() && !has_moved && has_room && self.may_move_to(member) {
+            let epoch = self.directory.home(space).epoch;
+            self.order(Order::Move {
+                space,
+                member,
+                epoch,
+            });
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The locks that rows are going to need. Nothing here waits for a lock, or runs a user's code.
+
+use crate::capture::relation::Relation;
+use crate::capture::row_locks::{self, Use};
+use crate::changeset::LockMode;
+use crate::locks::ahead::EARLY_MAX;
+use crate::locks::key::Lock;
+use crate::pg::group_locks::{self, Place};
+use crate::pg::guard::Result;
+use crate::pg::heap::Context;
+use crate::pg::locks::Tentative;
+use crate::pg::plan_rows::{Query, Rows, Target};
+use crate::pg::references::{self, Reference};
+use crate::pg::relation::{self, Handle, Tuple};
+use crate::pg::sys;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::mem::ManuallyDrop;
+use std::rc::Rc;
+
+/// Cascading deletes are followed through so many tables.
+const CASCADES_MAX: usize = 8;
+
+thread_local! {
+    /// For the rows that are looked at. It is never dropped, because an error may lie in it.
+    static MEMORY: Cell<Option<ManuallyDrop<Context>>> = const { Cell::new(None) };
+}
+
+fn in_memory(body: impl FnOnce() -> Result<()>) -> Result<()> {
+    let memory = match MEMORY.take() {
+        Some(memory) => memory,
+        None => ManuallyDrop::new(Context::scratch(c"pgr forecast")?),
+    };
+    memory.reset();
+    let result = memory.within(body);
+    MEMORY.set(Some(memory));
+    result
+}
+
+/// A reference that can be followed.
+struct Path {
+    reference: Reference,
+    table: Handle,
+    index: Handle,
+}
+
+/// Collects the locks of one request.
+pub(super) struct Forecast {
+    command: u32,
+    /// Those that the rows take one after the other, and those of AFTER triggers.
+    locks: Vec<Lock>,
+    later: Vec<Lock>,
+    /// By table, and by the command that follows them.
+    paths: BTreeMap<(u32, sys::CmdType), Rc<[Path]>>,
+    table_locks: Tentative,
+    opened: Vec<Handle>,
+}
+
+impl Forecast {
+    pub fn new(query: Query) -> Forecast {
+        Forecast {
+            command: query.command(),
+            locks: Vec::new(),
+            later: Vec::new(),
+            paths: BTreeMap::new(),
+            table_locks: Tentative::default(),
+            opened: Vec::new(),
+        }
+    }
+
+    /// The locks that the rows themselves take.
+    pub fn locks(&self) -> &[Lock] {
+        &self.locks
+    }
+
+    /// How many more fit into the request.
+    pub fn room(&self) -> usize {
+        EARLY_MAX.saturating_sub(self.locks.len() + self.later.len())
+    }
+
+    /// Returns the locks of the rows, and those of their AFTER triggers.
+    pub fn finish(self) -> Result<(Vec<Lock>, Vec<Lock>)> {
+        for rel in self.opened {
+            relation::close(rel, 0)?;
+        }
+        self.table_locks.give_back()?;
+        Ok((self.locks, self.later))
+    }
+
+    fn place(&self, tid: sys::ItemPointerData) -> Place {
+        let command = self.command;
+        Place { tid, command }
+    }
+
+    /// Adds a row of a node, with the values of its open columns as far as they are known.
+    pub fn add(&mut self, rows: Rows, row: Tuple, values: &[i64]) -> Result<()> {
+        for target in rows.targets(row)? {
+            let Some(relation) = row_locks::shared(target.table())? else {
+                continue;
+            };
+            in_memory(|| match target.command {
+                sys::CMD_INSERT => {
+                    self.insert(&target, &relation, rows.new_version(&target, None, values)?)
+                }
+                sys::CMD_UPDATE => self.update(rows, &target, &relation),
+                sys::CMD_DELETE => self.delete(target.table(), &relation, target.tid, 0),
+                _ => self.old_row(&target, &relation, target.tid, Use::lock(target.mode)),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Adds a row that is inserted without ON CONFLICT.
+    pub fn new_row(&mut self, rel: Handle, new: Tuple) -> Result<()> {
+        match row_locks::shared(rel)? {
+            Some(relation) => in_memory(|| self.version(rel, &relation, None, new)),
+            None => Ok(()),
+        }
+    }
+
+    fn old_row(
+        &mut self,
+        target: &Target,
+        relation: &Relation,
+        tid: sys::ItemPointerData,
+        usage: Use,
+    ) -> Result<()> {
+        let locks = row_locks::of_old_row(target.table(), relation, self.place(tid), usage)?;
+        self.locks.extend(locks.into_iter().flatten());
+        Ok(())
+    }
+
+    fn insert(&mut self, target: &Target, relation: &Relation, new: Tuple) -> Result<()> {
+        let rel = target.table();
+        let usage = match target.on_conflict {
+            sys::ONCONFLICT_UPDATE => Use::lock(target.mode),
+            sys::ONCONFLICT_NOTHING => Use::Duplicate,
+            _ => return self.version(rel, relation, None, new),
+        };
+        for path in self.arbiters(target, relation)?.iter() {
+            if let [tid] = path.reference.follow((rel, new), (rel, path.index), 1)?[..] {
+                return self.old_row(target, relation, tid, usage);
+            }
+        }
+        self.version(rel, relation, None, new)
+    }
+
+    fn update(&mut self, rows: Rows, target: &Target, relation: &Relation) -> Result<()> {
+        let rel = target.table();
+        let Some(old) = group_locks::live_row(rel, self.place(target.tid), false)? else {
+            return Ok(());
+        };
+        let new = rows.new_version(target, Some(old), &[])?;
+        self.old_row(target, relation, target.tid, Use::Update(new))?;
+        self.version(rel, relation, Some(old), new)
+    }
+
+    /// Adds the keys and the parents of a new version.
+    fn version(
+        &mut self,
+        rel: Handle,
+        relation: &Relation,
+        old: Option<Tuple>,
+        new: Tuple,
+    ) -> Result<()> {
+        self.locks
+            .extend(row_locks::of_new_version(rel, relation, old, new)?);
+        let command = old.map_or(sys::CMD_INSERT, |_| sys::CMD_UPDATE);
+        for path in self.references(rel, command)?.iter() {
+            if old.map_or(Ok(false), |old| path.reference.is_kept(rel, old, new))? {
+                continue;
+            }
+            let found = path
+                .reference
+                .follow((rel, new), (path.table, path.index), 1)?;
+            if let ([tid], Some(parent)) = (&found[..], row_locks::shared(path.table)?) {
+                let usage = Use::Lock(LockMode::KeyShare);
+                let locks = row_locks::of_old_row(path.table, &parent, self.place(*tid), usage)?;
+                self.later.extend(locks.into_iter().flatten());
+            }
+        }
+        Ok(())
+    }
+
+    fn delete(
+        &mut self,
+        rel: Handle,
+        relation: &Relation,
+        tid: sys::ItemPointerData,
+        depth: usize,
+    ) -> Result<()> {
+        let locks = row_locks::of_old_row(rel, relation, self.place(tid), Use::Delete)?;
+        let all = if depth == 0 {
+            &mut self.locks
+        } else {
+            &mut self.later
+        };
+        all.extend(locks.into_iter().flatten());
+        let paths = self.references(rel, sys::CMD_DELETE)?;
+        if paths.is_empty() || depth == CASCADES_MAX {
+            return Ok(());
+        }
+        let Some(old) = group_locks::live_row(rel, self.place(tid), false)? else {
+            return Ok(());
+        };
+        for path in paths.iter() {
+            let Some(child) = row_locks::shared(path.table)? else {
+                continue;
+            };
+            for tid in path
+                .reference
+                .follow((rel, old), (path.table, path.index), self.room())?
+            {
+                if self.room() > 0 {
+                    self.delete(path.table, &child, tid, depth + 1)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn references(&mut self, rel: Handle, command: sys::CmdType) -> Result<Rc<[Path]>> {
+        self.paths((relation::oid(rel), command), || {
+            let mut all = references::of(rel)?;
+            all.retain(|reference| reference.command == command);
+            Ok(all)
+        })
+    }
+
+    /// The ways to a row that ON CONFLICT would meet.
+    fn arbiters(&mut self, target: &Target, relation: &Relation) -> Result<Rc<[Path]>> {
+        self.paths((relation.oid, sys::CMD_NOTHING), || {
+            let identity = (relation.identity_index, &relation.identity_columns);
+            let plain = relation
+                .uniques
+                .iter()
+                .filter(|u| u.source.definition().is_none());
+            let keys = plain.map(|u| (u.index, &u.columns)).chain([identity]);
+            let arbiters =
+                keys.filter(|(index, _)| *index != 0 && [0, *index].contains(&target.arbiter));
+            Ok(arbiters
+                .map(|(_, key)| Reference::to_duplicate(relation.oid, key))
+                .collect())
+        })
+    }
+
+    fn paths(
+        &mut self,
+        name: (u32, sys::CmdType),
+        find: impl FnOnce() -> Result<Vec<Reference>>,
+    ) -> Result<Rc<[Path]>> {
+        if let Entry::Occupied(known) = self.paths.entry(name) {
+            return Ok(Rc::clone(known.get()));
+        }
+        let mut paths = Vec::new();
+        for reference in find()? {
+            if relation::persistence_and_kind(reference.table)?.1 == b'r'
+                && let Some(table) = self.open(reference.table)?
+                && let Some(index) = reference.index(table)?
+                && let Some(index) = self.open(index)?
+            {
+                paths.push(Path {
+                    reference,
+                    table,
+                    index,
+                });
+            }
+        }
+        Ok(Rc::clone(self.paths.entry(name).or_insert(paths.into())))
+    }
+
+    /// `None` if that would have to wait. The statement itself may never need the relation.
+    fn open(&mut self, oid: u32) -> Result<Option<Handle>> {
+        if !self.table_locks.add(oid, sys::AccessShareLock as i32)? {
+            return Ok(None);
+        }
+        let rel = relation::open(oid, 0)?;
+        self.opened.extend(rel);
+        Ok(rel)
+    }
+}

@@ -1,0 +1,41 @@
+//! Whether a plan gives the same results if a node's rows are computed before the first one is
+//! used.
+
+use crate::pg::plan_rows::{Call, NodeFacts};
+
+/// Volatile functions whose results are as good at one time as at another, by their names in C.
+const TIMELESS: [&str; 17] = [
+    "clock_timestamp",
+    "drandom",
+    "drandom_normal",
+    "gen_random_uuid",
+    "int4random",
+    "int8random",
+    "numeric_random",
+    "pg_random_bytes",
+    "pg_random_uuid",
+    "pg_gen_salt",
+    "pg_gen_salt_rounds",
+    "timeofday",
+    "uuid_generate_v1",
+    "uuid_generate_v1mc",
+    "uuid_generate_v4",
+    "uuidv7",
+    "uuidv7_interval",
+];
+
+/// `open` are the sequences of the node's columns that are computed only when a row is used.
+pub(super) fn is_free(calls: &[Call], node: &NodeFacts, open: &[u32]) -> bool {
+    let serials = || node.serials().iter().map(|serial| serial.sequence);
+    let draws = calls.iter().filter(|call| call.symbol == "nextval_oid");
+    // A trigger may use any sequence between two rows.
+    let is_undisturbed = !node.may_have_triggers;
+    let is_harmless = |call: &Call| match call.symbol.as_str() {
+        "nextval_oid" => open.contains(&call.sequence) || is_undisturbed,
+        "currval_oid" => {
+            call.sequence != 0 && is_undisturbed && serials().all(|own| own != call.sequence)
+        }
+        symbol => TIMELESS.contains(&symbol),
+    };
+    draws.count() == serials().count() && calls.iter().all(is_harmless)
+}

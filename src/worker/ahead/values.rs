@@ -1,0 +1,61 @@
+//! Requests that include values of sequences.
+
+use crate::ids::Gid;
+use crate::locks::ahead::{Ahead, Draw, Grant, SerialKey};
+use crate::locks::key::Space;
+use crate::pg::group_locks::with_table;
+use crate::pg::guard::Result;
+use crate::pg::{locks, sys};
+use crate::process::membership;
+use crate::worker::locks::early;
+use crate::worker::locks::session::Asker;
+use crate::worker::sequence;
+
+pub(super) fn space(sequence: u32) -> Space {
+    Space(sequence, membership::number())
+}
+
+/// Sends a request, so that the session has `count` values of each of these sequences. A home that
+/// has too few gets more, and is asked once again.
+pub(super) fn ask(
+    asker: Asker,
+    mut request: Ahead,
+    wanted: &[(u32, Option<SerialKey>)],
+    count: usize,
+) -> Result<Option<Grant>> {
+    // The lock of nextval keeps a restart away. If that is not free, nextval waits for it.
+    let mut sequences = Vec::new();
+    for sequence in wanted {
+        if locks::take_if_free(sequence.0, sys::RowExclusiveLock as i32)? {
+            sequences.push(*sequence);
+        }
+    }
+    let draws = |after: Gid| {
+        let draw = |&(oid, key): &(u32, Option<SerialKey>)| Draw {
+            sequence: space(oid),
+            count: count.saturating_sub(early::values(space(oid)).len()) as u32,
+            after,
+            key,
+        };
+        let all = sequences.iter().map(draw);
+        all.filter(|draw| draw.count > 0).collect::<Vec<_>>()
+    };
+    if sequences.is_empty() {
+        return early::ask(asker, request);
+    }
+    let mut after = with_table(|table| table.head.stocks.last_set());
+    request.draws = draws(after);
+    let Some(grant) = early::ask(asker, request)? else {
+        return Ok(None);
+    };
+    let is_answered = |draw: &Draw| grant.values.iter().any(|v| v.sequence == draw.sequence);
+    for draw in draws(after).into_iter().filter(is_answered) {
+        after = sequence::restock(draw.sequence.0, count as u32)?.unwrap_or(after);
+    }
+    let again = Ahead {
+        draws: draws(after),
+        ..Ahead::default()
+    };
+    early::ask(asker, again)?;
+    Ok(Some(grant))
+}

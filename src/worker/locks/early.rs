@@ -1,0 +1,192 @@
+//! The locks and sequence values that a session has got ahead of their use (`src/locks/ahead.rs`).
+//!
+//! They rest on guesses. So the session gives back what it has not used before it waits for any
+//! lock, and when the statement ends that has asked first.
+
+use super::ask;
+use super::session::{Asker, Session, begin, me, takes_part, with};
+use crate::locks::ahead::{Ahead, EARLY_MAX, Grant};
+use crate::locks::key::{Lock, Space};
+use crate::locks::table::{Released, Table};
+use crate::pg::group_locks::with_table;
+use crate::pg::guard::Result;
+use crate::pg::{backend, shmem};
+use crate::process::channel;
+use crate::process::phase::Phase;
+use crate::process::wait::Standing;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+thread_local! {
+    /// Start of a statement, and the locks that it has asked for ahead.
+    static ASKED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
+}
+
+/// Whether the session can ask ahead, and other members are there to be asked.
+#[must_use]
+pub fn is_on() -> bool {
+    let board = shmem::board();
+    board.has_new_defaults()
+        && board.has_peers()
+        && board.tenure() != 0
+        && takes_part()
+        && channel::phase() == Phase::Open
+        && Standing::Granting.holds()
+}
+
+/// Whether a space has its home on another member.
+#[must_use]
+pub fn is_away(space: Space) -> bool {
+    !with_table(|table| table.serves(space))
+}
+
+fn is_missing(table: &Table<'_>, lock: Lock) -> bool {
+    !table.serves(lock.key.space) && !table.holds(me(), lock) && !table.has_early(me(), lock)
+}
+
+/// For each of these locks, whether it would still cost a round trip.
+pub fn missing(locks: impl Iterator<Item = Lock>) -> Vec<bool> {
+    with_table(|table| locks.map(|lock| is_missing(table, lock)).collect())
+}
+
+/// Asks for those of some locks that would cost a round trip.
+pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<()> {
+    let request = Ahead {
+        locks: locks[..locks.len().min(EARLY_MAX)].to_vec(),
+        ..Ahead::default()
+    };
+    ask(asker, request).map(drop)
+}
+
+/// Likewise with values, which [`next_value`] then returns. The session sees the GID of the answer
+/// afterwards. `None` if nobody was asked, or has answered.
+pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
+    if !is_on() {
+        return Ok(None);
+    }
+    let mut seen = BTreeSet::new();
+    request.locks.retain(|lock| seen.insert(*lock));
+    let room = with_table(|table| {
+        request.locks.retain(|lock| is_missing(table, *lock));
+        table.early_room(me()).min(EARLY_MAX)
+    });
+    let has_overflowed = with(|s| s.transaction.has_overflowed);
+    let mut room = if has_overflowed { 0 } else { room };
+    for draw in &mut request.draws {
+        draw.key = draw.key.filter(|_| draw.count as usize <= room);
+        room -= draw.key.map_or(0, |_| draw.count as usize);
+    }
+    request.locks.truncate(room);
+    // One lock is no cheaper this way.
+    if request.locks.len() < 2 && request.draws.is_empty() {
+        return Ok(None);
+    }
+    let Some(tenure) = begin()? else {
+        return Ok(None);
+    };
+    with(|s| {
+        (s.early.has_locks, s.early.asker) = (true, s.early.asker.or(Some(asker)));
+        let round = &mut s.transaction.round;
+        round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
+    });
+    let Some(grant) = ask::ask_ahead(&request, fetched(&request), tenure)? else {
+        // The table may have locks whose GID the session doesn't know.
+        give_back();
+        return Ok(None);
+    };
+    with(|s| s.early.values.extend(&grant.values));
+    ask::await_grant(grant.gid)?;
+    Ok(Some(grant))
+}
+
+/// The table whose home a statement fetches, from its second full request on.
+fn fetched(request: &Ahead) -> Option<Space> {
+    let (statement, (last, before)) = (backend::statement_start(), ASKED.get());
+    let serials = request
+        .draws
+        .iter()
+        .filter_map(|draw| Some((draw.key?.space, draw.count as usize)));
+    let mut all = serials
+        .chain(request.locks.iter().map(|lock| (lock.key.space, 1)))
+        .peekable();
+    let space = all.peek()?.0;
+    let count: usize = all
+        .filter(|(of, _)| *of == space)
+        .map(|(_, count)| count)
+        .sum();
+    let count = count + if statement == last { before } else { 0 };
+    ASKED.set((statement, count));
+    (count >= 2 * EARLY_MAX).then_some(space)
+}
+
+/// Begins to use an early lock of this tenure that is not that of a row. Returns false if the
+/// session has none.
+pub(super) fn adopt(lock: Lock, tenure: u64) -> bool {
+    with(|s| s.early.has_locks) && with_table(|t| t.tenure() == tenure && t.adopt(me(), lock))
+}
+
+/// Takes the next early value of a sequence.
+#[must_use]
+pub fn next_value(sequence: Space) -> Option<i64> {
+    with(|s| {
+        let values = &mut s.early.values;
+        values.retain(|values| values.count > 0);
+        values.iter_mut().find(|v| v.sequence == sequence)?.take()
+    })
+}
+
+/// Whether there is one.
+#[must_use]
+pub fn has_value(sequence: Space) -> bool {
+    with(|s| (s.early.values.iter()).any(|v| v.sequence == sequence && v.count > 0))
+}
+
+/// The values that [`next_value`] is going to return.
+#[must_use]
+pub fn values(sequence: Space) -> Vec<i64> {
+    with(|s| {
+        let own = s.early.values.iter().filter(|v| v.sequence == sequence);
+        own.flat_map(|v| (0..v.count).map(|n| v.nth(n))).collect()
+    })
+}
+
+/// Forgets them, because the sequence is being set.
+pub fn drop_values(sequence: Space) {
+    with(|s| s.early.values.retain(|values| values.sequence != sequence));
+}
+
+/// Changes whenever the session gives back what it has.
+#[must_use]
+pub fn generation() -> u64 {
+    with(|s| s.early.generation)
+}
+
+/// Gives everything back, and waits for nobody.
+pub(super) fn give_back() {
+    if with(|s| s.early.asker.is_some()) {
+        with(Session::give_back_early);
+        ask::wake_manager();
+    }
+}
+
+/// Called when a statement needs no more locks. If it has asked first, gives everything back.
+pub fn done(asker: Asker) {
+    if with(|s| s.early.asker != Some(asker)) {
+        return;
+    }
+    // No NOWAIT can meet the lock of a name or of a catalog's row.
+    let is_seen = asker != Asker::Schema
+        || with_table(|table| {
+            table
+                .early_locks(me())
+                .any(|lock| !lock.key.space.is_relation())
+        });
+    with(|s| {
+        let before = s.released;
+        s.give_back_early();
+        if !is_seen {
+            s.released = before.max(s.released.min(Released::Awaited));
+        }
+    });
+    ask::flush();
+}

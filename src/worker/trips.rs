@@ -1,0 +1,36 @@
+//! The round trips of this session, for EXPLAIN and `pg_stat_replication_round_trips`.
+
+use crate::pg::{plan_rows, shmem};
+use crate::shmem::trips::{Purpose, Trips};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+thread_local! {
+    static OWN: Trips = Trips::default();
+    /// What the last one was for.
+    static LAST: Cell<Option<Purpose>> = const { Cell::new(None) };
+}
+
+/// Counts round trips that have just ended. A member that is alone makes none.
+pub fn note(purpose: Purpose, count: u64, since: Instant) {
+    if shmem::board().has_peers() {
+        let time = since.elapsed();
+        LAST.set(Some(purpose));
+        OWN.with(|own| own.add(purpose, count, time));
+        shmem::sessions().trips.add(purpose, count, time);
+        plan_rows::add_trips(count, time.as_micros() as u64);
+    }
+}
+
+/// Counts the wait of a commit for the members with a read lease. On the leader it is part of the
+/// commit's one round trip. Elsewhere it is a second one, which a release of locks shares.
+pub fn note_promises(since: Instant) {
+    let is_shared = shmem::board().leads() || LAST.get() == Some(Purpose::Release);
+    note(Purpose::Commit, (!is_shared).into(), since);
+}
+
+/// The round trips of this session so far, and the time in them.
+#[must_use]
+pub fn of_session(purpose: Purpose) -> (u64, Duration) {
+    OWN.with(|own| own.of(purpose))
+}

@@ -1,0 +1,304 @@
+//! A statement takes one round trip for all its locks, and behaves as if it took them one by one.
+
+use super::{TABLE, Waiting, fails, number, run, session, text, three};
+use crate::support::{PATIENCE, TestGroup};
+use postgres::Client;
+use postgres_r::local_group::server::wait_for;
+use std::io::Write;
+
+const SHOP: &str = "
+    CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE, seen int4 DEFAULT 0);
+    CREATE TABLE products (id int4 GENERATED ALWAYS AS IDENTITY PRIMARY KEY, stock int4);
+    CREATE TABLE orders (id bigserial PRIMARY KEY, user_id int8 REFERENCES users, token uuid UNIQUE DEFAULT gen_random_uuid());
+    CREATE TABLE lines (id serial PRIMARY KEY, order_id int8 REFERENCES orders ON DELETE CASCADE, product_id int8 REFERENCES products);
+    CREATE INDEX ON lines (order_id);
+    CREATE TABLE events (id bigserial PRIMARY KEY, v int4);
+    CREATE TABLE jobs (id int4 PRIMARY KEY, done bool DEFAULT false);
+    CREATE TABLE kv (k int4 PRIMARY KEY, v int4) PARTITION BY HASH (k);
+    CREATE TABLE kv0 PARTITION OF kv FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+    CREATE TABLE kv1 PARTITION OF kv FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+    CREATE TABLE wide (k int4 PRIMARY KEY, v int4);
+    INSERT INTO users (email) SELECT generate_series(1, 500);
+    INSERT INTO products (stock) SELECT generate_series(1, 500);
+    INSERT INTO jobs SELECT generate_series(1, 500);
+    INSERT INTO kv SELECT generate_series(1, 500), 0;
+    INSERT INTO wide SELECT generate_series(1, 4000, 2), 0;";
+
+fn trips(client: &mut Client) -> i64 {
+    let sql = "SELECT sum(session_round_trips) FROM pg_stat_replication_round_trips";
+    number(client, sql)
+}
+
+/// The round trips of some work on the member that needs most. Members take turns, as behind a
+/// balancer. The best of three runs counts, because a sequence's home needs new values now and then.
+fn slowest(clients: &mut [Client; 3], work: impl Fn(&mut Client, usize)) -> i64 {
+    let mut best = [i64::MAX; 3];
+    for run in 0..9 {
+        let client = &mut clients[run % 3];
+        let before = trips(client);
+        work(client, run + 1);
+        best[run % 3] = best[run % 3].min(trips(client) - before);
+    }
+    best.into_iter().max().expect("three members")
+}
+
+/// Checks transactions, in which `$n` differs each time. A COMMIT takes two round trips.
+fn assert_trips(group: &TestGroup, cases: &[(&str, i64)]) {
+    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    let count = |(sql, _): &(&'_ str, i64)| {
+        let work = |client: &mut Client, n: usize| {
+            let statements = sql.replace("$n", &n.to_string());
+            statements.split("; ").for_each(|one| run(client, one));
+        };
+        slowest(&mut clients, work)
+    };
+    let found = cases.iter().zip(cases.iter().map(count));
+    let wrong: Vec<_> = found.filter(|(case, trips)| case.1 != *trips).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    group.assert_identical();
+}
+
+/// A member that is not the home of a table's rows.
+fn away(group: &TestGroup, table: &str) -> usize {
+    let is_away = |member: &usize| {
+        let mut client = session(group, *member, "BEGIN");
+        run(
+            &mut client,
+            &format!("SELECT FROM {table} LIMIT 1 FOR KEY SHARE"),
+        );
+        let is_away = trips(&mut client) > 0;
+        run(&mut client, "ROLLBACK");
+        is_away
+    };
+    [2, 3, 1].into_iter().find(is_away).expect("one home")
+}
+
+#[test]
+fn a_statement_on_rows_takes_one_round_trip() {
+    assert_trips(
+        &three("trips-rows", SHOP),
+        &[
+            ("SELECT FROM users WHERE id = $n", 0),
+            ("UPDATE users SET seen = 1 WHERE id = $n", 3),
+            ("INSERT INTO events (v) VALUES (1)", 3),
+            ("INSERT INTO events (v) SELECT generate_series(1, 50)", 3),
+            (
+                "INSERT INTO users (email) VALUES ('a$n'), ('b$n'), ('c$n') RETURNING id",
+                3,
+            ),
+            (
+                "BEGIN; INSERT INTO orders (user_id) VALUES ($n); \
+                 INSERT INTO lines (order_id, product_id) SELECT currval('orders_id_seq'), $n * 5 + g FROM generate_series(1, 5) g; \
+                 UPDATE products SET stock = stock - 1 WHERE id BETWEEN $n * 5 + 1 AND $n * 5 + 5; COMMIT",
+                5,
+            ),
+            (
+                "UPDATE lines SET product_id = product_id + 100 WHERE order_id = $n",
+                3,
+            ),
+            ("DELETE FROM orders WHERE id = $n", 3),
+            (
+                "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
+                3,
+            ),
+            ("UPDATE wide SET v = v + 1 WHERE k BETWEEN 1001 AND 3000", 3),
+            (
+                "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
+                3,
+            ),
+            ("UPDATE kv SET v = v + 1 WHERE k < 50", 3),
+            (
+                "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
+                3,
+            ),
+            (
+                "BEGIN; SELECT FROM kv WHERE k < 50 FOR UPDATE; UPDATE kv SET v = 0 WHERE k < 50; COMMIT",
+                3,
+            ),
+            (
+                "UPDATE jobs SET done = true WHERE id IN (SELECT id FROM jobs WHERE NOT done ORDER BY id LIMIT 10 FOR UPDATE SKIP LOCKED)",
+                3,
+            ),
+            (
+                "BEGIN; SET LOCAL replication_row_locks = commit; UPDATE users SET seen = 2; UPDATE kv SET v = 2; COMMIT",
+                3,
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_schema_change_takes_one_round_trip() {
+    assert_trips(
+        &three("trips-schema", SHOP),
+        &[
+            (
+                "BEGIN; CREATE TABLE m$n (id bigserial PRIMARY KEY, u int8 REFERENCES users, v text UNIQUE); \
+                 ALTER TABLE m$n ADD w int4; CREATE INDEX ON m$n (w); COMMIT",
+                5,
+            ),
+            (
+                "CREATE TABLE d$n (id serial PRIMARY KEY, v text UNIQUE); DROP TABLE d$n",
+                6,
+            ),
+            ("ALTER TABLE events ADD c$n int4", 3),
+            ("CREATE INDEX ON events (c$n)", 3),
+            ("BEGIN; LOCK TABLE events; COMMIT", 2),
+            (
+                "SELECT pg_advisory_lock(1); SELECT pg_advisory_lock(2); SELECT pg_advisory_unlock_all()",
+                3,
+            ),
+        ],
+    );
+}
+
+#[test]
+fn copy_asks_for_many_values_keys_and_parents_at_once() {
+    let group = three("trips-copy", SHOP);
+    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    let copy = |client: &mut Client, _| {
+        let mut rows = client
+            .copy_in("COPY lines (product_id) FROM STDIN")
+            .expect("COPY");
+        (1..=200).for_each(|product| writeln!(rows, "{product}").expect("a row"));
+        rows.finish().expect("COPY");
+    };
+    // Two requests for values, one for locks, and the commit.
+    assert_eq!(slowest(&mut clients, copy), 5);
+    let ids = "SELECT (count(*), min(id), max(id)) FROM lines";
+    assert_eq!(text(&mut clients[0], ids), "(1800,1,1800)");
+    group.assert_identical();
+}
+
+#[test]
+fn explain_and_the_view_show_the_round_trips() {
+    let group = three("trips-shown", TABLE);
+    let mut client = session(&group, away(&group, "t"), "BEGIN");
+    let mut explain = |sql: &str| {
+        let lines = client
+            .query(&format!("EXPLAIN (ANALYZE) {sql}"), &[])
+            .expect(sql);
+        let lines = lines.iter().map(|line| line.get::<_, String>(0));
+        lines
+            .filter(|line| line.starts_with("Round Trip"))
+            .collect::<Vec<_>>()
+    };
+    let shown = explain("UPDATE t SET v = 1");
+    assert_eq!(shown[0], "Round Trips: 1");
+    assert!(shown[1].starts_with("Round Trip Time: ") && shown[1].ends_with(" ms"));
+    assert_eq!(explain("UPDATE t SET v = 2"), [""; 0]);
+    let view = "SELECT string_agg(concat_ws(' ', purpose, session_round_trips, session_time > 0, round_trips > session_round_trips), ',')
+        FROM pg_stat_replication_round_trips WHERE session_round_trips > 0";
+    assert_eq!(text(&mut client, view), "rows 1 t t");
+}
+
+#[test]
+fn a_statement_that_waits_holds_no_row_that_it_has_not_reached() {
+    let group = three("trips-waits", TABLE);
+    let member = away(&group, "t");
+    // The row is locked by a session of the same member, and then by one of another.
+    for other in [member, member % 3 + 1] {
+        let mut holder = session(&group, other, "BEGIN; UPDATE t SET v = v WHERE id = 4");
+        let sql =
+            "UPDATE t SET v = v + 1 WHERE id IN (SELECT id FROM t ORDER BY id FOR NO KEY UPDATE)";
+        let waiting = Waiting::begin(&group, group.client(member), sql);
+        // One server has no deadlock here.
+        run(&mut holder, "UPDATE t SET v = v + 10 WHERE id > 4");
+        fails(
+            &mut group.client(other),
+            "SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT",
+            "55P03",
+        );
+        run(&mut holder, "COMMIT");
+        waiting.ends_with("00000");
+    }
+    let values = "SELECT array_agg(v ORDER BY id) FROM t";
+    assert_eq!(
+        text(&mut group.client(1), values),
+        "{2,2,2,2,22,22,22,22,22,22}"
+    );
+    group.assert_identical();
+}
+
+#[test]
+fn what_a_statement_has_not_used_is_free_when_it_ends() {
+    let group = three(
+        "trips-unused",
+        &format!(
+            "{TABLE} CREATE TABLE e (id serial PRIMARY KEY, v int4 CHECK (v < 3), seen int8);
+            CREATE FUNCTION odd() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN CASE WHEN NEW.id % 2 = 1 THEN NEW END; END';
+            CREATE TRIGGER odd BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION odd();
+            CREATE TABLE c (id int4 PRIMARY KEY, t int4 REFERENCES t); INSERT INTO c VALUES (1, 1);
+            CREATE FUNCTION orphan() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.t = NULL; RETURN NEW; END';
+            CREATE TRIGGER orphan BEFORE INSERT ON c FOR EACH ROW EXECUTE FUNCTION orphan();"
+        ),
+    );
+    let member = away(&group, "t");
+    let (mut client, mut other) = (group.client(member), group.client(member % 3 + 1));
+    run(&mut client, "BEGIN; INSERT INTO c VALUES (2, 2), (3, 3)");
+    run(&mut other, "SELECT FROM t FOR UPDATE NOWAIT");
+    run(
+        &mut client,
+        "SAVEPOINT s; UPDATE t SET v = 1; ROLLBACK TO s",
+    );
+    run(&mut other, "SELECT FROM t FOR UPDATE NOWAIT");
+    run(&mut client, "COMMIT");
+
+    // As on one server, the row that fails has taken a value, and the later ones have not.
+    fails(
+        &mut client,
+        "INSERT INTO e (v) SELECT generate_series(1, 20)",
+        "23514",
+    );
+    assert_eq!(number(&mut client, "SELECT currval('e_id_seq')"), 3);
+    assert_eq!(number(&mut other, "SELECT nextval('e_id_seq')"), 4);
+    // Nothing is computed ahead of a function that could tell.
+    run(
+        &mut client,
+        "INSERT INTO e (v, seen) SELECT 0, currval('e_id_seq') FROM generate_series(1, 3)",
+    );
+    run(
+        &mut client,
+        "INSERT INTO e (id, v) VALUES (DEFAULT, 1), (DEFAULT, 2), (nextval('e_id_seq') + 10, 2)",
+    );
+    let rows = "SELECT string_agg(concat_ws(':', id, seen), ' ' ORDER BY id) FROM e";
+    assert_eq!(text(&mut other, rows), "5:3 6:5 7:6 8 9 20");
+    group.assert_identical();
+}
+
+#[test]
+fn a_claim_passes_over_many_taken_jobs_at_once() {
+    let group = three("trips-queue", SHOP);
+    let member = away(&group, "jobs");
+    let busy = "BEGIN; SELECT FROM jobs WHERE id <= 300 AND id <> 7 FOR UPDATE";
+    let _holder = session(&group, member % 3 + 1, busy);
+    let mut worker = session(&group, member, "BEGIN");
+    let claim = "SELECT array_agg(id) FROM (SELECT id FROM jobs ORDER BY id LIMIT 3 FOR UPDATE SKIP LOCKED) j";
+    assert_eq!(text(&mut worker, claim), "{7,301,302}");
+    assert!((1..=2).contains(&trips(&mut worker)));
+    assert_eq!(
+        text(&mut session(&group, member, "BEGIN"), claim),
+        "{303,304,305}"
+    );
+}
+
+#[test]
+fn the_default_home_follows_the_leader() {
+    let group = three("trips-leader", TABLE);
+    let member = away(&group, "t");
+    group.execute(1, &format!("ALTER DATABASE app SET LEADER NUMBER {member}"));
+    let mut client = group.client(member);
+    // Advisory locks have no other home.
+    let is_free_of_trips = || {
+        let before = trips(&mut client);
+        run(&mut client, "SELECT pg_advisory_xact_lock(1)");
+        (trips(&mut client) == before).then_some(())
+    };
+    wait_for(PATIENCE, is_free_of_trips).expect("the home comes");
+    let before = trips(&mut client);
+    run(
+        &mut client,
+        "BEGIN; UPDATE t SET v = 1; INSERT INTO t VALUES (11); COMMIT",
+    );
+    assert_eq!(trips(&mut client) - before, 1);
+}

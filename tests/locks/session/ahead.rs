@@ -1,0 +1,111 @@
+//! A session asks for the locks of its transaction at once, as `src/worker/locks/early.rs` does.
+
+use super::{Context, SEQUENCE, Session, State, bar, choose};
+use crate::world::Plant;
+use postgres_r::ids::Gid;
+use postgres_r::locks::ahead::{Ahead, Choice, Draw, SerialKey};
+use postgres_r::locks::frame::Ticket;
+use postgres_r::locks::key::{Lock, Space};
+use postgres_r::locks::request::Question;
+use postgres_r::locks::server::Server;
+use postgres_r::locks::table::Released;
+use postgres_r::writeset::hash::{KeyHash, What};
+
+const SERIAL: SerialKey = SerialKey {
+    space: Space(20, 0),
+    prefix: KeyHash::new(20, What::Row),
+};
+
+impl Session {
+    pub(super) fn ask_ahead(&mut self, c: &mut Context<'_>) {
+        let wrong = choose(c.rng, false);
+        let mut request = Ahead::default();
+        for lock in self.plan.iter().rev().chain([&wrong]) {
+            if !lock.mode.is_weak()
+                && !lock.key.space.is_advisory()
+                && !request.locks.contains(lock)
+            {
+                request.locks.push(*lock);
+                request
+                    .locks
+                    .extend((lock.key.space == Space::OBJECTS).then(|| bar(*lock)));
+            }
+        }
+        if c.rng.per_mille(200) {
+            let (limit, seen) = (c.rng.between(1, 3) as u32, c.machine.visible());
+            request.choice = Some(Choice { limit, seen });
+        } else if c.rng.per_mille(400) {
+            request.draws.push(Draw {
+                sequence: SEQUENCE,
+                count: c.rng.between(1, 3) as u32,
+                after: Gid::ZERO,
+                key: Some(SERIAL),
+            });
+        }
+        self.number += 1;
+        let (slot, number) = (self.slot as u32, self.number);
+        c.machine.with_table(|table| table.set_asking(slot, number));
+        let fetches = c.rng.per_mille(c.scenario.fetching).then_some(SERIAL.space);
+        c.ahead = Some((Ticket { slot, number }, request, fetches));
+        self.state = State::Ahead(c.check.highest(SEQUENCE));
+    }
+
+    pub(super) fn await_early(&mut self, c: &mut Context<'_>, before: i64) {
+        let Some((_, grant)) = self.grant.take_if(|(number, _)| *number == self.number) else {
+            if c.rng.per_mille(5 * c.scenario.cancelling) {
+                c.check.count("withdrawn");
+                self.end(c, Gid::ZERO);
+            }
+            return;
+        };
+        let ignores = c.scenario.plant == Some(Plant::IgnoresEarlyGid);
+        (self.early_gid, self.state) = (if ignores { Gid::ZERO } else { grant.gid }, State::Ready);
+        if !grant.busy.is_empty() {
+            c.check.count("skipped");
+            self.plan.retain(|lock| !grant.busy.contains(lock));
+        }
+        for mut values in grant.values {
+            for value in std::iter::from_fn(|| values.take()).take(c.rng.between(0, 3) as usize) {
+                c.check.value(SEQUENCE, value, before);
+                c.check.count("early value");
+                self.plan.push(SERIAL.lock(c.machine.hash_integer(value)));
+            }
+            if values.count > 0 {
+                c.check.count("put back");
+                self.tell(c, Question::PutBack { values });
+            }
+        }
+    }
+
+    /// Begins to use an early lock, if the session has it.
+    pub(super) fn adopt(&mut self, c: &mut Context<'_>, lock: Lock) -> bool {
+        let has_it = c.machine.with_table(|t| t.adopt(self.slot as u32, lock));
+        if has_it {
+            c.check.count(match lock.key {
+                key if key.space == Space::BARS => "early bar",
+                key if key.space.is_relation() && key.id > u64::from(u32::MAX) => "serial key",
+                _ => "early lock",
+            });
+        }
+        has_it
+    }
+
+    pub(super) fn before_wait(&mut self, c: &mut Context<'_>) {
+        if c.scenario.plant != Some(Plant::KeepsEarly) {
+            self.give_back(c);
+        }
+    }
+
+    pub(super) fn give_back(&mut self, c: &mut Context<'_>) {
+        let (slot, gid) = (self.slot as u32, c.machine.visible());
+        if c.machine.with_table(|table| table.release_early(slot, gid)) != Released::Quietly {
+            c.check.count("given back");
+            self.tell(c, Question::Flush {});
+        }
+    }
+
+    fn tell(&self, c: &mut Context<'_>, question: Question) {
+        let slot = self.slot as u32;
+        c.questions.push((Ticket { slot, number: 0 }, question));
+    }
+}
