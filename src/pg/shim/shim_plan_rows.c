@@ -143,7 +143,6 @@ note_plan(Plan *plan, Facts *facts)
 		case T_MergeJoin:
 		case T_HashJoin:
 			expressions = ((Join *) plan)->joinqual;
-			facts->out->may_stop |= ((Join *) plan)->jointype == JOIN_ANTI;
 			break;
 		case T_Limit:
 			expressions = list_make2(((Limit *) plan)->limitOffset, ((Limit *) plan)->limitCount);

@@ -38,8 +38,8 @@ enum Kind {
     Query {
         /// Most rows that it returns in this run.
         count: Option<usize>,
-        /// What LIMIT takes of its nodes; `None` for all.
-        bounds: Vec<(Node, Option<usize>)>,
+        /// What LIMIT takes of its nodes.
+        bounds: Vec<(Node, usize)>,
         /// The nodes that have run, each with its buffer if it has one.
         nodes: Vec<(Node, Option<Rc<RefCell<Buffer>>>)>,
     },
@@ -104,12 +104,12 @@ pub fn query_done(query: Query) {
     early::done(Asker::Query(query));
 }
 
-/// Called when a LIMIT is going to take so many rows of a LockRows node.
+/// Called when a LIMIT is going to take so many rows of a LockRows node. `None` if it can't tell.
 pub fn bound(node: Node, rows: Option<usize>) {
     with(node.query(), |kind| {
         if let Kind::Query { bounds, .. } = kind {
             bounds.retain(|(other, _)| *other != node);
-            bounds.push((node, rows));
+            bounds.extend(rows.map(|rows| (node, rows)));
         }
         Some(())
     });
@@ -155,7 +155,7 @@ pub fn next_row(node: Node) -> Result<Option<*mut sys::TupleTableSlot>> {
         }
     };
     // No node runs within itself.
-    let next = buffer.map(|buffer| buffer.borrow_mut().next(bound.flatten().or(count)));
+    let next = buffer.map(|buffer| buffer.borrow_mut().next(bound.or(count)));
     next.transpose()
 }
 

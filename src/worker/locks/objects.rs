@@ -192,6 +192,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
         });
         let outcome = ask_for(lock, patience, bars, tenure);
         if let Ok(Outcome::Granted(gid)) = outcome {
+            early::done(Asker::Request);
             ask::await_grant(gid)?;
             return Ok(true);
         }
@@ -241,7 +242,6 @@ fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Ou
         return Ok(first);
     };
     if early::adopt(lock.as_bar(), tenure) {
-        early::done(Asker::Request);
         return Ok(first);
     }
     Ok(match ask_for_bars(lock, patience, tenure)? {
