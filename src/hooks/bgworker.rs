@@ -1,6 +1,6 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
-use super::errors;
+use super::{errors, xids};
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
@@ -66,6 +66,7 @@ pub fn postmaster_start() -> Result<()> {
     shmem::set_wake_fd(std::os::fd::OwnedFd::from(wake).into_raw_fd());
     classify::install();
     errors::install();
+    xids::install();
     // SAFETY: in the postmaster, where static workers are registered.
     guard::call0(|e| unsafe { sys::pgr_shim_register_coordinator(COORDINATOR_RESTART_SECONDS, e) })
 }

@@ -29,3 +29,4 @@ mod two_phase;
 mod version;
 mod victim;
 mod wal;
+mod xids;

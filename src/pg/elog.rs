@@ -1,7 +1,7 @@
 //! Writes to PostgreSQL's log, also for `tracing`.
 
 use super::{guard, sys};
-use std::ffi::{CString, c_int};
+use std::ffi::{CStr, CString, c_int};
 use std::fmt::Write as _;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -13,6 +13,14 @@ pub fn log(level: u32, message: &str) {
     let text = CString::new(message.replace('\0', "?")).expect("no NUL is left");
     // SAFETY: `text` is a C string that outlives the call, the level is below ERROR.
     let _ = guard::call0(|e| unsafe { sys::pgr_shim_log(level as c_int, text.as_ptr(), e) });
+}
+
+/// Gives the client a WARNING with a DETAIL and a HINT.
+pub fn warn(message: &CStr, detail: &CStr, hint: &CStr) -> guard::Result<()> {
+    // SAFETY: C strings that outlive the call.
+    guard::call0(|e| unsafe {
+        sys::pgr_shim_warn(message.as_ptr(), detail.as_ptr(), hint.as_ptr(), e)
+    })
 }
 
 /// Sends `tracing` events of this process to PostgreSQL's log. Only for processes with one thread.

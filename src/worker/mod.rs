@@ -57,6 +57,8 @@ pub mod two_phase;
 pub mod unlogged;
 #[cfg(feature = "server")]
 pub mod victim;
+#[cfg(feature = "server")]
+pub mod xids;
 
 /// Called when a transaction has ended at all levels.
 #[cfg(feature = "server")]

@@ -79,6 +79,15 @@ pgr_shim_log(int level, const char *message, ErrorData **edata)
 			  RESUME_INTERRUPTS());
 }
 
+/* A WARNING for a client, where an error may be raised. */
+int
+pgr_shim_warn(const char *message, const char *detail, const char *hint, ErrorData **edata)
+{
+	PGR_GUARD(edata,
+			  ereport(WARNING, errmsg_internal("%s", message), errdetail_internal("%s", detail),
+					  errhint("%s", hint)));
+}
+
 int
 pgr_shim_check_interrupts(ErrorData **edata)
 {

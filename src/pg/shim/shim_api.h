@@ -248,6 +248,8 @@ extern void pgr_shim_throw(const char *sqlstate, const char *message, const char
 						   const char *hint) __attribute__((noreturn));
 extern void pgr_shim_rethrow(ErrorData *edata) __attribute__((noreturn));
 extern int	pgr_shim_log(int level, const char *message, ErrorData **edata);
+extern int	pgr_shim_warn(const char *message, const char *detail, const char *hint,
+						  ErrorData **edata);
 extern int	pgr_shim_check_interrupts(ErrorData **edata);
 extern int	pgr_shim_call(void (*function) (void *), void *argument, ErrorData **edata);
 extern int	pgr_shim_stop_point(const char *name, ErrorData **edata);
@@ -890,6 +892,20 @@ typedef struct PgrOutput
 struct LogicalDecodingContext;
 extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
 extern void pgr_shim_set_output(PgrOutput positions);
+
+/* shim_xids.c */
+
+/* What a query does with transaction IDs.  Shared tables are the permanent ones of users. */
+typedef struct PgrXidUses
+{
+	bool		reads_xmin;		/* of a shared table */
+	bool		stores_xid;		/* its own, in a shared table */
+	bool		takes_snapshot; /* as a value */
+	bool		has_tables;
+	bool		has_shared_tables;
+} PgrXidUses;
+
+extern void pgr_shim_watch_xids(void);
 
 /* shim_statistics.c */
 extern int	pgr_shim_written_statistics(Relation rel, List **out, ErrorData **edata);

@@ -28,6 +28,7 @@ mod tables;
 mod trips;
 mod two_phase;
 mod whole_server;
+mod xids;
 
 use crate::support::{PATIENCE, TestGroup, group_with, options};
 use postgres::{Client, Error};

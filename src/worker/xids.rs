@@ -1,0 +1,26 @@
+//! Warns of queries that rely on transaction ids. Each member has its own, so such a query gives
+//! wrong results without an error once its client comes to another member.
+
+use crate::pg::guard::Result;
+use crate::pg::{elog, sys};
+
+/// Called before a query is planned. Returns whether the client was warned.
+pub fn warn(uses: sys::PgrXidUses) -> Result<bool> {
+    // A snapshot beside catalogs or temporary tables alone meets only ids of this member.
+    let compares_snapshot = uses.takes_snapshot && (uses.has_shared_tables || !uses.has_tables);
+    let (detail, hint) = if uses.reads_xmin {
+        (
+            c"The query reads xmin of a replicated table. On another member, a row's current version does not match, and an old one may.",
+            c"Use a version column. Or keep all sessions of this application on one member, and set \"replication_xid_warning\" to off.",
+        )
+    } else if uses.stores_xid || compares_snapshot {
+        (
+            c"The query stores a transaction ID, or gets a snapshot to compare IDs with. A reader that does so skips rows of other members.",
+            c"Mark the rows that were read, or use a failover slot. Or keep all sessions of this application on one member, and set \"replication_xid_warning\" to off.",
+        )
+    } else {
+        return Ok(false);
+    };
+    let message = c"transaction IDs differ between the members of a replication group";
+    elog::warn(message, detail, hint).map(|()| true)
+}
