@@ -99,6 +99,8 @@ pub const READ_POINTS_MAX: usize = 256;
 /// With more keys than this, a changeset no longer names new index entries for SERIALIZABLE
 /// searches.
 pub const ENTRY_KEYS_MAX: u32 = 8 << 10;
+/// Exported snapshots that the members can share at a time. Each takes a process on every member.
+pub const EXPORTS_MAX: usize = 16;
 /// Maximum number of relations in a reservation. They fit into one imessage.
 pub const RESERVED_RELATIONS_MAX: usize = 8;
 /// Maximum number of changesets of other members during a reservation.

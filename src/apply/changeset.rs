@@ -10,8 +10,10 @@ use super::read_ahead::Window;
 use super::row_change::{Change, Run};
 use super::rows::NewRow;
 use super::tables::BATCH_ROWS;
-use super::{databases, failover, row_check, sequences};
-use crate::capture::message::{CHECKS, DATABASES, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, ROLES};
+use super::{databases, exports, failover, row_check, sequences};
+use crate::capture::message::{
+    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, ROLES,
+};
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
@@ -231,6 +233,10 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == FAILOVER_SLOTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
                 beside_rows(memory, relation, || failover::handle(content, header, gid))
+            }
+            Entry::Message { prefix, content } if prefix == EXPORTS => {
+                let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
+                exports::handle(content, header, gid)
             }
             Entry::Message { prefix, content } if prefix == MAINTENANCE => {
                 applier.maintain(content, position.map(|(header, _)| header.origin))

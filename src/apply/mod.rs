@@ -7,6 +7,7 @@ pub mod changeset;
 mod current;
 mod databases;
 pub mod deputy;
+mod exports;
 mod failover;
 pub mod helper;
 mod index_entries;

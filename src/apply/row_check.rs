@@ -76,9 +76,21 @@ fn await_snapshot(
 ) -> Result<()> {
     question.ask(shmem::my_slot(), about, gid);
     latch::wake(process);
-    let waited = Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
-        .at_most(patience)
-        .until(|| Ok(question.asked().is_none()));
+    let waited = await_release(question, gid, patience, || false);
     question.close(gid);
     waited.map(drop)
+}
+
+/// Waits until a process has its snapshot, or `is_gone`. Returns whether it has closed the
+/// question. After an error, the question is still open.
+pub(super) fn await_release(
+    question: &Question,
+    gid: Gid,
+    patience: Duration,
+    is_gone: impl Fn() -> bool,
+) -> Result<bool> {
+    Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
+        .at_most(patience)
+        .until(|| Ok(question.asked().is_none() || is_gone()))?;
+    Ok(!question.close(gid))
 }

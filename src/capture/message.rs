@@ -23,6 +23,8 @@ pub const FAILOVER_SLOTS: &CStr = c"postgres_r failover slots";
 
 /// Prefix of messages about maintenance (`maintenance.rs`). No session can send one.
 pub const MAINTENANCE: &CStr = c"postgres_r maintenance";
+/// Prefix of messages about exported snapshots (`shmem/exports.rs`). No session can send one.
+pub const EXPORTS: &CStr = c"postgres_r exports";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
@@ -34,6 +36,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         DATABASES,
         FAILOVER_SLOTS,
         MAINTENANCE,
+        EXPORTS,
         pins::PREFIX,
     ]
     .contains(&prefix)

@@ -2,6 +2,7 @@
 
 pub mod accepting;
 pub mod add_database;
+pub mod exports;
 pub mod failover_slots;
 pub mod local_objects;
 pub mod lock_waits;

@@ -134,8 +134,10 @@ pub mod feature {
     pub const EQUAL_DATABASES: u8 = 17;
     /// Deputies, editions of the defaults, and members that give up their homes and leases.
     pub const DEPUTIES: u8 = 18;
+    /// Exported snapshots that all members have.
+    pub const SNAPSHOTS: u8 = 19;
     /// Newest feature of this release.
-    pub const ALL: u8 = DEPUTIES;
+    pub const ALL: u8 = SNAPSHOTS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

@@ -30,6 +30,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
             Background::Sender => member::healing::processes::sender(),
             Background::Receiver => member::healing::processes::receiver(),
             Background::Inspector => member::healing::own_data::inspector(),
+            Background::SnapshotKeeper => member::snapshot_keeper::main(),
             Background::SlotKeeper => member::failover::keeper::main(),
             Background::SlotCopier => member::failover::copier::main(),
             Background::DatabaseChecker

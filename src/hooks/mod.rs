@@ -20,6 +20,7 @@ mod retry;
 mod schema;
 mod sequence;
 mod server;
+mod snapshots;
 mod stat;
 mod subscription;
 mod timeline;

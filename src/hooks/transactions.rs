@@ -2,10 +2,11 @@
 //! has them.
 
 use crate::capture::{schema, scope, serializable, transaction as captured, unlogged};
+use crate::commands::exports;
 use crate::member::collations;
 use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::{sys, transaction};
+use crate::pg::{snapshots, sys, transaction};
 use crate::process::phase::Phase;
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
@@ -64,6 +65,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             fragments::end();
             serializable::discard();
             worker::ended();
+            exports::end();
             membership::leave_group();
         });
     }
@@ -89,6 +91,8 @@ extern "C" fn on_subxact(
             victim::subtransaction_aborted();
             locks::subtransaction_aborted(ended);
             large::subtransaction_aborted();
+            // Its locks no longer tell that it has read anything.
+            snapshots::set_fixed(true);
         }
         _ => {}
     });
@@ -104,6 +108,7 @@ extern "C" fn on_exit(_code: c_int, _arg: sys::Datum) {
         if channel::phase() == Phase::Multicast {
             session::resign();
         }
+        exports::end();
         fresh::end_invalidations();
         channel::leaves();
         locks::leave();

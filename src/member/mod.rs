@@ -24,5 +24,6 @@ pub mod remote_catalogs;
 mod renumber;
 pub mod row_check;
 pub mod site;
+pub mod snapshot_keeper;
 pub mod subscription;
 mod trust;

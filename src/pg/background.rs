@@ -39,10 +39,12 @@ pub enum Background {
     ContentLister,
     /// Does maintenance for a session of another member.
     Deputy,
+    /// Holds a snapshot that a session of another member has exported.
+    SnapshotKeeper,
 }
 
 impl Background {
-    const ALL: [Background; 16] = [
+    const ALL: [Background; 17] = [
         Self::IndexBuilder,
         Self::ViewMaker,
         Self::ViewMakerForOne,
@@ -59,6 +61,7 @@ impl Background {
         Self::UnloggedLister,
         Self::ContentLister,
         Self::Deputy,
+        Self::SnapshotKeeper,
     ];
 
     /// The argument of its main function. No helper has such a number.
@@ -83,6 +86,7 @@ impl Background {
                 c"replication copy"
             }
             Self::Deputy => c"replication deputy",
+            Self::SnapshotKeeper => c"replication snapshot keeper",
             Self::SlotKeeper => c"replication slot keeper",
             Self::SlotCopier => c"replication slot copy",
             Self::DatabaseChecker

@@ -44,6 +44,7 @@ pub mod search;
 pub mod sequence;
 pub mod shmem;
 pub mod slots;
+pub mod snapshots;
 pub mod statistics;
 pub mod sys;
 pub mod text;

@@ -5,6 +5,7 @@ use super::cancels::Cancels;
 use super::conflicts::Conflicts;
 use super::databases::Databases;
 use super::dependents::Dependents;
+use super::exports::Exports;
 use super::failover::FailoverSlots;
 use super::firing::Firing;
 use super::health::{Disks, HealthTable};
@@ -263,6 +264,8 @@ pub struct Chores {
     pub checks: Checks,
     /// The database that this server takes from a group.
     pub copying: Copying,
+    /// Exported snapshots that all members have.
+    pub exports: Exports,
 }
 
 /// What any process may write.

@@ -8,6 +8,7 @@ pub mod conflicts;
 pub mod control;
 pub mod databases;
 pub mod dependents;
+pub mod exports;
 pub mod failover;
 pub mod firing;
 pub mod health;

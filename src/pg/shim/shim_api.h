@@ -893,6 +893,17 @@ struct LogicalDecodingContext;
 extern void pgr_shim_show_positions(struct LogicalDecodingContext *ctx);
 extern void pgr_shim_set_output(PgrOutput positions);
 
+/* shim_snapshots.c */
+extern int	pgr_shim_take_snapshot(Snapshot *out, ErrorData **edata);
+extern int	pgr_shim_export_as(Snapshot snapshot, int isolation, bool is_read_only,
+							   const char **out, ErrorData **edata);
+extern bool pgr_shim_is_bare_query(void);
+extern int	pgr_shim_adopt_snapshot(Snapshot snapshot, ErrorData **edata);
+extern int	pgr_shim_shows_more(Snapshot snapshot, bool *out, ErrorData **edata);
+extern XLogRecPtr pgr_shim_end_of_records(void);
+extern int	pgr_shim_start_slot_at(XLogRecPtr lsn, ErrorData **edata);
+extern int	pgr_shim_pstrdup(const char *text, const char **out, ErrorData **edata);
+
 /* shim_xids.c */
 
 /* What a query does with transaction IDs.  Shared tables are the permanent ones of users. */

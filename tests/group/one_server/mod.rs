@@ -23,6 +23,7 @@ mod rows;
 mod sequences;
 mod sick;
 mod signals;
+mod snapshots;
 mod switch;
 mod tables;
 mod trips;

@@ -116,6 +116,9 @@ pgr_xid_assigned(void)
 /* Processes that do maintenance for sessions of other members at the same time. */
 #define PGR_DEPUTIES_MAX 16
 
+/* Exported snapshots that the members can share at a time. */
+#define PGR_EXPORTS_MAX 16
+
 /* Values of replication_maintenance. */
 #define PGR_MAINTENANCE_AUTO	0
 #define PGR_MAINTENANCE_MEMBER	1
@@ -162,12 +165,13 @@ extern void pgr_shmem_init(void);
 /*
  * Worker slots that are kept for the helpers of the first database and for those
  * of all others, each one more than their setting, for deputies, and for the processes that
- * rebuild indexes, compare rows, visit databases, and keep and copy slots.
+ * keep snapshots, rebuild indexes, compare rows, visit databases, and keep and copy slots.
  */
 static inline int
 pgr_helper_slots(void)
 {
-	return pgr_takes_part ? replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + 8 : 0;
+	return pgr_takes_part ?
+		replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + PGR_EXPORTS_MAX + 8 : 0;
 }
 
 /* Worker slots beside max_worker_processes: helpers and the coordinator. */

@@ -1,0 +1,98 @@
+//! Snapshots that a transaction exports.
+
+use super::guard::{self, Result};
+use super::heap::Snapshot;
+use super::text::c_string;
+use super::{sys, transaction};
+use crate::limits::EXPORTS_MAX;
+use crate::shmem::exports::Source;
+use std::ffi::{CStr, c_char};
+use std::ptr;
+
+const _: () = assert!(EXPORTS_MAX == sys::PGR_EXPORTS_MAX as usize);
+
+/// A snapshot of this moment, which is valid until the next call. The transaction has an older one.
+pub fn take() -> Result<Snapshot> {
+    // SAFETY: writes to a live local.
+    guard::call(ptr::null_mut(), |out, e| unsafe {
+        sys::pgr_shim_take_snapshot(out, e)
+    })
+    .map(Snapshot)
+}
+
+/// The current transaction, as importers see it.
+#[must_use]
+pub fn source() -> Source {
+    Source {
+        isolation: transaction::isolation(),
+        is_read_only: transaction::is_read_only(),
+    }
+}
+
+/// Exports a snapshot until the end of this transaction. Returns the name of its file.
+pub fn export(snapshot: Snapshot, source: Source) -> Result<String> {
+    let isolation = source.isolation.into();
+    // SAFETY: a live snapshot, which is copied.
+    let name = guard::call(ptr::null(), |out, e| unsafe {
+        sys::pgr_shim_export_as(snapshot.0, isolation, source.is_read_only, out, e)
+    })?;
+    // SAFETY: a C string in the current memory context.
+    let name = unsafe { CStr::from_ptr(name) };
+    Ok(name.to_string_lossy().into_owned())
+}
+
+/// Whether a client's query without tables is the only one that uses the active snapshot.
+#[must_use]
+pub fn is_bare_query() -> bool {
+    // SAFETY: reads the state of this process, which runs a query.
+    unsafe { sys::pgr_shim_is_bare_query() }
+}
+
+/// Whether the transaction has imported its snapshot, or its client may know something of it.
+#[must_use]
+pub fn is_fixed() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_snapshot_is_fixed }
+}
+
+/// Sets [`is_fixed`].
+pub fn set_fixed(is_fixed: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_snapshot_is_fixed = is_fixed };
+}
+
+/// Lets the running query and its transaction see what a newer snapshot does.
+pub fn adopt(newer: Snapshot) -> Result<()> {
+    // SAFETY: a live snapshot, which is copied.
+    guard::call0(|e| unsafe { sys::pgr_shim_adopt_snapshot(newer.0, e) })
+}
+
+/// Whether any transaction has committed between the running query's snapshot and a newer one.
+pub fn shows_more(newer: Snapshot) -> Result<bool> {
+    // SAFETY: a live snapshot, and a live local.
+    guard::call(true, |out, e| unsafe {
+        sys::pgr_shim_shows_more(newer.0, out, e)
+    })
+}
+
+/// The end of the last record in WAL.
+#[must_use]
+pub fn end_of_records() -> u64 {
+    // SAFETY: reads shared memory.
+    unsafe { sys::pgr_shim_end_of_records() }
+}
+
+/// Lets the acquired slot, which is new, skip the commits before this end of a record.
+pub fn start_slot_at(lsn: u64) -> Result<()> {
+    // SAFETY: the process has a slot.
+    guard::call0(|e| unsafe { sys::pgr_shim_start_slot_at(lsn, e) })
+}
+
+/// A name as a C string in the current memory context.
+pub fn palloc_name(name: &str) -> Result<*const c_char> {
+    let name = c_string(name)?;
+    // SAFETY: a C string, which is copied.
+    guard::call(ptr::null(), |out, e| unsafe {
+        sys::pgr_shim_pstrdup(name.as_ptr(), out, e)
+    })
+}
