@@ -114,6 +114,9 @@ pub const REST_TICKS_MAX: u32 = 50;
 /// It waits only this many ticks while other members write nothing, because then nobody is in its
 /// way.
 pub const REST_IDLE_TICKS: u32 = 2;
+/// After this many SERIALIZABLE transactions in a row whose reads were outdated, a session locks
+/// their tables.
+pub const LOSSES_BEFORE_LOCKS: u32 = 3;
 /// After this many lost transactions in a row, a session asks for a reservation.
 pub const LOSSES_BEFORE_RESERVATION: u32 = 8;
 /// Bytes of a client's messages that are kept for running a query again.

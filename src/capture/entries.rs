@@ -8,8 +8,8 @@
 
 use super::evaluate::Evaluated;
 use super::relation::{Relation, Sorted, Source};
-use super::table_lock;
 use super::transaction::{self, KeyUse};
+use super::{serializable, table_lock};
 use crate::limits::ENTRY_KEYS_MAX;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::HashProc;
@@ -28,7 +28,7 @@ pub fn needs_index_keys(relation: &Relation) -> bool {
 
 /// How precisely the next index entries are named.
 pub fn detail(relation: &Relation) -> Detail {
-    if transaction::keys_count() > ENTRY_KEYS_MAX {
+    if transaction::keys_count() > ENTRY_KEYS_MAX || serializable::is_plain() {
         return Detail::Some;
     }
     shmem::sessions()

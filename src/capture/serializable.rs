@@ -2,9 +2,10 @@
 //! `read.rs` fills the read set.
 
 use crate::changeset::Key;
+use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, transaction};
+use crate::pg::{backend, shmem, transaction};
 use crate::process::membership;
 use crate::writeset::read_set::ReadSet;
 use std::cell::{Cell, RefCell};
@@ -46,6 +47,13 @@ pub(super) fn track(snapshot_gid: Gid) {
 /// Whether reads of the current transaction are recorded.
 pub fn is_tracked() -> bool {
     SNAPSHOT.get() == Snapshot::Tracked
+}
+
+/// Whether SERIALIZABLE transactions ignore the rows that this one writes, as on one server.
+pub fn is_plain() -> bool {
+    !transaction::is_serializable()
+        && shmem::board().has_new_defaults()
+        && shmem::group().all_have(feature::PLAIN_WRITERS)
 }
 
 /// Forgets all reads when the transaction ends.

@@ -8,17 +8,30 @@ use crate::changeset::LockMode;
 use crate::ids::Gid;
 use std::hint::black_box;
 
-/// Kind of an entry: its lock mode, and whether the key was written or only locked.
+/// Kind of an entry: its lock mode, whether the key was written or only locked, and whether reads
+/// ignore the write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Slot(u8);
 
 /// Number of slots that a key can have.
-const SLOTS: u8 = 8;
+const SLOTS: u8 = 12;
+const MODE: u8 = 3;
 const LOCK_ONLY: u8 = 4;
+const PLAIN: u8 = 8;
+const SLOT_BITS: u32 = 4;
 
 impl Slot {
     pub(super) fn new(mode: LockMode, lock_only: bool) -> Self {
         Self(mode as u8 | if lock_only { LOCK_ONLY } else { 0 })
+    }
+
+    /// The slot of the same write by a transaction that reads ignore. They ignore all locks anyway.
+    pub(super) fn plain(self) -> Self {
+        Self(self.0 | if self.is_lock_only() { 0 } else { PLAIN })
+    }
+
+    pub(super) fn is_plain(self) -> bool {
+        self.0 & PLAIN != 0
     }
 
     /// The slot for a byte of a checkpoint.
@@ -35,7 +48,7 @@ impl Slot {
     }
 
     pub(super) fn conflicts(self, mode: LockMode) -> bool {
-        CONFLICTS[mode as usize] & (1 << (self.0 & !LOCK_ONLY)) != 0
+        CONFLICTS[mode as usize] & (1 << (self.0 & MODE)) != 0
     }
 }
 
@@ -56,13 +69,13 @@ const CONFLICTS: [u8; 4] = {
     table
 };
 
-/// Highest GID that the index can hold, because three bits of a cell's word are the slot.
-pub(super) const GID_MAX: Gid = Gid(u64::MAX >> 3);
+/// Highest GID that the index can hold, because some bits of a cell's word are the slot.
+pub(super) const GID_MAX: Gid = Gid(u64::MAX >> SLOT_BITS);
 
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     hash: u64,
-    /// `gid << 3 | slot`. An empty cell has 0, because no entry has GID 0.
+    /// `gid << SLOT_BITS | slot`. An empty cell has 0, because no entry has GID 0.
     word: u64,
 }
 
@@ -73,16 +86,16 @@ const SPARSE_FROM: usize = 16;
 
 impl Cell {
     fn new(hash: u64, slot: Slot, gid: Gid) -> Self {
-        let word = gid.0 << 3 | u64::from(slot.0);
+        let word = gid.0 << SLOT_BITS | u64::from(slot.0);
         Self { hash, word }
     }
 
     fn gid(self) -> Gid {
-        Gid(self.word >> 3)
+        Gid(self.word >> SLOT_BITS)
     }
 
     fn slot(self) -> Slot {
-        Slot(self.word as u8 & (SLOTS - 1))
+        Slot(self.word as u8 & ((1 << SLOT_BITS) - 1))
     }
 }
 

@@ -19,7 +19,8 @@ pub use checkpoint::DecodeError;
 use crate::changeset::Key;
 use crate::ids::{Gid, MemberId};
 use crate::writeset::key::{
-    BEFORE_FIRST, KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_WRITES_ONLY,
+    BEFORE_FIRST, KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_PLAIN, KEY_READ,
+    KEY_WRITES_ONLY,
 };
 use history::History;
 use index::{GID_MAX, Index, Slot};
@@ -283,7 +284,7 @@ impl Certifier {
             } else {
                 written_above
             };
-            if gid > bound && !blind {
+            if gid > bound && !blind && !(read && slot.is_plain()) {
                 winner = winner.max(gid);
             }
             if !slot.is_lock_only() && !lock_only && (!read || blind) {
@@ -301,8 +302,10 @@ impl Certifier {
             return Err(Verdict::BelowFloor);
         }
         if !read {
+            let slot = Slot::new(key.mode, lock_only);
+            let is_plain = key.flags & KEY_PLAIN != 0;
             self.pending
-                .push((key.hash, Slot::new(key.mode, lock_only)));
+                .push((key.hash, if is_plain { slot.plain() } else { slot }));
         }
         Ok(writer)
     }

@@ -8,14 +8,18 @@
 use super::{Certifier, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::entry::Entry;
-use crate::changeset::header::{FLAG_PINS, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE};
+use crate::changeset::header::{
+    FLAG_PINS, FLAG_PLAIN, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE,
+};
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::FOREIGN_COMMIT_MICROS;
 use crate::locks::key::Lock;
 use crate::writeset::database::existence;
-use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
+use crate::writeset::key::{
+    KEY_BLIND, KEY_LOCK_ONLY, KEY_PLAIN, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 
@@ -128,7 +132,8 @@ impl Refusal {
     }
 }
 
-/// A key without its window. Its flags are [`KEY_READ`], [`KEY_LOCK_ONLY`] or none.
+/// A key without its window. Its flags are [`KEY_READ`], [`KEY_LOCK_ONLY`] or none, beside
+/// [`KEY_PLAIN`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Pin {
     hash: u64,
@@ -150,7 +155,7 @@ impl Codec for LockMode {
 
 impl Pin {
     fn of(key: &Key) -> Option<Pin> {
-        let flags = key.flags & (KEY_READ | KEY_LOCK_ONLY);
+        let flags = key.flags & (KEY_READ | KEY_LOCK_ONLY | KEY_PLAIN);
         (key.flags & KEY_BLIND == 0).then_some(Pin {
             hash: key.hash,
             mode: key.mode,
@@ -177,7 +182,9 @@ impl Pin {
             && match (self.flags & KEY_READ != 0, key.flags) {
                 (_, flags) if flags & KEY_BLIND != 0 => false,
                 (true, flags) => is_serializable && writes(flags),
-                (_, flags) if flags & KEY_READ != 0 => is_pinned && writes(self.flags),
+                (_, flags) if flags & KEY_READ != 0 => {
+                    is_pinned && writes(self.flags) && self.flags & KEY_PLAIN == 0
+                }
                 (_, flags) => writes(self.flags) || flags & shares != shares,
             }
     }
@@ -267,6 +274,14 @@ impl Pins {
         keys: impl Iterator<Item = Key> + Clone,
     ) -> Result<Verdict, Refusal> {
         let (origin, snapshot) = (header.origin, header.snapshot_gid);
+        // The keys of a held transaction must equal its pins, whose changeset has no such flag.
+        let is_plain =
+            header.flags & FLAG_PLAIN != 0 && matches!(step, None | Some(Step::Prepare { .. }));
+        let plain = if is_plain { KEY_PLAIN } else { 0 };
+        let keys = keys.map(move |key| Key {
+            flags: key.flags | plain,
+            ..key
+        });
         if self.is_empty() && step.is_none() {
             return Ok(certifier.certify(origin, snapshot, keys));
         }

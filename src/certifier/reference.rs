@@ -7,7 +7,7 @@ use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{RESERVATION_ENTRIES, RESERVED_RELATIONS_MAX};
 use crate::writeset::key::{
-    KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_READ, KEY_RELATION,
+    KEY_BLIND, KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_PLAIN, KEY_READ, KEY_RELATION,
     KEY_WRITES_ONLY,
 };
 use proptest::prelude::*;
@@ -134,6 +134,9 @@ impl Reference {
                     if only_locked && (read || mine.flags & KEY_WRITES_ONLY != 0) {
                         continue;
                     }
+                    if read && other.flags & KEY_PLAIN != 0 {
+                        continue;
+                    }
                     let window = if only_locked || read || mine.flags & KEY_CHECK_FROM_LOCK != 0 {
                         lock_gid
                     } else {
@@ -172,7 +175,10 @@ impl Reference {
                 let entries: BTreeSet<_> = keys
                     .iter()
                     .filter(|k| k.flags & KEY_READ == 0)
-                    .map(|k| (k.hash, k.mode, k.flags & KEY_LOCK_ONLY))
+                    .map(|k| match k.flags & KEY_LOCK_ONLY {
+                        0 => (k.hash, k.mode, k.flags & KEY_PLAIN),
+                        only_locked => (k.hash, k.mode, only_locked),
+                    })
                     .collect();
                 1 + entries.len() as u64
             })
@@ -187,7 +193,7 @@ impl Reference {
 }
 
 /// Flags of a key that is written or locked, in any combination, or of a read, an order or a blind
-/// write.
+/// write. From 20 on, those of a transaction that reads ignore.
 fn flags_of(choice: u8) -> u8 {
     let bits = [
         KEY_LOCK_ONLY,
@@ -200,6 +206,7 @@ fn flags_of(choice: u8) -> u8 {
         17 => KEY_READ | KEY_RELATION,
         18 => KEY_ORDER | KEY_RELATION,
         19 => KEY_BLIND,
+        20.. => flags_of(choice - 20) | KEY_PLAIN,
         _ => (0..4).map(|bit| (choice >> bit & 1) * bits[bit]).sum(),
     }
 }
@@ -224,7 +231,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let member = || 1..5u16;
-    let key = (0..6u64, 0..4usize, 0..19u8, 0..5u64);
+    let key = (0..6u64, 0..4usize, 0..39u8, 0..5u64);
     let keys = prop::collection::vec(key, 0..5);
     prop_oneof![
         16 => (member(), 0..6u64, keys).prop_map(|(m, age, keys)| Step::Certify(m, age, keys)),

@@ -540,7 +540,7 @@ fn contradictions_under_a_right_checksum_are_accepted() {
             "fewer entries than the GIDs have",
         ),
         (&|b| b[gids + 24 + 4] = 0, "more entries than the GIDs have"),
-        (&|b| b[slots] = 8, "a slot"),
+        (&|b| b[slots] = 12, "a slot"),
         (&|b| b[slots] = b[slots + 1], "an entry twice under one GID"),
     ] {
         assert_eq!(refused(change), what);

@@ -28,6 +28,9 @@ pub const FLAG_PINS: u16 = 128;
 /// All members know the rules that `coordinator/claims.rs` and `certifier/pins.rs` tie to this
 /// flag. A changeset without it must get the verdict that release 0.3.0 has given it.
 pub const FLAG_STRICT: u16 = 256;
+/// The transaction is not SERIALIZABLE, and has not changed the schema. Those that are may have
+/// read what it overwrites.
+pub const FLAG_PLAIN: u16 = 512;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -36,7 +39,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_SCHEMA
     | FLAG_FURTHER
     | FLAG_PINS
-    | FLAG_STRICT;
+    | FLAG_STRICT
+    | FLAG_PLAIN;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

@@ -136,8 +136,10 @@ pub mod feature {
     pub const DEPUTIES: u8 = 18;
     /// Exported snapshots that all members have.
     pub const SNAPSHOTS: u8 = 19;
+    /// Writers that SERIALIZABLE transactions ignore.
+    pub const PLAIN_WRITERS: u8 = 20;
     /// Newest feature of this release.
-    pub const ALL: u8 = SNAPSHOTS;
+    pub const ALL: u8 = PLAIN_WRITERS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

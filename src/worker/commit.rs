@@ -12,7 +12,7 @@ use crate::capture::{prepare, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_RESERVED, FLAG_SCHEMA,
+    FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED, FLAG_SCHEMA,
 };
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -227,6 +227,8 @@ fn multicast(
     }
     if pending.changes_schema {
         flags |= FLAG_SCHEMA;
+    } else if serializable::is_plain() {
+        flags |= FLAG_PLAIN;
     }
     // The snapshot GID must be read here: all locks are held, and no code of the transaction is
     // left to run.
@@ -306,6 +308,7 @@ fn note_failure(verdict: ToWorker) {
         ToWorker::Conflict { relation, gid, .. } => {
             failed(relation, Kind::Certification);
             fairness::lost(relation);
+            fairness::outdated(relation);
             retry::lost(relation, gid);
         }
         ToWorker::Reserved { relation, .. } => {

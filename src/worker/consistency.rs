@@ -55,6 +55,7 @@ pub fn before_snapshot() -> Result<()> {
         await_index_builds()?;
     }
     fresh::warn_if_left();
+    fairness::lock_outdated()?;
     let reserves = fairness::wants();
     let reads_after = backend::reads_after();
     let reads = fresh::reads();

@@ -3,17 +3,20 @@
 //! From then on, no transaction of another member can win there.
 //!
 //! A group that locks across members has no reservations, because they would fail transactions that
-//! have their locks. There a session that keeps losing waits for its rows.
+//! have their locks. There a session that keeps losing waits for its rows. What a SERIALIZABLE
+//! transaction has only read has no such locks, so its next attempt locks the tables instead.
 
 use super::{barrier, fragments, retry};
+use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::table_lock;
 use crate::ids::Gid;
-use crate::limits::{LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
+use crate::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
 use crate::pg::{backend, rebuild, relation, shmem, transaction};
 use crate::process::channel;
 use crate::shmem::clock;
 use crate::shmem::imsg::message::ToCoordinator;
+use crate::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
@@ -46,17 +49,35 @@ struct Record {
 }
 
 impl Record {
-    /// Adds a relation in front; 0 stands for none.
     fn add(&mut self, relation: u32) {
-        if relation != 0 && !self.relations.contains(&relation) {
-            self.relations.rotate_right(1);
-            self.relations[0] = relation;
-        }
+        add(&mut self.relations, relation);
     }
+}
+
+/// Adds a relation in front; 0 stands for none.
+fn add(relations: &mut [u32], relation: u32) {
+    if relation != 0 && !relations.contains(&relation) {
+        relations.rotate_right(1);
+        relations[0] = relation;
+    }
+}
+
+/// The SERIALIZABLE transactions that have failed certification since the session's last commit.
+/// Conflicts that one server has, too, don't count: table locks would only make them dearer.
+#[derive(Clone, Copy, Default)]
+struct Outdated {
+    count: u32,
+    /// Tables of these conflicts, latest first; 0 means none.
+    tables: [u32; RESERVED_RELATIONS_MAX],
+    /// How many of the next transactions lock them.
+    turns: u32,
+    /// Local id of the last transaction that has.
+    locked: u32,
 }
 
 thread_local! {
     static RECORD: Cell<Record> = Cell::new(Record::default());
+    static OUTDATED: Cell<Outdated> = Cell::new(Outdated::default());
 }
 
 /// Records that the current transaction has lost against another member's in this relation.
@@ -69,7 +90,48 @@ pub fn lost(relation: u32) {
     }
     record.add(relation);
     RECORD.set(record);
-    backend::set_reserves(record.losses >= LOSSES_BEFORE_RESERVATION);
+    publish();
+}
+
+/// Tells PostgreSQL whether the next transaction has anything to do before its snapshot.
+fn publish() {
+    backend::set_reserves(keeps_losing() || OUTDATED.get().turns > 0);
+}
+
+/// Records that the current transaction has failed certification in this relation.
+pub fn outdated(relation: u32) {
+    let is_of_reads = transaction::is_serializable() && relation >= FIRST_NORMAL_OID;
+    if !is_of_reads || !shmem::board().has_new_defaults() {
+        return;
+    }
+    let mut outdated = OUTDATED.get();
+    outdated.count = outdated.count.saturating_add(1);
+    // A client may run other transactions between its attempts. Each loss outlasts one more.
+    outdated.turns = outdated.count.saturating_sub(LOSSES_BEFORE_LOCKS - 1);
+    add(&mut outdated.tables, relation);
+    OUTDATED.set(outdated);
+    publish();
+}
+
+/// Called before a transaction takes its first snapshot. If the session's reads were outdated
+/// several times in a row, keeps all writers out of these tables.
+pub fn lock_outdated() -> Result<()> {
+    let (mut outdated, id) = (OUTDATED.get(), transaction::local_id());
+    let may_write = transaction::is_serializable() && !transaction::is_read_only();
+    if outdated.turns == 0 || outdated.locked == id || !may_write || !shmem::board().is_on() {
+        return Ok(());
+    }
+    (outdated.turns, outdated.locked) = (outdated.turns - 1, id);
+    OUTDATED.set(outdated);
+    publish();
+    // Sessions that do this at the same time must not wait for each other in a circle.
+    outdated.tables.sort_unstable();
+    for oid in outdated.tables.into_iter().filter(|oid| *oid != 0) {
+        if let Some(table) = relation::open(oid, SHARE_ROW_EXCLUSIVE)? {
+            relation::close(table, 0)?;
+        }
+    }
+    Ok(())
 }
 
 /// Records that the current transaction failed because of another member's reservation. This
@@ -246,7 +308,8 @@ pub fn used() {
 /// Records that a transaction with changes commits.
 pub fn won() {
     RECORD.set(Record::default());
-    backend::set_reserves(false);
+    OUTDATED.take();
+    publish();
 }
 
 /// Called at the end of a transaction.
@@ -261,7 +324,7 @@ pub fn ended() {
     // next reservation.
     if record.asked != 0 && record.lost != record.asked {
         record.losses = record.losses.min(LOSSES_BEFORE_RESERVATION - 1);
-        backend::set_reserves(false);
+        backend::set_reserves(OUTDATED.get().turns > 0);
     }
     record.asked = 0;
     RECORD.set(record);

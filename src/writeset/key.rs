@@ -55,6 +55,9 @@ pub const KEY_BLIND: u8 = 64;
 /// The key is not checked and makes no entry. The changeset is only applied after earlier writes of
 /// the key. Used for rows without a replica identity, which are searched among all existing rows.
 pub const KEY_ORDER: u8 = KEY_READ | KEY_BLIND;
+/// The key belongs to a transaction that SERIALIZABLE ones ignore, so [`KEY_READ`] does not meet
+/// its entry. No changeset has this bit: it follows from the header (`certifier/pins.rs`).
+pub const KEY_PLAIN: u8 = 128;
 /// All flags. A key with any other bit is refused.
 pub const KEY_FLAGS: u8 = KEY_LOCK_ONLY
     | KEY_CHECK_FROM_LOCK

@@ -3,6 +3,7 @@
 use crate::support::{TestGroup, group, is_serialization_failure};
 use postgres::Error;
 
+const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
 const TABLES: &str = "CREATE TABLE visit (id int4 PRIMARY KEY, who int4, at int8);
      CREATE INDEX ON visit (who);
      CREATE INDEX ON visit (at);
@@ -14,7 +15,7 @@ fn search_and_write(group: &TestGroup, search: &str, meanwhile: &str) -> Result<
     let mut client = group.client(1);
     client.batch_execute("SET enable_seqscan = off; BEGIN ISOLATION LEVEL SERIALIZABLE")?;
     client.batch_execute(search)?;
-    group.execute(2, meanwhile);
+    group.execute(2, &format!("{BEGIN}; {meanwhile}; COMMIT"));
     client.batch_execute("UPDATE other SET v = v + 1; COMMIT")
 }
 

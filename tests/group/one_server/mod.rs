@@ -21,6 +21,7 @@ mod rights;
 mod role_names;
 mod rows;
 mod sequences;
+mod serializable;
 mod sick;
 mod signals;
 mod snapshots;

@@ -1,0 +1,86 @@
+//! SERIALIZABLE transactions fail only for each other, and not for ever.
+
+use super::{TABLE, Waiting, code, fails, number, run, session, three, whole};
+use crate::support::group_with_local_locks;
+use postgres_r::limits::LOSSES_BEFORE_LOCKS;
+
+const LOG: &str = "CREATE TABLE log (v int8)";
+const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
+const COPY: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO log SELECT sum(v) FROM t";
+const CHANGE: &str = "UPDATE t SET v = v + 1 WHERE id = 1";
+
+#[test]
+fn only_serializable_writers_outdate_what_was_read() {
+    let configuration = "max_prepared_transactions = 4\n";
+    let group = whole("plain-writers", 3, configuration, &format!("{TABLE} {LOG}"));
+    let plain = format!("BEGIN; {CHANGE}; INSERT INTO t SELECT max(id) + 1 FROM t; COMMIT");
+    let repeatable = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {CHANGE}; COMMIT");
+    let serializable = format!("{BEGIN}; {CHANGE}; COMMIT");
+    let prepared = |begin| format!("{begin}; {CHANGE}; PREPARE TRANSACTION 'w'");
+    let (plain_prepared, serializable_prepared) = (prepared("BEGIN"), prepared(BEGIN));
+    let decide = "COMMIT PREPARED 'w'";
+    let cases: [(&[&str], &str); 6] = [
+        (&[&plain], "00000"),
+        (&[&repeatable], "00000"),
+        (&[&plain_prepared, decide], "00000"),
+        (&[&serializable], "40001"),
+        (&[&serializable, &plain], "40001"),
+        (&[&serializable_prepared, decide], "40001"),
+    ];
+    for search in ["", " WHERE id = 1"] {
+        for (member, (meanwhile, wanted)) in [1, 2].into_iter().flat_map(|m| cases.map(|c| (m, c)))
+        {
+            let mut reader = session(&group, 1, &format!("{COPY}{search}"));
+            meanwhile.iter().for_each(|sql| group.execute(member, sql));
+            let outcome = reader.batch_execute("COMMIT");
+            assert_eq!(code(&outcome), wanted, "{meanwhile:?}{search}");
+        }
+    }
+
+    // Nor does a plain writer that is prepared keep a reader from being prepared.
+    let mut reader = session(&group, 1, COPY);
+    group.execute(2, &plain_prepared);
+    run(&mut reader, "PREPARE TRANSACTION 'r'");
+    run(&mut reader, decide);
+    run(&mut reader, "COMMIT PREPARED 'r'");
+    group.assert_identical();
+}
+
+#[test]
+fn a_group_without_the_new_defaults_keeps_its_stricter_rule() {
+    let group = group_with_local_locks("strict-readers", 2, &format!("{TABLE} {LOG}"));
+    let mut reader = session(&group, 1, COPY);
+    group.execute(2, CHANGE);
+    fails(&mut reader, "COMMIT", "40001");
+}
+
+#[test]
+fn writers_wait_for_a_reader_that_keeps_losing() {
+    let group = three("outdated-reader", &format!("{TABLE} {LOG}"));
+    let change = format!("{BEGIN}; {CHANGE}; COMMIT");
+    let mut reader = group.client(1);
+    for (member, pings) in [(1, 0), (2, 0), (3, 1)] {
+        // A pool may test its connection between the attempts, which costs one more of them.
+        let ping = format!("{BEGIN}; SELECT 1; COMMIT;").repeat(pings as usize);
+        for _ in 0..LOSSES_BEFORE_LOCKS + pings {
+            run(&mut reader, &format!("{ping} {COPY}"));
+            group.execute(member, &change);
+            fails(&mut reader, "COMMIT", "40001");
+        }
+        run(&mut reader, &format!("{ping} {COPY}"));
+        let writer = Waiting::begin(&group, group.client(member), &change);
+        run(&mut reader, "COMMIT");
+        writer.ends_with("00000");
+    }
+
+    // It has got through, so it locks nothing any more.
+    run(&mut reader, COPY);
+    session(
+        &group,
+        2,
+        "BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT",
+    );
+    run(&mut reader, "COMMIT");
+    assert_eq!(number(&mut reader, "SELECT count(*) FROM log"), 4);
+    group.assert_identical();
+}
