@@ -82,6 +82,7 @@ extern "C" fn pgr_backend_gate() {
         // A pool may end a connection that it has never used.
         if membership::is_member() && group_locks::is_session() {
             session::introduce(Part::Session);
+            login::check_limits()?;
         }
         Ok(())
     });

@@ -1,4 +1,4 @@
-//! What is known of a client before it is authenticated.
+//! What is known of a client before it is authenticated, and its connection limits.
 
 use super::guard::{self, Result};
 use super::sys;
@@ -33,4 +33,17 @@ pub fn timeout() -> Duration {
             .unsigned_abs()
             .into(),
     )
+}
+
+/// What the connection limits of a new session leave to other members.
+pub fn room() -> Result<sys::PgrLoginRoom> {
+    let unlimited = sys::PgrLoginRoom {
+        role: 0,
+        of_role: -1,
+        of_database: -1,
+    };
+    // SAFETY: in the first transaction of a process that has its role and its database.
+    guard::call(unlimited, |out, e| unsafe {
+        sys::pgr_shim_login_room(out, e)
+    })
 }

@@ -1,15 +1,18 @@
-//! A login sees every acknowledged commit, as a statement does.
+//! A login sees every acknowledged commit, as a statement does, and the sessions of all members.
 //!
 //! It reads only a few catalogs before its first snapshot. So it waits for the last change of
 //! these, and not for a backlog of other work.
 
-use super::{barrier, fresh};
+use super::locks::ask;
+use super::{barrier, fresh, roles};
+use crate::codec::Codec;
 use crate::ids::Gid;
+use crate::locks::survey::{Activity, Login, Scope};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
-use crate::pg::{login, shmem, sys, transaction};
-use crate::process::channel;
+use crate::pg::{backend, group_locks, login, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
+use crate::process::{channel, membership};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -44,4 +47,43 @@ fn opts_out() -> Result<bool> {
     let options = login::options().to_ascii_lowercase().replace('-', "_");
     let is_it = |word: &str| word.ends_with("replication_consistency=eventual");
     Ok(options.split_ascii_whitespace().any(is_it) && login::is_monitor()?)
+}
+
+/// Refuses a new session if those of all members exceed a CONNECTION LIMIT. Other members must see
+/// it already. So of two that come at once, at least one counts the other.
+pub fn check_limits() -> Result<()> {
+    if !shmem::board().has_new_defaults() {
+        return Ok(());
+    }
+    let room = login::room()?;
+    let [for_role, for_database] =
+        [room.of_role, room.of_database].map(|room| usize::try_from(room).ok());
+    if for_role.is_none() && for_database.is_none() {
+        return Ok(());
+    }
+    // Members that don't answer must not keep clients out.
+    let findings = ask::survey(Scope::Activity {})?.unwrap_or_default();
+    let (mut of_role, mut in_database) = (0, 0);
+    for (owner, detail) in &findings.details {
+        let is_remote = owner.member != shmem::group().me();
+        let Some(session) = Activity::decoded(detail).filter(|_| is_remote) else {
+            continue;
+        };
+        in_database += usize::from(session.database == membership::number());
+        if for_role.is_some() {
+            let role = roles::of_session(owner.member, Login::decode(&session.role))?;
+            of_role += usize::from(role == room.role);
+        }
+    }
+    let (kind, name) = if for_role.is_some_and(|room| of_role > room) {
+        ("role", group_locks::identity().1)
+    } else if for_database.is_some_and(|room| in_database > room) {
+        let name = backend::database_name(backend::database())?;
+        ("database", name.unwrap_or_default())
+    } else {
+        return Ok(());
+    };
+    let message = format!("too many connections for {kind} \"{name}\"");
+    Err(PgError::new("53300", message)
+        .detail("The limit counts the sessions on all members of the replication group."))
 }

@@ -107,7 +107,8 @@ describe(uint32 slot, const char **columns)
 	if (status->st_query_id != 0)
 		columns[QUERY_ID] = psprintf(INT64_FORMAT, status->st_query_id);
 	describe_client(status, columns);
-	return status->st_databaseid;
+	/* The status names it only when the login is over.  Connection limits count it before. */
+	return GetPGProcByNumber(slot)->databaseId;
 }
 
 /*

@@ -782,6 +782,16 @@ extern int	pgr_shim_login_is_monitor(bool *out, ErrorData **edata);
 extern const char *pgr_shim_login_options(void);
 extern int	pgr_shim_login_seconds(void);
 
+/* How many more sessions each CONNECTION LIMIT allows beside this server's; -1 for any number. */
+typedef struct PgrLoginRoom
+{
+	Oid			role;
+	int			of_role;
+	int			of_database;
+} PgrLoginRoom;
+
+extern int	pgr_shim_login_room(PgrLoginRoom *out, ErrorData **edata);
+
 /* shim_databases.c */
 typedef struct PgrDatabasePlan
 {

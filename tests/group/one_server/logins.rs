@@ -1,6 +1,9 @@
-//! A login sees what was acknowledged, on a member that has not applied it yet.
+//! A login sees what was acknowledged, on a member that has not applied it yet. Its limits count
+//! the sessions of all members.
 
-use super::{TABLE, await_any, code, go_on, log_in, run, shop, stop_at, text, watcher};
+use super::{TABLE, await_any, code, crash, go_on, log_in, run, shop, stop_at, text, watcher};
+use crate::support::PATIENCE;
+use postgres_r::local_group::server::wait_for;
 
 const APPLY: &str = "replication-apply";
 const WAITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE state = 'starting' AND wait_event = 'ReplicationConsistency'";
@@ -54,4 +57,57 @@ fn it_waits_for_no_other_work_and_not_for_ever() {
     assert_eq!(code(&log_in(&group, 2, "user=clerk")), "57P03");
     go_on(&group, 2, APPLY);
     group.assert_identical();
+}
+
+#[test]
+fn connection_limits_count_the_sessions_of_all_members() {
+    let init = "CREATE ROLE pair LOGIN CONNECTION LIMIT 2; CREATE ROLE clerk LOGIN";
+    let (group, [mut first, ..]) = shop("login-limits", "", init);
+    let enter = |member, role: &str| log_in(&group, member, &format!("user={role}"));
+    // The process of a session that has ended or was refused counts until it is gone.
+    let admitted = |member, role: &str| {
+        wait_for(PATIENCE, || enter(member, role).ok()).expect("there is room")
+    };
+    let refused_everywhere = |role: &str| {
+        for member in 1..=3 {
+            assert_eq!(code(&enter(member, role)), "53300", "member {member}");
+        }
+    };
+
+    let in_other_database = log_in(&group, 1, "user=pair dbname=app").expect("the first");
+    let _second = enter(2, "pair").expect("the second");
+    refused_everywhere("pair");
+    run(&mut first, "ALTER ROLE pair RENAME TO couple");
+    refused_everywhere("couple");
+    drop(in_other_database);
+    let _third = admitted(3, "couple");
+
+    // It has three sessions now. Superusers count, but are not kept out.
+    run(&mut first, "ALTER DATABASE shop CONNECTION LIMIT 4");
+    let _fourth = admitted(2, "clerk");
+    refused_everywhere("clerk");
+    enter(3, "postgres").expect("a superuser");
+
+    // The sessions of a member that has failed leave room.
+    crash(&group, 3);
+    admitted(1, "couple");
+}
+
+#[test]
+fn logins_at_the_same_moment_never_exceed_a_limit() {
+    let (group, _) = shop("login-race", "", "CREATE ROLE one LOGIN CONNECTION LIMIT 1");
+    for _ in 0..30 {
+        let sessions = std::thread::scope(|scope| {
+            let group = &group;
+            let logins = [1, 2, 3].map(|n| scope.spawn(move || log_in(group, n, "user=one")));
+            logins.map(|login| login.join().expect("a login"))
+        });
+        let admitted = sessions.iter().flatten().count();
+        assert!(admitted <= 1, "{admitted} sessions");
+        assert!(
+            sessions
+                .iter()
+                .all(|s| ["00000", "53300"].contains(&code(s)))
+        );
+    }
 }
