@@ -7,9 +7,9 @@ use super::stat::{Rows, null, some};
 use crate::codec::Codec;
 use crate::coordinator::message::feature;
 use crate::ids::MemberId;
-use crate::locks::key::{Lock, Owner};
+use crate::locks::key::{Lock, Mode, Owner};
 use crate::locks::request::Question;
-use crate::locks::survey::{Activity, Findings, Login, Scope};
+use crate::locks::survey::{Activity, Edge, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{activity, guc, shmem, sys};
@@ -98,7 +98,7 @@ pub unsafe fn waits(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
 }
 
 /// Adds to `pg_locks` what this server's lock manager doesn't know: the advisory and strong locks
-/// of other members, and waits for the group.
+/// of other members, waits for the group, and the locks in their way.
 ///
 /// # Safety
 /// `data` is the result of `GetLockStatusData`.
@@ -111,23 +111,57 @@ pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
         .iter()
         .filter(|(owner, _)| owner.member != shmem::group().me());
     let held = held.map(|(owner, lock)| (*owner, *lock, !findings.is_awaited(*owner, *lock)));
-    let held: BTreeSet<_> = held.collect();
+    let mut held: BTreeSet<_> = held.collect();
+    let mut wait_for_rows = BTreeSet::new();
+    for edge in findings.edges.iter().filter(|edge| !edge.is_local()) {
+        wait_for_rows.insert(edge.waiter);
+        held.insert((edge.waiter, edge.wanted, false));
+        held.extend((!edge.is_queued).then_some((edge.blocker, edge.held, true)));
+    }
     let is_new =
         |(owner, lock, _): &(Owner, Lock, bool)| !held.contains(&(*owner, lock.as_object(), false));
     let awaited = findings
         .waits
         .iter()
+        .filter(|wait| !wait_for_rows.contains(&wait.owner))
         .map(|wait| (wait.owner, wait.lock, false))
         .filter(is_new);
-    for (owner, lock, is_granted) in held.iter().copied().chain(awaited) {
-        let (Some(tag), Some(pid)) = (tag(lock), shown_pid(&findings, owner)) else {
-            continue;
-        };
-        let mode = lock.mode.of_tuple();
+    let add = |tag: sys::LOCKTAG, mode: Mode, is_granted, pid| {
         // SAFETY: by the caller.
         guard::call0(|e| unsafe {
             sys::pgr_shim_add_lock(data, &raw const tag, mode.lock_number(), is_granted, pid, e)
-        })?;
+        })
+    };
+    let mut shown_waiting = BTreeSet::new();
+    for (owner, lock, is_granted) in held.iter().copied().chain(awaited) {
+        let (Some(mut tag), Some(pid)) = (tag(lock), shown_pid(&findings, owner)) else {
+            continue;
+        };
+        // Joins must tell rows apart, whose places differ between members. No row has tuple 0.
+        if lock.key.space.is_relation() {
+            tag.locktag_field3 = lock.key.id as u32 >> 1;
+        }
+        shown_waiting.extend((!is_granted).then_some(owner));
+        add(tag, lock.mode.of_tuple(), is_granted, pid)?;
+    }
+    // Two sessions of another member meet in its lock manager, mostly at a transaction id that
+    // means nothing here.
+    let is_unseen = |edge: &&Edge| {
+        edge.is_local()
+            && edge.waiter.member != shmem::group().me()
+            && !shown_waiting.contains(&edge.waiter)
+    };
+    let mut blockers = BTreeSet::new();
+    for edge in findings.edges.iter().filter(is_unseen) {
+        let pids = [edge.waiter, edge.blocker].map(|owner| shown_pid(&findings, owner));
+        let [Some(waiter), Some(blocker)] = pids else {
+            continue;
+        };
+        let tag = group_locks::transaction_tag(blocker.cast_unsigned());
+        add(tag, Mode::Share, false, waiter)?;
+        if blockers.insert(blocker) {
+            add(tag, Mode::Exclusive, true, blocker)?;
+        }
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::ids::Gid;
 pub enum Scope {
     /// Who waits for whom.
     Waits {},
-    /// Advisory locks, and strong locks of objects.
+    /// Advisory locks, strong locks of objects, and the other locks that are awaited.
     Locks {},
     /// The role of one session.
     Session {

@@ -90,6 +90,19 @@ pub fn tag_of(key: Key, database: u32) -> Option<sys::LOCKTAG> {
     })
 }
 
+/// The lock manager's name for a transaction id.
+#[must_use]
+pub const fn transaction_tag(xid: u32) -> sys::LOCKTAG {
+    sys::LOCKTAG {
+        locktag_field1: xid,
+        locktag_field2: 0,
+        locktag_field3: 0,
+        locktag_field4: 0,
+        locktag_type: sys::LOCKTAG_TRANSACTION as u8,
+        locktag_lockmethodid: sys::DEFAULT_LOCKMETHOD as u8,
+    }
+}
+
 /// The wait event of a wait for this key: that of the same wait in the lock manager.
 #[must_use]
 pub fn wait_event(key: Key) -> u32 {

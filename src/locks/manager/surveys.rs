@@ -8,7 +8,7 @@ use crate::ids::MemberId;
 use crate::limits::SURVEY_TICKS;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
-use crate::locks::key::{Owner, Space};
+use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::{self, Answer, Patience};
 use crate::locks::server::Server;
 use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const CONFIRMATIONS_MAX: u32 = 8;
 /// A search follows the waits of so many sessions near a cycle, and leaves others to the next one.
 const SUSPECTS_MAX: usize = 16;
+/// A view tries so many locks of a session to find the one for which it waits on its own member.
+const STRONG_LOCKS_MAX: usize = 64;
 
 /// A question for a lock: its session, and its number.
 type Question = (Owner, u64);
@@ -124,14 +126,22 @@ impl<S: Server> Manager<S> {
                     .result(owner)
                     .map(|result| (self.owner(0), result)),
             ),
-            Scope::Locks {} => self.server.with_table(|table| {
-                let held = table
-                    .all(false)
-                    .filter(|(_, l)| !l.key.space.is(Space::BARS));
-                findings
-                    .held
-                    .extend(held.map(|(slot, lock)| (self.owner(slot), lock)));
-            }),
+            Scope::Locks {} => {
+                let mut of_home = Vec::new();
+                self.server.with_table(|table| {
+                    let held = table
+                        .all(false)
+                        .filter(|(_, l)| !l.key.space.is(Space::BARS));
+                    findings
+                        .held
+                        .extend(held.map(|(slot, lock)| (self.owner(slot), lock)));
+                    self.home.edges(table, &mut of_home);
+                });
+                let weak = self.weak_blockers(&findings);
+                findings.held.extend(weak);
+                of_home.retain(|edge| edge.wanted.key.space.is_relation());
+                findings.edges.extend(of_home);
+            }
             Scope::Session { pid } => {
                 let owners = findings.pids.iter().filter(|(_, of)| *of == pid);
                 findings.details = owners
@@ -146,6 +156,27 @@ impl<S: Server> Manager<S> {
             }
         }
         findings
+    }
+
+    /// The weak locks of this member's sessions for which strong ones wait. `own` has this member's
+    /// strong locks, and the waits in its lock manager.
+    fn weak_blockers(&self, own: &Findings) -> Vec<(Owner, Lock)> {
+        let mut edges = Vec::new();
+        self.bars.edges(&self.server, &mut edges);
+        edges.retain(|edge| edge.held == Lock::default());
+        self.edges_behind_bars(&mut edges);
+        let mut wanted: BTreeSet<_> = edges.iter().map(|e| (e.blocker, e.wanted)).collect();
+        for edge in &own.edges {
+            let held = own.held.iter().filter(|(owner, _)| *owner == edge.waiter);
+            let tried = held.take(STRONG_LOCKS_MAX);
+            wanted.extend(tried.map(|(_, lock)| (edge.blocker, *lock)));
+        }
+        let weak = |(blocker, strong): (Owner, Lock)| {
+            let mode = self.weak_mode(blocker.slot, strong);
+            let is_in_way = mode.is_weak() && mode.conflicts(strong.mode);
+            is_in_way.then(|| (blocker, Lock { mode, ..strong }.as_object()))
+        };
+        wanted.into_iter().filter_map(weak).collect()
     }
 
     /// A session that waits for its bars has not entered PostgreSQL's lock manager yet. It will

@@ -2,7 +2,8 @@
 
 use super::failover_slots::text;
 use super::{TABLE, Waiting, connect, fails, number, run, session, whole};
-use crate::support::{group_with, one_database};
+use crate::support::{PATIENCE, group_with, one_database};
+use postgres_r::local_group::server::wait_for;
 
 const MINE: &str = "SET application_name = 'mine'";
 const COUNT: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mine'";
@@ -70,4 +71,51 @@ fn a_group_with_one_database_shows_one_member_until_it_is_told() {
     fails(&mut one, "SET replication_activity = everything", "22023");
     run(&mut one, "SET replication_activity = 'group'");
     assert_eq!(number(&mut one, COUNT), 1);
+}
+
+#[test]
+fn a_join_of_pg_locks_finds_the_blocker_on_every_member() {
+    let group = whole("lock-joins", 3, "", TABLE);
+    let pairs = "SELECT string_agg(DISTINCT wa.application_name || '>' || ha.application_name, ' ')
+        FROM pg_locks w JOIN pg_locks h
+            ON (w.locktype, w.database, w.relation, w.page, w.tuple, w.transactionid, w.classid, w.objid) IS NOT DISTINCT FROM
+               (h.locktype, h.database, h.relation, h.page, h.tuple, h.transactionid, h.classid, h.objid)
+        JOIN pg_stat_activity wa ON wa.pid = w.pid JOIN pg_stat_activity ha ON ha.pid = h.pid
+        WHERE h.granted AND NOT w.granted AND h.pid <> w.pid";
+    let named = |member, name: &str, sql: &str| {
+        let sql = format!("SET application_name = {name}; BEGIN; {sql}");
+        session(&group, member, &sql)
+    };
+    let row = |id| format!("UPDATE t SET v = 1 WHERE id = {id}");
+    let (rows, table) = (
+        [row(1), row(2)],
+        ["TABLE t".to_owned(), "LOCK t".to_owned()],
+    );
+    for member in [1, 2] {
+        // For each pair of sessions, what one has done and what the other waits with.
+        for (cases, wanted) in [
+            (rows.iter().zip(&rows).collect(), "w0>h0 w1>h1"),
+            (vec![(&table[0], &table[1])], "w0>h0"),
+            (vec![(&table[1], &table[0])], "w0>h0"),
+        ] {
+            let begin = |(n, (held, awaited)): (usize, (&String, &String))| {
+                let holder = named(1, &format!("h{n}"), held);
+                let waiter = named(member, &format!("w{n}"), "");
+                (holder, Waiting::begin(&group, waiter, awaited))
+            };
+            let sessions: Vec<_> = cases.into_iter().enumerate().map(begin).collect();
+            for asked in 1..=3 {
+                let (mut client, mut last) = (group.client(asked), String::new());
+                let found = wait_for(PATIENCE, || {
+                    last = text(&mut client, pairs);
+                    (last == wanted).then_some(())
+                });
+                assert!(found.is_some(), "{member}, {asked}: {last}, not {wanted}");
+            }
+            for (mut holder, waiter) in sessions {
+                run(&mut holder, "COMMIT");
+                run(&mut waiter.ends_with("00000"), "COMMIT");
+            }
+        }
+    }
 }
