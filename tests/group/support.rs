@@ -122,7 +122,7 @@ impl Drop for TestGroup {
         };
         if std::thread::panicking() {
             for server in &group.servers {
-                // A crash may lie far before the end of a log. The runner shows lines with "panicked".
+                // A crash may lie far before the end. The runner shows lines with "panicked".
                 let log = std::fs::read_to_string(&server.log).unwrap_or_default();
                 let is_crash = |line: &&str| {
                     ["TRAP:", "PANIC:", "panic at"]

@@ -1,5 +1,6 @@
-//! When homes move. Each move stops the grants of its spaces for a round trip or two, and helps only
-//! if it lasts. So a relation leaves the default home only while one member has it nearly alone.
+//! When homes move. Each move stops the grants of its spaces for a round trip or two, and helps
+//! only if it lasts. So a relation leaves the default home only while one member has it nearly
+//! alone.
 
 use super::Manager;
 use crate::ids::MemberId;
@@ -71,8 +72,8 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Ends a period. A relation goes to the member with nine tenths of its transactions. It returns
-    /// to the default home if its own has less than two thirds.
+    /// Ends a period. A relation goes to the member with nine tenths of its transactions. It
+    /// returns to the default home if its own has less than two thirds.
     pub(super) fn move_homes(&mut self) {
         let homes = &mut self.homes;
         homes.moved.swap(0, 1);

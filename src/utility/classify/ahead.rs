@@ -158,7 +158,7 @@ impl Guess {
         nodes(create.tableElts).try_for_each(|element| self.element(table, element, None))
     }
 
-    /// Adds the names for a column or a constraint. `column` is the one that a constraint stands at.
+    /// Adds the names for a column, or for a constraint, which may stand at a `column`.
     fn element(
         &mut self,
         table: Table<'_>,
@@ -228,8 +228,8 @@ impl Guess {
         Ok(())
     }
 
-    /// Adds tables, and all that depends on them. PostgreSQL locks that, too, before it looks whether
-    /// it may be dropped.
+    /// Adds tables, and all that depends on them. PostgreSQL locks that, too, before it looks
+    /// whether it may be dropped.
     fn dropped(&mut self, tables: &[u32]) -> Result<()> {
         let mut left: Vec<Object> = tables
             .iter()

@@ -30,7 +30,7 @@ fn trips(client: &mut Client) -> i64 {
 }
 
 /// The round trips of some work on the member that needs most. Members take turns, as behind a
-/// balancer. The best of three runs counts, because a sequence's home needs new values now and then.
+/// balancer. The best of three runs counts, because a sequence runs out now and then.
 fn slowest(clients: &mut [Client; 3], work: impl Fn(&mut Client, usize)) -> i64 {
     let mut best = [i64::MAX; 3];
     for run in 0..9 {
