@@ -28,6 +28,13 @@ pub fn main() -> Result<()> {
         Some(_) => transaction::abort()?,
     }
     slots::release()?;
+    // A session that has lost the race for this name is about to drop its slot. The keeper waits
+    // for that, and starts another copier.
+    if failure.as_ref().is_some_and(|(code, _)| code == "42710")
+        && slots::find(&slot.name).is_none_or(|local| local.is_ephemeral)
+    {
+        return Ok(());
+    }
     if let Some((_, why)) = &failure {
         let title = slot.title();
         let news = format!("this member has no copy of failover slot \"{title}\": {why}");
