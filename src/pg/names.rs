@@ -99,6 +99,14 @@ pub fn is_owned(relation: u32) -> Result<bool> {
     })
 }
 
+/// Whether the current user has any of these `sys::ACL_*` on a relation.
+pub fn has_privilege(relation: u32, any: u32) -> Result<bool> {
+    // SAFETY: plain integers.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_has_privilege(relation, any.into(), out, e)
+    })
+}
+
 /// The mode in which an ALTER TABLE locks its table.
 pub fn alter_table_lock(alter: &sys::AlterTableStmt) -> Result<u32> {
     // SAFETY: the commands of a statement.

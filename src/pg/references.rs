@@ -8,7 +8,7 @@ use std::ffi::c_int;
 /// Columns of a table, and those of another one that have the same values.
 pub type Reference = sys::PgrReference;
 
-/// The checks of foreign keys and the cascading deletes that end a statement on this table.
+/// The checks of foreign keys and the cascading deletes that follow changes of this table.
 pub fn of(table: Handle) -> Result<Vec<Reference>> {
     // SAFETY: an open relation.
     let found = guard::call(std::ptr::null_mut(), |out, e| unsafe {
@@ -29,6 +29,7 @@ impl Reference {
         }
         Reference {
             command: sys::CMD_NOTHING,
+            is_deferred: false,
             table,
             ncolumns: key.len() as c_int,
             own: columns,

@@ -121,11 +121,3 @@ pub fn permanent() -> Result<Vec<u32>> {
     // SAFETY: the shim returns a list of OIDs.
     Ok(unsafe { relation::oids(list) })
 }
-
-/// Whether the current user may call nextval for a sequence.
-pub fn may_draw(oid: u32) -> Result<bool> {
-    // SAFETY: a plain integer.
-    guard::call(false, |out, e| unsafe {
-        sys::pgr_shim_may_draw(oid, out, e)
-    })
-}

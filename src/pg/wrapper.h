@@ -6,6 +6,7 @@
 #include "replication/postgres_r_maintenance.h"
 #include "storage/lockdefs.h"
 #include "storage/proc.h"
+#include "tcop/pquery.h"
 #include "tcop/utility.h"
 #include "utils/elog.h"
 #include "utils/memutils.h"

@@ -12,7 +12,7 @@ use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
-use crate::pg::{backend, rebuild, relation, shmem, transaction};
+use crate::pg::{backend, names, rebuild, relation, shmem, sys, transaction};
 use crate::process::channel;
 use crate::shmem::clock;
 use crate::shmem::imsg::message::ToCoordinator;
@@ -127,7 +127,11 @@ pub fn lock_outdated() -> Result<()> {
     // Sessions that do this at the same time must not wait for each other in a circle.
     outdated.tables.sort_unstable();
     for oid in outdated.tables.into_iter().filter(|oid| *oid != 0) {
-        if let Some(table) = relation::open(oid, SHARE_ROW_EXCLUSIVE)? {
+        // As for LOCK TABLE: a role that may only read a table can't keep its writers out.
+        let may_lock = sys::ACL_UPDATE | sys::ACL_DELETE | sys::ACL_TRUNCATE | sys::ACL_MAINTAIN;
+        if names::has_privilege(oid, may_lock)?
+            && let Some(table) = relation::open(oid, SHARE_ROW_EXCLUSIVE)?
+        {
             relation::close(table, 0)?;
         }
     }

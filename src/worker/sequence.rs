@@ -18,7 +18,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::locks::Tentative;
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
-use crate::pg::{backend, extensions, guc, shmem, sys, transaction};
+use crate::pg::{backend, extensions, guc, names, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::{Standing, Wait};
@@ -103,7 +103,7 @@ fn has_home(cache: i64) -> bool {
 pub fn may_draw_ahead(oid: u32, is_identity: bool) -> Result<bool> {
     if relation::persistence_and_kind(oid)? != (b'p', b'S')
         || transaction::is_read_only()
-        || !(is_identity || sequence::may_draw(oid)?)
+        || !(is_identity || names::has_privilege(oid, sys::ACL_USAGE | sys::ACL_UPDATE)?)
     {
         return Ok(false);
     }

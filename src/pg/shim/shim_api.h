@@ -83,6 +83,7 @@ typedef struct PgrTarget
 typedef struct PgrReference
 {
 	CmdType		command;		/* the change that follows the reference */
+	bool		is_deferred;	/* until COMMIT */
 	Oid			table;
 	int			ncolumns;
 	AttrNumber	own[INDEX_MAX_KEYS];
@@ -721,7 +722,7 @@ extern int	pgr_shim_object_row(Relation catalog, Oid object, ItemPointerData *ou
 								ErrorData **edata);
 extern int	pgr_shim_object_name(const char *first, const char *second, const char *label,
 								 NameData *out, ErrorData **edata);
-extern int	pgr_shim_may_draw(Oid sequence, bool *out, ErrorData **edata);
+extern int	pgr_shim_has_privilege(Oid relation, AclMode any, bool *out, ErrorData **edata);
 extern uint64 pgr_shim_hash_integer(int64 value, uint64 seed);
 
 /* shim_group_locks.c */

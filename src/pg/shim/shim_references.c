@@ -34,14 +34,14 @@ references(Relation rel)
 		PgrReference *key;
 		HeapTuple	row;
 
-		if (command == CMD_NOTHING || trigger->tginitdeferred ||
-			trigger->tgenabled == TRIGGER_DISABLED)
+		if (command == CMD_NOTHING || trigger->tgenabled == TRIGGER_DISABLED)
 			continue;
 		row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(trigger->tgconstraint));
 		if (!HeapTupleIsValid(row))
 			continue;
 		key = palloc0(sizeof(PgrReference));
 		key->command = command;
+		key->is_deferred = trigger->tginitdeferred;
 		key->table = trigger->tgconstrrelid;
 		DeconstructFkConstraintRow(row, &key->ncolumns,
 								   command == CMD_DELETE ? key->columns : key->own,
@@ -53,7 +53,7 @@ references(Relation rel)
 	return found;
 }
 
-/* The checks and cascading deletes that end a statement on this table, as a list of PgrReference. */
+/* The checks and cascading deletes that follow changes of this table, as a list of PgrReference. */
 int
 pgr_shim_references(Relation rel, List **out, ErrorData **edata)
 {
@@ -211,11 +211,13 @@ pgr_shim_object_name(const char *first, const char *second, const char *label, N
 	PGR_GUARD(edata, object_name(first, second, label, out));
 }
 
-/* May the current user call nextval()? */
+/* Has the current user any of these privileges on a relation?  Not if that is gone. */
 int
-pgr_shim_may_draw(Oid sequence, bool *out, ErrorData **edata)
+pgr_shim_has_privilege(Oid relation, AclMode any, bool *out, ErrorData **edata)
 {
-	PGR_GUARD(edata, *out = pg_class_aclcheck(sequence, GetUserId(), ACL_USAGE | ACL_UPDATE) == ACLCHECK_OK);
+	bool		is_missing = false;
+
+	PGR_GUARD(edata, *out = pg_class_aclcheck_ext(relation, GetUserId(), any, &is_missing) == ACLCHECK_OK);
 }
 
 /* Equal integers of all three sizes have the same hash.  Raises nothing. */

@@ -84,3 +84,16 @@ fn writers_wait_for_a_reader_that_keeps_losing() {
     assert_eq!(number(&mut reader, "SELECT count(*) FROM log"), 4);
     group.assert_identical();
 }
+
+#[test]
+fn a_role_that_may_only_read_a_table_keeps_no_writer_out() {
+    let rights = "CREATE ROLE reader; GRANT SELECT ON t TO reader; GRANT INSERT ON log TO reader";
+    let group = three("outdated-rights", &format!("{TABLE} {LOG}; {rights}"));
+    let change = format!("{BEGIN}; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; {CHANGE}; COMMIT");
+    let mut reader = session(&group, 1, "SET ROLE reader");
+    for _ in 0..=LOSSES_BEFORE_LOCKS {
+        run(&mut reader, COPY);
+        group.execute(2, &change);
+        fails(&mut reader, "COMMIT", "40001");
+    }
+}
