@@ -193,6 +193,13 @@ impl Rows {
     }
 }
 
+/// Whether a statement of the client runs. None does while its transaction commits.
+#[must_use]
+pub fn has_statement() -> bool {
+    // SAFETY: a variable of this process.
+    !unsafe { sys::ActivePortal }.is_null()
+}
+
 /// `work_mem`, in bytes.
 #[must_use]
 pub fn work_memory() -> usize {

@@ -13,6 +13,7 @@ use crate::pg::plan_rows::{Query, Rows, Target};
 use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::sys;
+use crate::worker::locks::early;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -177,7 +178,10 @@ impl Forecast {
             if let ([tid], Some(parent)) = (&found[..], row_locks::shared(path.table)?) {
                 let usage = Use::Lock(LockMode::KeyShare);
                 let locks = row_locks::of_old_row(path.table, &parent, self.place(*tid), usage)?;
-                self.later.extend(locks.into_iter().flatten());
+                match path.reference.is_deferred {
+                    true => early::expect_at_commit(locks.into_iter().flatten()),
+                    false => self.later.extend(locks.into_iter().flatten()),
+                }
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use crate::locks::key::{Lock, Space};
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
-use crate::pg::{backend, shmem};
+use crate::pg::{backend, plan_rows, shmem};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::process::wait::Standing;
@@ -117,6 +117,26 @@ fn fetched(request: &Ahead) -> Option<Space> {
     let count = count + if statement == last { before } else { 0 };
     ASKED.set((statement, count));
     (count >= 2 * EARLY_MAX).then_some(space)
+}
+
+/// Notes the locks that a deferred check is going to take.
+pub fn expect_at_commit(locks: impl Iterator<Item = Lock>) {
+    with(|s| {
+        let deferred = &mut s.transaction.deferred;
+        deferred.extend(locks.take(EARLY_MAX - deferred.len()));
+    });
+}
+
+/// Called before a row is locked. The first check of a COMMIT asks for those of all.
+pub(super) fn before_row() -> Result<()> {
+    if plan_rows::has_statement() {
+        return Ok(());
+    }
+    let locks = Vec::from_iter(with(|s| std::mem::take(&mut s.transaction.deferred)));
+    if locks.is_empty() {
+        return Ok(());
+    }
+    ask_for_locks(Asker::Commit, &locks)
 }
 
 /// Begins to use an early lock of this tenure that is not that of a row. Returns false if the

@@ -67,6 +67,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
     let Some(relation) = awaited(rel)? else {
         return Ok(true);
     };
+    early::before_row()?;
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
     };

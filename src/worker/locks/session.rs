@@ -70,7 +70,7 @@ pub enum Asker {
     Schema,
     /// A request for many locks, or for a lock with its bars.
     Request,
-    /// The COMMIT of a transaction that has put off its locks.
+    /// The COMMIT of a transaction that has put off locks or checks.
     Commit,
 }
 
@@ -88,6 +88,8 @@ pub(super) struct Transaction {
     pub(super) has_overflowed: bool,
     /// Row locks that it asks for at COMMIT.
     pub(super) claims: Vec<Lock>,
+    /// Those that its deferred foreign keys are going to need. They are guesses.
+    pub(super) deferred: BTreeSet<Lock>,
     /// Its turns to write relations whose writers commit one at a time.
     pub(super) exclusive: BTreeSet<Lock>,
     /// Whether it has keys that equal rows share.
@@ -108,6 +110,7 @@ impl Transaction {
             tried: None,
             has_overflowed: false,
             claims: Vec::new(),
+            deferred: BTreeSet::new(),
             exclusive: BTreeSet::new(),
             has_twins: false,
             rechecks: false,

@@ -12,6 +12,7 @@ const SHOP: &str = "
     CREATE TABLE orders (id bigserial PRIMARY KEY, user_id int8 REFERENCES users, token uuid UNIQUE DEFAULT gen_random_uuid());
     CREATE TABLE lines (id serial PRIMARY KEY, order_id int8 REFERENCES orders ON DELETE CASCADE, product_id int8 REFERENCES products);
     CREATE INDEX ON lines (order_id);
+    CREATE TABLE likes (user_id int8 REFERENCES users INITIALLY DEFERRED, product_id int4 REFERENCES products INITIALLY DEFERRED);
     CREATE TABLE events (id bigserial PRIMARY KEY, v int4);
     CREATE TABLE jobs (id int4 PRIMARY KEY, done bool DEFAULT false);
     CREATE TABLE kv (k int4 PRIMARY KEY, v int4) PARTITION BY HASH (k);
@@ -97,6 +98,10 @@ fn a_statement_on_rows_takes_one_round_trip() {
                 3,
             ),
             ("DELETE FROM orders WHERE id = $n", 3),
+            (
+                "BEGIN; INSERT INTO likes VALUES (1, 1); INSERT INTO likes SELECT g, g FROM generate_series(2, 20) g; COMMIT",
+                3,
+            ),
             (
                 "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
                 3,
