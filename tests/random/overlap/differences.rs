@@ -135,6 +135,18 @@ impl<'a> Difference<'a> {
                     && mentions(&own, &["(id, u)", "SET u"]),
             ),
             (
+                "an update that keeps a deferrable value",
+                self.script.to_string().contains("UNIQUE DEFERRABLE")
+                    && waits_less
+                    && found == "succeeds"
+                    && is(&["SET id"])
+                    && mentions(&others, &["(id, u)", "SET u"]),
+            ),
+            (
+                "a duplicate of a row that is being updated",
+                waits_less && found == "23505" && mentions(&others, &["SET v"]),
+            ),
+            (
                 "a composite type in an index",
                 waits_more && meet(&["ALTER TYPE"], &["coded"]),
             ),
