@@ -13,12 +13,10 @@ use super::locks::session::Asker;
 use super::locks::{early, rows};
 use super::sequence;
 use crate::locks::ahead::{Ahead, EARLY_MAX};
-use crate::locks::key::Space;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Node, Query};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{shmem, sys};
-use crate::process::membership;
 use buffer::Buffer;
 use forecast::Forecast;
 use std::cell::RefCell;
@@ -173,7 +171,7 @@ fn with_copy<T>(body: impl FnOnce(Query, &mut Vec<(u32, u32)>) -> T) -> Option<T
 /// Called before nextval. COPY can't tell how many rows will come, so it asks for more and more.
 pub fn before_nextval(rel: Handle) -> Result<()> {
     let oid = relation::oid(rel);
-    let space = Space(oid, membership::number());
+    let space = values::space(oid);
     if with_copy(|_, _| ()).is_none() || early::has_value(space) || !early::is_away(space) {
         return Ok(());
     }

@@ -435,7 +435,7 @@ pub(super) fn patiently(
 ) -> Result<Outcome> {
     let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
     let timeout = group_locks::lock_timeout().filter(|_| waits);
-    if (timeout.is_some() || with(|s| s.early.has_locks)) && patience == (Patience::Wait {}) {
+    if (timeout.is_some() || with(|s| s.early.is_asked())) && patience == (Patience::Wait {}) {
         match ask(Patience::Try {}, None)? {
             Outcome::Busy => {}
             outcome => return Ok(outcome),

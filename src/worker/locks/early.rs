@@ -85,7 +85,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         return Ok(None);
     };
     with(|s| {
-        (s.early.has_locks, s.early.asker) = (true, s.early.asker.or(Some(asker)));
+        s.early.asker.get_or_insert(asker);
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
@@ -142,7 +142,7 @@ pub(super) fn before_row() -> Result<()> {
 /// Begins to use an early lock of this tenure that is not that of a row. Returns false if the
 /// session has none.
 pub(super) fn adopt(lock: Lock, tenure: u64) -> bool {
-    with(|s| s.early.has_locks) && with_table(|t| t.tenure() == tenure && t.adopt(me(), lock))
+    with(|s| s.early.is_asked()) && with_table(|t| t.tenure() == tenure && t.adopt(me(), lock))
 }
 
 /// Takes the next early value of a sequence.
@@ -183,7 +183,7 @@ pub fn generation() -> u64 {
 
 /// Gives everything back, and waits for nobody.
 pub(super) fn give_back() {
-    if with(|s| s.early.asker.is_some()) {
+    if with(|s| s.early.is_asked()) {
         with(Session::give_back_early);
         ask::wake_manager();
     }

@@ -436,7 +436,7 @@ fn next_request(locks: &[Lock], (whole, tenure): (Lock, u64), keeps: bool) -> St
             t.round.get_or_insert_with(|| table.next_round(me));
             let first = Locks::first_of(locks);
             let is_early =
-                |lock| s.early.has_locks && table.tenure() == tenure && table.has_early(me, lock);
+                |lock| s.early.is_asked() && table.tenure() == tenure && table.has_early(me, lock);
             match first
                 .iter()
                 .take_while(|lock| !table.holds(me, **lock) && !is_early(**lock))

@@ -52,13 +52,18 @@ pub(super) struct Session {
 
 /// What the session has got ahead of its use (`early.rs`). The locks are in the table.
 pub(super) struct Early {
-    /// Whether it may have any.
-    pub(super) has_locks: bool,
     pub(super) values: Vec<Values>,
     /// The outermost statement that has asked for some of that.
     pub(super) asker: Option<Asker>,
     /// How often all was given back.
     pub(super) generation: u64,
+}
+
+impl Early {
+    /// Whether the session may have any locks or values.
+    pub(super) fn is_asked(&self) -> bool {
+        self.asker.is_some()
+    }
 }
 
 /// A statement that asks ahead.
@@ -135,7 +140,7 @@ impl Session {
 
     /// Releases the early locks. The manager learns of that with the next question.
     pub(super) fn give_back_early(&mut self) {
-        if std::mem::take(&mut self.early.has_locks) {
+        if self.early.asker.take().is_some() {
             self.release(|table, me, gid| table.release_early(me, gid));
         }
         for values in self
@@ -151,7 +156,6 @@ impl Session {
                 question,
             });
         }
-        self.early.asker = None;
         self.early.generation += 1;
     }
 
@@ -177,7 +181,6 @@ thread_local! {
             released: Released::Quietly,
             transaction: Transaction::new(),
             early: Early {
-                has_locks: false,
                 values: Vec::new(),
                 asker: None,
                 generation: 0,
