@@ -101,6 +101,8 @@ pub const READ_POINTS_MAX: usize = 256;
 pub const ENTRY_KEYS_MAX: u32 = 8 << 10;
 /// Exported snapshots that the members can share at a time. Each takes a process on every member.
 pub const EXPORTS_MAX: usize = 16;
+/// Templates that a member copies at a time, each in a process, ahead of their CREATE DATABASE.
+pub const TEMPLATE_COPIES_MAX: usize = 8;
 /// Maximum number of relations in a reservation. They fit into one imessage.
 pub const RESERVED_RELATIONS_MAX: usize = 8;
 /// Maximum number of changesets of other members during a reservation.

@@ -21,7 +21,9 @@ use crate::changeset::entry::{Entries, Entry, SequenceChange};
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::Header;
+use crate::changeset::schema::SchemaStep;
 use crate::ids::{Gid, Oid};
+use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
 use crate::pg::{large_object, notify, transaction};
@@ -174,6 +176,9 @@ impl<'c> EntryApplier<'c> {
         applier: &mut Applier<'_>,
         position: Option<(&Header, Gid)>,
     ) -> Result<()> {
+        if may_change_database(&entry) {
+            template_copier::before_change();
+        }
         self.insert(applier)?;
         self.update(applier)?;
         if !entry.is_about_rows() && !matches!(entry, Entry::ReplOrigin(_)) {
@@ -292,6 +297,17 @@ impl<'c> EntryApplier<'c> {
         self.update(applier)?;
         applier.finish_run(&mut self.run)?;
         applier.tables.sorted.insert()
+    }
+}
+
+/// Whether an entry may change the files of the helper's database. Rows follow their relation.
+fn may_change_database(entry: &Entry<'_>) -> bool {
+    match entry {
+        Entry::Message { prefix, .. } => {
+            ![CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, ROLES].contains(prefix)
+        }
+        Entry::Schema(step) => !matches!(step, SchemaStep::Answer { .. }),
+        _ => true,
     }
 }
 

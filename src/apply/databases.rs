@@ -8,9 +8,10 @@ use super::{failover, postponed};
 use crate::changeset::header::Header;
 use crate::codec::Codec;
 use crate::ids::Oid;
-use crate::member::databases::{Change, Message, check_disks, close, lineage};
+use crate::member::databases::{Change, Message, UNDER_WAY, check_disks, close, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
+use crate::member::template_copier::{self, Progress};
 use crate::pg::databases::{self as pg, Plan};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result, internal};
@@ -18,6 +19,7 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::text::c_string;
 use crate::pg::{elog, latch, names, roles, shmem, sys};
 use crate::process::databases;
+use crate::shmem::template_copies::Target;
 use crate::worker::inquiry;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
@@ -29,14 +31,73 @@ pub(super) fn handle(content: &[u8], header: &Header) -> Result<()> {
     if message.task == 0 {
         return make(&message, header).map(|()| databases::store_or_warn());
     }
-    // A member that catches up can't send. The session does not wait for it.
-    if header.origin != shmem::group().me() && shmem::group().is_open() {
-        let objection = check(&message)
-            .err()
-            .map(|error| (error.sqlstate(), error.message()));
+    let is_remote = header.origin != shmem::group().me();
+    let objection = match message.change {
+        Change::CallOff { database } => {
+            template_copier::call_off(database);
+            return Ok(());
+        }
+        // A member that catches up can't send. The session does not wait for it.
+        _ if !shmem::group().is_open() => return Ok(()),
+        Change::Copy {
+            database,
+            template,
+            ref statement,
+        } if is_remote || is_ours(header) => {
+            let session = (!is_remote).then_some(message.pid);
+            copy(target(database, template, statement)?, session)?
+        }
+        _ if is_remote => check(&message).err().map(objection),
+        _ => None,
+    };
+    if is_remote {
         inquiry::reply(Oid(message.task), shmem::order().shown(), objection);
     }
     Ok(())
+}
+
+fn objection(error: PgError) -> (String, String) {
+    (error.sqlstate(), error.message())
+}
+
+fn target(database: u32, template: u32, statement: &[u8]) -> Result<Target> {
+    Ok(Target {
+        database,
+        template,
+        tablespace: pg::named_tablespace(&c_string(statement)?)?.unwrap_or(0),
+    })
+}
+
+/// Begins a copy, unless there is one. Returns why it is not complete. `session` has asked for it,
+/// and is a process of this server.
+fn copy(target: Target, session: Option<i32>) -> Result<Option<(String, String)>> {
+    if template_copier::progress(target.database).is_none() {
+        // The checks of the session find out what has become of these databases.
+        let (Some(name), None) = (pg::name(target.template)?, pg::name(target.database)?) else {
+            return Ok(None);
+        };
+        if session.is_none() && pg::sessions(target.template) > 0 {
+            return Ok(Some(objection(in_use("source database", &name))));
+        }
+        close_template(target.template, session.unwrap_or(0))?;
+        template_copier::begin(target)?;
+    }
+    Ok(match template_copier::progress(target.database) {
+        None | Some(Progress::Done) => None,
+        Some(Progress::UnderWay) => Some((UNDER_WAY.into(), "it is under way".into())),
+        Some(Progress::Failed(sqlstate, message)) => Some((sqlstate, message)),
+    })
+}
+
+fn close_template(template: u32, session: i32) -> Result<()> {
+    let spared = Vec::from_iter(template_copier::pids(template).chain([session]));
+    close(template, &spared)
+}
+
+fn in_use(kind: &str, name: &CStr) -> PgError {
+    let name = name.to_string_lossy();
+    let message = format!("{kind} \"{name}\" is being accessed by other users");
+    PgError::new("55006", message)
 }
 
 fn role(name: &[u8]) -> Result<u32> {
@@ -75,7 +136,7 @@ fn check(message: &Message) -> Result<()> {
         }
         Change::Drop { database, .. } => (*database, None),
         Change::Rename { database, name } => (*database, Some(c_string(name)?)),
-        Change::Add { .. } | Change::AddFuture {} | Change::KeepOne {} => return Ok(()),
+        _ => return Ok(()),
     };
     // If it is gone, the change fails certification.
     let Some(used_name) = pg::name(used)? else {
@@ -93,7 +154,10 @@ fn check(message: &Message) -> Result<()> {
     let mut kind = "database";
     match &message.change {
         Change::Create {
-            owner, statement, ..
+            database,
+            owner,
+            statement,
+            ..
         } => {
             kind = "source database";
             pg::check_create(
@@ -104,8 +168,8 @@ fn check(message: &Message) -> Result<()> {
                     owner: role(owner)?,
                 },
             )?;
-            if pg::sessions(used) == 0 {
-                return check_disks(used, statement);
+            if pg::sessions(used) == 0 && template_copier::progress(*database).is_none() {
+                return check_disks(used, statement).map(drop);
             }
         }
         Change::Drop { .. } if pg::has_active_slots(used) => {
@@ -121,11 +185,7 @@ fn check(message: &Message) -> Result<()> {
         _ => {}
     }
     if pg::sessions(used) > 0 {
-        let name = used_name.to_string_lossy();
-        return Err(PgError::new(
-            "55006",
-            format!("{kind} \"{name}\" is being accessed by other users"),
-        ));
+        return Err(in_use(kind, &used_name));
     }
     Ok(())
 }
@@ -143,15 +203,14 @@ fn make(message: &Message, header: &Header) -> Result<()> {
         } => {
             check_oid(database)?;
             make_room(&c_string(name)?)?;
-            close(template, session)?;
-            pg::create(
-                &c_string(statement)?,
-                Plan {
-                    database,
-                    template_id: template,
-                    owner: role(owner)?,
-                },
-            )?;
+            close_template(template, session)?;
+            let plan = Plan {
+                database,
+                template_id: template,
+                owner: role(owner)?,
+            };
+            let has_files = template_copier::take(target(database, template, statement)?)?;
+            pg::with_files(has_files, || pg::create(&c_string(statement)?, plan))?;
             latch::stop_point(c"replication-database-files");
             with_ranges(|ranges| ranges.forget_database(database));
             with_table(|table| table.head.stocks.forget_database(database));
@@ -167,7 +226,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
         &Change::Drop { database, .. } if pg::has_subscriptions(database)? => {}
         &Change::Drop { database, .. } => {
             databases::invalidate(database);
-            close(database, 0)?;
+            close(database, &[])?;
             postponed::forget(database)?;
             pg::remove(database)?;
             latch::stop_point(c"replication-database-files");
@@ -194,11 +253,12 @@ fn make(message: &Message, header: &Header) -> Result<()> {
                 .filter(|oid| databases::number(*oid) != 0)
             {
                 databases::invalidate(database);
-                close(database, 0)?;
+                close(database, &[])?;
                 failover::forget_database(database)?;
             }
             databases::keep_only_founding()?;
         }
+        Change::Copy { .. } | Change::CallOff { .. } => {}
     }
     Ok(())
 }

@@ -138,8 +138,10 @@ pub mod feature {
     pub const SNAPSHOTS: u8 = 19;
     /// Writers that SERIALIZABLE transactions ignore.
     pub const PLAIN_WRITERS: u8 = 20;
+    /// Templates that are copied ahead of CREATE DATABASE.
+    pub const TEMPLATE_COPIES: u8 = 21;
     /// Newest feature of this release.
-    pub const ALL: u8 = PLAIN_WRITERS;
+    pub const ALL: u8 = TEMPLATE_COPIES;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

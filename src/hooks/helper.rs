@@ -31,6 +31,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
             Background::Receiver => member::healing::processes::receiver(),
             Background::Inspector => member::healing::own_data::inspector(),
             Background::SnapshotKeeper => member::snapshot_keeper::main(),
+            Background::TemplateCopier => member::template_copier::main(),
             Background::SlotKeeper => member::failover::keeper::main(),
             Background::SlotCopier => member::failover::copier::main(),
             Background::DatabaseChecker

@@ -1,6 +1,7 @@
 //! Start of the server and its processes, settings, and the check before a session begins.
 
 use super::bgworker;
+use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys};
@@ -67,6 +68,13 @@ extern "C" fn PgrCoordinatorMain(_argument: sys::Datum) {
 extern "C" fn pgr_before_login() {
     if shmem::try_shared().is_some() {
         boundary(|| super::transactions::watch_exit().and_then(|()| login::before_login()));
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_await_template_copies(database: sys::Oid) {
+    if shmem::try_shared().is_some() {
+        boundary(|| template_copier::await_copies(database));
     }
 }
 

@@ -22,6 +22,9 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+/// SQLSTATE of the answer to [`Change::Copy`] while the copy is not complete.
+pub const UNDER_WAY: &str = "55P03";
+
 /// What happens to a database. Databases are given by their OIDs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the variants explain their fields")]
@@ -44,6 +47,14 @@ pub enum Change {
     AddFuture {},
     /// Only the database with number 0 is replicated from now on.
     KeepOne {},
+    /// Only a question: whether the template of a CREATE DATABASE is copied. The first begins that.
+    Copy {
+        database: u32,
+        template: u32,
+        statement: Vec<u8>,
+    },
+    /// That copy is not needed any more. It has no answer.
+    CallOff { database: u32 },
 }
 
 variants!(Change {
@@ -53,6 +64,8 @@ variants!(Change {
     4 => Add { database },
     5 => AddFuture {},
     6 => KeepOne {},
+    7 => Copy { database, template, statement },
+    8 => CallOff { database },
 });
 
 /// A change, or the question whether it can be made.
@@ -83,10 +96,10 @@ pub fn lineage() -> (u64, u32) {
 }
 
 /// Fails unless this server has room for what a CREATE DATABASE copies. Once that is ordered, it
-/// can't be called off.
-pub fn check_disks(template: u32, statement: &[u8]) -> Result<()> {
+/// can't be called off. Returns the bytes.
+pub fn check_disks(template: u32, statement: &[u8]) -> Result<u64> {
     let Some(row) = catalog::row(pg::object(template))? else {
-        return Ok(());
+        return Ok(0);
     };
     let usual = row.number(sys::Anum_pg_database_dattablespace);
     let named = pg::named_tablespace(&c_string(statement)?)?;
@@ -113,7 +126,8 @@ pub fn check_disks(template: u32, statement: &[u8]) -> Result<()> {
     needs
         .add(Path::new("pg_wal"), wal, 0)
         .and_then(|()| needs.check())
-        .map_err(failed)
+        .map_err(failed)?;
+    Ok(bytes)
 }
 
 /// Sends a message with these keys.
@@ -155,9 +169,9 @@ pub fn send(change: &Change, task: u32, keys: &[Key]) -> Result<Sent> {
     )
 }
 
-/// Keeps new sessions out of a database until the commit, and ends all its processes but one.
+/// Keeps new sessions out of a database until the commit, and ends all its processes but these.
 /// Without FORCE, they have come since the members were asked, or belong to the library.
-pub fn close(database: u32, spared: i32) -> Result<()> {
+pub fn close(database: u32, spared: &[i32]) -> Result<()> {
     schema::lock(pg::object(database), sys::ShareLock as i32)?;
     let closing = &shmem::applied().databases.closing;
     closing.store(database, Ordering::SeqCst);

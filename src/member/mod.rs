@@ -26,4 +26,5 @@ pub mod row_check;
 pub mod site;
 pub mod snapshot_keeper;
 pub mod subscription;
+pub mod template_copier;
 mod trust;

@@ -41,10 +41,12 @@ pub enum Background {
     Deputy,
     /// Holds a snapshot that a session of another member has exported.
     SnapshotKeeper,
+    /// Copies a template ahead of CREATE DATABASE.
+    TemplateCopier,
 }
 
 impl Background {
-    const ALL: [Background; 17] = [
+    const ALL: [Background; 18] = [
         Self::IndexBuilder,
         Self::ViewMaker,
         Self::ViewMakerForOne,
@@ -62,6 +64,7 @@ impl Background {
         Self::ContentLister,
         Self::Deputy,
         Self::SnapshotKeeper,
+        Self::TemplateCopier,
     ];
 
     /// The argument of its main function. No helper has such a number.
@@ -87,6 +90,7 @@ impl Background {
             }
             Self::Deputy => c"replication deputy",
             Self::SnapshotKeeper => c"replication snapshot keeper",
+            Self::TemplateCopier => c"replication template copy",
             Self::SlotKeeper => c"replication slot keeper",
             Self::SlotCopier => c"replication slot copy",
             Self::DatabaseChecker

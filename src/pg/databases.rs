@@ -3,9 +3,12 @@
 use super::guard::{self, Result};
 use super::schema::Object;
 use super::{catalog, sys};
+use crate::limits::TEMPLATE_COPIES_MAX;
 use std::ffi::{CStr, CString};
 use std::path::PathBuf;
 use std::ptr;
+
+const _: () = assert!(TEMPLATE_COPIES_MAX == sys::PGR_TEMPLATE_COPIES_MAX as usize);
 
 /// OID of database `template0`, which initdb and pg_upgrade keep.
 pub const TEMPLATE0: u32 = 4;
@@ -74,6 +77,34 @@ pub fn check_create(text: &CStr, plan: Plan) -> Result<()> {
 pub fn create(text: &CStr, plan: Plan) -> Result<()> {
     // SAFETY: as above.
     guard::call0(|e| unsafe { sys::pgr_shim_create_database(text.as_ptr(), plan, e) })
+}
+
+/// Runs `body`, in which CREATE DATABASE expects its files to be there if `has_files`.
+pub fn with_files<T>(has_files: bool, body: impl FnOnce() -> T) -> T {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_has_copied_template = has_files };
+    let result = body();
+    // SAFETY: as above.
+    unsafe { sys::pgr_has_copied_template = false };
+    result
+}
+
+/// Copies the files of this process's database for a new one. Tablespace 0 is that of the former.
+pub fn copy_template(database: u32, tablespace: u32) -> Result<()> {
+    // SAFETY: in a transaction; no database has this OID.
+    guard::call0(|e| unsafe { sys::pgr_shim_copy_template(database, tablespace, e) })
+}
+
+/// Ends any transaction, and removes these files.
+pub fn discard_copy(database: u32) -> Result<()> {
+    // SAFETY: no database has this OID.
+    guard::call0(|e| unsafe { sys::pgr_shim_discard_copy(database, e) })
+}
+
+/// Takes or releases the lock with which a process enters a database.
+pub fn set_entry_lock(database: u32, is_held: bool) -> Result<()> {
+    // SAFETY: in the first transaction of the process.
+    guard::call0(|e| unsafe { sys::pgr_shim_set_entry_lock(database, is_held, e) })
 }
 
 /// Drops a database that exists.
@@ -147,14 +178,14 @@ pub fn give_up_subscriptions(oid: u32) -> Result<()> {
 #[must_use]
 pub fn sessions(oid: u32) -> i32 {
     // SAFETY: reads shared memory.
-    unsafe { sys::pgr_shim_database_processes(oid, 0, false) }
+    unsafe { sys::pgr_shim_database_processes(oid, ptr::null(), 0, false) }
 }
 
-/// Tells the other processes of a database to end, but for one PID. Returns whether there are any.
+/// Tells the other processes of a database to end, but for these PIDs. Returns whether there are any.
 #[must_use]
-pub fn end_processes(oid: u32, spared: i32) -> bool {
+pub fn end_processes(oid: u32, spared: &[i32]) -> bool {
     // SAFETY: sends a signal that these processes handle.
-    unsafe { sys::pgr_shim_database_processes(oid, spared, true) > 0 }
+    unsafe { sys::pgr_shim_database_processes(oid, spared.as_ptr(), spared.len(), true) > 0 }
 }
 
 /// Gives a database a row in `pg_shdepend`.

@@ -21,6 +21,7 @@ use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use super::table_sync::Copying;
+use super::template_copies::TemplateCopies;
 use super::trips::Trips;
 use super::turn::Turn;
 use super::unlogged::Unlogged;
@@ -266,6 +267,8 @@ pub struct Chores {
     pub copying: Copying,
     /// Exported snapshots that all members have.
     pub exports: Exports,
+    /// Copies of templates.
+    pub template_copies: TemplateCopies,
 }
 
 /// What any process may write.

@@ -29,6 +29,7 @@ pub mod slot_no;
 pub mod swap;
 mod sync;
 pub mod table_sync;
+pub mod template_copies;
 pub mod trips;
 pub mod turn;
 pub mod unlogged;

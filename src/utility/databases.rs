@@ -4,6 +4,7 @@
 //! change (`member/databases.rs`). Its keys cover what the checks have relied on. If it loses, the
 //! session checks again, and so reports what one server would.
 
+use super::template_copy::{self, Copies};
 use crate::capture::role_names::{self, named_key};
 use crate::capture::schema::object_key;
 use crate::capture::scope::{self, Scope};
@@ -105,6 +106,7 @@ pub fn run(
         return Ok(false);
     }
     channel::attach(false);
+    let (mut copies, mut first_refused) = (None, None);
     loop {
         // Another member may just have created the database.
         let caught_up = barrier::catch_up();
@@ -116,9 +118,14 @@ pub fn run(
         caught_up?;
         captured::announce()?;
         let since = captured::now();
-        let Some(change) = scope::within(Scope::Local, || plan(statement, node, text))? else {
+        let planned = || scope::within(Scope::Local, || plan(statement, node, text));
+        let Some(mut change) = pg::with_files(copies.is_some(), planned)? else {
             return Ok(true);
         };
+        if copy_first(&mut change, &mut copies, &mut first_refused)? {
+            // The checks are old by now.
+            continue;
+        }
         match make(&change, since) {
             Err(error) if error.sqlstate() != "40001" => return Err(error),
             Ok(()) if !matches!(change, Change::Drop { database, .. } if databases::is_replicated(database)) =>
@@ -136,6 +143,40 @@ pub fn run(
             _ => Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)?,
         }
     }
+}
+
+/// Has the members copy a large template, unless `copies` are of it. Returns whether it has asked
+/// them to.
+fn copy_first(
+    change: &mut Change,
+    copies: &mut Option<Copies>,
+    first_refused: &mut Option<Instant>,
+) -> Result<bool> {
+    let Change::Create {
+        database,
+        template,
+        statement,
+        ..
+    } = change
+    else {
+        return Ok(false);
+    };
+    copies.take_if(|made| made.template != *template);
+    if let Some(made) = copies {
+        *database = made.database;
+        return Ok(false);
+    }
+    if !template_copy::is_worthwhile(messages::check_disks(*template, statement)?) {
+        return Ok(false);
+    }
+    let (database, template, statement) = (*database, *template, statement.clone());
+    await_consent(change)?;
+    let asked = Copies { database, template };
+    match asked.make(&statement)? {
+        None => *copies = Some(asked),
+        Some(error) => bear(error, first_refused)?,
+    }
+    Ok(true)
 }
 
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
@@ -210,7 +251,6 @@ fn plan(statement: Statement<'_>, node: &sys::Node, text: &CStr) -> Result<Optio
             }
             let (name, owner, statement) =
                 (name.to_bytes().to_vec(), role_name(owner)?, pg::text(node)?);
-            messages::check_disks(template, &statement)?;
             Change::Create {
                 database,
                 name,
@@ -302,20 +342,16 @@ fn keys(change: &Change, since: Gid) -> Vec<Key> {
                 .chain([row(0)])
                 .collect()
         }
-        Change::Add { .. } | Change::AddFuture {} => Vec::new(),
+        Change::Add { .. }
+        | Change::AddFuture {}
+        | Change::Copy { .. }
+        | Change::CallOff { .. } => Vec::new(),
     }
 }
 
 /// Asks the other members, sends the change, and waits until those that are online show it.
 pub(super) fn make(change: &Change, since: Gid) -> Result<()> {
-    let begun = Instant::now();
-    while let Some(error) = ask(change)? {
-        if guard::unpack_sqlstate(error.sqlstate) != "55006" || begun.elapsed() > SESSIONS_PATIENCE
-        {
-            return Err(refused(error));
-        }
-        Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)?;
-    }
+    await_consent(change)?;
     let unknown = || outcome::unknown_statement("the statement", "pg_database");
     let (begun, _held) = (Instant::now(), backend::HeldInterrupts::new());
     let gid = messages::send(change, 0, &keys(change, since))?
@@ -353,6 +389,23 @@ pub(super) fn await_others(gid: Gid, taken: Duration) {
             "the change is made, but some members of the replication group may not show it yet",
         );
     }
+}
+
+fn await_consent(change: &Change) -> Result<()> {
+    let mut first_refused = None;
+    while let Some(error) = ask(change)? {
+        bear(error, &mut first_refused)?;
+    }
+    Ok(())
+}
+
+/// Pauses if an objection is about sessions that may still leave. Otherwise fails with it.
+fn bear(error: Answer, first_refused: &mut Option<Instant>) -> Result<()> {
+    let waited = first_refused.get_or_insert_with(Instant::now).elapsed();
+    if guard::unpack_sqlstate(error.sqlstate) != "55006" || waited > SESSIONS_PATIENCE {
+        return Err(refused(error));
+    }
+    Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)
 }
 
 /// Returns the objection of a member that is online, if one has any.

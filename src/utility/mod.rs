@@ -9,6 +9,7 @@ pub mod index_builds;
 mod libraries;
 pub mod maintenance;
 pub mod reindex;
+mod template_copy;
 pub mod unlogged;
 
 use crate::capture::transaction;

@@ -70,7 +70,7 @@ pub fn remove() -> Result<()> {
 
 fn drop_database(database: u32) -> Result<()> {
     transaction::begin()?;
-    close(database, 0)?;
+    close(database, &[])?;
     pg::databases::remove(database)?;
     transaction::commit()
 }

@@ -35,6 +35,7 @@
 
 bool		pgr_checks_database = false;
 bool		pgr_met_backends = false;
+bool		pgr_has_copied_template = false;
 
 static PgrDatabasePlan checked;
 
@@ -221,23 +222,66 @@ discard_files(Oid database)
 	remove_dbtablespaces(database);
 }
 
+/* Open files would keep their room, and the next attempt has the same names. */
+static void
+discard_attempt(Oid database)
+{
+	discard_files(database);
+	smgrreleaseall();
+	EmitProcSignalBarrier(PROCSIGNAL_BARRIER_SMGRRELEASE);
+}
+
 static void
 create_database(const char *text, PgrDatabasePlan plan)
 {
 	ErrorData  *error;
 
 	/* A crash may have interrupted an earlier attempt. */
-	discard_files(plan.database);
+	if (!pgr_has_copied_template)
+		discard_files(plan.database);
 	error = attempt((Node *) resolved(text, plan), NULL, InvalidOid, false);
 	if (error != NULL)
 	{
-		discard_files(plan.database);
-		/* Open files would keep their room, and the next attempt has the same names. */
-		smgrreleaseall();
-		EmitProcSignalBarrier(PROCSIGNAL_BARRIER_SMGRRELEASE);
+		discard_attempt(plan.database);
 		ReThrowError(error);
 	}
 	CommandCounterIncrement();
+}
+
+static void
+copy_template(Oid database, Oid tablespace)
+{
+	discard_files(database);
+	CreateDatabaseUsingWalLog(MyDatabaseId, database, MyDatabaseTableSpace,
+							  OidIsValid(tablespace) ? tablespace : MyDatabaseTableSpace);
+	FlushDatabaseBuffers(database);
+}
+
+/* Copies the files of this process's database for a new one. */
+int
+pgr_shim_copy_template(Oid database, Oid tablespace, ErrorData **edata)
+{
+	PGR_GUARD(edata, copy_template(database, tablespace));
+}
+
+/* Ends any transaction, and removes these files. */
+int
+pgr_shim_discard_copy(Oid database, ErrorData **edata)
+{
+	PGR_GUARD(edata,
+			  AbortOutOfAnyTransaction();
+			  StartTransactionCommand();
+			  discard_attempt(database);
+			  CommitTransactionCommand());
+}
+
+/* Takes or releases the lock of InitPostgres(). */
+int
+pgr_shim_set_entry_lock(Oid database, bool is_held, ErrorData **edata)
+{
+	PGR_GUARD(edata,
+			  (is_held ? LockSharedObject : UnlockSharedObject) (DatabaseRelationId, database, 0,
+																 RowExclusiveLock));
 }
 
 static Oid
@@ -311,7 +355,7 @@ pgr_shim_count_subscriptions(Oid database, int *out, ErrorData **edata)
  * Otherwise those of the library and of autovacuum don't count.
  */
 int
-pgr_shim_database_processes(Oid database, int spared, bool terminates)
+pgr_shim_database_processes(Oid database, const int *spared, size_t spared_count, bool terminates)
 {
 	int			count = 0;
 
@@ -319,8 +363,11 @@ pgr_shim_database_processes(Oid database, int spared, bool terminates)
 	{
 		PGPROC	   *proc = GetPGProcByNumber(i);
 		int			pid = proc->pid;
+		bool		is_spared = proc == MyProc || pid == 0 || proc->databaseId != database;
 
-		if (proc == MyProc || pid == 0 || pid == spared || proc->databaseId != database)
+		for (size_t n = 0; n < spared_count; n++)
+			is_spared |= pid == spared[n];
+		if (is_spared)
 			continue;
 		if (terminates)
 			(void) kill(pid, SIGTERM);

@@ -27,6 +27,7 @@ mod signals;
 mod snapshots;
 mod switch;
 mod tables;
+mod templates;
 mod trips;
 mod two_phase;
 mod whole_server;

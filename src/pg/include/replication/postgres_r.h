@@ -119,6 +119,9 @@ pgr_xid_assigned(void)
 /* Exported snapshots that the members can share at a time. */
 #define PGR_EXPORTS_MAX 16
 
+/* Templates that are copied at a time, ahead of their CREATE DATABASE. */
+#define PGR_TEMPLATE_COPIES_MAX 8
+
 /* Values of replication_maintenance. */
 #define PGR_MAINTENANCE_AUTO	0
 #define PGR_MAINTENANCE_MEMBER	1
@@ -165,13 +168,15 @@ extern void pgr_shmem_init(void);
 /*
  * Worker slots that are kept for the helpers of the first database and for those
  * of all others, each one more than their setting, for deputies, and for the processes that
- * keep snapshots, rebuild indexes, compare rows, visit databases, and keep and copy slots.
+ * keep snapshots, copy templates, rebuild indexes, compare rows, visit databases, and keep
+ * and copy slots.
  */
 static inline int
 pgr_helper_slots(void)
 {
 	return pgr_takes_part ?
-		replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + PGR_EXPORTS_MAX + 8 : 0;
+		replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + PGR_EXPORTS_MAX +
+		PGR_TEMPLATE_COPIES_MAX + 8 : 0;
 }
 
 /* Worker slots beside max_worker_processes: helpers and the coordinator. */
@@ -1194,7 +1199,21 @@ pgr_only_checks_database(Oid dbid, Oid template_id, Oid owner)
  */
 extern bool pgr_overlooks_backend(const PGPROC *proc, bool terminates);
 
+/* The files of the database that this process creates were copied ahead. */
+extern PGDLLIMPORT bool pgr_has_copied_template;
+
+/* A process has the lock to enter a database.  Waits while that is copied as a template. */
+extern void pgr_do_await_template_copies(Oid dbid);
+
+static inline void
+pgr_await_template_copies(Oid dbid)
+{
+	if (pgr_takes_part)
+		pgr_do_await_template_copies(dbid);
+}
+
 /* dbcommands.c */
+extern void CreateDatabaseUsingWalLog(Oid src_dboid, Oid dst_dboid, Oid src_tsid, Oid dst_tsid);
 extern void remove_dbtablespaces(Oid db_id);
 
 /* Is a relation logged after all, so that all members have its content? */
