@@ -91,12 +91,18 @@ impl<'a> Difference<'a> {
         let grants = &["GRANT", "REVOKE"][..];
         let uses_role = &["GRANT", "REVOKE", "OWNE", "ALTER", "CREATE", "DROP"][..];
         let schema_changes = &[uses_role, &["COMMENT", "TRUNCATE", "REFRESH"]].concat()[..];
+        let maintenance = &["REINDEX", "CLUSTER"][..];
         let removals = ["DROP ROLE", "DROP TABLE", "DROP DATABASE", "RENAME TO"];
         let reasons = [
             (
                 "two GRANTs",
                 meet(grants, grants) && waits_more
-                    || is(grants) && (expected, found) == ("XX000", "succeeds"),
+                    || (is(grants) || meet(&["ALTER DATABASE"], grants))
+                        && (expected, found) == ("XX000", "succeeds"),
+            ),
+            (
+                "DROP ROLE",
+                waits_more && meet(&["DROP ROLE"], &["GRANT r"]),
             ),
             (
                 "a GRANT and a new index",
@@ -125,7 +131,15 @@ impl<'a> Difference<'a> {
             ),
             (
                 "exclusion constraints",
-                waits_more && meet(&["booking"], &["booking"]),
+                (waits_more || (expected, found) == (DEADLOCK, "succeeds"))
+                    && meet(&["booking"], &["booking"])
+                    || found == "40001"
+                        && [&own, &others].iter().all(|t| mentions(t, &["booking"]))
+                        && (mentions(&all, schema_changes) || mentions(&all, maintenance)),
+            ),
+            (
+                "a unique index on a type without a hash function",
+                waits_more && self.has_run("money") && meet(&["coded"], &["coded"]),
             ),
             (
                 "a duplicate in a deferrable key",
@@ -161,7 +175,7 @@ impl<'a> Difference<'a> {
                 "PREPARE refuses a schema change",
                 is(&["PREPARE TRANSACTION"])
                     && found == "0A000"
-                    && (mentions(&own, schema_changes) || mentions(&own, &["REINDEX", "CLUSTER"])),
+                    && (mentions(&own, schema_changes) || mentions(&own, maintenance)),
             ),
             (
                 "PREPARE keeps no lock of a reader",
@@ -174,7 +188,19 @@ impl<'a> Difference<'a> {
     }
 
     fn passes_prepared_reader(&self) -> bool {
-        self.last().for_tables.contains(&self.session) && self.last().has_prepared_reader
+        let has_locked_nothing = |turn: &Turn| {
+            let status = turn.statuses.get(&turn.step.session);
+            turn.step.sql().is_some_and(|sql| sql.contains(" FOR "))
+                && status.is_some_and(|status| status.to_string() == "returns []")
+        };
+        self.last().for_tables.contains(&self.session)
+            && (self.last().has_prepared_reader
+                || self.has_run("PREPARE TRANSACTION") && self.turns.iter().any(has_locked_nothing))
+    }
+
+    fn has_run(&self, word: &str) -> bool {
+        let mut all = self.turns.iter().filter_map(|turn| turn.step.sql());
+        all.any(|sql| sql.contains(word))
     }
 
     fn last(&self) -> &Turn {
