@@ -24,6 +24,20 @@ pub struct Call {
     pub sequence: u32,
 }
 
+/// The name in C of a volatile function that is written in that language. A function of another one
+/// is set up together with the handler of its language.
+pub fn volatile_symbol(function: u32) -> Result<Option<String>> {
+    // SAFETY: in a transaction; the result is null or a C string.
+    let symbol = unsafe {
+        let text = guard::call(std::ptr::null(), |out, e| {
+            sys::pgr_shim_volatile_symbol(function, out, e)
+        })?;
+        super::text::optional(text)
+    };
+    let symbol = symbol.filter(|symbol| !symbol.is_empty());
+    Ok(symbol.map(|symbol| symbol.to_string_lossy().into_owned()))
+}
+
 /// What a plan does besides reading tables.
 #[derive(Debug)]
 pub struct PlanFacts {

@@ -1,5 +1,7 @@
 //! A client's transaction, from COMMIT to its position in the total order. See `README.md`.
 
+pub mod backoff;
+pub mod repeatable;
 pub mod retry_buffer;
 
 #[cfg(any(feature = "server", test))]
@@ -64,6 +66,7 @@ pub mod xids;
 #[cfg(feature = "server")]
 pub fn ended() {
     victim::ended();
+    locks::ride::end();
     foreign::ended();
     locks::transaction_ended();
     sequence::transaction_ended();

@@ -63,6 +63,8 @@ typedef struct PgrNodeFacts
 	bool		skips;			/* SKIP LOCKED */
 	bool		has_tables;		/* others may lock the rows of its targets */
 	bool		may_have_triggers;	/* BEFORE ROW ones */
+	Oid			table;			/* the first of its targets */
+	double		rows;			/* that the planner expects of its child */
 	int			nserials;
 	PgrSerial	serials[4];
 } PgrNodeFacts;
@@ -384,6 +386,7 @@ extern bool pgr_shim_in_vacuum(void);
 extern int	pgr_shim_autovacuum(int process);
 extern void pgr_shim_cancel(int process, LocalTransactionId transaction);
 extern bool pgr_shim_is_serialization_failure(void);
+extern bool pgr_shim_is_cancelled(void);
 extern void pgr_shim_terminate(int pid);
 extern int	pgr_shim_before_exit(pg_on_exit_callback callback, ErrorData **edata);
 extern int	pgr_shim_helper_start(Oid database, ErrorData **edata);
@@ -695,6 +698,7 @@ extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
 /* shim_plan_rows.c */
 extern int	pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function,
 								  ErrorData **edata);
+extern int	pgr_shim_volatile_symbol(Oid function, const char **out, ErrorData **edata);
 extern int	pgr_shim_plan_facts(PlannedStmt *statement, PgrPlanFacts *out, ErrorData **edata);
 extern int	pgr_shim_node_facts(PlanState *node, PgrNodeFacts *out, ErrorData **edata);
 extern int	pgr_shim_rows_ahead(PlanState *node, const PgrSerial *open, int nopen, PgrRows **out,

@@ -78,21 +78,40 @@ add_call(Facts *facts, const char *symbol)
 	facts->out->calls = lappend(facts->out->calls, call);
 }
 
+/* The name of a volatile function in C; empty in other languages.  NULL if it is not volatile. */
+static const char *
+volatile_symbol(Oid function)
+{
+	HeapTuple	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Form_pg_proc form;
+	const char *symbol;
+
+	if (!HeapTupleIsValid(row))
+		elog(ERROR, "cache lookup failed for function %u", function);
+	form = (Form_pg_proc) GETSTRUCT(row);
+	if (form->provolatile != PROVOLATILE_VOLATILE)
+		symbol = NULL;
+	else if (form->prolang == INTERNALlanguageId || form->prolang == ClanguageId)
+		symbol = TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc));
+	else
+		symbol = "";
+	ReleaseSysCache(row);
+	return symbol;
+}
+
+int
+pgr_shim_volatile_symbol(Oid function, const char **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = volatile_symbol(function));
+}
+
 static bool
 note_function(Oid function, void *facts)
 {
-	HeapTuple	row;
-	Oid			language;
+	const char *symbol = volatile_symbol(function);
 
-	if (func_volatile(function) != PROVOLATILE_VOLATILE)
-		return false;
-	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	if (!HeapTupleIsValid(row))
-		elog(ERROR, "cache lookup failed for function %u", function);
-	language = ((Form_pg_proc) GETSTRUCT(row))->prolang;
-	add_call(facts, language == INTERNALlanguageId || language == ClanguageId ?
-			 TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc)) : "");
-	ReleaseSysCache(row);
+	if (symbol != NULL)
+		add_call(facts, symbol);
 	return false;
 }
 
@@ -253,6 +272,7 @@ node_facts(PlanState *node, PgrNodeFacts *out)
 	PlanState  *child = outerPlanState(node);
 	ModifyTableState *modify = (ModifyTableState *) node;
 
+	out->rows = child->plan->plan_rows;
 	if (IsA(node, LockRowsState))
 	{
 		List	   *marks = ((LockRowsState *) node)->lr_arowMarks;
@@ -262,11 +282,13 @@ node_facts(PlanState *node, PgrNodeFacts *out)
 		foreach_ptr(ExecAuxRowMark, mark, marks)
 		{
 			out->skips &= mark->rowmark->waitPolicy == LockWaitSkip;
+			out->table = OidIsValid(out->table) ? out->table : mark->rowmark->relid;
 			out->has_tables |= mark->rowmark->relation->rd_rel->relkind == RELKIND_RELATION;
 		}
 		return;
 	}
 	out->has_tables = true;
+	out->table = RelationGetRelid(modify->resultRelInfo->ri_RelationDesc);
 	for (int i = 0; i < modify->mt_nrels; i++)
 	{
 		ResultRelInfo *target = &modify->resultRelInfo[i];

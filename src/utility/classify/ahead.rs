@@ -45,7 +45,7 @@ pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
             _ => {}
         }
     }
-    early::ask_for_locks(Asker::Schema, &guess.0)
+    early::ask_for_locks(Asker::Schema, &guess.0).map(drop)
 }
 
 /// Text of a statement.

@@ -7,7 +7,7 @@ use crate::locks::ahead::{Ahead, Choice, EARLY_MAX, SerialKey};
 use crate::locks::key::Lock;
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{self, Node, Query, Rows, Serial};
+use crate::pg::plan_rows::{self, Node, NodeFacts, Query, Rows, Serial};
 use crate::pg::relation::Tuple;
 use crate::pg::{shmem, sys, transaction};
 use crate::worker::locks::early;
@@ -42,8 +42,8 @@ pub(super) struct Buffer {
 impl Buffer {
     /// `None` if the node must get each row when it needs it. `is_bounded`: a LIMIT has told how
     /// many it takes.
-    pub fn new(node: Node, is_bounded: bool) -> Result<Option<Buffer>> {
-        let (query, facts) = (node.query(), node.facts()?);
+    pub fn new(node: Node, facts: &NodeFacts, is_bounded: bool) -> Result<Option<Buffer>> {
+        let query = node.query();
         if !facts.has_tables {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Buffer {
             }
         }
         let opened: Vec<u32> = open.iter().map(|s| s.sequence).collect();
-        if !order::is_free(&plan.calls, &facts, &opened) {
+        if !order::is_free(&plan.calls, facts, &opened) {
             return Ok(None);
         }
         Ok(Some(Buffer {

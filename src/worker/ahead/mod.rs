@@ -10,13 +10,16 @@ mod order;
 mod values;
 
 use super::locks::session::Asker;
-use super::locks::{early, rows};
+use super::locks::{early, ride, rows};
 use super::sequence;
 use crate::locks::ahead::{Ahead, EARLY_MAX};
+use crate::locks::key::Space;
+use crate::locks::ride::RIDING_MAX;
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{self, Node, Query};
+use crate::pg::plan_rows::{self, Node, NodeFacts, Query};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{shmem, sys};
+use crate::process::membership;
 use buffer::Buffer;
 use forecast::Forecast;
 use std::cell::RefCell;
@@ -25,6 +28,9 @@ use std::rc::Rc;
 
 /// COPY asks for so many values of a sequence, and then for so many times as many as it has taken.
 const COPY_VALUES: u32 = 16;
+
+/// A node for which the planner expects more rows asks for their locks.
+const RIDING_ROWS_MAX: f64 = (RIDING_MAX / 4) as f64;
 
 /// A statement that may ask ahead.
 struct Statement {
@@ -142,7 +148,11 @@ pub fn next_row(node: Node) -> Result<Option<*mut sys::TupleTableSlot>> {
     let buffer = match buffer_of(node) {
         Some(known) => known,
         None => {
-            let new = Buffer::new(node, bound.is_some())?.map(|b| Rc::new(RefCell::new(b)));
+            let facts = node.facts()?;
+            if rides(&facts)? {
+                return Ok(None);
+            }
+            let new = Buffer::new(node, &facts, bound.is_some())?.map(|b| Rc::new(RefCell::new(b)));
             with(node.query(), |kind| {
                 if let Kind::Query { nodes, .. } = kind {
                     nodes.push((node, new.clone()));
@@ -155,6 +165,14 @@ pub fn next_row(node: Node) -> Result<Option<*mut sys::TupleTableSlot>> {
     // No node runs within itself.
     let next = buffer.map(|buffer| buffer.borrow_mut().next(bound.or(count)));
     next.transpose()
+}
+
+/// Whether the next row of a node needs no buffer, because its locks travel with the changeset.
+fn rides(facts: &NodeFacts) -> Result<bool> {
+    if facts.has_tables && (facts.skips || facts.rows > RIDING_ROWS_MAX) {
+        ride::settle()?;
+    }
+    Ok(ride::carries(Space(facts.table, membership::number())))
 }
 
 /// Runs `body` on the innermost statement, if that is a COPY.
@@ -207,5 +225,5 @@ pub fn before_copied_rows(rel: Handle, new: impl Iterator<Item = Tuple>) -> Resu
     }
     let (mut locks, later) = forecast.finish()?;
     locks.extend(later);
-    early::ask_for_locks(Asker::Query(query), &locks)
+    early::ask_for_locks(Asker::Query(query), &locks).map(drop)
 }

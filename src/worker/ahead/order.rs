@@ -2,27 +2,7 @@
 //! used.
 
 use crate::pg::plan_rows::{Call, NodeFacts};
-
-/// Volatile functions whose results are as good at one time as at another, by their names in C.
-const TIMELESS: [&str; 17] = [
-    "clock_timestamp",
-    "drandom",
-    "drandom_normal",
-    "gen_random_uuid",
-    "int4random",
-    "int8random",
-    "numeric_random",
-    "pg_random_bytes",
-    "pg_random_uuid",
-    "pg_gen_salt",
-    "pg_gen_salt_rounds",
-    "timeofday",
-    "uuid_generate_v1",
-    "uuid_generate_v1mc",
-    "uuid_generate_v4",
-    "uuidv7",
-    "uuidv7_interval",
-];
+use crate::worker::repeatable::is_timeless;
 
 /// `open` are the sequences of the node's columns that are computed only when a row is used.
 pub(super) fn is_free(calls: &[Call], node: &NodeFacts, open: &[u32]) -> bool {
@@ -35,7 +15,7 @@ pub(super) fn is_free(calls: &[Call], node: &NodeFacts, open: &[u32]) -> bool {
         "currval_oid" => {
             call.sequence != 0 && is_undisturbed && serials().all(|own| own != call.sequence)
         }
-        symbol => TIMELESS.contains(&symbol),
+        symbol => is_timeless(symbol),
     };
     draws.count() == serials().count() && calls.iter().all(is_harmless)
 }

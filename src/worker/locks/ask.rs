@@ -1,5 +1,6 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
+use super::ride;
 use super::session::{Session, me, with};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
@@ -128,8 +129,7 @@ struct Trip(Purpose, Instant);
 impl Trip {
     /// `None` if this member answers by itself.
     fn to(space: Space, purpose: Purpose) -> Option<Trip> {
-        let is_here = with_table(|table| table.serves(space));
-        (!is_here).then(|| Trip(purpose, Instant::now()))
+        super::early::is_away(space).then(|| Trip(purpose, Instant::now()))
     }
 
     fn for_lock(space: Space) -> Option<Trip> {
@@ -428,20 +428,23 @@ pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
 }
 
 /// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
-/// first. So does a session with early locks, which must give them back before it waits.
+/// first. So does a session with early locks, which must give them back before it waits, and a
+/// rider.
 pub(super) fn patiently(
     patience: Patience,
     ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
     let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
     let timeout = group_locks::lock_timeout().filter(|_| waits);
-    if (timeout.is_some() || with(|s| s.early.is_asked())) && patience == (Patience::Wait {}) {
+    let tries = timeout.is_some() || with(|s| s.early.is_asked()) || ride::is_rider();
+    if tries && patience == (Patience::Wait {}) {
         match ask(Patience::Try {}, None)? {
             Outcome::Busy => {}
             outcome => return Ok(outcome),
         }
     }
     if waits {
+        ride::before_wait(0)?;
         with(Session::give_back_early);
     }
     ask(patience, timeout)

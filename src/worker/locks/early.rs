@@ -5,6 +5,7 @@
 
 use super::ask;
 use super::session::{Asker, Session, begin, me, takes_part, with};
+use crate::ids::Gid;
 use crate::locks::ahead::{Ahead, EARLY_MAX, Grant};
 use crate::locks::key::{Lock, Space};
 use crate::locks::table::{Released, Table};
@@ -49,13 +50,13 @@ pub fn missing(locks: impl Iterator<Item = Lock>) -> Vec<bool> {
     with_table(|table| locks.map(|lock| is_missing(table, lock)).collect())
 }
 
-/// Asks for those of some locks that would cost a round trip.
-pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<()> {
+/// Asks for those of some locks that would cost a round trip. Returns the GID of the answer, or 0.
+pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     let request = Ahead {
         locks: locks[..locks.len().min(EARLY_MAX)].to_vec(),
         ..Ahead::default()
     };
-    ask(asker, request).map(drop)
+    Ok(ask(asker, request)?.map_or(Gid::ZERO, |grant| grant.gid))
 }
 
 /// Likewise with values, which [`next_value`] then returns. The session sees the GID of the answer
@@ -133,10 +134,10 @@ pub(super) fn before_row() -> Result<()> {
         return Ok(());
     }
     let locks = Vec::from_iter(with(|s| std::mem::take(&mut s.transaction.deferred)));
-    if locks.is_empty() {
-        return Ok(());
+    if !locks.is_empty() {
+        ask_for_locks(Asker::Commit, &locks)?;
     }
-    ask_for_locks(Asker::Commit, &locks)
+    Ok(())
 }
 
 /// Begins to use an early lock of this tenure that is not that of a row. Returns false if the

@@ -11,6 +11,7 @@ pub mod deputies;
 pub mod early;
 pub mod local_wait;
 pub mod objects;
+pub mod ride;
 pub mod rows;
 pub mod session;
 

@@ -1,8 +1,8 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
-use super::early;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
+use super::{early, ride};
 use crate::capture::relation::{Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
@@ -68,6 +68,10 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         return Ok(true);
     };
     early::before_row()?;
+    match policy {
+        Policy::Wait => ride::before_locks(1)?,
+        Policy::Skip | Policy::Fail => ride::settle()?,
+    }
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
     };
@@ -230,6 +234,12 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
+    // The rules for these rely on locks that the table of this member shows.
+    let is_special = |w: &Wanted| w.is_turn || w.has_twins || w.is_deferrable();
+    match wanted.iter().any(is_special) {
+        true => ride::settle()?,
+        false => ride::before_locks(wanted.len())?,
+    }
     if !is_optimistic() && shmem::board().has_new_defaults() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
             change_deferrable(value.lock)?;
@@ -331,18 +341,21 @@ fn claim_later(locks: &[Lock]) {
     });
 }
 
-/// Takes the locks that the transaction has put off. Returns a relation in which another member has
-/// one of them.
-pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
+/// Takes the locks that the transaction has put off. Returns their GID, or else a relation in which
+/// another member has one of them.
+pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<std::result::Result<Gid, u32>> {
     locks.sort_unstable();
     locks.dedup();
-    early::ask_for_locks(Asker::Commit, locks)?;
+    let mut gid = early::ask_for_locks(Asker::Commit, locks)?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
-        if acquire(same, Patience::Claim {}, true)?.is_none() {
-            return Ok(Some(same[0].key.space.0));
+        match acquire(same, Patience::Claim {}, true)? {
+            Some(granted) => gid = gid.max(granted),
+            None => return Ok(Err(same[0].key.space.0)),
         }
     }
-    Ok(None)
+    // They must outlast the row that the heap is working on.
+    with(|s| s.transaction.tried = None);
+    Ok(Ok(gid))
 }
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
@@ -363,9 +376,13 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
                 rest = &rest[1..];
                 continue;
             }
+            Step::Ask(asked, _) if patience == (Patience::Wait {}) && ride::carry(&asked)? => {
+                rest = &rest[asked.len()..];
+                continue;
+            }
             Step::Ask(asked, true) if asked.len() < rest.len() && asks_ahead => {
                 asks_ahead = false;
-                early::ask_for_locks(Asker::Request, rest)?;
+                gid = gid.max(early::ask_for_locks(Asker::Request, rest)?);
                 continue;
             }
             Step::Overflow => (

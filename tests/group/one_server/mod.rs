@@ -17,6 +17,7 @@ mod net;
 mod one_holder;
 mod reads;
 mod refusals;
+mod rides;
 mod rights;
 mod role_names;
 mod rows;

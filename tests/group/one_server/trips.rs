@@ -25,7 +25,7 @@ const SHOP: &str = "
     INSERT INTO kv SELECT generate_series(1, 500), 0;
     INSERT INTO wide SELECT generate_series(1, 4000, 2), 0;";
 
-fn trips(client: &mut Client) -> i64 {
+pub fn trips(client: &mut Client) -> i64 {
     let sql = "SELECT sum(session_round_trips) FROM pg_stat_replication_round_trips";
     number(client, sql)
 }
@@ -59,8 +59,16 @@ fn assert_trips(group: &TestGroup, cases: &[(&str, i64)]) {
     group.assert_identical();
 }
 
+/// The same for statements that take two round trips alone, and a third one after BEGIN.
+fn assert_rides(group: &TestGroup, statements: &[&str]) {
+    for sql in statements {
+        let in_block = format!("BEGIN; {sql}; COMMIT").replace("$n", "($n + 10)");
+        assert_trips(group, &[(sql, 2), (&in_block, 3)]);
+    }
+}
+
 /// A member that is not the home of a table's rows.
-fn away(group: &TestGroup, table: &str) -> usize {
+pub fn away(group: &TestGroup, table: &str) -> usize {
     let is_away = |member: &usize| {
         let mut client = session(group, *member, "BEGIN");
         run(
@@ -80,7 +88,6 @@ fn a_statement_on_rows_takes_one_round_trip() {
         &three("trips-rows", SHOP),
         &[
             ("SELECT FROM users WHERE id = $n", 0),
-            ("UPDATE users SET seen = 1 WHERE id = $n", 3),
             ("INSERT INTO events (v) VALUES (1)", 3),
             ("INSERT INTO events (v) SELECT generate_series(1, 50)", 3),
             (
@@ -94,28 +101,14 @@ fn a_statement_on_rows_takes_one_round_trip() {
                 5,
             ),
             (
-                "UPDATE lines SET product_id = product_id + 100 WHERE order_id = $n",
-                3,
-            ),
-            ("DELETE FROM orders WHERE id = $n", 3),
-            (
                 "BEGIN; INSERT INTO likes VALUES (1, 1); INSERT INTO likes SELECT g, g FROM generate_series(2, 20) g; COMMIT",
                 3,
             ),
             (
-                "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
+                "BEGIN; UPDATE wide SET v = v + 1 WHERE k BETWEEN 1001 AND 3000; COMMIT",
                 3,
             ),
-            ("UPDATE wide SET v = v + 1 WHERE k BETWEEN 1001 AND 3000", 3),
-            (
-                "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
-                3,
-            ),
-            ("UPDATE kv SET v = v + 1 WHERE k < 50", 3),
-            (
-                "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
-                3,
-            ),
+            ("BEGIN; UPDATE kv SET v = v + 1 WHERE k < 50; COMMIT", 3),
             (
                 "BEGIN; SELECT FROM kv WHERE k < 50 FOR UPDATE; UPDATE kv SET v = 0 WHERE k < 50; COMMIT",
                 3,
@@ -128,6 +121,23 @@ fn a_statement_on_rows_takes_one_round_trip() {
                 "BEGIN; SET LOCAL replication_row_locks = commit; UPDATE users SET seen = 2; UPDATE kv SET v = 2; COMMIT",
                 3,
             ),
+        ],
+    );
+}
+
+#[test]
+fn a_statement_without_begin_takes_none() {
+    let orders = "INSERT INTO orders (user_id) SELECT generate_series(1, 20);
+        INSERT INTO lines (order_id, product_id) SELECT o, p FROM generate_series(1, 20) o, generate_series(1, 5) p";
+    assert_rides(
+        &three("trips-riders", &format!("{SHOP} {orders}")),
+        &[
+            "UPDATE users SET seen = 1 WHERE id = $n",
+            "UPDATE lines SET product_id = product_id + 100 WHERE order_id = $n",
+            "DELETE FROM orders WHERE id = $n",
+            "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
+            "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
+            "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
         ],
     );
 }
@@ -306,4 +316,22 @@ fn the_default_home_follows_the_leader() {
         "BEGIN; UPDATE t SET v = 1; INSERT INTO t VALUES (11); COMMIT",
     );
     assert_eq!(trips(&mut client) - before, 1);
+}
+
+#[test]
+fn a_table_moves_to_its_only_writer_and_back_when_it_is_shared_again() {
+    let group = three("trips-homes", TABLE);
+    let lone = away(&group, "t");
+    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    // A rollback keeps the lead where it is, and takes no round trip on the home.
+    let mut is_home = |member: usize| {
+        let client = &mut clients[member - 1];
+        let before = trips(client);
+        run(client, "BEGIN; UPDATE t SET v = 1 WHERE id = 1; ROLLBACK");
+        trips(client) == before
+    };
+    let first = (1..=3).find(|member| is_home(*member)).expect("a home");
+    wait_for(PATIENCE, || is_home(lone).then_some(())).expect("the table comes");
+    let is_back = || [1, 2, 3].map(&mut is_home)[first - 1].then_some(());
+    wait_for(PATIENCE, is_back).expect("the table returns");
 }

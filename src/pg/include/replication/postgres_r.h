@@ -578,7 +578,7 @@ extern bool pgr_do_retry(void);
 static inline void
 pgr_keep_message(int type, const StringInfoData *body)
 {
-	if (unlikely(replication_retry > 0) && pgr_replicated())
+	if (pgr_replicated())
 		pgr_do_keep_message(type, body->data, body->len);
 }
 
@@ -589,7 +589,7 @@ pgr_keep_message(int type, const StringInfoData *body)
 static inline void
 pgr_begin_query(const RawStmt *stmt)
 {
-	if (unlikely(replication_retry > 0) && pgr_replicated())
+	if (pgr_replicated())
 		pgr_do_begin_query(stmt);
 }
 

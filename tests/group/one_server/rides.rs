@@ -1,0 +1,240 @@
+//! A statement without BEGIN sends its locks with its changeset. No client can tell if it has had to
+//! begin again.
+
+use super::trips::{away, trips};
+use super::{TABLE, Waiting, code, everywhere, fails, number, run, session};
+use super::{stop_at, text, three};
+use crate::support::{PATIENCE, TestGroup};
+use postgres::{Client, NoTls};
+use postgres_r::local_group::server::wait_for;
+use std::sync::{Arc, Mutex};
+
+const FUNCTIONS: &str = "CREATE EXTENSION injection_points; CREATE SEQUENCE s;
+    CREATE TABLE log (id int4 PRIMARY KEY);
+    CREATE FUNCTION change(after text) RETURNS text LANGUAGE plpgsql AS $$
+    DECLARE result text;
+    BEGIN
+        UPDATE t SET v = v + 1 WHERE id = 1;
+        EXECUTE 'SELECT (' || after || ')::text' INTO result;
+        RETURN result;
+    END $$;
+    CREATE FUNCTION tell() RETURNS int LANGUAGE plpgsql AS $$
+        BEGIN RAISE NOTICE '%', (SELECT v FROM t WHERE id = 1); RETURN 0; END $$;
+    CREATE FUNCTION stubborn() RETURNS int8 LANGUAGE plpgsql AS $$
+        BEGIN RETURN nextval('s'); EXCEPTION WHEN OTHERS THEN RETURN -nextval('s'); END $$;";
+
+/// A group, and a member whose statements ride.
+fn riding(name: &str) -> (TestGroup, usize) {
+    let group = three(name, &format!("{TABLE} {FUNCTIONS}"));
+    let rides = || {
+        let member = away(&group, "t");
+        let mut client = session(&group, member, "UPDATE t SET v = 0 WHERE id = 1");
+        (trips(&mut client) == 2).then_some(member)
+    };
+    let member = wait_for(PATIENCE, rides).expect("a statement rides");
+    (group, member)
+}
+
+fn retries(client: &mut Client) -> i64 {
+    let sql = "SELECT coalesce(sum(retries), 0) FROM pg_stat_replication_conflicts";
+    number(client, sql)
+}
+
+#[test]
+fn a_function_with_many_statements_takes_only_the_round_trips_of_its_commit() {
+    let (group, member) = riding("rides-function");
+    group.execute(
+        1,
+        "CREATE FUNCTION many(first int4) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+            FOR i IN 1..10 LOOP
+                UPDATE t SET v = v + random(1, 1) WHERE id = i;
+                INSERT INTO log VALUES (first + i) ON CONFLICT DO NOTHING;
+            END LOOP; END $$",
+    );
+    let mut client = group.client(member);
+    run(&mut client, "SELECT many(0)");
+    assert_eq!(trips(&mut client), 2);
+    (client.execute("SELECT many($1)", &[&10])).expect("the extended protocol");
+    assert_eq!(trips(&mut client), 4);
+    assert_eq!(number(&mut client, "SELECT sum(v) FROM t"), 20);
+    group.assert_identical();
+}
+
+#[test]
+fn a_rider_waits_for_the_holder_of_a_row_and_has_each_effect_once() {
+    let (group, member) = riding("rides-once");
+    let cases = [
+        ("1", "1"),
+        ("nextval(''s'')", "1"),
+        ("stubborn()", "2"),
+        ("tell()", "0"),
+        ("pg_try_advisory_lock(7)", "true"),
+        ("length(repeat(''x'', 9000))", "9000"),
+    ];
+    for (nth, (effect, result)) in (0..).zip(cases) {
+        let holder = [member % 3 + 1, member][nth as usize % 2];
+        let hold = "BEGIN; UPDATE t SET v = v + 10 WHERE id = 1";
+        let mut holder = session(&group, holder, hold);
+        let notices = Arc::new(Mutex::new(Vec::new()));
+        let mut config: postgres::Config = (group.member(member).expect("member").url("app"))
+            .parse()
+            .expect("a connection string");
+        let heard = Arc::clone(&notices);
+        config
+            .notice_callback(move |n| heard.lock().expect("no panic").push(n.message().to_owned()));
+        let client = config.connect(NoTls).expect("a session");
+        let sql = format!("INSERT INTO log SELECT {nth} WHERE change('{effect}') = '{result}'");
+        let waiting = Waiting::begin(&group, client, &sql);
+        run(&mut holder, "COMMIT");
+        let mut client = waiting.ends_with("00000");
+
+        let state = "SELECT (v, (SELECT count(*) FROM log)) FROM t WHERE id = 1";
+        let v = 11 * (nth + 1);
+        assert_eq!(
+            text(&mut client, state),
+            format!("({v},{})", nth + 1),
+            "{effect}"
+        );
+        let told = Vec::from_iter((effect == "tell()").then(|| v.to_string()));
+        assert_eq!(*notices.lock().expect("no panic"), told, "{effect}");
+        if effect.contains("advisory") {
+            let unlock = "SELECT pg_advisory_unlock(7)";
+            assert_eq!(
+                [(); 2].map(|()| text(&mut client, unlock)),
+                ["true", "false"]
+            );
+        }
+    }
+    assert!(retries(&mut group.client(member)) >= 6);
+    group.assert_identical();
+}
+
+#[test]
+fn rows_and_errors_reach_the_client_only_under_their_locks() {
+    let (group, member) = riding("rides-output");
+    let other = member % 3 + 1;
+    // Without its lock, each of these would end at once, and in another way.
+    for (hold, sql, outcome) in [
+        (
+            "DELETE FROM t WHERE id = 2",
+            "INSERT INTO t VALUES (2)",
+            "00000",
+        ),
+        (
+            "INSERT INTO t VALUES (11)",
+            "INSERT INTO t VALUES (11)",
+            "23505",
+        ),
+        (
+            "DELETE FROM t WHERE id = 3",
+            "INSERT INTO t VALUES (3) ON CONFLICT DO NOTHING",
+            "00000",
+        ),
+        (
+            "UPDATE t SET v = 1 WHERE id = 4",
+            "SELECT 1 / (v - 1) FROM (SELECT v FROM t WHERE id = 4 FOR UPDATE) r",
+            "22012",
+        ),
+        (
+            "UPDATE t SET v = 1 WHERE id = 5",
+            "UPDATE t SET v = v WHERE id = 5 RETURNING 1 / v",
+            "00000",
+        ),
+    ] {
+        let mut holder = session(&group, other, &format!("BEGIN; {hold}"));
+        let waiting = Waiting::begin(&group, group.client(member), sql);
+        run(&mut holder, "COMMIT");
+        waiting.ends_with(outcome);
+    }
+    assert_eq!(number(&mut group.client(1), "SELECT count(*) FROM t"), 11);
+
+    let rows = group
+        .client(member)
+        .query("UPDATE t SET v = v + 1 RETURNING repeat('x', 5000)", &[]);
+    assert_eq!(rows.expect("more than the buffer takes").len(), 11);
+    assert_eq!(number(&mut group.client(1), "SELECT sum(v) FROM t"), 13);
+
+    let _holder = session(&group, other, "BEGIN; UPDATE t SET v = 0");
+    for (limit, code) in [("lock_timeout", "55P03"), ("statement_timeout", "57014")] {
+        let mut client = session(&group, member, &format!("SET {limit} = '200ms'"));
+        fails(&mut client, "UPDATE t SET v = 7 WHERE id = 1", code);
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_values_when_a_statement_meets_a_lock() {
+    let (group, member) = riding("rides-seed");
+    let seeded = || session(&group, member, "SELECT setseed(0.5)");
+    let wanted = number(&mut seeded(), "SELECT random(1, 1000000)");
+    let mut holder = session(&group, member % 3 + 1, "BEGIN; INSERT INTO t VALUES (11)");
+    let sql = "INSERT INTO t VALUES (11, random(1, 1000000))";
+    let waiting = Waiting::begin(&group, seeded(), sql);
+    run(&mut holder, "ROLLBACK");
+    let mut client = waiting.ends_with("00000");
+    assert_eq!(number(&mut client, "SELECT v FROM t WHERE id = 11"), wanted);
+}
+
+#[test]
+fn a_rider_gives_way_to_a_commit_of_another_member_and_is_no_blocker() {
+    let (group, member) = riding("rides-victim");
+    let point = "replication-ride";
+    std::thread::scope(|scope| {
+        let mut rider = None;
+        stop_at(&group, member, point, || {
+            let update = || {
+                group
+                    .client(member)
+                    .batch_execute("UPDATE t SET v = v + 1 WHERE id = 1")
+            };
+            rider = Some(scope.spawn(update));
+        });
+        let mut watcher = group.client(member);
+        run(
+            &mut watcher,
+            &format!("SELECT injection_points_detach('{point}')"),
+        );
+        run(
+            &mut group.client(member % 3 + 1),
+            "UPDATE t SET v = v + 10 WHERE id = 1",
+        );
+        assert_eq!(
+            code(&rider.expect("it was begun").join().expect("a session")),
+            "00000"
+        );
+        assert_eq!(number(&mut watcher, "SELECT v FROM t WHERE id = 1"), 11);
+        assert!(retries(&mut watcher) > 0);
+    });
+    group.assert_identical();
+}
+
+#[test]
+fn riders_of_all_members_lose_no_update_and_see_no_error_while_the_leader_changes() {
+    let (group, _) = riding("rides-storm");
+    let done = everywhere(&group, 3, |nth, client| {
+        for round in 0..120 {
+            if nth == 0 && round % 40 == 20 {
+                let leader = round / 40 + 1;
+                run(
+                    client,
+                    &format!("ALTER DATABASE app SET LEADER NUMBER {leader}"),
+                );
+            }
+            let id = (nth as i32 + round) % 4 + 1;
+            match nth % 3 == round as usize % 3 {
+                true => run(
+                    client,
+                    &format!("BEGIN; UPDATE t SET v = v + 1 WHERE id = {id}; COMMIT"),
+                ),
+                false => drop(
+                    client
+                        .execute("UPDATE t SET v = v + 1 WHERE id = $1", &[&id])
+                        .expect("an update"),
+                ),
+            }
+        }
+        120
+    });
+    let sum = number(&mut group.client(1), "SELECT sum(v) FROM t");
+    assert_eq!(sum, done.iter().sum::<i64>());
+    group.assert_identical();
+}
