@@ -1,6 +1,6 @@
 //! A group of the optimized build, in a temporary folder.
 
-use crate::comparison::{CONFIGURATION, OPTIMISTIC};
+use crate::comparison::CONFIGURATION;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, UpOptions};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ impl Group {
         let mut options = UpOptions::new(bin);
         options.members = members;
         options.port = port;
-        options.configuration = [CONFIGURATION, OPTIMISTIC].concat();
+        options.configuration = CONFIGURATION.to_owned();
         let mut say = |text: &str| println!("  {text}");
         let group = LocalGroup::up(&dir.join("group"), &options, &mut say);
         let group = group.unwrap_or_else(|e| panic!("{e}"));

@@ -90,7 +90,7 @@ fn main() {
         );
         return;
     }
-    let (rounds, seconds) = (setting("BENCH_ROUNDS", 3), setting("BENCH_SECONDS", 10));
+    let (rounds, seconds) = (setting("BENCH_ROUNDS", 5), setting("BENCH_SECONDS", 10));
     let clients = list::<u32>("BENCH_CLIENTS", "12").into_iter().max();
     let threads = (clients.unwrap_or_default() / SERVERS as u32).max(1);
 

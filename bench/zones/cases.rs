@@ -19,17 +19,25 @@ pub enum Writers {
     All,
 }
 
+/// Where those of a primary are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Zones {
+    Own,
+    /// Two thirds of them are a round trip away.
+    All,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Contender {
-    /// With this `commit_delay`, in µs. The better one counts.
-    Primary(u32),
+    Primary(Zones),
     Group(Locks, Writers),
 }
 
 impl Contender {
     pub fn name(self) -> String {
         match self {
-            Contender::Primary(delay) => format!("primary, commit_delay {delay}"),
+            Contender::Primary(Zones::Own) => "primary, clients beside it".into(),
+            Contender::Primary(Zones::All) => "primary, clients in all zones".into(),
             Contender::Group(locks, writers) => {
                 format!("{locks:?} locks, on {writers:?}").to_lowercase()
             }
@@ -40,12 +48,10 @@ impl Contender {
 pub struct Case {
     /// By which `BENCH_CASES` chooses.
     pub set: &'static str,
-    pub data: Data,
     pub round_trip_ms: u32,
-    /// Whether each server has a CPU quota.
-    pub has_quotas: bool,
     pub load: Load,
     pub clients: u32,
+    /// The primaries come first.
     pub contenders: Vec<Contender>,
 }
 
@@ -62,58 +68,56 @@ impl Case {
             self.load.name()
         )
     }
+
+    pub fn data(&self) -> Data {
+        match self.set {
+            "cold" => Data::Cold,
+            _ => Data::Warm,
+        }
+    }
+
+    /// Whether each server has a CPU quota.
+    pub fn has_quotas(&self) -> bool {
+        matches!(self.set, "zones" | "regions" | "one member" | "local")
+    }
+
+    /// The number of its rounds and their seconds, unless the environment has others.
+    pub fn rounds(&self) -> (usize, u32) {
+        match self.set {
+            "zones" | "regions" => (5, 10),
+            _ => (3, 3),
+        }
+    }
 }
 
 pub fn all() -> Vec<Case> {
-    use Locks::{Group, Local};
+    use Contender::{Group, Primary};
     use Writers::{All, Follower, Leader};
-    let both = |writers: [Writers; 2]| {
-        [Local, Group]
-            .into_iter()
-            .flat_map(move |locks| writers.map(|w| (locks, w)))
+    let case = |set, round_trip_ms, load, clients, others: &[Contender]| Case {
+        set,
+        round_trip_ms,
+        load,
+        clients,
+        contenders: [&[Primary(Zones::Own)], others].concat(),
     };
-    let (lone, many) = (
-        || both([Leader, Follower]).collect(),
-        || both([Leader, All]).collect(),
-    );
-    let default = || vec![(Group, Leader), (Group, All)];
-    let case = |set, round_trip_ms, load, clients, groups: Vec<(Locks, Writers)>| {
-        // `commit_delay` needs five other transactions.
-        let delays: &[u32] = if clients > 5 { &[0, 2000] } else { &[0] };
-        let primaries = delays.iter().copied().map(Contender::Primary);
-        Case {
-            set,
-            data: if set == "cold" {
-                Data::Cold
-            } else {
-                Data::Warm
-            },
-            round_trip_ms,
-            has_quotas: matches!(set, "zones" | "rack"),
-            load,
-            clients,
-            contenders: primaries
-                .chain(
-                    groups
-                        .into_iter()
-                        .map(|(locks, w)| Contender::Group(locks, w)),
-                )
-                .collect(),
-        }
-    };
-    vec![
-        case("zones", 2, Load::Simple, 24, many()),
-        case("zones", 2, Load::Reads, 24, default()),
-        case("zones", 2, Load::Tpcb, 24, default()),
-        case("zones", 2, Load::Tpcc, 24, default()),
-        case("rack", 0, Load::Simple, 12, many()),
-        case("regions", 20, Load::Simple, 1, lone()),
-        case("regions", 20, Load::Simple, 48, many()),
-        case("regions", 20, Load::Tpcb, 12, many()),
-        case("regions", 20, Load::Schema, 1, lone()),
-        case("regions", 20, Load::Migration, 1, lone()),
-        case("sessions", 0, Load::Simple, 48, default()),
-        case("sessions", 0, Load::Simple, 1000, default()),
-        case("cold", 2, Load::Simple, 24, default()),
-    ]
+    let [leader, follower, all] = [Leader, Follower, All].map(|w| Group(Locks::Group, w));
+    let (spread, local) = ([Primary(Zones::All), all], [all, Group(Locks::Local, All)]);
+    let mut cases = Vec::new();
+    for (set, round_trip_ms) in [("zones", 2), ("regions", 20)] {
+        cases.extend(Load::EVERYDAY.map(|load| case(set, round_trip_ms, load, 24, &spread)));
+    }
+    cases.extend([
+        case("one member", 2, Load::Simple, 24, &[leader]),
+        case("one member", 2, Load::Tpcc, 24, &[leader]),
+        case("one member", 0, Load::Simple, 12, &[leader, all]),
+        case("lone", 20, Load::Simple, 1, &[leader, follower]),
+        case("lone", 20, Load::Schema, 1, &[leader, follower]),
+        case("local", 2, Load::Simple, 24, &local),
+        case("local", 20, Load::Simple, 24, &local),
+        case("local", 20, Load::Tpcb, 24, &local),
+        case("sessions", 0, Load::Simple, 48, &[leader, all]),
+        case("sessions", 0, Load::Simple, 1000, &[leader, all]),
+        case("cold", 2, Load::Simple, 24, &[leader, all]),
+    ]);
+    cases
 }

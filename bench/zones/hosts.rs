@@ -143,7 +143,7 @@ impl Hosts {
         let trust = std::fs::read_to_string(&rules).expect("pg_hba.conf");
         std::fs::write(
             &rules,
-            format!("{trust}host replication all {FAR}/32 trust\n"),
+            format!("{trust}host replication all {FAR}/32 trust\nhost all all {FAR}/32 trust\n"),
         )
         .expect("pg_hba.conf");
         sql(primary, "SELECT pg_reload_conf()");
@@ -177,7 +177,7 @@ impl Hosts {
             for server in servers {
                 sql(
                     server,
-                    "SELECT pg_prewarm(oid) FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'i')",
+                    "SELECT pg_prewarm(oid) FROM pg_class WHERE relnamespace IN ('public'::regnamespace, 'shop'::regnamespace) AND relkind IN ('r', 'i')",
                 );
             }
         }
@@ -282,6 +282,7 @@ fn fill(server: &Server, data: Data, more: &str) {
     );
     if data == Data::Warm {
         sql(server, include_str!("orders.sql"));
+        sql(server, include_str!("shop.sql"));
         sql(server, "VACUUM ANALYZE");
     }
 }

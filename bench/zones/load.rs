@@ -1,21 +1,10 @@
 //! What clients do, by pgbench.
 
+use crate::scripts;
+use crate::wire::FAR;
 use postgres_r::local_group::Server;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-
-/// The transactions of `orders.sql`, with their parts in per cent.
-const ORDERS: [(&str, u32); 5] = [
-    ("new_order(:w, :d, :c)", 45),
-    ("payment(:w, :d, :c)", 43),
-    ("order_status(:w, :d, :c)", 4),
-    ("delivery(:w, :d)", 4),
-    ("stock_level(:w, :d)", 4),
-];
-const SCHEMA_CHANGES: &str = "CREATE TABLE d (id serial PRIMARY KEY, v text UNIQUE);
-    ALTER TABLE d ADD w int;
-    CREATE INDEX ON d (w);
-    DROP TABLE d;";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Load {
@@ -26,23 +15,38 @@ pub enum Load {
     /// Nine of ten transactions are `-S`, the others `-N`.
     Reads,
     Tpcb,
+    /// Each transaction is the call of a function.
     Tpcc,
+    TpccStatements,
+    Orders,
+    Queue,
     /// Four statements, each with its own commit.
     Schema,
-    /// The same as simple queries, as psql sends them.
-    Migration,
 }
 
 impl Load {
+    /// Those of the headline figures.
+    pub const EVERYDAY: [Load; 7] = [
+        Load::Simple,
+        Load::Reads,
+        Load::Tpcb,
+        Load::Tpcc,
+        Load::TpccStatements,
+        Load::Orders,
+        Load::Queue,
+    ];
+
     pub fn name(self) -> &'static str {
         match self {
             Load::Simple => "simple updates",
             Load::Select => "reads",
             Load::Reads => "90 % reads",
             Load::Tpcb => "TPC-B-like",
-            Load::Tpcc => "TPC-C-like",
+            Load::Tpcc => "TPC-C-like functions",
+            Load::TpccStatements => "TPC-C-like statements",
+            Load::Orders => "orders",
+            Load::Queue => "job queue",
             Load::Schema => "four schema changes",
-            Load::Migration => "four simple schema changes",
         }
     }
 
@@ -54,15 +58,12 @@ impl Load {
         };
         match self {
             Load::Tpcb => {}
-            Load::Schema | Load::Migration => script("schema.sql", SCHEMA_CHANGES, 1),
-            Load::Tpcc => {
-                let choose = "\\set w random(1, 10)\n\\set d random(1, 10)\n\\set c random(1, 300)";
-                for (n, (call, weight)) in ORDERS.into_iter().enumerate() {
-                    script(
-                        &format!("orders{n}.sql"),
-                        &format!("{choose}\nSELECT {call};"),
-                        weight,
-                    );
+            Load::Schema => script("schema.sql", scripts::SCHEMA_CHANGES, 1),
+            Load::Orders => script("order.sql", scripts::ORDER, 1),
+            Load::Queue => script("job.sql", scripts::JOB, 1),
+            Load::Tpcc | Load::TpccStatements => {
+                for (n, (text, weight)) in scripts::tpcc(self == Load::Tpcc).iter().enumerate() {
+                    script(&format!("tpcc{n}.sql"), text, *weight);
                 }
             }
             Load::Simple => drop(pgbench.arg("-N")),
@@ -78,6 +79,8 @@ pub struct Clients<'s> {
     pub server: &'s Server,
     pub load: Load,
     pub count: u32,
+    /// Whether they reach it over the wire.
+    pub is_far: bool,
 }
 
 /// What they did.
@@ -90,23 +93,21 @@ pub struct Outcome {
 
 /// Runs all clients at once. `dir` takes scripts and logs.
 pub fn run(all: &[Clients<'_>], seconds: u32, dir: &Path) -> Vec<Outcome> {
-    let prepare = |Clients {
-                       server,
-                       load,
-                       count,
-                   }: &Clients<'_>| {
+    let prepare = |clients: &Clients<'_>| {
+        let Clients {
+            server,
+            load,
+            count,
+            is_far,
+        } = clients;
+        let host = if *is_far { FAR } else { "127.0.0.1" };
         let mut pgbench = server.program("pgbench");
-        let protocol = if *load == Load::Migration {
-            "simple"
-        } else {
-            "prepared"
-        };
-        pgbench.args(["-n", "-M", protocol, "--max-tries=0", "--log"]);
+        pgbench.args(["-n", "-M", "prepared", "--max-tries=0", "--log"]);
         pgbench.arg(format!("--log-prefix={}/log", dir.display()));
         pgbench.args([format!("--time={seconds}"), format!("--client={count}")]);
         load.add_to(&mut pgbench, dir);
         pgbench
-            .arg(server.url("app"))
+            .arg(format!("{} host={host}", server.url("app")))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());

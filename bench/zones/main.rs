@@ -18,6 +18,7 @@ mod memory;
 mod pauses;
 mod probe;
 mod report;
+mod scripts;
 #[path = "../servers.rs"]
 mod servers;
 #[path = "../settings.rs"]
@@ -30,7 +31,7 @@ mod usage;
 #[path = "../wire.rs"]
 mod wire;
 
-use cases::Case;
+use cases::{Case, Contender};
 use hosts::{Data, Hosts};
 use nix::sched::{CloneFlags, unshare};
 use report::Measured;
@@ -71,7 +72,7 @@ fn main() {
         let cases = Vec::from_iter(
             cases::all()
                 .into_iter()
-                .filter(|case| case.data == data && is_wanted(case)),
+                .filter(|case| case.data() == data && is_wanted(case)),
         );
         if !cases.is_empty() {
             wire.set_round_trip(0);
@@ -93,7 +94,6 @@ fn main() {
     let text = String::from_iter(all.iter().map(Measured::table))
         + "\n"
         + &steal::describe(stolen, "runs");
-    println!("{text}");
     for (name, content) in [("zones.txt", text), ("zones.svg", report::plot(&all))] {
         std::fs::write(settings::results().join(name), content).expect(name);
     }
@@ -101,7 +101,7 @@ fn main() {
 
 /// Runs all rounds of a case. The contenders take turns, and another one begins in each round.
 fn compare(hosts: &Hosts, case: Case) -> Measured {
-    let share = if case.has_quotas {
+    let share = if case.has_quotas() {
         setting("BENCH_CPU", comparison::share(3))
     } else {
         0.0
@@ -110,16 +110,29 @@ fn compare(hosts: &Hosts, case: Case) -> Measured {
     println!("{}; {}", case.title(), cpu_quota::describe(&quotas));
     let count = case.contenders.len();
     let mut runs = vec![Vec::new(); count];
-    for round in 0..setting("BENCH_ROUNDS", 3) {
+    let (rounds, seconds) = case.rounds();
+    let tune = |contender: &Contender| (*contender, measure::tune(hosts, &case, *contender));
+    let tuned = Vec::from_iter(case.contenders.iter().map(tune));
+    for round in 0..setting("BENCH_ROUNDS", rounds) {
         for place in (0..count).map(|n| (n + round) % count) {
-            let contender = case.contenders[place];
-            let run = measure::run(hosts, &case, contender, setting("BENCH_SECONDS", 3));
-            println!("  {:<28} {run:.2?}", contender.name());
+            let (contender, delay) = tuned[place];
+            let run = measure::run(
+                hosts,
+                &case,
+                tuned[place],
+                setting("BENCH_SECONDS", seconds),
+            );
+            println!(
+                "  {:<30} commit_delay {delay:<4} {run:.2?}",
+                contender.name()
+            );
             runs[place].push(run);
         }
     }
     if let Ok(quotas) = quotas {
         quotas.lift().expect("end the quotas");
     }
-    Measured { case, runs }
+    let measured = Measured { case, runs };
+    println!("{}", measured.table());
+    measured
 }

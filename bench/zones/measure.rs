@@ -1,9 +1,9 @@
 //! One run of one contender.
 
-use crate::cases::{Case, Contender, Locks, Writers};
+use crate::cases::{Case, Contender, Locks, Writers, Zones};
 use crate::comparison::sorted;
 use crate::hosts::{Data, Hosts, catch_up, set, sql};
-use crate::load::{self, Clients, Load, Outcome};
+use crate::load::{self, Clients, Load};
 use crate::steal::Ticks;
 use crate::usage::{WORK, cpu_by_work};
 use postgres_r::local_group::Server;
@@ -13,6 +13,8 @@ const MOVE_SECONDS: u32 = 3;
 /// Some runs are so many times as long as others: on cold data, so that a backlog can grow, and
 /// with many clients, which take seconds to connect.
 const LONG_FACTOR: u32 = 5;
+const COMMIT_DELAY_US: u32 = 2000;
+const TUNING_SECONDS: u32 = 2;
 const MANY_CLIENTS: u32 = 500;
 /// Part of the transactions of [`Load::Reads`] that write.
 const WRITES: f64 = 0.1;
@@ -39,29 +41,47 @@ fn spread<'s>(servers: &'s [Server], load: Load, clients: u32) -> Vec<Clients<'s
         server,
         load,
         count: clients / n + u32::from(i < clients % n),
+        is_far: false,
     };
     (0..).zip(servers).map(of).collect()
+}
+
+/// The clients of a primary.
+fn around(server: &Server, zones: Zones, load: Load, clients: u32) -> Vec<Clients<'_>> {
+    let far = if zones == Zones::All {
+        clients * 2 / 3
+    } else {
+        0
+    };
+    let of = |(count, is_far)| Clients {
+        server,
+        load,
+        count,
+        is_far,
+    };
+    let all = [(clients - far, false), (far, true)].into_iter();
+    all.filter(|(count, _)| *count > 0).map(of).collect()
 }
 
 /// Sets the servers up. Returns them, and their clients.
 fn prepare<'h>(
     hosts: &'h Hosts,
     case: &Case,
-    contender: Contender,
+    (contender, commit_delay): (Contender, u32),
 ) -> (&'h [Server], Vec<Clients<'h>>) {
     let Case { load, clients, .. } = *case;
     match contender {
-        Contender::Primary(delay) => {
+        Contender::Primary(zones) => {
             let (primary, standbys) = hosts.stock.split_at(1);
-            set(&primary[0], "commit_delay", &delay.to_string());
+            set(&primary[0], "commit_delay", &commit_delay.to_string());
             // The writes take about a third of the processor time, so the standbys serve all reads.
             let clients = match load {
                 Load::Reads => [
-                    spread(primary, Load::Simple, clients / 2),
+                    around(&primary[0], zones, Load::Simple, clients / 2),
                     spread(standbys, Load::Select, clients / 2),
                 ]
                 .concat(),
-                _ => spread(primary, load, clients),
+                _ => around(&primary[0], zones, load, clients),
             };
             (&hosts.stock, clients)
         }
@@ -98,9 +118,29 @@ fn coordinator_seconds(server: &Server) -> f64 {
     cpu_by_work(std::slice::from_ref(server))[ordering.expect("a kind of work")]
 }
 
-pub fn run(hosts: &Hosts, case: &Case, contender: Contender, seconds: u32) -> Run {
-    let (servers, clients) = prepare(hosts, case, contender);
-    let is_long = case.data == Data::Cold || case.clients >= MANY_CLIENTS;
+/// The better `commit_delay` of a primary, in µs, by a short run with each. 0 for a group.
+pub fn tune(hosts: &Hosts, case: &Case, contender: Contender) -> u32 {
+    // `commit_delay` needs five other transactions.
+    if case.clients <= 5 || !matches!(contender, Contender::Primary(_)) {
+        return 0;
+    }
+    let [without, with] =
+        [0, COMMIT_DELAY_US].map(|delay| run(hosts, case, (contender, delay), TUNING_SECONDS));
+    if with.tps > without.tps {
+        COMMIT_DELAY_US
+    } else {
+        0
+    }
+}
+
+/// Runs a contender with its `commit_delay`.
+pub fn run(hosts: &Hosts, case: &Case, tuned: (Contender, u32), seconds: u32) -> Run {
+    let (servers, clients) = prepare(hosts, case, tuned);
+    if case.load == Load::Queue {
+        // Autovacuum comes once a minute, so some rounds would find the dead jobs of others.
+        sql(&servers[0], "VACUUM shop.jobs");
+    }
+    let is_long = case.data() == Data::Cold || case.clients >= MANY_CLIENTS;
     let seconds = seconds * if is_long { LONG_FACTOR } else { 1 };
     catch_up(servers, clients[0].server);
     let (ticks, before) = (
@@ -113,13 +153,17 @@ pub fn run(hosts: &Hosts, case: &Case, contender: Contender, seconds: u32) -> Ru
         .iter()
         .zip(before)
         .map(|(server, before)| coordinator_seconds(server) - before);
-    let sum = |outcomes: &[Outcome]| outcomes.iter().map(|outcome| outcome.tps).sum::<f64>();
+    let sum = |load| {
+        let all = clients.iter().zip(&outcomes);
+        let of_load = all.filter(|(clients, _)| clients.load == load);
+        of_load.map(|(_, outcome)| outcome.tps).sum::<f64>()
+    };
     // If reads and writes have their own clients, only what fits the mix counts.
     let tps = match clients[0].load == case.load {
-        true => sum(&outcomes),
+        true => sum(case.load),
         false => f64::min(
-            sum(&outcomes[..1]) / WRITES,
-            sum(&outcomes[1..]) / (1.0 - WRITES),
+            sum(Load::Simple) / WRITES,
+            sum(Load::Select) / (1.0 - WRITES),
         ),
     };
     let latencies = sorted(

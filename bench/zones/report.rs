@@ -1,6 +1,6 @@
 //! Tables of medians and ranges, and a plot of the group's defaults between zones.
 
-use crate::cases::{Case, Contender, Locks, Writers};
+use crate::cases::{Case, Contender, Zones};
 use crate::comparison::{median, sorted, spread};
 use crate::measure::Run;
 use std::fmt::Write;
@@ -12,37 +12,29 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// The better primary, and then the groups.
     fn rows(&self) -> Vec<(Contender, &[Run])> {
-        let all = self
-            .case
-            .contenders
-            .iter()
-            .copied()
-            .zip(self.runs.iter().map(Vec::as_slice));
-        let (primaries, groups): (Vec<_>, Vec<_>) =
-            all.partition(|(who, _)| matches!(who, Contender::Primary(_)));
-        let tps = |runs: &[Run]| median(runs.iter().map(|run| run.tps));
-        let best = primaries
-            .into_iter()
-            .max_by(|a, b| tps(a.1).total_cmp(&tps(b.1)));
-        best.into_iter().chain(groups).collect()
+        let runs = self.runs.iter().map(Vec::as_slice);
+        self.case.contenders.iter().copied().zip(runs).collect()
     }
 
     pub fn table(&self) -> String {
         let mut text = format!("\n{}\n", self.case.title());
-        text += "| servers | tps | against the primary | mean, ms | p99, ms | lag, s | retries | coordinator, µs |\n";
+        text += "| servers | tps | against the primary | with its clients in all zones | mean, ms | p99, ms | lag, s | retries | coordinator, µs |\n";
         let rows = self.rows();
         for (who, runs) in &rows {
             let of = |value: fn(&Run) -> f64| median(runs.iter().map(value));
             let (name, ratio) = (who.name(), spread(ratios(runs, rows[0].1)));
+            let far = rows
+                .iter()
+                .find(|row| row.0 == Contender::Primary(Zones::All));
+            let far = spread(far.into_iter().flat_map(|far| ratios(runs, far.1)));
             let (tps, mean, p99) = (of(|r| r.tps), of(|r| r.mean_ms), of(|r| r.p99_ms));
             let (lag, retries) = (
                 spread(runs.iter().map(|r| r.lag_seconds)),
                 of(|r| r.retries),
             );
             let us = of(|r| r.coordinator_us);
-            writeln!(text, "| {name} | {tps:.0} | {ratio} | {mean:.1} | {p99:.1} | {lag} | {retries:.2} | {us:.0} |").expect("a string");
+            writeln!(text, "| {name} | {tps:.0} | {ratio} | {far} | {mean:.1} | {p99:.1} | {lag} | {retries:.2} | {us:.0} |").expect("a string");
         }
         text
     }
@@ -56,7 +48,7 @@ fn ratios<'r>(runs: &'r [Run], primary: &'r [Run]) -> impl Iterator<Item = f64> 
 
 /// Bars of the median throughput against the primary, with whiskers for the range.
 pub fn plot(all: &[Measured]) -> String {
-    const LEFT: f64 = 290.0;
+    const LEFT: f64 = 360.0;
     const UNIT: f64 = 170.0;
     let (mut body, mut y) = (String::new(), 50.0);
     for measured in all.iter().filter(|measured| measured.case.set == "zones") {
@@ -70,10 +62,9 @@ pub fn plot(all: &[Measured]) -> String {
         .expect("a string");
         for (who, runs) in &rows {
             let (label, colour) = match who {
-                Contender::Primary(_) => ("primary and standbys", "#999999"),
-                Contender::Group(Locks::Local, _) => continue,
-                Contender::Group(_, Writers::All) => ("group, all members", "#1f77b4"),
-                Contender::Group(..) => ("group, one member", "#9ecae1"),
+                Contender::Primary(Zones::Own) => ("primary, clients beside it", "#999999"),
+                Contender::Primary(Zones::All) => ("primary, clients in all zones", "#cccccc"),
+                Contender::Group(..) => ("group, clients in all zones", "#1f77b4"),
             };
             let ratios = sorted(ratios(runs, rows[0].1));
             let ratio = median(ratios.iter().copied());
@@ -84,7 +75,7 @@ pub fn plot(all: &[Measured]) -> String {
             );
             let whisker = format!(r#"<path d="M{least:.1} {middle}H{most:.1}" stroke="black"/>"#);
             let texts = format!(
-                r#"<text x="140" y="{base}">{label}</text><text x="{end:.1}" y="{base}">{ratio:.2}</text>"#
+                r#"<text x="175" y="{base}">{label}</text><text x="{end:.1}" y="{base}">{ratio:.2}</text>"#
             );
             writeln!(body, "{bar}{whisker}{texts}").expect("a string");
             y += 20.0;
