@@ -71,8 +71,8 @@ fn delivery() -> String {
     )
 }
 
-/// The transactions of TPC-C, with their parts in per cent. Those that write are calls of functions,
-/// or else a client sends their statements one by one.
+/// The transactions of TPC-C, with their parts in per cent. Those that write are calls of
+/// functions, or else a client sends their statements one by one.
 pub fn tpcc(as_functions: bool) -> [(String, u32); 5] {
     let either = |call: &str, statements: String| match as_functions {
         true => format!("SELECT {call};"),

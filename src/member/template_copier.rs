@@ -2,8 +2,8 @@
 //! (`utility/template_copy.rs`). At that turn, a helper only takes the files.
 //!
 //! They are right if nothing has touched the template since the copy began. So it has no other
-//! process then, and new ones wait. Only helpers pass, and they call the copy off before they change
-//! anything. A member without a complete copy makes one at the turn.
+//! process then, and new ones wait. Only helpers pass, and they call the copy off before they
+//! change anything. A member without a complete copy makes one at the turn.
 
 use crate::pg::background::Background;
 use crate::pg::databases as pg;

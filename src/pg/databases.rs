@@ -181,7 +181,8 @@ pub fn sessions(oid: u32) -> i32 {
     unsafe { sys::pgr_shim_database_processes(oid, ptr::null(), 0, false) }
 }
 
-/// Tells the other processes of a database to end, but for these PIDs. Returns whether there are any.
+/// Tells the other processes of a database to end, but for these PIDs. Returns whether there are
+/// any.
 #[must_use]
 pub fn end_processes(oid: u32, spared: &[i32]) -> bool {
     // SAFETY: sends a signal that these processes handle.

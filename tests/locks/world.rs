@@ -426,8 +426,8 @@ impl World {
         }
     }
 
-    /// Shows a rider to a member that believes that it leads. It is then ordered only later, or lost
-    /// and shown to another one. Returns `Ok` with a message that is ordered now.
+    /// Shows a rider to a member that believes that it leads. It is then ordered only later, or
+    /// lost and shown to another one. Returns `Ok` with a message that is ordered now.
     fn stamp(&mut self, at: usize, mut payload: Payload) -> Result<Payload, Payload> {
         let Payload::Changeset(Changeset {
             stamp: Some(stamp),

@@ -268,8 +268,8 @@ pub fn before_function(oid: u32) -> Result<()> {
     }
 }
 
-/// Called before output would reach the client. Returns true if it must be dropped. Nothing may wait
-/// or be raised here.
+/// Called before output would reach the client. Returns true if it must be dropped. Nothing may
+/// wait or be raised here.
 #[must_use]
 pub fn withholds_output() -> bool {
     if is_rider() {

@@ -1,5 +1,5 @@
-//! A statement without BEGIN sends its locks with its changeset. No client can tell if it has had to
-//! begin again.
+//! A statement without BEGIN sends its locks with its changeset. No client can tell if it has had
+//! to begin again.
 
 use super::trips::{away, trips};
 use super::{TABLE, Waiting, code, everywhere, fails, number, run, session};
