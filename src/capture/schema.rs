@@ -139,8 +139,8 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     with(|state| state.locks.insert((object, mode), place));
     // PostgreSQL releases a strong lock early if its object was renamed or dropped meanwhile. But
     // certification and helpers would still go by the lock, and fail those who came after it.
-    // Weaker ones are released early all the time, and seldom conflict.
-    if mode >= SHARE && shmem::board().is_on() {
+    // Weak ones are released early all the time, and no helper takes them.
+    if mode >= STRONG && shmem::board().is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {

@@ -57,10 +57,23 @@ impl Holders {
     /// The holders that keep a request from the key.
     fn blockers(&self, waiter: &Waiter, lock: Lock) -> impl Iterator<Item = (Mode, Owner)> {
         let is_tried = waiter.request.patience == Patience::Try {} && lock.mode != Mode::Whole;
+        // A session of the same member whose mode conflicts with one that the owner has is still
+        // waiting for it there.
+        let own = match is_tried && !lock.key.space.is_relation() {
+            true => self.modes_of(waiter.owner),
+            false => SmallVec::new(),
+        };
+        let has_it = move |mode: Mode| is_tried && !own.iter().any(|own| own.conflicts(mode));
         let rivals = self.against(lock.mode).flatten().copied();
-        rivals.filter(move |(_, h)| {
-            *h != waiter.owner && (h.member != waiter.owner.member || is_tried)
+        rivals.filter(move |(mode, h)| {
+            *h != waiter.owner && (h.member != waiter.owner.member || has_it(*mode))
         })
+    }
+
+    fn modes_of(&self, owner: Owner) -> SmallVec<[Mode; 8]> {
+        let is_own = |same: &&[(Mode, Owner)]| same.binary_search(&(same[0].0, owner)).is_ok();
+        let own = self.by_mode().filter(is_own);
+        own.map(|same| same[0].0).collect()
     }
 
     /// Those `ahead` in the queue that keep a request from the key.
@@ -70,13 +83,7 @@ impl Holders {
         lock: Lock,
         ahead: &[Waiter],
     ) -> impl DoubleEndedIterator<Item = (Mode, Owner)> {
-        let is_own =
-            |same: &&[(Mode, Owner)]| same.binary_search(&(same[0].0, waiter.owner)).is_ok();
-        let own: SmallVec<[Mode; 8]> = self
-            .by_mode()
-            .filter(is_own)
-            .map(|same| same[0].0)
-            .collect();
+        let own = self.modes_of(waiter.owner);
         let mode_of = move |other: &Waiter| other.lock(lock.key).mode;
         let counted = if lock.key.space.is_relation() {
             // As in the heap, a request passes the queue unless it would have to wait anyway. So

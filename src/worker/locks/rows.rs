@@ -3,7 +3,7 @@
 use super::ask::{self, Outcome};
 use super::session::{Asker, Cover, begin, me, takes_part, with};
 use super::{early, ride};
-use crate::capture::relation::{Relation, lookup as relation_of};
+use crate::capture::relation::{FIRST_NORMAL_OID, Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{catalog_locks, prepare, transaction as captured};
@@ -16,7 +16,8 @@ use crate::pg::catalog::Row;
 use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guc, schema, shmem, sys, transaction};
+use crate::pg::schema::{self, Object};
+use crate::pg::{backend, guc, locks, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::shmem::part::Upkeep;
@@ -100,16 +101,55 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 /// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
 /// another member does that first, the heap finds the row changed, as on one server.
 pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
-    if waits_for_catalogs() && (catalog_locks::may_need(oid) || is_changed_by_analyze(oid)) {
+    if waits_for_catalogs() && (catalog_locks::may_need(oid) || may_set_hint(oid)) {
         lock_catalog_row(oid, tid, Use::Delete, true)?;
+    } else if oid == sys::AttributeRelationId && waits_for_catalogs() {
+        lock_table_of_column(tid)?;
     }
     Ok(())
 }
 
-/// ANALYZE clears `relhassubclass`. The change stays local, but a helper would wait for the row.
-fn is_changed_by_analyze(catalog: u32) -> bool {
+/// Only the lock of its table guards the row of a column, and GRANT changes that row without one.
+fn lock_table_of_column(tid: sys::ItemPointerData) -> Result<()> {
+    if scope::current() != Scope::Schema || !shmem::board().has_new_defaults() {
+        return Ok(());
+    }
+    let Some(rel) = relation::open_unlocked(sys::AttributeRelationId)? else {
+        return Ok(());
+    };
+    let table = row_at(rel, tid)?.map(|row| row.number(sys::Anum_pg_attribute_attrelid));
+    relation::close(rel, 0)?;
+    let is_free = |table: &u32| {
+        let tag = locks::relation_tag(backend::database(), *table);
+        let mut modes = sys::ShareUpdateExclusiveLock..=sys::AccessExclusiveLock;
+        *table >= FIRST_NORMAL_OID && !modes.any(|mode| group_locks::is_held(&tag, mode as i32))
+    };
+    table.filter(is_free).map_or(Ok(()), |table| {
+        relation::lock(table, sys::ShareUpdateExclusiveLock as i32)
+    })
+}
+
+fn row_at(catalog: Handle, tid: sys::ItemPointerData) -> Result<Option<Row>> {
+    let command = u32::MAX;
+    let live = group_locks::live_row(catalog, Place { tid, command }, false)?;
+    live.map(|tuple| Row::of(catalog, tuple)).transpose()
+}
+
+/// The database that a row describes, or to whose settings it belongs.
+fn database_of(row: &Row) -> Option<Object> {
+    if row.catalog() == sys::DatabaseRelationId {
+        return row.object();
+    }
+    let oid = row.number(sys::Anum_pg_db_role_setting_setdatabase);
+    let class = sys::DatabaseRelationId;
+    (oid != 0).then_some(Object { class, oid })
+}
+
+/// A temporary child or trigger sets a hint of its permanent table, and ANALYZE clears it. The
+/// change stays local, but a helper would wait for the row.
+fn may_set_hint(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
-        && channel::slot().upkeep() == Some(Upkeep::Lazy)
+        && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
         && shmem::board().has_new_defaults()
         && super::objects::can_ask()
 }
@@ -148,19 +188,11 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
         return Ok(());
     };
     let locks = row_locks::of_catalog_row(rel, tid, usage)?;
-    // DROP DATABASE changes this row only at its turn, where nobody may be in its way.
-    if oid == sys::DatabaseRelationId
+    // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
+    if [sys::DatabaseRelationId, sys::DbRoleSettingRelationId].contains(&oid)
         && locks.is_some()
         && shmem::board().has_new_defaults()
-        && let Some(row) = group_locks::live_row(
-            rel,
-            Place {
-                tid,
-                command: u32::MAX,
-            },
-            false,
-        )?
-        && let Some(database) = Row::of(rel, row)?.object()
+        && let Some(database) = row_at(rel, tid)?.as_ref().and_then(database_of)
     {
         scope::within(Scope::Local, || {
             schema::lock(database, sys::AccessShareLock as i32)

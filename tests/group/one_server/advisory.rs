@@ -102,3 +102,14 @@ fn a_holder_that_is_cut_off_has_ended_when_another_gets_the_lock() {
     assert_eq!(number(&mut group.client(3), "SELECT sum(v) FROM t"), 20);
     group.assert_identical();
 }
+
+#[test]
+fn a_holder_gets_another_mode_past_a_session_of_its_member_that_waits() {
+    let group = three("advisory-upgrade", "");
+    let mut holder = session(&group, 2, "BEGIN; SELECT pg_advisory_xact_lock(1)");
+    let waiting = Waiting::begin(&group, group.client(2), "SELECT pg_advisory_xact_lock(1)");
+    let tried = "pg_try_advisory_xact_lock_shared(1)::int4";
+    assert_eq!(number(&mut holder, tried), 1);
+    run(&mut holder, "COMMIT");
+    waiting.ends_with("00000");
+}

@@ -41,6 +41,47 @@ fn a_schema_change_cancels_autovacuum_unless_it_prevents_wraparound() {
 }
 
 #[test]
+fn changes_that_lock_no_object_on_one_server_are_waited_for() {
+    let group = three("waits-unlocked", TABLE);
+    let grant = "GRANT UPDATE (v) ON t TO PUBLIC";
+    let alter = "ALTER TABLE t ALTER v SET STATISTICS 10";
+    waits(&group, grant, alter, "00000");
+    group.execute(1, "CREATE DATABASE shop");
+    group.execute(1, "ALTER DATABASE shop SET work_mem = '5MB'");
+    let set = "ALTER DATABASE shop SET work_mem = '1MB'";
+    waits(&group, set, "DROP DATABASE shop", "00000");
+    group.assert_identical();
+}
+
+#[test]
+fn a_temporary_child_and_a_grant_take_turns() {
+    let group = three("waits-child", TABLE);
+    let child = "CREATE TEMP TABLE child () INHERITS (t)";
+    waits(&group, child, "GRANT SELECT ON t TO PUBLIC", "00000");
+    group.assert_identical();
+}
+
+/// PostgreSQL would give the lock back, but the changeset has a step that makes helpers take it.
+#[test]
+fn a_statement_that_finds_its_object_gone_keeps_its_lock_until_it_ends() {
+    let group = three("waits-gone", TABLE);
+    let mut first = session(&group, 1, "BEGIN; ALTER TABLE t RENAME TO u");
+    let second = session(&group, 2, "BEGIN");
+    let waiting = Waiting::begin(
+        &group,
+        second,
+        "ALTER TABLE IF EXISTS t SET (fillfactor = 50)",
+    );
+    run(&mut first, "COMMIT");
+    let mut second = waiting.ends_with("00000");
+    let third = session(&group, 3, "BEGIN");
+    let waiting = Waiting::begin(&group, third, "ALTER TABLE u SET (fillfactor = 60)");
+    run(&mut second, "COMMIT");
+    run(&mut waiting.ends_with("00000"), "COMMIT");
+    group.assert_identical();
+}
+
+#[test]
 fn parallel_workers_wait_and_are_waited_for() {
     let function =
         "CREATE FUNCTION total(pause int4) RETURNS int8 PARALLEL SAFE STABLE LANGUAGE plpgsql

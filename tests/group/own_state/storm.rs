@@ -70,8 +70,6 @@ fn no_member_and_no_row_is_lost() {
     let group = &group("storm", 3, "CREATE TABLE t (id int4 PRIMARY KEY, n int4, v text); INSERT INTO t SELECT i, 0, i FROM generate_series(1, 300) i;
         CREATE MATERIALIZED VIEW m AS SELECT id, n FROM t; CREATE UNIQUE INDEX ON m (id);");
     values(group, "CREATE TABLESPACE other LOCATION ''");
-    // Some runs meet the known faults in `docs/locks.md`.
-    group.allow_blockers();
     let done = &AtomicBool::new(false);
     let written: usize = std::thread::scope(|scope| {
         let writers = [1, 2, 3].map(|member| scope.spawn(move || write(group, member, done)));

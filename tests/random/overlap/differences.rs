@@ -6,7 +6,8 @@ use super::stage::{Status, Statuses};
 use super::waits::Wait;
 use std::fmt;
 
-pub const QUEUE: &str = "the queue of a table lock";
+const QUEUE: &str = "the queue of a table lock";
+const NEW_INDEX: &str = "a GRANT and a new index";
 const DEADLOCK: &str = "40P01";
 
 pub struct Difference<'a> {
@@ -86,7 +87,8 @@ impl<'a> Difference<'a> {
         let waits_less = ["waits", "55P03", DEADLOCK].contains(&expected) && found != "40001";
         let (own, others) = (self.transaction(self.session), self.others());
         let is = |words: &[&str]| mentions(&[self.statement()], words);
-        let meet = |a, b| is(a) && mentions(&others, b) || is(b) && mentions(&others, a);
+        let meet =
+            |a: &[&str], b: &[&str]| is(a) && mentions(&others, b) || is(b) && mentions(&others, a);
         let all = [&own[..], &others].concat();
         let grants = &["GRANT", "REVOKE"][..];
         let uses_role = &["GRANT", "REVOKE", "OWNE", "ALTER", "CREATE", "DROP"][..];
@@ -95,9 +97,9 @@ impl<'a> Difference<'a> {
         let removals = ["DROP ROLE", "DROP TABLE", "DROP DATABASE", "RENAME TO"];
         let reasons = [
             (
-                "two GRANTs",
+                "two GRANTs, or two changes of one database",
                 meet(grants, grants) && waits_more
-                    || (is(grants) || meet(&["ALTER DATABASE"], grants))
+                    || (is(grants) || meet(&["ALTER DATABASE"], &["DATABASE"]))
                         && (expected, found) == ("XX000", "succeeds"),
             ),
             (
@@ -105,8 +107,26 @@ impl<'a> Difference<'a> {
                 waits_more && meet(&["DROP ROLE"], &["GRANT r"]),
             ),
             (
-                "a GRANT and a new index",
+                NEW_INDEX,
                 waits_more && meet(grants, &["INDEX ", "CLUSTER", "VACUUM FULL", "TRUNCATE"]),
+            ),
+            (
+                "a GRANT on a column",
+                self.has_run("(v) ON")
+                    && meet(
+                        grants,
+                        &[schema_changes, maintenance, &["VACUUM", "ANALYZE", "LOCK"]].concat(),
+                    )
+                    && (waits_more
+                        || found == "55P03"
+                        || (expected, found) == ("XX000", "succeeds")),
+            ),
+            (
+                "a wait behind a session of the same member",
+                expected != "waits"
+                    && found != "40001"
+                    && is(&[" FOR ", "advisory", "INTO child"])
+                    && self.has_wait_within_member(),
             ),
             (
                 "a schema change keeps its locks",
@@ -172,6 +192,10 @@ impl<'a> Difference<'a> {
                         && !self.last().for_tables.is_empty(),
             ),
             (
+                "the queue of an advisory lock",
+                (waits_less || waits_more) && is(&["advisory"]) && self.had_advisory_queue(),
+            ),
+            (
                 "PREPARE refuses a schema change",
                 is(&["PREPARE TRANSACTION"])
                     && found == "0A000"
@@ -185,6 +209,25 @@ impl<'a> Difference<'a> {
         reasons
             .into_iter()
             .find_map(|(reason, holds)| holds.then_some(reason))
+    }
+
+    /// Whether another session waits, and shares its member with one that does not.
+    fn has_wait_within_member(&self) -> bool {
+        let member = |name: &Name| self.script.sessions[name].member;
+        let waits = |name: &Name| self.expected[name] == Status::Waits;
+        let names = || self.expected.keys();
+        let has_neighbour = |one| names().any(|n| !waits(n) && member(n) == member(one));
+        names().any(|name| *name != self.session && waits(name) && has_neighbour(name))
+    }
+
+    /// Whether several sessions have waited for advisory locks before the last step.
+    fn had_advisory_queue(&self) -> bool {
+        let before = self.turns.iter().rev().nth(1);
+        let waits_for_one = |(name, status): &(&Name, &Status)| {
+            let statement = self.transaction(**name).pop().unwrap_or_default();
+            **status == Status::Waits && statement.contains("advisory")
+        };
+        before.is_some_and(|turn| turn.statuses.iter().filter(waits_for_one).count() > 1)
     }
 
     fn passes_prepared_reader(&self) -> bool {
@@ -249,11 +292,17 @@ impl<'a> Difference<'a> {
     }
 }
 
-/// Whether a session has passed the queue of a table lock, and only waits for a row instead.
-pub fn has_passed_queue(turn: &Turn, session: Name, wait: &Wait) -> bool {
-    ["tuple", "transactionid"].contains(&&*wait.event)
-        && turn.for_tables.contains(&session)
-        && turn.for_tables.len() > 1
+/// The row of the manual by which a session waits for something else than on one server. What
+/// follows may then differ, too.
+pub fn waits_elsewhere(turn: &Turn, session: Name, wait: &Wait) -> Option<&'static str> {
+    if !["tuple", "transactionid"].contains(&&*wait.event) {
+        return None;
+    }
+    let builds = |sql: &str| sql.contains("INDEX CONCURRENTLY");
+    if turn.step.session == session && turn.step.sql().is_some_and(builds) {
+        return Some(NEW_INDEX);
+    }
+    (turn.for_tables.contains(&session) && turn.for_tables.len() > 1).then_some(QUEUE)
 }
 
 fn mentions(statements: &[&str], words: &[&str]) -> bool {

@@ -111,9 +111,9 @@ fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Ver
                 None => differs(difference.to_string()),
             };
         }
-        let has_passed = |(name, wait)| differences::has_passed_queue(turn, name, &wait);
-        if stage.busy().into_iter().any(has_passed) {
-            return Ok(Verdict::Excused(differences::QUEUE));
+        let elsewhere = |(name, wait)| differences::waits_elsewhere(turn, name, &wait);
+        if let Some(reason) = stage.busy().into_iter().find_map(elsewhere) {
+            return Ok(Verdict::Excused(reason));
         }
     }
     Ok(Verdict::Same)

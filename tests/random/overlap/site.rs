@@ -106,8 +106,9 @@ impl Site {
     }
 
     pub fn has_prepared_reader(&self) -> Checked<bool> {
-        let sql = "SELECT relation FROM pg_locks WHERE pid IS NULL AND locktype = 'relation'
-            GROUP BY relation HAVING every(mode = 'AccessShareLock')";
+        let sql = "SELECT relation FROM pg_locks LEFT JOIN pg_index ON indexrelid = relation
+            WHERE pid IS NULL AND locktype = 'relation' GROUP BY relation
+            HAVING every(mode = 'AccessShareLock' OR mode = 'RowShareLock' AND indrelid IS NOT NULL)";
         Ok(!self.run(1, DATABASES[0], sql)?.is_empty())
     }
 
