@@ -272,6 +272,8 @@ const _: () = assert!(OPEN_SILENT_BYTES < OPEN_ADMIT_BYTES && OPEN_ADMIT_BYTES <
 
 /// Logical slots that all members have.
 pub const FAILOVER_SLOTS_MAX: usize = 512;
+/// LSNs that a member remembers for failover slots, after sessions have read them.
+pub const LSN_READINGS_KEPT: usize = 1024;
 
 /// A text in the row of `pg_stat_activity` that other members get, such as the query.
 pub const ACTIVITY_TEXT_BYTES_MAX: usize = 4096;

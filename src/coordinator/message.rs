@@ -147,8 +147,12 @@ pub mod feature {
     pub const TEMPLATE_COPIES: u8 = 21;
     /// Locks that travel with their changeset.
     pub const RIDES: u8 = 22;
+    /// Members that tell each other which LSNs their sessions have read.
+    pub const LSN_READINGS: u8 = 23;
+    /// Notifications that name their session.
+    pub const NOTIFIERS: u8 = LSN_READINGS;
     /// Newest feature of this release.
-    pub const ALL: u8 = RIDES;
+    pub const ALL: u8 = NOTIFIERS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

@@ -4,6 +4,7 @@
 //! bits hold a GID, and the lowest 16 count the changes of the transaction after that GID. No WAL
 //! reaches that far, so a position is never mistaken for an LSN.
 
+use crate::codec::fields;
 use crate::ids::Gid;
 
 /// A place in this server's WAL.
@@ -38,6 +39,29 @@ pub const fn is_beyond_all(value: u64) -> bool {
 #[must_use]
 pub fn text(value: u64) -> String {
     format!("{:X}/{:X}", value >> 32, value as u32)
+}
+
+/// What an LSN that a session has read stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reading {
+    /// The session's snapshot has shown all up to this GID. A stream that starts at the LSN goes on
+    /// from here, so that it completes a copy which was made with that snapshot.
+    pub seen: Gid,
+    /// The last GID before the LSN.
+    pub passed: Gid,
+}
+
+fields!(Reading { seen, passed });
+
+impl Reading {
+    /// What is true of both readings.
+    #[must_use]
+    pub fn earliest(self, other: Reading) -> Reading {
+        Reading {
+            seen: self.seen.min(other.seen),
+            passed: self.passed.min(other.passed),
+        }
+    }
 }
 
 /// What an output plugin is shown while one record of WAL is decoded.

@@ -25,12 +25,14 @@ pub enum Presence {
 }
 
 /// Whether the slot gets the kind that was asked for. Otherwise it gets the other one. `None` if
-/// the kind of the main slot is in doubt.
+/// the kind of the main slot is in doubt. `is_guess` says that the subscriber has named no kind,
+/// and the group's default stands in for that.
 #[must_use]
-pub const fn gets_asked_kind(asked: Presence, other: Presence) -> Option<bool> {
+pub const fn gets_asked_kind(asked: Presence, other: Presence, is_guess: bool) -> Option<bool> {
     match (asked, other) {
         (Presence::None, Presence::Idle | Presence::Active) => Some(false),
         (Presence::Idle, Presence::Active) => None,
+        (Presence::Active, Presence::Active) if is_guess => None,
         _ => Some(true),
     }
 }

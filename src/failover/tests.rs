@@ -336,9 +336,12 @@ fn tables_are_copied_with_a_slot_of_the_main_one_s_kind() {
         assert!(!table_sync::is_name(name.as_bytes()), "{name}");
     }
     let all = [Presence::None, Presence::Idle, Presence::Active];
-    let table = all.map(|asked| all.map(|other| table_sync::gets_asked_kind(asked, other)));
     let (yes, no) = (Some(true), Some(false));
-    assert_eq!(table, [[yes, no, no], [yes, yes, None], [yes, yes, yes]]);
+    for (is_guess, both) in [(false, yes), (true, None)] {
+        let row = |asked| all.map(|other| table_sync::gets_asked_kind(asked, other, is_guess));
+        let wanted = [[yes, no, no], [yes, yes, None], [yes, yes, both]];
+        assert_eq!(all.map(row), wanted);
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use crate::pg::backend;
 use crate::pg::guard::{boundary, boundary_nofail};
+use crate::utility::failover::lsns;
 use crate::worker::{consistency, last_commit};
 use std::ffi::{CStr, c_char, c_void};
 
@@ -16,7 +17,7 @@ pub static mut pgr_reserves: bool = false;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_snapshot() {
-    boundary(consistency::before_snapshot);
+    boundary(|| consistency::before_snapshot().map(|()| lsns::before_snapshot()));
 }
 
 /// The client's current statement has waited for the group already.

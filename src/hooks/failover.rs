@@ -4,7 +4,7 @@ use crate::commands::failover_slots;
 use crate::pg::decoding::RawRecord;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::sys;
-use crate::utility::failover::{self, consumer};
+use crate::utility::failover::{self, consumer, lsns};
 use std::ffi::{CStr, c_char, c_int};
 
 /// This process uses a failover slot for a consumer.
@@ -16,6 +16,17 @@ pub static mut pgr_translates: bool = false;
 unsafe fn bytes<'a>(name: *const c_char) -> &'a [u8] {
     // SAFETY: by the caller.
     unsafe { CStr::from_ptr(name) }.to_bytes()
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_slot_is_shared(name: *const c_char) -> bool {
+    // SAFETY: see `bytes`.
+    boundary_nofail(|| failover::is_shared_unasked(unsafe { bytes(name) }))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_reads_lsn(lsn: u64) -> u64 {
+    boundary(|| lsns::reads(lsn))
 }
 
 #[unsafe(no_mangle)]

@@ -49,4 +49,6 @@ pub trait Server {
     fn role(&self, slot: u32) -> Vec<u8>;
     /// The slots that have a client's session in a replicated database, and what that does.
     fn activity(&self) -> Vec<(u32, Activity)>;
+    /// The encoded meaning of an LSN, if this role has read it here.
+    fn reading(&self, role: u32, lsn: u64) -> Option<Vec<u8>>;
 }

@@ -23,6 +23,13 @@ pub enum Scope {
         /// That session.
         owner: Owner,
     },
+    /// What an LSN stands for that a session has read.
+    Lsn {
+        /// The role of that session.
+        role: u32,
+        /// The LSN.
+        lsn: u64,
+    },
 }
 
 variants!(Scope {
@@ -31,6 +38,7 @@ variants!(Scope {
     2 => Session { pid },
     3 => Activity {},
     4 => Job { owner },
+    5 => Lsn { role, lsn },
 });
 
 /// The role of a session.
@@ -123,7 +131,8 @@ pub struct Findings {
     pub held: Vec<(Owner, Lock)>,
     /// The processes of sessions.
     pub pids: Vec<(Owner, i32)>,
-    /// What was asked about them: an encoded [`Login`], [`Activity`] or result of a job.
+    /// What was asked about them: an encoded [`Login`], [`Activity`], result of a job or reading
+    /// of an LSN.
     pub details: Vec<(Owner, Vec<u8>)>,
 }
 

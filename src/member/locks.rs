@@ -171,6 +171,10 @@ impl Server for Postgres {
         .encode()
     }
 
+    fn reading(&self, role: u32, lsn: u64) -> Option<Vec<u8>> {
+        crate::process::failover::reading(role, lsn).map(|reading| reading.encoded())
+    }
+
     fn activity(&self) -> Vec<(u32, Activity)> {
         let describe = |(slot, _)| {
             let (database, columns) = match activity::of(slot) {

@@ -439,6 +439,20 @@ pub fn drains() -> bool {
     unsafe { sys::replication_drain }
 }
 
+/// Whether `replication_logical_slots` is `member`.
+#[must_use]
+pub fn keeps_slots_on_member() -> bool {
+    // SAFETY: as in `drains`.
+    unsafe { sys::replication_logical_slots }.cast_unsigned() == sys::PGR_SLOTS_MEMBER
+}
+
+/// Whether `replication_pids` is `member`.
+#[must_use]
+pub fn shows_member_pids() -> bool {
+    // SAFETY: as in `drains`.
+    unsafe { sys::replication_pids }.cast_unsigned() == sys::PGR_PIDS_MEMBER
+}
+
 /// Whether `replication_maintenance` is `member`.
 #[must_use]
 pub fn maintains_member_only() -> bool {

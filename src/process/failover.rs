@@ -3,7 +3,7 @@
 use super::databases;
 use super::wait::{self, Topic};
 use crate::failover::mark::Mark;
-use crate::failover::position::Lsn;
+use crate::failover::position::{Lsn, Reading};
 use crate::failover::registry::{NO_TWO_PHASE, Slot};
 use crate::failover::wal::{Place, Search};
 use crate::ids::Gid;
@@ -70,6 +70,17 @@ pub fn consumed(slot: &Slot) -> Gid {
 #[must_use]
 pub fn confirmed(slot: &Slot) -> Gid {
     consumed(slot).max(slot.confirmed)
+}
+
+/// Notes that a role has read an LSN of this server.
+pub fn note_reading(role: u32, lsn: Lsn, reading: Reading) {
+    shmem::with_state_lock(|| shared().readings.add(role, lsn, reading));
+}
+
+/// What an LSN stands for, if a role has lately read it here.
+#[must_use]
+pub fn reading(role: u32, lsn: Lsn) -> Option<Reading> {
+    shmem::with_state_lock(|| shared().readings.find(role, lsn))
 }
 
 /// Lets the keeper of the copies look at them.

@@ -3,6 +3,7 @@
 //!
 //! Only the counters and the processes may be used without a lock of the server.
 
+use super::readings::Readings;
 use super::sync::Ordering::SeqCst;
 use super::sync::{Array, AtomicU32, AtomicU64};
 use crate::codec::Codec;
@@ -32,6 +33,8 @@ pub struct FailoverSlots {
     pub copier: AtomicU32,
     /// The last `version` for which the keeper has found nothing to do.
     pub settled: AtomicU64,
+    /// The LSNs that consumers may give to the slots.
+    pub readings: Readings,
     /// Counts the changes of the list.
     version: AtomicU64,
     count: AtomicU32,

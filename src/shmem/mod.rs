@@ -21,6 +21,7 @@ pub mod pacer;
 pub mod part;
 pub mod ranges;
 pub mod readers;
+pub mod readings;
 pub mod role_oids;
 pub mod row_check;
 pub mod row_hashes;

@@ -1,6 +1,7 @@
 //! Creates, alters and drops failover slots for all members (`failover/README.md`).
 
 pub mod consumer;
+pub mod lsns;
 
 use super::databases::await_others;
 use crate::coordinator::message::feature;
@@ -14,7 +15,7 @@ use crate::limits::FAILOVER_SLOTS_MAX;
 use crate::member::failover::{can_hold, make, send};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
-use crate::pg::{backend, decoding, elog, latch, query, shmem, sys};
+use crate::pg::{backend, decoding, elog, guc, latch, query, shmem, sys};
 use crate::process::view::others;
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, failover};
@@ -107,6 +108,17 @@ fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
     Ok(slot)
 }
 
+/// Whether the permanent logical slots of this session belong to the group, whatever it asks for.
+fn shares_all() -> bool {
+    is_shared(backend::database()) && shmem::board().is_updated() && !guc::keeps_slots_on_member()
+}
+
+/// Whether a client's new permanent logical slot fails over although it has not asked for that.
+#[must_use]
+pub fn is_shared_unasked(name: &[u8]) -> bool {
+    shares_all() && !table_sync::is_name(name)
+}
+
 /// Called before a slot is created. Returns whether it fails over.
 pub fn creates(name: &[u8], is_lasting: bool, asked: bool) -> Result<bool> {
     if !has_slots() || is_copier() {
@@ -132,6 +144,8 @@ pub fn creates(name: &[u8], is_lasting: bool, asked: bool) -> Result<bool> {
 
 /// Whether a slot with which a subscriber copies a table fails over (`failover/table_sync.rs`).
 fn follows_main_slot(asked: bool) -> Result<bool> {
+    let is_guess = !asked && shares_all();
+    let asked = asked || is_guess;
     let is_main = |name: &[u8], plugin: &[u8]| plugin == b"pgoutput" && !table_sync::is_name(name);
     let presence = |is_active| [Presence::Idle, Presence::Active][usize::from(is_active)];
     let (mut shared, mut own) = (Presence::None, Presence::None);
@@ -150,11 +164,14 @@ fn follows_main_slot(asked: bool) -> Result<bool> {
         }
     }
     let (wanted, other) = if asked { (shared, own) } else { (own, shared) };
-    let gets = table_sync::gets_asked_kind(wanted, other).ok_or_else(|| {
+    let gets = table_sync::gets_asked_kind(wanted, other, is_guess).ok_or_else(|| {
         let message = "cannot tell whether the slot of this subscription is a failover slot";
         PgError::new("55000", message)
-            .detail("A table must be copied with a slot of the same kind, and no slot of the kind that the subscription names is in use.")
-            .hint("Give the subscription's option \"failover\" the value that its slot has.")
+            .detail("A table must be copied with a slot of the same kind, and a slot that is in use may be of another kind than the subscription names.")
+            .hint(match is_guess {
+                true => "Set the subscription's option \"failover\" to true.",
+                false => "Give the subscription's option \"failover\" the value that its slot has.",
+            })
     })?;
     Ok(gets == asked)
 }
@@ -241,7 +258,7 @@ fn refused(slot: &Slot, error: &Answer) -> PgError {
     let message = format!("member {member} of the replication group can't have a copy of {title}");
     PgError::new(inquiry::sqlstate(error, &known), message)
         .detail(format!("It says: {}.", error.message))
-        .hint("Give all members the same settings for logical decoding and the same output plugins, or create the slot without failover.")
+        .hint("Give all members the same settings for logical decoding and the same output plugins, or create the slot without failover and with \"replication_logical_slots\" set to \"member\".")
 }
 
 fn given_up(name: &[u8]) -> PgError {

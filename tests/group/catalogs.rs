@@ -96,7 +96,7 @@ fn decoding_may_restart_within_a_subtransaction_that_changes_a_catalog() {
     let group = group_with("catalogs-decoding", options, "CREATE TABLE t (id int4)");
     group.execute(
         1,
-        "SELECT pg_create_logical_replication_slot('s', 'test_decoding')",
+        "SET replication_logical_slots = member; SELECT pg_create_logical_replication_slot('s', 'test_decoding')",
     );
     let (mut other, mut writer, mut reader) =
         (group.local_database(1), group.client(1), group.client(1));

@@ -196,10 +196,10 @@ fn a_message_for_logical_decoding_is_in_the_wal_of_all_members() {
     let mut options = options(3);
     options.configuration.push_str("wal_level = logical\n");
     let group = group_with("session-message", options, ROWS);
-    let slot = "SELECT pg_create_logical_replication_slot('s', 'test_decoding')";
+    let slot = "SET replication_logical_slots = member; SELECT pg_create_logical_replication_slot('s', 'test_decoding')";
     for member in 1..=3 {
         let mut client = group.client(member);
-        client.query_one(slot, &[]).expect("a slot");
+        client.batch_execute(slot).expect("a slot");
     }
     let send = "SELECT pg_logical_emit_message(true, 'outbox', 'order ' || id) FROM t";
     group.execute(1, send);

@@ -260,7 +260,7 @@ fn every_member_decodes_the_options() {
     for number in 1..=2 {
         group.execute(
             number,
-            "SELECT pg_create_logical_replication_slot('slot', 'test_decoding')",
+            "SET replication_logical_slots = member; SELECT pg_create_logical_replication_slot('slot', 'test_decoding')",
         );
     }
     group.execute(1, "TRUNCATE b; TRUNCATE a CASCADE; TRUNCATE a, b RESTART IDENTITY; TRUNCATE a RESTART IDENTITY CASCADE");

@@ -114,8 +114,8 @@ fn pages_are_sound_on_all_members_and_after_a_crash() {
         .unwrap_or_else(|e| panic!("{e}"));
     group.start(3);
     group.await_online(3);
-    let slot = "SELECT pg_create_logical_replication_slot('decoded', 'test_decoding')::text";
-    let _: String = value(member(3), slot);
+    let slot = "SET replication_logical_slots = member; SELECT pg_create_logical_replication_slot('decoded', 'test_decoding')";
+    run(&mut group.client(3), slot);
     for number in 1..=3 {
         run(&mut group.client(number), "VACUUM");
     }

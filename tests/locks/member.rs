@@ -173,6 +173,10 @@ impl Server for Machine {
         Vec::new()
     }
 
+    fn reading(&self, _role: u32, _lsn: u64) -> Option<Vec<u8>> {
+        None
+    }
+
     fn activity(&self) -> Vec<(u32, postgres_r::locks::survey::Activity)> {
         Vec::new()
     }

@@ -148,6 +148,10 @@ impl<S: Server> Manager<S> {
                     .map(|(o, _)| (*o, self.server.role(o.slot)))
                     .collect();
             }
+            Scope::Lsn { role, lsn } => {
+                let reading = self.server.reading(role, lsn);
+                (findings.details).extend(reading.map(|reading| (self.owner(0), reading)));
+            }
             Scope::Activity {} => {
                 let sessions = self.server.activity().into_iter();
                 let detail =

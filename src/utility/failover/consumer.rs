@@ -3,10 +3,10 @@
 
 use super::{
     ANNOUNCED, await_free, await_keeper, catch_up, copy_id, does_not_exist, has_slots,
-    has_stale_copy, is_shared, share, title,
+    has_stale_copy, is_shared, lsns, share, title,
 };
 use crate::failover::mark::Mark;
-use crate::failover::position::{self, Lsn};
+use crate::failover::position::{self, Lsn, Reading};
 use crate::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
 use crate::failover::table_sync;
 use crate::failover::trail::Trail;
@@ -88,7 +88,7 @@ fn no_position(slot: &Slot, value: u64) -> PgError {
     let (value, title) = (position::text(value), title(&slot.name));
     PgError::new("22023", format!("{value} is no position of {title}"))
         .detail("Members write different WAL, so a failover slot has positions of the replication group in place of LSNs.")
-        .hint("Use a position that the slot has sent, or one of pg_stat_replication_failover_slots.")
+        .hint("Use a position that the slot has sent, one of pg_stat_replication_failover_slots, or an LSN that this role has just read with pg_current_wal_lsn().")
 }
 
 /// A slot of the group, and this member's copy, which is acquired.
@@ -140,6 +140,13 @@ fn is_due_to_be_shared(local: &LocalSlot) -> bool {
         && !slots::all().iter().any(copies_tables)
 }
 
+/// What a member's LSN stands for, as far as this member shows those GIDs.
+fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
+    let shown = shmem::order().shown();
+    let (seen, passed) = (shown, shown);
+    Ok(lsns::meaning(lsn)?.map(|reading| reading.earliest(Reading { seen, passed })))
+}
+
 impl Acquired {
     /// The GID up to which a consumer wants to go.
     fn bound(&self, value: u64) -> Result<Gid> {
@@ -147,8 +154,28 @@ impl Acquired {
         match position::gid(value) {
             Some(gid) => Ok(gid.min(shown)),
             None if position::is_beyond_all(value) => Ok(shown),
-            None => Err(no_position(&self.slot, value)),
+            None => Ok(meaning(value)?
+                .ok_or_else(|| no_position(&self.slot, value))?
+                .passed),
         }
+    }
+
+    /// The GID after which a consumer has asked to start by a member's LSN. If nobody knows that
+    /// LSN, the consumer may get changes again, and misses none.
+    fn start_of(&self, lsn: Lsn) -> Result<Gid> {
+        if let Some(reading) = meaning(lsn)? {
+            return Ok(reading.seen);
+        }
+        // The slot is past these, whichever member they are from: it has passed the time at which
+        // it became one of the group, or they would change nothing here.
+        if lsn > self.slot.former_lsn.max(self.local.confirmed_lsn) {
+            let (lsn, title) = (position::text(lsn), title(&self.slot.name));
+            let warning = format!(
+                "no member of the replication group knows what {lsn} stands for, so {title} starts at what its consumer has confirmed"
+            );
+            elog::log(sys::WARNING, &warning);
+        }
+        Ok(Gid::ZERO)
     }
 
     /// Fails if the copy lacks a transaction that a consumer needs who has all up to `known`.
@@ -200,12 +227,9 @@ pub fn streams(start: u64) -> Result<Lsn> {
         None if acquired.mark.is_original && start <= acquired.slot.former_lsn => {
             (Gid::ZERO, start)
         }
-        // The slot is past these, whichever member they are from: it has passed the time at which
-        // it became one of the group, or they would change nothing here.
-        None if start <= acquired.slot.former_lsn.max(acquired.local.confirmed_lsn) => {
-            (Gid::ZERO, 0)
-        }
-        None => return Err(no_position(&acquired.slot, start)),
+        None if position::is_beyond_all(start) => return Err(no_position(&acquired.slot, start)),
+        None if start == 0 => (Gid::ZERO, 0),
+        None => (acquired.start_of(start)?, 0),
     };
     acquired.check_ready(known)?;
     let (id, name) = (acquired.slot.id, acquired.slot.name.clone());

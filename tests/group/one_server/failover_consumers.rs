@@ -166,7 +166,7 @@ fn a_subscriber_gets_every_transaction_once_while_its_members_fail() {
     let mut subscription = None;
     under_load(&group, plain, |more| {
         more();
-        let (_, client) = subscription.insert(subscribe(&group, "failover = true"));
+        let (_, client) = subscription.insert(subscribe(&group, "failover = false"));
         await_copied(client);
         fail_over(&group, more);
         group.execute(2, "ALTER PUBLICATION p ADD TABLE later");
@@ -240,7 +240,7 @@ fn a_subscriber_gets_prepared_transactions_and_their_ends_from_different_members
 
 #[test]
 fn a_subscription_turns_failover_on_later_and_copies_tables_whatever_its_option_says() {
-    let group = publisher("cdc-later", 3, "");
+    let group = publisher("cdc-later", 3, "replication_logical_slots = member\n");
     let mut subscription = None;
     under_load(&group, plain, |more| {
         let (_, client) = subscription.insert(subscribe(&group, "failover = false"));
@@ -314,7 +314,7 @@ fn receive(group: &TestGroup, member: usize, arguments: &[&str]) -> Result<Strin
 }
 
 #[test]
-fn pg_recvlogical_goes_on_at_any_member_and_lsns_are_refused() {
+fn pg_recvlogical_goes_on_at_any_member() {
     let group = publisher("cdc-positions", 3, "");
     let (server, mut client) = (group.member(1).expect("member"), group.client(2));
     let url = server.url("app");
@@ -339,9 +339,8 @@ fn pg_recvlogical_goes_on_at_any_member_and_lsns_are_refused() {
         receive(&group, 3, &["-I", &ends[5], "-E", &ends[6]]),
         wanted(6)
     );
-    let lsn = text(&mut group.client(1), "SELECT pg_current_wal_lsn()");
-    for (member, start) in [(1, &*lsn), (3, &*lsn), (2, "40000001/0"), (2, "FFFFFFFF/0")] {
-        let refusal = receive(&group, member, &["-I", start]).expect_err("no position");
+    for start in ["40000001/0", "FFFFFFFF/0"] {
+        let refusal = receive(&group, 2, &["-I", start]).expect_err("no position");
         assert!(refusal.contains("is no position of"), "{refusal}");
     }
     assert_eq!(
@@ -356,6 +355,39 @@ fn pg_recvlogical_goes_on_at_any_member_and_lsns_are_refused() {
         )
         .expect("a slot");
     assert_eq!(shown(&group, 3, "count(*)"), "0");
+}
+
+/// What Debezium does with a slot that is there already.
+#[test]
+fn a_stream_from_a_members_lsn_completes_the_copy_that_has_read_it() {
+    let group = publisher("cdc-copy", 3, "");
+    group.execute(1, CREATE);
+    let insert = |id: i32| group.execute(2, &format!("INSERT INTO later VALUES ({id})"));
+    let stream = |member, start: &str| {
+        let end = shown(&group, member, "current_position");
+        let lines = receive(&group, member, &["-I", start, "-E", &end]).expect("a stream");
+        let ids = lines.lines().filter_map(|line| line.split_once("]:"));
+        Vec::from_iter(ids.map(|(_, id)| id.to_owned()))
+    };
+    insert(1);
+    let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE; TABLE later";
+    let mut copy = session(&group, 1, begin);
+    insert(2);
+    let lsn = text(&mut copy, "pg_current_wal_lsn()");
+    insert(3);
+    assert_eq!(stream(3, &lsn), ["2", "3"]);
+
+    // It lies far ahead in the WAL of the others, and nobody is left who knows it.
+    insert(4);
+    let lsn = text(&mut group.client(1), "pg_current_wal_lsn()");
+    crash(&group, 1);
+    insert(5);
+    assert_eq!(stream(3, &lsn), ["4", "5"]);
+    let log = group.servers[2].log_tail(100);
+    assert!(
+        log.contains(&format!("knows what {lsn} stands for")),
+        "{log}"
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The life of logical slots that all members have, and their SQL functions.
 
-use super::{code, connect, crash, fails, number, run, session, stop_at, whole};
+use super::{code, connect, crash, fails, log_in, number, on_each, run, session, stop_at, whole};
 use crate::support::{PATIENCE, TestGroup, group_with, one_database};
 use postgres::Client;
 use postgres_r::local_group::server::{StopMode, wait_for};
@@ -98,10 +98,10 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
         second
     );
     fails(&mut two, &advance(&format!("'{first}'")), "55000");
-    fails(&mut two, &advance("pg_current_wal_lsn()"), "22023");
+    fails(&mut two, &advance("pg_current_wal_lsn() + 1"), "22023");
     fails(
         &mut two,
-        "SELECT pg_logical_slot_get_changes('s', pg_current_wal_lsn(), NULL)",
+        "SELECT pg_logical_slot_get_changes('s', pg_current_wal_lsn() + 1, NULL)",
         "22023",
     );
     assert_eq!(consume(&group, 2), "4 5 6");
@@ -130,6 +130,50 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
         "SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'replication slot%'";
     await_everywhere(&group, keepers, 0);
     group.assert_identical();
+}
+
+#[test]
+fn a_permanent_slot_is_the_groups_unless_it_is_kept_apart() {
+    let group = whole("slots-default", 3, LOGICAL, INIT);
+    let create = |rest: &str| format!("SELECT pg_create_logical_replication_slot({rest})");
+    let mut one = session(&group, 1, &create("'s', 'test_decoding'"));
+    run(&mut one, &create("'brief', 'test_decoding', true"));
+    run(
+        &mut one,
+        "SELECT pg_copy_logical_replication_slot('s', 'copy')",
+    );
+    run(&mut one, "SET replication_logical_slots = member");
+    run(&mut one, &create("'own', 'test_decoding'"));
+    let names = "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots";
+    assert_eq!(on_each(&group, names), ["brief copy own s", "s", "s"]);
+    insert(&group, 2, 1);
+    assert_eq!([consume(&group, 3), consume(&group, 1)], ["1", ""]);
+}
+
+#[test]
+fn an_lsn_that_the_role_has_read_on_any_member_counts() {
+    let init = format!("{INIT}; CREATE ROLE other REPLICATION LOGIN");
+    let group = whole("slots-lsns", 3, LOGICAL, &init);
+    run(&mut group.client(1), CREATE);
+    let functions = ["lsn", "insert_lsn", "flush_lsn"];
+    let lsns = [1, 2, 3].map(|member| {
+        insert(&group, member % 3 + 1, member as i32);
+        let read = format!("pg_current_wal_{}()", functions[member - 1]);
+        text(&mut group.client(member), &read)
+    });
+    insert(&group, 1, 4);
+    let upto = |lsn: &str| format!("peek_changes('s', '{lsn}', NULL)");
+    for member in 1..=3 {
+        let found = lsns
+            .each_ref()
+            .map(|lsn| ids(&mut group.client(member), &upto(lsn)));
+        assert_eq!(found, ["1", "1 2", "1 2 3"]);
+    }
+    let advance = format!("SELECT pg_replication_slot_advance('s', '{}')", lsns[1]);
+    let mut other = log_in(&group, 2, "dbname=app user=other").expect("a role");
+    fails(&mut other, &advance, "22023");
+    run(&mut group.client(3), &advance);
+    assert_eq!(consume(&group, 1), "3 4");
 }
 
 #[test]

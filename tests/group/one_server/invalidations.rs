@@ -88,7 +88,7 @@ fn plans_and_decoders_hear_of_statements_that_change_other_rows() {
     for client in [&mut first, &mut second] {
         run(
             client,
-            "SELECT pg_create_logical_replication_slot('s', 'pgoutput')",
+            "SET replication_logical_slots = member; SELECT pg_create_logical_replication_slot('s', 'pgoutput')",
         );
     }
     run(&mut first, "INSERT INTO t VALUES (11)");

@@ -225,7 +225,10 @@ fn a_parallel_dump_through_a_balancer_is_consistent_under_writes() {
 fn a_new_slot_streams_exactly_what_its_snapshot_lacks_on_any_member() {
     let group = whole("snapshots-slot", 3, LOGICAL, "CREATE TABLE e (id int8)");
     let server = group.member(1).expect("member");
-    let url = format!("{} replication=database", server.url("app"));
+    let url = format!(
+        "{} replication=database options=-creplication_logical_slots=member",
+        server.url("app")
+    );
     let mut copies = Vec::new();
     let insert = |id| format!("INSERT INTO e VALUES ({id})");
     under_writes(&group, insert, |await_more| {

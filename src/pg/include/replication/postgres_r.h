@@ -126,6 +126,14 @@ pgr_xid_assigned(void)
 #define PGR_MAINTENANCE_AUTO	0
 #define PGR_MAINTENANCE_MEMBER	1
 
+/* Values of replication_logical_slots. */
+#define PGR_SLOTS_AUTO		0
+#define PGR_SLOTS_MEMBER	1
+
+/* Values of replication_pids. */
+#define PGR_PIDS_AUTO	0
+#define PGR_PIDS_MEMBER	1
+
 /* Values of replication_activity. */
 #define PGR_ACTIVITY_AUTO	0
 #define PGR_ACTIVITY_GROUP	1

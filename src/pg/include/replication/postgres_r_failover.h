@@ -23,6 +23,8 @@ struct LogicalDecodingContext;
 /* This process uses a failover slot for a consumer. */
 extern PGDLLIMPORT bool pgr_translates;
 
+extern bool pgr_do_slot_is_shared(const char *name);
+extern XLogRecPtr pgr_do_reads_lsn(XLogRecPtr lsn);
 extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
 extern void pgr_do_slot_announce(void);
 extern XLogRecPtr pgr_do_slot_created(XLogRecPtr lsn);
@@ -40,6 +42,16 @@ extern XLogRecPtr pgr_do_slot_confirms(void);
 extern void pgr_do_slot_consumed(XLogRecPtr lsn);
 
 /* ---------------- the life of a slot ---------------- */
+
+/*
+ * Does a client's new logical slot fail over although it has not asked for
+ * that?  Copies of slots and those of extensions never do.
+ */
+static inline bool
+pgr_slot_is_shared(const char *name, bool temporary)
+{
+	return !temporary && pgr_helper_slots() != 0 && pgr_do_slot_is_shared(name);
+}
 
 /*
  * Before a slot is created; "is_lasting" if it is logical and not temporary.
@@ -108,6 +120,13 @@ pgr_slot_released(void)
 }
 
 /* ---------------- consumers ---------------- */
+
+/* A session reads the current LSN, and may give it to a slot.  Returns what it gets. */
+static inline XLogRecPtr
+pgr_reads_lsn(XLogRecPtr lsn)
+{
+	return pgr_helper_slots() != 0 ? pgr_do_reads_lsn(lsn) : lsn;
+}
 
 /*
  * The next three follow the acquisition of a slot, and take a consumer's value.

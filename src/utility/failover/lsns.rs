@@ -1,0 +1,59 @@
+//! LSNs of members, which consumers read and then give to a failover slot.
+//!
+//! An LSN does not say whose it is. So it counts only if the consumer's role has read exactly this
+//! one on some member, which has noted the GID that it stood for.
+
+use crate::codec::Codec;
+use crate::coordinator::message::feature;
+use crate::failover::position::{Lsn, Reading};
+use crate::ids::Gid;
+use crate::locks::survey::Scope;
+use crate::pg::guard::Result;
+use crate::pg::{decoding, group_locks, shmem, transaction};
+use crate::process::failover;
+use crate::worker::locks::ask;
+use std::cell::Cell;
+
+thread_local! {
+    /// The snapshot of the transaction shows at least this GID.
+    static SEEN: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+}
+
+fn role() -> u32 {
+    group_locks::role_of(shmem::my_slot().0)
+}
+
+/// Called right before a transaction takes its first snapshot.
+pub fn before_snapshot() {
+    if transaction::has_one_snapshot() && !transaction::has_snapshot() {
+        SEEN.set(shmem::order().shown());
+    }
+}
+
+/// Called with the LSN that a session is about to get. Returns one that lies after all commits that
+/// it can have seen: those of a group don't wait for WAL.
+pub fn reads(lsn: Lsn) -> Result<Lsn> {
+    if !failover::is_member() || failover::shared().is_empty() {
+        return Ok(lsn);
+    }
+    let passed = shmem::order().shown();
+    failover::flush()?;
+    let seen = match transaction::has_one_snapshot() {
+        true => SEEN.get().min(passed),
+        false => passed,
+    };
+    let lsn = lsn.max(decoding::flushed());
+    failover::note_reading(role(), lsn, Reading { seen, passed });
+    Ok(lsn)
+}
+
+/// What an LSN stands for. If several members know it, the earliest meaning loses nothing.
+pub(super) fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
+    let role = role();
+    let may_ask = shmem::board().is_on() && shmem::group().all_have(feature::LSN_READINGS);
+    let findings = may_ask.then(|| ask::survey(Scope::Lsn { role, lsn }));
+    let answers = findings.transpose()?.flatten().unwrap_or_default().details;
+    let others = answers.iter().filter_map(|(_, own)| Reading::decoded(own));
+    let all = others.chain(failover::reading(role, lsn));
+    Ok(all.reduce(Reading::earliest))
+}
