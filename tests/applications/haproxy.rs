@@ -25,7 +25,7 @@ impl HaProxy {
         let servers: Vec<String> =
             (servers.map(|s| format!("  server m{} 127.0.0.1:{}\n", s.number, s.port))).collect();
         let configuration = format!(
-            "global\n  maxconn 200\n  nbthread 1\nlisten group\n  mode tcp\n  bind 127.0.0.1:{port}\n  balance roundrobin\n  \
+            "global\n  maxconn 200\n  nbthread 1\nlisten group\n  mode tcp\n  bind 127.0.0.1:{port}\n  balance roundrobin\n  option redispatch 1\n  \
              timeout connect 10s\n  timeout client 5m\n  timeout server 5m\n{}",
             servers.concat()
         );
