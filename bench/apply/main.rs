@@ -123,7 +123,7 @@ fn run(subject: &Subject, case: &Case, size: u32, compression: &str) -> Run {
         let sql = format!("SET replication_compression = {compression}");
         client.batch_execute(&sql).expect("set");
     }
-    let row = client.query_one("SELECT pg_backend_pid()", &[]);
+    let row = client.query_one("SELECT pg_backend_pid() % (1 << 22)", &[]);
     let backend = row.expect("the backend's pid").get(0);
     client.batch_execute(case.before).expect(case.name);
     assert!(subject.await_target(), "{} does not catch up", subject.name);

@@ -12,7 +12,7 @@ use super::rows::NewRow;
 use super::tables::BATCH_ROWS;
 use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
-    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, ROLES,
+    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
 };
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
@@ -22,6 +22,7 @@ use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::Header;
 use crate::changeset::schema::SchemaStep;
+use crate::codec::Codec;
 use crate::ids::{Gid, Oid};
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
@@ -222,6 +223,10 @@ impl<'c> EntryApplier<'c> {
             }
             Entry::Schema(step) => applier.schema_step(step),
             Entry::Notify { channel, payload } => notify::notify(channel, payload),
+            Entry::Message { prefix, content } if prefix == NOTIFIER => {
+                notify::set_sender(i32::decoded(content).unwrap_or_default());
+                Ok(())
+            }
             Entry::Message { prefix, content } if prefix == INDEX_OIDS => {
                 // No index may be open that gets another OID.
                 applier.tables.replace_files()?;

@@ -404,6 +404,7 @@ pub fn pre_commit() -> Result<bool> {
         Ok(commit_order::has_turn(logged, first))
     })?;
     notify::queue_ordered(&mut 0)?;
+    notify::set_sender(0);
     commit_order::enter(first, last);
     Ok(true)
 }

@@ -25,6 +25,8 @@ pub const FAILOVER_SLOTS: &CStr = c"postgres_r failover slots";
 pub const MAINTENANCE: &CStr = c"postgres_r maintenance";
 /// Prefix of messages about exported snapshots (`shmem/exports.rs`). No session can send one.
 pub const EXPORTS: &CStr = c"postgres_r exports";
+/// Prefix of the message with the group PID of a session that notifies. No session can send one.
+pub const NOTIFIER: &CStr = c"postgres_r notifier";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
@@ -37,6 +39,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         FAILOVER_SLOTS,
         MAINTENANCE,
         EXPORTS,
+        NOTIFIER,
         pins::PREFIX,
     ]
     .contains(&prefix)

@@ -1,7 +1,4 @@
 //! Shows the sessions of all members with their locks and waits, and signals them.
-//!
-//! Two members can have the same PID. So a session also has a *group PID*, which has its member's
-//! number above the 22 bits of a PID on Linux.
 
 use super::stat::{Rows, null, some};
 use crate::codec::Codec;
@@ -14,7 +11,7 @@ use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{activity, guc, shmem, sys};
 use crate::process::wait::Wait;
-use crate::process::{databases, membership};
+use crate::process::{databases, membership, pids};
 use crate::shmem::SlotNo;
 use crate::worker::locks::ask;
 use crate::worker::roles;
@@ -24,23 +21,16 @@ use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const PID_BITS: u32 = 22;
-/// Numbers of members that fit above these bits. Higher ones begin again at 1.
-const MEMBER_NUMBERS: u16 = (1 << (31 - PID_BITS)) - 1;
 /// Longest wait for the end of a session of another member.
 const END_PATIENCE: Duration = Duration::from_secs(2);
-
-fn group_pid(member: MemberId, pid: i32) -> i32 {
-    i32::from(member.0.wrapping_sub(1) % MEMBER_NUMBERS + 1) << PID_BITS | pid
-}
 
 /// The PID by which functions of this member know a session.
 fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
     let pid = findings.pid(owner)?;
     Some(if owner.member == shmem::group().me() {
-        pid
+        pids::shown(pid)
     } else {
-        group_pid(owner.member, pid)
+        pids::of_group(owner.member, pid)
     })
 }
 
@@ -71,11 +61,9 @@ pub unsafe fn waits(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     {
         let session = |owner: Owner| {
             let pid = findings.pid(owner)?;
-            Some([
-                some(owner.member),
-                some(pid),
-                some(group_pid(owner.member, pid)),
-            ])
+            let of_group = pids::of_group(owner.member, pid);
+            let pid = if pids::shows_group() { of_group } else { pid };
+            Some([some(owner.member), some(pid), some(of_group)])
         };
         let (Some(waiter), Some(blocker)) = (session(edge.waiter), session(edge.blocker)) else {
             continue;
@@ -170,9 +158,9 @@ pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
 /// way.
 ///
 /// # Safety
-/// `pids` is a palloc'd array of `count` entries.
-pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_int) -> Result<()> {
-    let is_local = pid >> PID_BITS == 0;
+/// `found` is a palloc'd array of `count` entries.
+pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_int) -> Result<()> {
+    let is_local = !pids::is_of_group(pid);
     // Monitoring asks about every session, and most of them don't wait.
     let may_wait = |shared: crate::shmem::Shared| {
         let is_it = |slot: &u32| {
@@ -191,8 +179,11 @@ pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_i
         _ => return Ok(()),
     };
     let is_it = |owner| {
-        shown_pid(&findings, owner) == Some(pid)
-            || findings.pid(owner).map(|own| group_pid(owner.member, own)) == Some(pid)
+        shown_pid(&findings, owner) == Some(pids::shown(pid))
+            || findings
+                .pid(owner)
+                .map(|own| pids::of_group(owner.member, own))
+                == Some(pid)
     };
     let edges = findings
         .edges
@@ -202,7 +193,8 @@ pub unsafe fn add_blockers(pid: i32, pids: *mut *mut sys::Datum, count: *mut c_i
         .filter_map(|e| shown_pid(&findings, e.blocker))
         .collect();
     // SAFETY: by the caller.
-    let add = |blocker| guard::call0(|e| unsafe { sys::pgr_shim_add_pid(pids, count, blocker, e) });
+    let add =
+        |blocker| guard::call0(|e| unsafe { sys::pgr_shim_add_pid(found, count, blocker, e) });
     blockers.into_iter().try_for_each(add)
 }
 
@@ -214,7 +206,7 @@ pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> 
     let is_shown = membership::is_member()
         && guc::shows_group_activity().unwrap_or_else(databases::is_whole_server)
         && shmem::group().all_have(feature::ACTIVITY);
-    if !is_shown || wanted.is_some_and(|pid| pid >> PID_BITS <= 0) {
+    if !is_shown || wanted.is_some_and(|pid| !pids::is_of_group(pid)) {
         return Ok(());
     }
     let findings = survey(Scope::Activity {})?.unwrap_or_default();
@@ -242,9 +234,9 @@ pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> 
 /// The member of the session with a group PID, and its role. A plain PID names a session if no
 /// other one in the group has it.
 fn find(wanted: i32) -> Result<Option<(MemberId, Vec<u8>)>> {
-    let pid = wanted & ((1 << PID_BITS) - 1);
+    let pid = pids::plain(wanted);
     let mut roles = survey(Scope::Session { pid })?.unwrap_or_default().details;
-    roles.retain(|(owner, _)| wanted == pid || group_pid(owner.member, pid) == wanted);
+    roles.retain(|(owner, _)| wanted == pid || pids::of_group(owner.member, pid) == wanted);
     let only = roles.pop().filter(|_| roles.is_empty());
     Ok(only.map(|(owner, role)| (owner.member, role)))
 }
@@ -252,14 +244,17 @@ fn find(wanted: i32) -> Result<Option<(MemberId, Vec<u8>)>> {
 /// Cancels the query of a session that this server doesn't know by this PID, or ends the session.
 /// Returns false if there is none.
 pub fn signal(wanted: i32, terminates: bool) -> Result<bool> {
-    let Some((member, role)) = (wanted > 0).then(|| find(wanted)).transpose()?.flatten() else {
+    // A session that only gets group PIDs means its own member by a plain one.
+    let may_be_elsewhere = pids::is_of_group(wanted) || wanted > 0 && !pids::shows_group();
+    let found = may_be_elsewhere.then(|| find(wanted));
+    let Some((member, role)) = found.transpose()?.flatten() else {
         return Ok(false);
     };
     if let Some(lacks) = group_locks::may_signal(roles::of_session(member, Login::decode(&role))?)?
     {
         return Err(denied(lacks, terminates));
     }
-    let pid = wanted & ((1 << PID_BITS) - 1);
+    let pid = pids::plain(wanted);
     ask::tell(Question::Signal {
         member,
         pid,

@@ -9,7 +9,6 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
-use crate::shmem::cancels::Request;
 use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
 use std::ffi::{c_char, c_int};
@@ -148,7 +147,7 @@ extern "C" fn pgr_do_signal_member(pid: c_int, terminates: bool) -> bool {
 unsafe extern "C" fn pgr_do_forward_cancel(pid: c_int, key: *const u8, length: c_int) -> bool {
     // SAFETY: PostgreSQL passes a buffer of this size.
     let key = unsafe { std::slice::from_raw_parts(key, length as usize) }.to_vec();
-    boundary_nofail(|| cancels::forward(&Request { pid, key }))
+    boundary_nofail(|| cancels::forward(pid, key))
 }
 
 #[unsafe(no_mangle)]

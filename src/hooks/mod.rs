@@ -15,6 +15,7 @@ mod helper;
 mod locks;
 mod maintenance;
 mod notify;
+mod pids;
 mod read;
 mod retry;
 mod schema;

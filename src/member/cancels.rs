@@ -5,7 +5,7 @@
 
 use crate::coordinator::cancel::PATIENCE;
 use crate::pg::{elog, group_locks, shmem, sys};
-use crate::process::{channel, wait};
+use crate::process::{channel, pids, wait};
 use crate::shmem::cancels::Request;
 use crate::shmem::imsg::wake;
 use std::time::{Duration, Instant};
@@ -14,17 +14,24 @@ const RECHECK_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Called by the process that has read a cancel request. Returns true if nothing is left to do.
 #[must_use]
-pub fn forward(request: &Request) -> bool {
+pub fn forward(pid: i32, key: Vec<u8>) -> bool {
     if shmem::try_shared().is_none() {
         return false;
     }
+    // The key tells sessions apart, also if their member has got another number since.
+    let is_of_group = pids::is_of_group(pid);
+    let pid = if is_of_group { pids::plain(pid) } else { pid };
+    let request = &Request { pid, key };
     let is_open = shmem::group().is_open() && channel::has_coordinator();
     let has_others = is_open && shmem::reports().members.get().len() > 1;
     let Some(ticket) = has_others
         .then(|| shmem::sessions().cancels.post(request))
         .flatten()
     else {
-        return false;
+        if is_of_group {
+            serve(request);
+        }
+        return is_of_group;
     };
     wake::ring(shmem::bell());
     // Two machines can have the same PID, so the request goes on even if this one has it.

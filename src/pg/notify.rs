@@ -10,6 +10,12 @@ thread_local! {
     static ENDED: Cell<c_int> = const { Cell::new(0) };
 }
 
+/// Sets the session of which this helper queues notifications; 0 for none.
+pub fn set_sender(pid: c_int) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_notifier = pid };
+}
+
 /// Adds a notification to the current transaction.
 pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     // SAFETY: C strings, which are copied.

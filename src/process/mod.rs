@@ -4,6 +4,8 @@
 pub mod databases;
 pub mod phase;
 #[cfg(feature = "server")]
+pub mod pids;
+#[cfg(feature = "server")]
 pub mod singleton;
 pub mod wait_rule;
 

@@ -69,7 +69,7 @@ step "a killed server that nobody has reaped is not in the way" logged unreaped
 # Recovery stands still while it opens this file.
 recovering() {
 	local label=${data_of[b]}/backup_label
-	mkfifo "$label" && kill -KILL "$(on b psql -XAt -U postgres -c "SELECT pid FROM pg_stat_activity
+	mkfifo "$label" && kill -KILL "$(on b psql -XAt -U postgres -c "SELECT pid % (1 << 22) FROM pg_stat_activity
 		WHERE backend_type = 'walwriter'")" &&
 		says b reinitializing && signal TERM b && at_last is_off b &&
 		rm "$label" && boot b && gets_ready b

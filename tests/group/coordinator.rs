@@ -1,9 +1,8 @@
 //! The end of a member's coordinator while sessions wait in COMMIT.
 
-use crate::processes::{Stopped, processes, signal};
+use crate::processes::{Stopped, process_of, processes, signal};
 use crate::support::{PATIENCE, TestGroup, group_with, local_locks, options, watch};
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::UpOptions;
 use postgres_r::local_group::server::wait_for;
@@ -33,7 +32,7 @@ impl Halted {
         client
             .batch_execute("BEGIN; SELECT * FROM t FOR UPDATE")
             .expect("lock");
-        let holder = Stopped::new(Pid::from_raw(pid));
+        let holder = Stopped::new(process_of(pid));
         group.execute(2, "UPDATE t SET v = 1");
         let halted = Halted {
             group,
@@ -102,7 +101,7 @@ impl Halted {
         let pid = processes(self.server(), "replication coordinator")[0];
         signal(&pid, Signal::SIGTERM);
         self.await_true(&format!(
-            "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = {pid}"
+            "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid % (1 << 22) = {pid}"
         ));
     }
 }

@@ -188,7 +188,7 @@ fn a_killed_process_restarts_its_server_only() {
             let pid: i32 = postgres_r::local_group::group::query_one(server, "postgres", &sql)
                 .unwrap_or_else(|e| panic!("{e}"));
             nix::sys::signal::kill(
-                nix::unistd::Pid::from_raw(pid),
+                crate::processes::process_of(pid),
                 nix::sys::signal::Signal::SIGKILL,
             )
             .expect("kill");
@@ -233,7 +233,7 @@ fn process(group: &TestGroup, member: usize, kind: &str) -> nix::unistd::Pid {
     let pid = wait_for(PATIENCE, || {
         postgres_r::local_group::group::query_one::<i32>(server, "postgres", &sql).ok()
     });
-    nix::unistd::Pid::from_raw(pid.unwrap_or_else(|| panic!("member {member} has no {kind}")))
+    crate::processes::process_of(pid.unwrap_or_else(|| panic!("member {member} has no {kind}")))
 }
 
 #[test]

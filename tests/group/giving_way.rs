@@ -359,7 +359,7 @@ fn a_session_whose_client_does_not_read_is_ended() {
     change_elsewhere(&group, &format!("{}; COMMIT; {}", update(1), update(2)));
     group.assert_identical();
     let log = first.log_tail(60);
-    for pid in blocked {
+    for pid in blocked.into_iter().map(crate::processes::process_of) {
         let ended = |line: &&str| line.contains(&format!("[{pid}]")) && line.contains("FATAL:");
         assert!(log.lines().any(|line| ended(&line)), "{pid}: {log}");
     }

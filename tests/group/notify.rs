@@ -107,9 +107,7 @@ fn all_listeners_hear_what_was_committed_in_its_order_and_once() {
         client.batch_execute(sql).expect(sql);
     }
     let wanted = ["a", "b", "", "do 1", "do 3", "read", "serializable"];
-    for (i, client) in listeners.iter_mut().enumerate() {
-        // What was sent on another member comes from no process of this one.
-        let sender = if i == 0 { sender } else { 0 };
+    for client in &mut listeners {
         let wanted: Vec<_> = wanted.map(|p| (p.to_owned(), sender)).into();
         assert_eq!(heard(client, wanted.len()), wanted);
     }

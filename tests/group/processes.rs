@@ -6,6 +6,11 @@ use nix::unistd::Pid;
 
 use postgres_r::local_group::server::{Server, wait_for};
 
+/// The process that a member shows by this PID.
+pub fn process_of(pid: i32) -> Pid {
+    Pid::from_raw(pid % (1 << 22))
+}
+
 /// The processes of a kind that a member has, once it has one.
 pub fn processes(server: &Server, kind: &str) -> Vec<Pid> {
     let sql = format!(
@@ -16,7 +21,7 @@ pub fn processes(server: &Server, kind: &str) -> Vec<Pid> {
         row.ok()?.get::<_, Option<String>>(0)
     })
     .expect(kind);
-    let pid = |p: &str| Pid::from_raw(p.parse().expect("a number"));
+    let pid = |p: &str| process_of(p.parse().expect("a number"));
     pids.split(' ').map(pid).collect()
 }
 

@@ -339,7 +339,7 @@ fn what_computed_indexes_need_of_memory_is_given_back_row_by_row() {
         .expect("helpers");
     assert!(!rows.is_empty());
     for row in rows {
-        let pid: i32 = row.get(0);
+        let pid = crate::processes::process_of(row.get(0));
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("status");
         let anonymous: u64 = status
             .lines()

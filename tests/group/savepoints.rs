@@ -11,6 +11,7 @@ fn memory_kb(client: &mut Client) -> i64 {
         .query_one("SELECT pg_backend_pid()", &[])
         .expect("pid")
         .get(0);
+    let pid = crate::processes::process_of(pid);
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
     let line = status
         .lines()

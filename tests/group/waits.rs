@@ -2,9 +2,9 @@
 //! autovacuum.
 
 use crate::held::{Held, await_waiting};
+use crate::processes::process_of;
 use crate::support::{PATIENCE, TestGroup, group, group_with_local_locks};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use postgres::Client;
 use postgres::error::SqlState;
 use postgres_r::local_group::group::query_one;
@@ -20,7 +20,7 @@ fn behind(group: &TestGroup, session: &str, first: &str) -> (Client, Result<(), 
     let server = group.member(2).expect("member");
     let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication coordinator'";
     let coordinator: i32 = query_one(server, "postgres", sql).expect("pid");
-    let coordinator = Pid::from_raw(coordinator);
+    let coordinator = process_of(coordinator);
     let mut client = group.client(2);
     client.batch_execute(session).expect(session);
     kill(coordinator, Signal::SIGSTOP).expect("stop");

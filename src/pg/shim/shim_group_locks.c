@@ -12,6 +12,7 @@
 #include "pgstat.h"
 #include "port/pg_bitutils.h"
 #include "replication/postgres_r.h"
+#include "replication/postgres_r_pids.h"
 #include "replication/slot.h"
 #include "replication/walsender.h"
 #include "storage/bufmgr.h"
@@ -200,6 +201,8 @@ blocking_pids(int process, uint64 *since, int32 **pids, int *n)
 		return;
 	*pids = (int32 *) ARR_DATA_PTR(array);
 	*n = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
+	for (int i = 0; i < *n; i++)
+		(*pids)[i] = pgr_local_pid((*pids)[i]);
 }
 
 /* Since when a process waits in the lock manager, and for whom.  *n stays if it does not. */

@@ -242,7 +242,7 @@ fn a_concurrent_build_waits_as_on_one_server() {
     let waiting = Waiting::begin(&group, builder, build);
     let blocker = text(
         &mut group.client(2),
-        &format!("(pg_blocking_pids({pid}))[1] % (1 << 22)"),
+        &format!("(pg_blocking_pids({pid}))[1]"),
     );
     assert_eq!(blocker, text(&mut reader, "pg_backend_pid()"));
     let mut elsewhere = super::connect(&group, 2, "postgres");

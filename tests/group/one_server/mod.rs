@@ -15,6 +15,7 @@ mod logins;
 mod maintenance;
 mod net;
 mod one_holder;
+mod pids;
 mod reads;
 mod refusals;
 mod rides;

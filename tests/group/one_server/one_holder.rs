@@ -2,8 +2,8 @@
 
 use super::{TABLE, code, connect, fails, number, run, shop, text};
 use crate::libraries::{compile, restart_with};
+use crate::processes::process_of;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use std::sync::mpsc;
 
 /// The time of day goes back by an hour in a process that calls `go_back`.
@@ -37,7 +37,7 @@ fn a_holder_ends_in_time_although_its_clock_was_set_back() {
         ),
     );
     let coordinator = "SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%coordinator'";
-    let coordinator = Pid::from_raw(number(&mut holder, coordinator) as i32);
+    let coordinator = process_of(number(&mut holder, coordinator) as i32);
     run(&mut holder, "SELECT pg_advisory_lock(1)");
     fails(&mut holder, "SELECT 1 / 0", "22012");
     run(&mut holder, "SELECT go_back()");

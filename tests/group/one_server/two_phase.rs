@@ -114,7 +114,7 @@ fn its_locks_hold_on_all_members_also_after_a_restart() {
     let wait = |(member, sql): (usize, &'static str)| {
         let mut client = group.client(member);
         let waiter = std::thread::spawn(move || code(&client.batch_execute(sql)).to_owned());
-        let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid < 1 << 22";
+        let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid >> 22 = pg_backend_pid() >> 22";
         group.await_value(group.member(member).expect("member"), waits, 1);
         waiter
     };

@@ -52,11 +52,12 @@ impl Waits {
     }
 
     pub fn of(&self, pid: i32) -> Wait {
-        self.0.get(&pid).cloned().unwrap_or_default()
+        self.0.get(&(pid & PID_MASK)).cloned().unwrap_or_default()
     }
 
     pub fn end(&self, pid: i32, idle: &[i32]) -> End {
-        self.follow(pid, idle, &[])
+        let idle = Vec::from_iter(idle.iter().map(|pid| pid & PID_MASK));
+        self.follow(pid & PID_MASK, &idle, &[])
     }
 
     fn follow(&self, pid: i32, idle: &[i32], path: &[i32]) -> End {
