@@ -97,10 +97,15 @@ impl<'a> Difference<'a> {
         let removals = ["DROP ROLE", "DROP TABLE", "DROP DATABASE", "RENAME TO"];
         let reasons = [
             (
-                "two GRANTs, or two changes of one database",
+                "two GRANTs",
                 meet(grants, grants) && waits_more
-                    || (is(grants) || meet(&["ALTER DATABASE"], &["DATABASE"]))
-                        && (expected, found) == ("XX000", "succeeds"),
+                    || is(grants) && (expected, found) == ("XX000", "succeeds"),
+            ),
+            (
+                "two changes of one database",
+                meet(&["ALTER DATABASE"], &["DATABASE"])
+                    && ["XX000", DEADLOCK].contains(&expected)
+                    && found == "succeeds",
             ),
             (
                 "DROP ROLE",
