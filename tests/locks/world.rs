@@ -373,15 +373,13 @@ impl World {
     /// Has the next message ordered, delivers, and answers the read barrier.
     fn talk_to_order(&mut self, at: usize) {
         while self.rng.per_mille(700)
-            && let Some(payload) = self.sites[at].unordered.pop_front()
+            && let Some(mut payload) = self.sites[at].unordered.pop_front()
         {
-            match self.stamp(at, payload) {
-                Ok(payload) => self.append(at, payload),
-                Err(later) => {
-                    self.sites[at].unordered.push_front(later);
-                    break;
-                }
+            if !self.stamp(at, &mut payload) {
+                self.sites[at].unordered.push_front(payload);
+                break;
             }
+            self.append(at, payload);
         }
         let member = &mut self.members[at];
         if let Some((_, length @ None)) = &mut member.barrier {
@@ -427,23 +425,23 @@ impl World {
     }
 
     /// Shows a rider to a member that believes that it leads. It is then ordered only later, or
-    /// lost and shown to another one. Returns `Ok` with a message that is ordered now.
-    fn stamp(&mut self, at: usize, mut payload: Payload) -> Result<Payload, Payload> {
+    /// lost and shown to another one. Returns whether the message is ordered now.
+    fn stamp(&mut self, at: usize, payload: &mut Payload) -> bool {
         let Payload::Changeset(Changeset {
             stamp: Some(stamp),
             claim: Some(claim),
             locks,
             ..
-        }) = &mut payload
+        }) = payload
         else {
-            return Ok(payload);
+            return true;
         };
         if self.rng.per_mille(if *stamp == (Stamp::Missing {}) {
             50
         } else {
             self.scenario.ordering
         }) {
-            return Ok(payload);
+            return true;
         }
         let all = 0..self.members.len();
         let leader = match self.rng.per_mille(900) {
@@ -460,7 +458,7 @@ impl World {
                 _ => manager.stamp(origin, *claim, &locks),
             };
         }
-        Err(payload)
+        false
     }
 
     fn append(&mut self, at: usize, payload: Payload) {
