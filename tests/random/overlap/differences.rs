@@ -8,6 +8,9 @@ use std::fmt;
 
 const QUEUE: &str = "the queue of a table lock";
 const NEW_INDEX: &str = "a GRANT and a new index";
+const COLUMN_GRANT: &str = "a GRANT on a column";
+/// What such a GRANT has in its text.
+const COLUMN: &str = "(v) ON";
 const DEADLOCK: &str = "40P01";
 
 pub struct Difference<'a> {
@@ -116,8 +119,8 @@ impl<'a> Difference<'a> {
                 waits_more && meet(grants, &["INDEX ", "CLUSTER", "VACUUM FULL", "TRUNCATE"]),
             ),
             (
-                "a GRANT on a column",
-                self.has_run("(v) ON")
+                COLUMN_GRANT,
+                self.has_run(COLUMN)
                     && meet(
                         grants,
                         &[schema_changes, maintenance, &["VACUUM", "ANALYZE", "LOCK"]].concat(),
@@ -219,8 +222,8 @@ impl<'a> Difference<'a> {
     /// Whether another session waits, and shares its member with one that does not.
     fn has_wait_within_member(&self) -> bool {
         let member = |name: &Name| self.script.sessions[name].member;
-        let waits = |name: &Name| self.expected[name] == Status::Waits;
-        let names = || self.expected.keys();
+        let waits = |name: &Name| self.expected.get(name) == Some(&Status::Waits);
+        let names = || self.script.sessions.keys();
         let has_neighbour = |one| names().any(|n| !waits(n) && member(n) == member(one));
         names().any(|name| *name != self.session && waits(name) && has_neighbour(name))
     }
@@ -299,15 +302,20 @@ impl<'a> Difference<'a> {
 
 /// The row of the manual by which a session waits for something else than on one server. What
 /// follows may then differ, too.
-pub fn waits_elsewhere(turn: &Turn, session: Name, wait: &Wait) -> Option<&'static str> {
-    if !["tuple", "transactionid"].contains(&&*wait.event) {
-        return None;
+pub fn waits_elsewhere(turns: &[Turn], session: Name, wait: &Wait) -> Option<&'static str> {
+    let has = |turn: &Turn, word| turn.step.sql().is_some_and(|sql| sql.contains(word));
+    let turn = turns.last()?;
+    let builds = turn.step.session == session && has(turn, "CONCURRENTLY");
+    let for_table = turn.for_tables.contains(&session);
+    match &*wait.event {
+        "relation" if builds && !for_table => {
+            let has_grant = turns.iter().any(|turn| has(turn, COLUMN));
+            has_grant.then_some(COLUMN_GRANT)
+        }
+        "tuple" | "transactionid" if builds => Some(NEW_INDEX),
+        "tuple" | "transactionid" if for_table && turn.for_tables.len() > 1 => Some(QUEUE),
+        _ => None,
     }
-    let builds = |sql: &str| sql.contains("INDEX CONCURRENTLY");
-    if turn.step.session == session && turn.step.sql().is_some_and(builds) {
-        return Some(NEW_INDEX);
-    }
-    (turn.for_tables.contains(&session) && turn.for_tables.len() > 1).then_some(QUEUE)
 }
 
 fn mentions(statements: &[&str], words: &[&str]) -> bool {

@@ -111,7 +111,7 @@ fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Ver
                 None => differs(difference.to_string()),
             };
         }
-        let elsewhere = |(name, wait)| differences::waits_elsewhere(turn, name, &wait);
+        let elsewhere = |(name, wait)| differences::waits_elsewhere(&turns[..count], name, &wait);
         if let Some(reason) = stage.busy().into_iter().find_map(elsewhere) {
             return Ok(Verdict::Excused(reason));
         }
