@@ -3,7 +3,7 @@
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::query::{self, Message};
 use crate::pg::sys;
-use crate::worker::locks::ride;
+use crate::worker::locks::{ride, rows};
 use crate::worker::retry;
 use std::ffi::{c_char, c_int};
 use std::slice;
@@ -66,12 +66,15 @@ pub static mut pgr_has_seed: bool = false;
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_effect() {
-    boundary(ride::settle);
+    boundary(rows::settle);
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_before_function(function: sys::Oid) {
-    boundary(|| ride::before_function(function));
+    boundary(|| match ride::can_repeat(function)? {
+        true => Ok(()),
+        false => rows::settle(),
+    });
 }
 
 #[unsafe(no_mangle)]

@@ -1,7 +1,7 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::errors::{self, applied_already, busy, closed, serialization};
-use super::locks::{self as group_locks, ride, session};
+use super::locks::{self as group_locks, ride, rows, session};
 use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, large, last_commit,
@@ -52,7 +52,7 @@ pub fn pre_commit() -> Result<bool> {
     }
     let Some(pending) = captured::take() else {
         // Its client may have relied on rows that it has only locked.
-        ride::settle()?;
+        rows::settle()?;
         session::check()?;
         serializable::check_uncaptured()?;
         if transaction::has_xid() {
@@ -66,7 +66,7 @@ pub fn pre_commit() -> Result<bool> {
     // From here on only the verdict can end this transaction.
     guard::check_interrupts()?;
     if !has_group()? {
-        ride::settle()?;
+        rows::settle()?;
         left::check_writes()?;
         serializable::check_alone()?;
         notify::queue_alone()?;

@@ -11,7 +11,7 @@ use crate::pg::plan_rows::{self, Node, NodeFacts, Query, Rows, Serial};
 use crate::pg::relation::Tuple;
 use crate::pg::{shmem, sys, transaction};
 use crate::worker::locks::early;
-use crate::worker::locks::session::Asker;
+use crate::worker::locks::session::{self, Asker};
 use crate::worker::sequence;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -147,8 +147,8 @@ impl Buffer {
         let Some(relation) = row_locks::shared(target.table())? else {
             return Ok(false);
         };
-        let is_away = |s: &Serial| early::is_away(values::space(s.sequence));
-        Ok(!early::is_away(row_locks::space(&relation))
+        let is_away = |s: &Serial| session::is_away(values::space(s.sequence));
+        Ok(!session::is_away(row_locks::space(&relation))
             && !self.open.iter().any(is_away)
             && !target.has_triggers())
     }

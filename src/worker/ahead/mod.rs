@@ -9,7 +9,7 @@ mod forecast;
 mod order;
 mod values;
 
-use super::locks::session::Asker;
+use super::locks::session::{self, Asker};
 use super::locks::{early, ride, rows};
 use super::sequence;
 use crate::locks::ahead::{Ahead, EARLY_MAX};
@@ -170,7 +170,7 @@ pub fn next_row(node: Node) -> Result<Option<*mut sys::TupleTableSlot>> {
 /// Whether the next row of a node needs no buffer, because its locks travel with the changeset.
 fn rides(facts: &NodeFacts) -> Result<bool> {
     if facts.has_tables && (facts.skips || facts.rows > RIDING_ROWS_MAX) {
-        ride::settle()?;
+        rows::settle()?;
     }
     Ok(ride::carries(Space(facts.table, membership::number())))
 }
@@ -190,7 +190,7 @@ fn with_copy<T>(body: impl FnOnce(Query, &mut Vec<(u32, u32)>) -> T) -> Option<T
 pub fn before_nextval(rel: Handle) -> Result<()> {
     let oid = relation::oid(rel);
     let space = values::space(oid);
-    if with_copy(|_, _| ()).is_none() || early::has_value(space) || !early::is_away(space) {
+    if with_copy(|_, _| ()).is_none() || early::has_value(space) || !session::is_away(space) {
         return Ok(());
     }
     let next = with_copy(|query, drawn| {

@@ -1,7 +1,7 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
 use super::ride;
-use super::session::{Session, me, with};
+use super::session::{Session, is_away, me, with};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
 use crate::locks::ahead::{Ahead, Grant};
@@ -30,23 +30,33 @@ const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
 /// member.
 const SEARCH_AGAIN: Duration = Duration::from_secs(5);
 /// A statement with so many round trips fetches the home, and then again with every sixteenth.
-const FETCH_TRIPS: u32 = 64;
-const FETCH_AGAIN_TRIPS: u32 = 16;
+const FETCH_TRIPS: usize = 64;
+const FETCH_AGAIN_TRIPS: usize = 16;
 
 thread_local! {
-    /// Start of a statement, and its round trips.
-    static TRIPS: Cell<(i64, u32)> = const { Cell::new((0, 0)) };
+    static TRIPS: StatementCount = const { StatementCount::new() };
+}
+
+/// A count that begins anew with each statement.
+pub(super) struct StatementCount(Cell<(i64, usize)>);
+
+impl StatementCount {
+    pub const fn new() -> StatementCount {
+        StatementCount(Cell::new((0, 0)))
+    }
+
+    /// Returns the sum.
+    pub fn add(&self, more: usize) -> usize {
+        let (statement, (last, before)) = (backend::statement_start(), self.0.get());
+        let sum = more + if statement == last { before } else { 0 };
+        self.0.set((statement, sum));
+        sum
+    }
 }
 
 /// Counts a round trip. Returns whether it should fetch the home.
 pub fn fetches() -> bool {
-    let (statement, (last, trips)) = (backend::statement_start(), TRIPS.get());
-    let trips = if statement == last {
-        trips.saturating_add(1)
-    } else {
-        1
-    };
-    TRIPS.set((statement, trips));
+    let trips = TRIPS.with(|trips| trips.add(1));
     trips >= FETCH_TRIPS && trips.is_multiple_of(FETCH_AGAIN_TRIPS)
 }
 
@@ -129,7 +139,7 @@ struct Trip(Purpose, Instant);
 impl Trip {
     /// `None` if this member answers by itself.
     fn to(space: Space, purpose: Purpose) -> Option<Trip> {
-        super::early::is_away(space).then(|| Trip(purpose, Instant::now()))
+        is_away(space).then(|| Trip(purpose, Instant::now()))
     }
 
     fn for_lock(space: Space) -> Option<Trip> {

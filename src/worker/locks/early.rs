@@ -3,7 +3,7 @@
 //! They rest on guesses. So the session gives back what it has not used before it waits for any
 //! lock, and when the statement ends that has asked first.
 
-use super::ask;
+use super::ask::{self, StatementCount};
 use super::session::{Asker, Session, begin, me, takes_part, with};
 use crate::ids::Gid;
 use crate::locks::ahead::{Ahead, EARLY_MAX, Grant};
@@ -11,16 +11,15 @@ use crate::locks::key::{Lock, Space};
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
-use crate::pg::{backend, plan_rows, shmem};
+use crate::pg::{plan_rows, shmem};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::process::wait::Standing;
-use std::cell::Cell;
 use std::collections::BTreeSet;
 
 thread_local! {
-    /// Start of a statement, and the locks that it has asked for ahead.
-    static ASKED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
+    /// The locks that the statement has asked for ahead.
+    static ASKED: StatementCount = const { StatementCount::new() };
 }
 
 /// Whether the session can ask ahead, and other members are there to be asked.
@@ -33,12 +32,6 @@ pub fn is_on() -> bool {
         && takes_part()
         && channel::phase() == Phase::Open
         && Standing::Granting.holds()
-}
-
-/// Whether a space has its home on another member.
-#[must_use]
-pub fn is_away(space: Space) -> bool {
-    !with_table(|table| table.serves(space))
 }
 
 fn is_missing(table: &Table<'_>, lock: Lock) -> bool {
@@ -102,7 +95,6 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
 
 /// The table whose home a statement fetches, from its second full request on.
 fn fetched(request: &Ahead) -> Option<Space> {
-    let (statement, (last, before)) = (backend::statement_start(), ASKED.get());
     let serials = request
         .draws
         .iter()
@@ -115,9 +107,7 @@ fn fetched(request: &Ahead) -> Option<Space> {
         .filter(|(of, _)| *of == space)
         .map(|(_, count)| count)
         .sum();
-    let count = count + if statement == last { before } else { 0 };
-    ASKED.set((statement, count));
-    (count >= 2 * EARLY_MAX).then_some(space)
+    (ASKED.with(|asked| asked.add(count)) >= 2 * EARLY_MAX).then_some(space)
 }
 
 /// Notes the locks that a deferred check is going to take.

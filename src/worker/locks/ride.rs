@@ -5,7 +5,6 @@
 //! and must wait for no lock. Before the former it *settles*: it asks for its locks, and is an
 //! ordinary transaction from then on. Where that fails or is not possible, it begins again.
 
-use super::rows;
 use super::session::takes_part;
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::coordinator::message::feature;
@@ -193,13 +192,12 @@ pub(super) fn carry(locks: &[Lock]) -> Result<bool> {
     Ok(true)
 }
 
-/// Called before so many more locks are needed. Settles if the statement is too long for a ride.
-pub(super) fn before_locks(count: usize) -> Result<()> {
-    let is_long = |ride: &mut Ride| {
+/// Whether the statement must settle before it needs so many more locks.
+pub(super) fn is_too_long(count: usize) -> bool {
+    with(|ride| {
         let is_late = ride.first.is_some_and(|(.., at)| at.elapsed() > TIME_MAX);
         ride.stage == Stage::Open && (is_late || ride.locks.len() + count > RIDING_MAX)
-    };
-    if with(is_long) { settle() } else { Ok(()) }
+    })
 }
 
 fn check() -> Result<()> {
@@ -229,8 +227,11 @@ pub(super) fn before_wait(relation: u32) -> Result<()> {
     }
 }
 
-/// Ends the ride before something that can't be repeated.
-pub fn settle() -> Result<()> {
+/// Ends the ride. `claim` takes locks without a wait, and returns their GID or else a relation in
+/// which one is not free.
+pub(super) fn settle(
+    claim: impl FnOnce(&mut Vec<Lock>) -> Result<std::result::Result<Gid, u32>>,
+) -> Result<()> {
     check()?;
     let (stage, first) = with(|ride| (ride.stage, ride.first));
     let (Stage::Open, Some((_, since, _))) = (stage, first) else {
@@ -247,7 +248,7 @@ pub fn settle() -> Result<()> {
         std::mem::take(&mut ride.locks)
     });
     // A rival that has ended since may have changed what the statement has relied on.
-    let settled = match rows::claim(&mut locks) {
+    let settled = match claim(&mut locks) {
         Ok(Ok(gid)) if gid <= since => check(),
         Ok(Ok(gid)) => Err(lose(0, gid)),
         Ok(Err(relation)) => Err(lose(relation, Gid::ZERO)),
@@ -260,12 +261,10 @@ pub fn settle() -> Result<()> {
     settled
 }
 
-/// Called before a function is set up for calls.
-pub fn before_function(oid: u32) -> Result<()> {
-    match plan_rows::volatile_symbol(oid)? {
-        Some(symbol) if !repeatable::is_repeatable(&symbol, backend::has_seed()) => settle(),
-        _ => Ok(()),
-    }
+/// Whether a rollback takes back all that a function does.
+pub fn can_repeat(function: u32) -> Result<bool> {
+    let symbol = plan_rows::volatile_symbol(function)?;
+    Ok(symbol.is_none_or(|symbol| repeatable::is_repeatable(&symbol, backend::has_seed())))
 }
 
 /// Called before output would reach the client. Returns true if it must be dropped. Nothing may
@@ -281,7 +280,7 @@ pub fn withholds_output() -> bool {
 }
 
 /// The locks that go with the changeset.
-pub(in crate::worker) fn locks() -> Result<Vec<Lock>> {
+pub fn locks() -> Result<Vec<Lock>> {
     check()?;
     let mut locks = with(|ride| std::mem::take(&mut ride.locks));
     locks.sort_unstable();
@@ -290,7 +289,7 @@ pub(in crate::worker) fn locks() -> Result<Vec<Lock>> {
 }
 
 /// Called when a changeset has gone to the group.
-pub(in crate::worker) fn sent() {
+pub fn sent() {
     let stage = if is_rider() { Stage::Sent } else { Stage::Off };
     with(|ride| ride.enter(stage));
 }

@@ -69,9 +69,8 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         return Ok(true);
     };
     early::before_row()?;
-    match policy {
-        Policy::Wait => ride::before_locks(1)?,
-        Policy::Skip | Policy::Fail => ride::settle()?,
+    if policy != Policy::Wait || ride::is_too_long(1) {
+        settle()?;
     }
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
@@ -268,9 +267,8 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
     // The rules for these rely on locks that the table of this member shows.
     let is_special = |w: &Wanted| w.is_turn || w.has_twins || w.is_deferrable();
-    match wanted.iter().any(is_special) {
-        true => ride::settle()?,
-        false => ride::before_locks(wanted.len())?,
+    if wanted.iter().any(is_special) || ride::is_too_long(wanted.len()) {
+        settle()?;
     }
     if !is_optimistic() && shmem::board().has_new_defaults() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
@@ -371,6 +369,11 @@ fn claim_later(locks: &[Lock]) {
             t.claims.extend(locks);
         }
     });
+}
+
+/// Has a rider ask for its locks, before something that can't be repeated.
+pub fn settle() -> Result<()> {
+    ride::settle(claim)
 }
 
 /// Takes the locks that the transaction has put off. Returns their GID, or else a relation in which

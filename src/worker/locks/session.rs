@@ -5,7 +5,7 @@ use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::ahead::Values;
-use crate::locks::key::Lock;
+use crate::locks::key::{Lock, Space};
 use crate::locks::request::Question;
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::{self, with_table};
@@ -306,4 +306,10 @@ pub fn resign() {
     if let Some(tenure) = with(|s| s.has_locks().then_some(s.tenure)) {
         shmem::board().resign(tenure);
     }
+}
+
+/// Whether a space has its home on another member.
+#[must_use]
+pub fn is_away(space: Space) -> bool {
+    !with_table(|table| table.serves(space))
 }
