@@ -20,7 +20,7 @@ use support::TestGroup;
 /// Beyond it a specification hangs.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The tester asks one member whether a session waits. All PIDs are those of one machine here.
+/// The tester asks one member whether a session waits.
 const IS_BLOCKED: &str = "
 ALTER FUNCTION pg_isolation_test_session_is_blocked RENAME TO is_blocked_here;
 CREATE FUNCTION pg_catalog.pg_isolation_test_session_is_blocked(int4, int4[]) RETURNS bool
