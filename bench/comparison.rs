@@ -3,10 +3,6 @@
 /// Of every PostgreSQL server.
 pub const CONFIGURATION: &str = "shared_buffers = 512MB\nmax_connections = 100\nmax_wal_size = 4GB\ncheckpoint_timeout = 30min\nautovacuum = off\nlog_checkpoints = off\n";
 
-/// Of the members of a group, unless its locks are measured.
-#[allow(dead_code, reason = "most benchmarks have the defaults")]
-pub const OPTIMISTIC: &str = "replication_locks = local\n";
-
 /// Processors for each of so many servers. Four tenths of the machine are for the clients.
 pub fn share(servers: usize) -> f64 {
     let processors = std::thread::available_parallelism().map_or(1.0, |n| n.get() as f64);

@@ -47,6 +47,6 @@ pub fn measure(setups: &Setups, rounds: u32, seconds: u32) -> String {
         let (load, ratio) = (script.name(), spread(ratios.into_iter()));
         writeln!(table, "{load} | {name} | {ratio} | {retries:.4}").expect("a string");
     }
-    switch("local");
+    switch("group");
     table
 }

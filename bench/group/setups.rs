@@ -1,6 +1,6 @@
 //! The servers that are compared.
 
-use crate::comparison::{CONFIGURATION, OPTIMISTIC};
+use crate::comparison::CONFIGURATION;
 use crate::cpu_quota::{self, CpuQuotas};
 use crate::servers::{SLOW, plain, standby_of};
 use postgres_r::local_group::server::wait_for;
@@ -90,7 +90,7 @@ impl Setups {
         options.members = members;
         options.port = 6111;
         options.pgbench_scale = Some(scale);
-        options.configuration = [CONFIGURATION, OPTIMISTIC].concat();
+        options.configuration = CONFIGURATION.to_owned();
         let group = LocalGroup::up(&dir.join("group"), &options, &mut |text| {
             println!("  {text}")
         })

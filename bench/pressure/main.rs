@@ -54,7 +54,7 @@ fn main() {
     let bin = Path::new(env!("CARGO_MANIFEST_DIR")).join("build/pgsql/bin");
     let mut options = UpOptions::new(bin);
     options.port = 6411;
-    options.configuration = format!("{CONFIGURATION}replication_locks = local\n");
+    options.configuration = CONFIGURATION.to_owned();
     options.pgbench_scale = Some(20);
     let group = LocalGroup::up(&dir, &options, &mut |text| println!("  {text}"));
     let group = Group(group.unwrap_or_else(|e| panic!("{e}")));
