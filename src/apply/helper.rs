@@ -293,7 +293,7 @@ impl Helper {
             }
             last = request.gid;
         }
-        fresh::end_invalidations();
+        latch::stop_point(c"replication-helper-committed");
         index_oids::committed();
         read_ahead::committed();
         applied(last)?;

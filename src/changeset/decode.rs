@@ -2,7 +2,7 @@
 //! copied, and no memory is allocated because of an unchecked length.
 
 use super::compress::{self, Opened, can_be_blocks};
-use super::entry::ReplOrigin;
+use super::entry::{Entry, ReplOrigin};
 use super::error::DecodeError;
 use super::fragment_list::FragmentList;
 use super::header::{CHECKSUM, FLAG_SCHEMA, Header, MAGIC, VERSION};
@@ -129,6 +129,18 @@ impl<'a> Changeset<'a> {
     #[must_use]
     pub fn outline(&self) -> Outline {
         self.outline
+    }
+
+    /// Whether it changes the schema, or has a TRUNCATE among its own entries.
+    #[must_use]
+    pub fn may_remove_files(&self) -> bool {
+        let truncates = |opened: Opened<'_>| {
+            opened
+                .entries()
+                .any(|entry| matches!(entry, Ok(Entry::Truncate(..))))
+        };
+        self.header().flags & FLAG_SCHEMA != 0
+            || self.outline().has_more && self.open().is_ok_and(truncates)
     }
 
     /// The replication origin of the transaction, if it has one.

@@ -367,6 +367,7 @@ impl Coordinator {
             depends_on,
             origin,
             outline,
+            removes_files: changeset.may_remove_files(),
             payload: Payload::Memory(bytes),
             fragments,
             replay_for: ticket.filter(|_| !detached),

@@ -49,6 +49,8 @@ pub struct Work {
     pub origin: MemberId,
     /// What the changeset has.
     pub outline: Outline,
+    /// Whether its helper may have large files to remove after the commit. Nothing waits behind it.
+    pub removes_files: bool,
     /// The changeset, or its place in the log.
     pub payload: Payload,
     /// Places of the fragments in the log. A fragment is read when the helper asks for it.
@@ -68,7 +70,7 @@ impl Work {
     /// Whether a helper may get this changeset together with others.
     fn is_one_of_many(&self) -> bool {
         let is_plain = self.fragments.is_empty() && self.replay_for.is_none();
-        is_plain && self.attempts == 0 && !self.was_blocked
+        is_plain && !self.removes_files && self.attempts == 0 && !self.was_blocked
     }
 }
 

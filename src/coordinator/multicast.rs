@@ -162,12 +162,14 @@ impl Coordinator {
                 let database = reopened.header().database_number();
                 // A helper passes the turn of every prepared transaction.
                 let is_replay = !matches!(Step::of(&reopened), Some(Step::Prepare { .. }));
+                let removes_files = reopened.may_remove_files();
                 let payload = Payload::Memory(changeset);
                 let work = Work {
                     database,
                     depends_on,
                     origin,
                     outline,
+                    removes_files,
                     payload,
                     fragments,
                     replay_for: is_replay.then_some(ticket),

@@ -52,6 +52,10 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             if event == sys::XACT_EVENT_ABORT {
                 worker::two_phase::hand_over();
             }
+            if event == sys::XACT_EVENT_COMMIT {
+                // They are sent. Sessions must not wait while this process removes old files.
+                fresh::end_invalidations();
+            }
             captured::discard();
             schema::transaction_ended();
             collations::transaction_ended();

@@ -23,6 +23,7 @@ fn queue(dispatch: &mut Dispatch, gid: u64, database: u32) {
         depends_on: Gid::ZERO,
         origin: MemberId(2),
         outline: Outline::default(),
+        removes_files: false,
         payload: Payload::Memory(Bytes::from_static(b"rows")),
         fragments: Vec::new(),
         replay_for: None,

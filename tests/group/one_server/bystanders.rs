@@ -2,10 +2,10 @@
 
 use super::{
     TABLE, Waiting, assert_bystanders_go_on, await_any, fails, number, on_each, run, session,
-    three, watcher, whole,
+    stop_at, three, watcher, whole,
 };
 use crate::held::await_waiting;
-use crate::support::TestGroup;
+use crate::support::{PATIENCE, TestGroup};
 
 /// Has `second` wait on member 3 for `first` on member 2, and expects its SQLSTATE.
 fn waits(group: &TestGroup, first: &str, second: &str, wanted: &str) {
@@ -402,5 +402,34 @@ fn a_concurrent_statement_waits_for_a_transaction_beyond_its_lock() {
     );
     run(&mut holder, "COMMIT");
     drops.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
+fn nobody_waits_while_a_helper_removes_the_files_of_a_schema_change() {
+    let init = format!("{TABLE} CREATE TABLE big (a int4); CREATE EXTENSION injection_points");
+    let group = three("waits-files", &init);
+    let point = "replication-helper-committed";
+    for sql in [
+        "TRUNCATE big",
+        "ALTER TABLE big ALTER a TYPE int8",
+        "DROP TABLE big",
+    ] {
+        group.wait_in_step(PATIENCE).expect("in step");
+        stop_at(&group, 2, point, || group.execute(1, sql));
+        let mut watcher = watcher(&group, 2);
+        run(
+            &mut watcher,
+            &format!("SELECT injection_points_detach('{point}')"),
+        );
+        let mut reader = session(&group, 2, "SET statement_timeout = '25s'");
+        let before = number(&mut reader, "SELECT sum(v) FROM t");
+        group.execute(1, "UPDATE t SET v = v + 1 WHERE id = 1");
+        assert_eq!(number(&mut reader, "SELECT sum(v) FROM t"), before + 1);
+        run(
+            &mut watcher,
+            &format!("SELECT injection_points_wakeup('{point}')"),
+        );
+    }
     group.assert_identical();
 }
