@@ -23,7 +23,7 @@ use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys,
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::{self, Topic, Wait};
-use crate::process::{commit_order, databases, lost_xids};
+use crate::process::{commit_order, databases, launchers, lost_xids};
 use crate::shmem::clock;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
 use crate::worker::{abort_request, fresh};
@@ -295,6 +295,7 @@ impl Helper {
         }
         latch::stop_point(c"replication-helper-committed");
         index_oids::committed();
+        launchers::committed();
         read_ahead::committed();
         applied(last)?;
         transaction::report_statistics()

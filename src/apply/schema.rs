@@ -27,7 +27,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{heap, library, local, names, rebuild, replorigin, roles, shmem, sys};
-use crate::process::membership;
+use crate::process::{launchers, membership};
 use crate::row::tuple::TupleBytes;
 use crate::shmem::answers::{Answer, Subject};
 use crate::worker::inquiry;
@@ -156,6 +156,9 @@ impl Applier<'_> {
                     .make_room(&catalog::duplicates(catalog, None, tuple)?)?;
             }
             applier.schema.local.before_insert(&row)?;
+            if oid == sys::ExtensionRelationId {
+                launchers::extension_changes(row.raw_name());
+            }
             let file = applier.schema.file_of(&row, &row)?;
             remote_catalogs::insert(catalog, tuple, file, &applier.schema.server_objects)
         })?;
@@ -181,6 +184,11 @@ impl Applier<'_> {
                 applier.schema.local.make_room(&duplicates)?;
             }
             applier.schema.local.before_update(&row, &changed)?;
+            if let Some(object) = row.object().filter(|_| oid == sys::ExtensionRelationId)
+                && let Some(extension) = catalog::row(object)?
+            {
+                launchers::extension_changes(extension.raw_name());
+            }
             let file = applier.schema.file_of(&row, &Row::of(catalog, values)?)?;
             let known = &applier.schema.server_objects;
             let found =

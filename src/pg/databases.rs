@@ -224,6 +224,26 @@ pub fn is_singleton() -> Result<bool> {
     })
 }
 
+/// The library of this background worker.
+#[must_use]
+pub fn worker_library() -> &'static CStr {
+    // SAFETY: a C string in the entry of this background worker, which lasts as long as it.
+    unsafe { CStr::from_ptr(sys::pgr_shim_worker_library()) }
+}
+
+/// The PID of the background worker that alone can start this one again.
+#[must_use]
+pub fn worker_launcher() -> Option<i32> {
+    // SAFETY: in a background worker.
+    Some(unsafe { sys::pgr_shim_worker_launcher() }).filter(|pid| *pid != 0)
+}
+
+/// Ends the background worker with a PID, if there is one.
+pub fn end_worker(pid: i32) {
+    // SAFETY: sends a signal that background workers handle.
+    unsafe { sys::pgr_shim_end_worker(pid) };
+}
+
 /// Has the postmaster start such workers again after a second, if their libraries have not asked
 /// for that. They end whenever their member loses the lead.
 pub fn keep_singletons() -> Result<()> {

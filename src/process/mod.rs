@@ -22,6 +22,8 @@ pub mod failover;
 #[cfg(feature = "server")]
 pub mod lag_bound;
 #[cfg(feature = "server")]
+pub mod launchers;
+#[cfg(feature = "server")]
 pub mod left;
 #[cfg(feature = "server")]
 pub mod log_dir;

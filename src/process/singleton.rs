@@ -2,11 +2,11 @@
 //!
 //! Every member starts them. Once they have connected to a replicated database, they wait until
 //! their member leads. When it no longer does, they are told to end, and the postmaster starts them
-//! again. Until they have ended, they can't commit.
+//! again, or their launcher does (`launchers.rs`). Until they have ended, they can't commit.
 
 use super::channel::{self, slot};
-use super::databases;
 use super::wait::{Topic, Wait};
+use super::{databases, launchers};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, group_locks, shmem, sys, transaction};
 use std::cell::Cell;
@@ -35,13 +35,20 @@ pub fn enter() -> Result<()> {
     }
     let database = backend::database();
     transaction::before_exit(on_exit)?;
+    launchers::note_own();
+    let mark = u64::from(database) << 32 | u64::from(std::process::id());
     if !may_run(database) {
+        if launchers::is_idle()? {
+            // The extension may be about to be committed.
+            slot().singleton.store(mark, SeqCst);
+            IS_ONE.set(true);
+            return Ok(());
+        }
         elog::log(
             sys::LOG,
             "this background worker waits until its member leads the replication group",
         );
     }
-    let mark = u64::from(database) << 32 | u64::from(std::process::id());
     let mut coordinated = Instant::now();
     let look = || {
         // Either the coordinator sees the mark, or this process sees that it has lost the lead.
@@ -68,7 +75,11 @@ pub fn enter() -> Result<()> {
 
 extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
     let was_dismissed = guard::boundary_nofail(|| slot().singleton.swap(0, SeqCst) == 0);
-    if was_dismissed && IS_ONE.get() && code == 0 {
+    if !was_dismissed || !IS_ONE.get() {
+        return;
+    }
+    guard::boundary_nofail(launchers::restart_own);
+    if code == 0 {
         // The postmaster does not start a worker again that ends with 0.
         // SAFETY: nothing of Rust is alive here. The remaining callbacks run.
         unsafe { sys::pgr_shim_exit(1) }
@@ -78,6 +89,7 @@ extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
 /// Fails in such a worker if another member may be running it.
 pub fn check() -> Result<()> {
     if IS_ONE.get() && !may_run(backend::database()) {
+        slot().singleton.store(0, SeqCst);
         return Err(PgError::new(
             "25006",
             "this background worker runs on another member now",

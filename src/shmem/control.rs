@@ -269,6 +269,8 @@ pub struct Chores {
     pub exports: Exports,
     /// Copies of templates.
     pub template_copies: TemplateCopies,
+    /// Background workers that start singletons (`process/launchers.rs`).
+    pub launchers: [AtomicU64; 16],
 }
 
 /// What any process may write.

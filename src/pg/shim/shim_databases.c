@@ -449,15 +449,20 @@ pgr_shim_is_local_database(const char *name, bool *out, ErrorData **edata)
 	PGR_GUARD(edata, *out = is_listed(replication_local_databases, name));
 }
 
+static const char *
+library_of(const BackgroundWorker *worker)
+{
+	const char *folder = last_dir_separator(worker->bgw_library_name);
+
+	return folder ? folder + 1 : worker->bgw_library_name;
+}
+
 static bool
 is_singleton(const BackgroundWorker *worker, bool is_permanent)
 {
-	const char *folder = last_dir_separator(worker->bgw_library_name);
-	const char *library = folder ? folder + 1 : worker->bgw_library_name;
-
 	return !pgr_owns_worker(worker) &&
 		(is_listed(replication_singleton_workers, worker->bgw_type) ||
-		 (is_permanent && is_listed(replication_singleton_workers, library)));
+		 (is_permanent && is_listed(replication_singleton_workers, library_of(worker))));
 }
 
 /* Does replication_singleton_workers name this background worker? */
@@ -466,6 +471,31 @@ pgr_shim_is_singleton(bool *out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = is_singleton(MyBgworkerEntry,
 										 MyBgworkerEntry->bgw_restart_time != BGW_NEVER_RESTART));
+}
+
+/* The library of this background worker, without its folder. */
+const char *
+pgr_shim_worker_library(void)
+{
+	return library_of(MyBgworkerEntry);
+}
+
+/* The background worker that alone can start this one again, or 0. */
+int
+pgr_shim_worker_launcher(void)
+{
+	pid_t		pid = MyBgworkerEntry->bgw_notify_pid;
+
+	return MyBgworkerEntry->bgw_restart_time == BGW_NEVER_RESTART && pid != 0 &&
+		GetBackgroundWorkerTypeByPid(pid) != NULL ? pid : 0;
+}
+
+/* Ends a background worker as pg_terminate_backend() would, if there is one with the PID. */
+void
+pgr_shim_end_worker(int pid)
+{
+	if (GetBackgroundWorkerTypeByPid(pid) != NULL)
+		kill(pid, SIGTERM);
 }
 
 static void

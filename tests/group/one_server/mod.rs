@@ -11,6 +11,7 @@ mod failover_slots;
 mod faults;
 mod foreign;
 mod invalidations;
+mod launchers;
 mod logins;
 mod maintenance;
 mod net;
