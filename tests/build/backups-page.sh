@@ -57,3 +57,10 @@ check "it has left the first one" [ "$(timeline 5601)" -gt 1024 ]
 check "all members have different timelines" timelines_differ 5601 5602 5603 5604
 check "no archiver has failed" prints "0 0 0 0" \
 	"for p in 5601 5602 5603 5604; do psql -p \$p -d postgres -Atc 'SELECT failed_count FROM pg_stat_archiver'; done"
+
+if version=$(pgbackrest version 2>/dev/null) && printf '%s\n' "pgBackRest 2.55" "$version" | sort -CV; then
+	check "pgBackRest backs up and restores a member" follow pgBackRest
+	check "with the last row, and without its identity" run 'grep -x archived items.txt && [ ! -e recovered/pg_group/identity ]'
+else
+	skip pgBackRest "it needs version 2.55 or later"
+fi
