@@ -34,6 +34,7 @@ pub mod shmem;
 pub mod transport;
 pub mod worker;
 pub mod writeset;
+pub mod xact_log;
 
 #[cfg(feature = "server")]
 pub mod apply;

@@ -5,7 +5,8 @@
 //! snapshot is still a prefix of the order. This is done only if one transaction has the same
 //! effect as several: for changes of rows, in tables without triggers that fire, and with at most
 //! one replication origin. If anything goes wrong, each changeset is applied by itself. So it is
-//! while the group has failover slots, whose consumers may go on after any GID on any member.
+//! while the group has failover slots, whose consumers may go on after any GID on any member. And
+//! a transaction with a group id needs an XID of its own, by which its rows are known.
 
 use super::changeset::{self, EntryApplier};
 use super::helper::{Helper, cause};
@@ -14,6 +15,7 @@ use super::{current, visible};
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
 use crate::changeset::error::DecodeError;
+use crate::changeset::header::FLAG_GROUP_XID;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
@@ -35,7 +37,7 @@ impl Helper {
         if gid <= self.alone_until || !first.outline.has_only_rows() || has_failover_slots() {
             return self.apply(first);
         }
-        let Ok(name) = replorigin_name(&first) else {
+        let (Ok(name), Some(_)) = (replorigin_name(&first), without_group_xid(&first)) else {
             return self.apply(first);
         };
         let mut dependent = 0;
@@ -124,6 +126,11 @@ impl Helper {
     }
 }
 
+fn without_group_xid(request: &Request) -> Option<Changeset<'_>> {
+    let changeset = changeset::reopen(request).ok();
+    changeset.filter(|changeset| changeset.header().flags & FLAG_GROUP_XID == 0)
+}
+
 fn has_failover_slots() -> bool {
     !failover::shared().is_empty()
 }
@@ -141,7 +148,7 @@ fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
     let mut run = Vec::with_capacity(given.len());
     let mut bytes = 0;
     for request in given {
-        let Ok(changeset) = changeset::reopen(request) else {
+        let Some(changeset) = without_group_xid(request) else {
             break;
         };
         run.push((request, changeset));

@@ -29,6 +29,7 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
 use crate::pg::{large_object, notify, transaction};
 use crate::worker::roles;
+use crate::xact_log::message::PREFIX as GROUP_XIDS;
 
 /// Applies all entries of a changeset in the transaction that has just begun. `gid` is the
 /// changeset's GID; `fetch` returns its nth fragment.
@@ -55,7 +56,7 @@ pub fn apply(
 pub(super) fn concerns_server(changeset: &Changeset<'_>) -> Result<bool> {
     let opened = open(changeset)?;
     Ok(
-        matches!(opened.entries().next(), Some(Ok(Entry::Message { prefix, .. })) if [DATABASES, FAILOVER_SLOTS, ROLES].contains(&prefix)),
+        matches!(opened.entries().next(), Some(Ok(Entry::Message { prefix, .. })) if [DATABASES, FAILOVER_SLOTS, GROUP_XIDS, ROLES].contains(&prefix)),
     )
 }
 
@@ -251,7 +252,7 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == MAINTENANCE => {
                 applier.maintain(content, position.map(|(header, _)| header.origin))
             }
-            Entry::Message { prefix, .. } if prefix == pins::PREFIX => Ok(()),
+            Entry::Message { prefix, .. } if [pins::PREFIX, GROUP_XIDS].contains(&prefix) => Ok(()),
             Entry::Message { prefix, content } if prefix == ROLES => {
                 position.map_or(Ok(()), |(header, _)| roles::handle(content, header.origin))
             }
@@ -308,9 +309,15 @@ impl<'c> EntryApplier<'c> {
 /// Whether an entry may change the files of the helper's database. Rows follow their relation.
 fn may_change_database(entry: &Entry<'_>) -> bool {
     match entry {
-        Entry::Message { prefix, .. } => {
-            ![CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, ROLES].contains(prefix)
-        }
+        Entry::Message { prefix, .. } => ![
+            CHECKS,
+            DATABASES,
+            EXPORTS,
+            FAILOVER_SLOTS,
+            GROUP_XIDS,
+            ROLES,
+        ]
+        .contains(prefix),
         Entry::Schema(step) => !matches!(step, SchemaStep::Answer { .. }),
         _ => true,
     }

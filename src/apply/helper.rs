@@ -4,6 +4,7 @@
 use super::applier::Applier;
 use super::changeset::{self, index_oids};
 use super::mailbox::{Request, applied, fetch, log_pool, next, send};
+use super::orphans::Sweeper;
 use super::set_aside::{self, Failed};
 use super::tables::Tables;
 use super::visible::{self, is_committed, wait_for};
@@ -77,10 +78,12 @@ pub fn main(number: u32) -> Result<()> {
         crashes,
     };
     send(ToCoordinator::HelperReady { helper: number })?;
+    let mut sweeper = (number == 0).then(Sweeper::new);
     loop {
         crash_mark::clear();
         fresh::end_invalidations();
         guc::reload_if_asked()?;
+        sweeper.as_mut().map_or(Ok(()), Sweeper::sweep)?;
         match next() {
             Some(ToHelper::Apply(request)) if helper.dropped.is_some() => {
                 // A new database may have got the number. The next process goes there.
@@ -117,7 +120,8 @@ pub fn main(number: u32) -> Result<()> {
                     log_pool();
                 }
                 guard::check_interrupts()?;
-                wait::idle(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
+                let longest = sweeper.is_some().then_some(wait::LOOK_INTERVAL);
+                wait::idle(longest, sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
             }
         }
     }

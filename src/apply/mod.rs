@@ -14,6 +14,7 @@ mod index_entries;
 pub mod keyless;
 mod mailbox;
 pub mod new_version;
+mod orphans;
 mod postponed;
 mod read_ahead;
 pub mod rebuild;

@@ -16,9 +16,10 @@ use crate::pg::text::c_string;
 use crate::pg::two_phase::{self, Prepared, Reserved};
 use crate::pg::{backend, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
-use crate::process::{commit_order, failover};
+use crate::process::{commit_order, failover, xact_log};
 use crate::shmem::blockers::Blocker;
 use crate::worker::fresh;
+use crate::xact_log::message::Message;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::time::Duration;
@@ -75,6 +76,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             PREPARING.set((changeset.header().commit_ts, owner));
             let sums = row_hashes::sums();
             failover::label(transaction::xid()? as u32, request.gid)?;
+            xact_log::before_prepare(Message::of(changeset))?;
             two_phase::prepare(&c_string(&name)?)?;
             shmem::order().row_hashes.add(&sums);
             latch::stop_point(c"replication-prepared");
@@ -85,13 +87,14 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             commits: true,
         }) => {
             let name = c_string(&name)?;
-            if find(&name).is_none() {
+            let Some(found) = find(&name) else {
                 return Err(PgError::new(
                     "XX001",
                     format!("transaction {name:?} is not prepared here"),
                 ));
-            }
+            };
             await_turn(request.gid)?;
+            xact_log::before_finish(found.xid, true)?;
             fresh::announce_invalidations(request.gid)?;
             commit_order::enter(request.gid, request.gid);
             two_phase::finish(&name, true).inspect_err(|_| commit_order::withdraw(request.gid))?;
@@ -106,11 +109,15 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             await_turn(request.gid)?;
             if let Some(found) = find(&name) {
                 failover::label(found.xid, request.gid)?;
+                xact_log::before_finish(found.xid, false)?;
                 two_phase::finish(&name, false)?;
                 latch::stop_point(c"replication-rolled-back");
             }
             transaction::commit().map(|()| true)
         }
-        _ => transaction::commit().map(|()| true),
+        _ => {
+            xact_log::expect(request.gid, request.origin, Message::of(changeset));
+            transaction::commit().map(|()| true)
+        }
     }
 }

@@ -6,6 +6,7 @@ use crate::certifier::pins;
 use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
+use crate::xact_log;
 use std::ffi::CStr;
 
 /// Prefix of the message with the OIDs of indexes, which other members adopt. No session can send
@@ -41,6 +42,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         EXPORTS,
         NOTIFIER,
         pins::PREFIX,
+        xact_log::message::PREFIX,
     ]
     .contains(&prefix)
 }

@@ -333,6 +333,12 @@ pub fn add_step(step: &Step) -> Result<()> {
     append(|builder| builder.message(pins::PREFIX, &step.encoded()))
 }
 
+/// Appends a message for the members. It must come at COMMIT, so that it is in no fragment.
+pub fn add_message(prefix: &CStr, content: &[u8]) -> Result<()> {
+    enter()?;
+    append(|builder| builder.message(prefix, content))
+}
+
 /// Appends an invalidation. Members apply the changeset like a schema change, but it can be
 /// prepared.
 pub fn invalidation(step: SchemaStep<'_>) -> Result<()> {
@@ -506,6 +512,12 @@ impl Pending {
             return Ok(());
         }
         let key = key_of_replorigin(replorigin.name);
+        append_to(&mut self.builder, |b| b.key(key))
+    }
+
+    /// Adds a message for the members, and its key.
+    pub fn add_message(&mut self, prefix: &CStr, content: &[u8], key: Key) -> Result<()> {
+        append_to(&mut self.builder, |b| b.message(prefix, content))?;
         append_to(&mut self.builder, |b| b.key(key))
     }
 

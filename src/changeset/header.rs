@@ -31,6 +31,8 @@ pub const FLAG_STRICT: u16 = 256;
 /// The transaction is not SERIALIZABLE, and has not changed the schema. Those that are may have
 /// read what it overwrites.
 pub const FLAG_PLAIN: u16 = 512;
+/// The changeset changes the log of group ids (`xact_log/message.rs`).
+pub const FLAG_GROUP_XID: u16 = 1024;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -40,7 +42,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_FURTHER
     | FLAG_PINS
     | FLAG_STRICT
-    | FLAG_PLAIN;
+    | FLAG_PLAIN
+    | FLAG_GROUP_XID;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

@@ -15,7 +15,7 @@ use crate::ids::{Gid, GroupId, Oid};
 use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys};
+use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys, xact_log};
 use crate::process::databases;
 use crate::process::wait::{Topic, Wait};
 use std::collections::HashMap;
@@ -125,6 +125,12 @@ fn check_alike(remote: &Remote, name: &str) -> Result<()> {
     if Some(of_provider(CATALOG_VERSION)?) != query::first(CATALOG_VERSION)? {
         let message = "this server and the members of the group have different catalogs";
         return Err(PgError::new("0A000", message).hint("Install the same release everywhere."));
+    }
+    // It would go on counting from its own last id.
+    if xact_log::exists() {
+        let message = "this server has used \"replication_group_xids\" in another group";
+        return Err(PgError::new("0A000", message)
+            .hint("Add the member with pgr join, or from a base backup."));
     }
     let first = of_provider(FIRST_SUPERUSER)?;
     if Some(&first) != query::first(FIRST_SUPERUSER)?.as_ref() {

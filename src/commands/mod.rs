@@ -4,6 +4,7 @@ pub mod accepting;
 pub mod add_database;
 pub mod exports;
 pub mod failover_slots;
+pub mod group_xids;
 pub mod local_objects;
 pub mod lock_waits;
 pub mod provider;

@@ -12,7 +12,7 @@ use crate::member::{backup, row_check, site};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
-use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple};
+use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log};
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};
 use crate::row::packed;
@@ -127,6 +127,11 @@ fn await_order() -> Result<Gid> {
 fn begin() -> Result<Begun> {
     if databases::are_several() {
         let message = "cannot copy one database of a replication group that has several";
+        return Err(PgError::new("0A000", message)
+            .hint("Add the member with pgr join, or from a base backup."));
+    }
+    if xact_log::exists() {
+        let message = "cannot copy one database of a replication group that has used \"replication_group_xids\"";
         return Err(PgError::new("0A000", message)
             .hint("Add the member with pgr join, or from a base backup."));
     }

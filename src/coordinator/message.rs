@@ -151,8 +151,10 @@ pub mod feature {
     pub const LSN_READINGS: u8 = 23;
     /// Notifications that name their session.
     pub const NOTIFIERS: u8 = LSN_READINGS;
+    /// Transaction ids of the whole group.
+    pub const GROUP_XIDS: u8 = 24;
     /// Newest feature of this release.
-    pub const ALL: u8 = NOTIFIERS;
+    pub const ALL: u8 = GROUP_XIDS;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

@@ -53,7 +53,7 @@ const CONTROL_FILE: &str = "pg_control";
 
 /// What is replaced. The rest of a data directory is configuration, or belongs to the server as it
 /// runs.
-const DATA: [&str; 24] = [
+const DATA: [&str; 25] = [
     VERSION,
     GLOBAL,
     "backup_label",
@@ -64,6 +64,7 @@ const DATA: [&str; 24] = [
     "pg_group.database",
     "pg_group.no_data",
     "pg_group.state",
+    "pg_group.xacts",
     "pg_group.xids",
     "pg_logical",
     "pg_multixact",

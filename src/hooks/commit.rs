@@ -5,7 +5,7 @@ use crate::capture::{row_hashes, scope};
 use crate::ids::Gid;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, latch, sys};
-use crate::process::commit_order;
+use crate::process::{commit_order, xact_log};
 use crate::utility;
 use crate::worker::{commit, outcome};
 use std::ffi::c_char;
@@ -32,6 +32,7 @@ extern "C" fn pgr_do_pre_commit() -> bool {
         if commit_gid::get() != Gid::ZERO {
             // An error between here and the commit record must not end in a rollback.
             latch::fail_point(c"replication-commit-turn")?;
+            xact_log::before_commit()?;
         }
         Ok(commits)
     });

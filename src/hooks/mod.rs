@@ -11,6 +11,7 @@ mod consistency;
 mod ddl;
 mod errors;
 mod failover;
+mod group_xids;
 mod helper;
 mod locks;
 mod maintenance;

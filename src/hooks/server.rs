@@ -4,7 +4,7 @@ use super::bgworker;
 use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
-use crate::pg::{group_locks, guc, shmem, sys};
+use crate::pg::{group_locks, guc, shmem, sys, xact_log};
 use crate::process::{databases, membership};
 use crate::shmem::part::Part;
 use crate::worker::locks::session;
@@ -36,13 +36,14 @@ extern "C" fn pgr_postmaster_start() {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_shmem_size() -> usize {
-    boundary(|| Ok(shmem::size()))
+    boundary(|| Ok(shmem::size() + xact_log::size()))
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_shmem_init() {
     boundary(|| {
         shmem::init()?;
+        xact_log::init()?;
         if guc::gcs().is_some() {
             crate::pg::databases::keep_singletons()?;
         }

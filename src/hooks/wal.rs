@@ -5,7 +5,7 @@ use crate::datadir::group_file::{self, State};
 use crate::datadir::left_group::{self, Left};
 use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::guard::{PgError, Result, boundary};
-use crate::pg::{decoding, elog, guc, shmem, sys};
+use crate::pg::{decoding, elog, guc, shmem, sys, xact_log};
 use crate::process::{self, lost_xids};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,7 @@ extern "C" fn pgr_startup() {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_checkpoint() {
-    boundary(checkpoint);
+    boundary(|| xact_log::checkpoint().and_then(|()| checkpoint()));
 }
 
 #[unsafe(no_mangle)]

@@ -459,3 +459,10 @@ pub fn maintains_member_only() -> bool {
     // SAFETY: as in `drains`.
     unsafe { sys::replication_maintenance }.cast_unsigned() == sys::PGR_MAINTENANCE_MEMBER
 }
+
+/// `replication_group_xids`.
+#[must_use]
+pub fn has_group_xids() -> bool {
+    // SAFETY: as in `drains`.
+    unsafe { sys::replication_group_xids }
+}

@@ -60,3 +60,4 @@ pub mod victim;
 pub mod patchset {
     include!(concat!(env!("OUT_DIR"), "/patchset.rs"));
 }
+pub mod xact_log;

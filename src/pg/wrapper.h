@@ -77,6 +77,7 @@
 #include "replication/postgres_r_ride.h"
 #include "replication/postgres_r_snapshots.h"
 #include "replication/postgres_r_timeline.h"
+#include "replication/postgres_r_xids.h"
 #include "storage/itemptr.h"
 #include "storage/lock.h"
 #include "utils/acl.h"

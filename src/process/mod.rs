@@ -39,3 +39,5 @@ pub mod starting;
 pub mod view;
 #[cfg(feature = "server")]
 pub mod wait;
+#[cfg(feature = "server")]
+pub mod xact_log;

@@ -198,9 +198,9 @@ pub fn notify(topic: Topic) {
         .notify(topic, all, |slot| latch::wake(SlotNo(slot)));
 }
 
-/// Sleeps until a process without work is woken.
-pub fn idle(event: u32) {
-    latch::sleep(None, event);
+/// Sleeps until a process without work is woken, or for so long.
+pub fn idle(longest: Option<Duration>, event: u32) {
+    latch::sleep(longest, event);
 }
 
 /// Sleeps where a latch won't do: for fractions of a millisecond, or in a process without a slot.

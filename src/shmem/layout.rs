@@ -93,6 +93,8 @@ pub struct ProcSlot {
     /// For a background worker that runs on one member only, its database in the high half and its
     /// PID in the low one; otherwise 0.
     pub singleton: AtomicU64,
+    /// The [`Hold`](crate::xact_log::orphans::Hold) of its transaction. Written by the process.
+    pub group_xid: AtomicU64,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.
     pub maintenance: AtomicU32,
     /// Its [`Part`](crate::shmem::part::Part). Written by the process, before `pid`.

@@ -4,15 +4,16 @@ use super::errors::{self, applied_already, busy, closed, serialization};
 use super::locks::{self as group_locks, ride, rows, session};
 use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
 use super::{
-    abort_request, barrier, consistency, fairness, foreign, fragments, fresh, large, last_commit,
-    outcome, retry, sequence, trips,
+    abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
+    last_commit, outcome, retry, sequence, trips,
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED, FLAG_SCHEMA,
+    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
+    FLAG_SCHEMA,
 };
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -25,7 +26,7 @@ use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::Wait;
 use crate::process::wait_rule::{self, Answer};
-use crate::process::{commit_order, disks, left, singleton};
+use crate::process::{commit_order, disks, left, singleton, xact_log};
 use crate::shmem::Chain;
 use crate::shmem::conflicts::Kind;
 use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
@@ -55,6 +56,7 @@ pub fn pre_commit() -> Result<bool> {
         rows::settle()?;
         session::check()?;
         serializable::check_uncaptured()?;
+        group_xid::commit_empty()?;
         if transaction::has_xid() {
             replorigin::committed();
         }
@@ -109,6 +111,7 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
+    group_xid::add_to(&mut pending)?;
     let replorigin = replorigin::current()?;
     if let Some(replorigin) = &replorigin {
         pending.add_replorigin(replorigin.entry(), replorigin.is_exclusive())?;
@@ -124,13 +127,15 @@ pub(super) fn certify(
     };
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
-    let sent = multicast(
-        pending,
-        (local_effects, has_step),
-        replorigin.as_ref(),
-        claim,
-    )?;
+    let about_xid = group_xid::message();
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
+    let flags = flag(has_step, FLAG_PINS)
+        | flag(local_effects, FLAG_LOCAL_EFFECTS)
+        | flag(about_xid.is_some(), FLAG_GROUP_XID);
+    let sent = multicast(pending, flags, replorigin.as_ref(), claim)?;
     let gid = wait_verdict(&sent)?;
+    group_xid::passed();
+    xact_log::expect(gid, shmem::group().me(), about_xid);
     ride::end();
     trips::note(Purpose::Commit, 1, sent.since);
     backend::end_transaction_timeout();
@@ -215,16 +220,12 @@ pub(super) struct Sent {
 
 fn multicast(
     pending: Pending,
-    (local_effects, has_step): (bool, bool),
+    mut flags: u16,
     replorigin: Option<&CurrentOrigin>,
     claim: Option<Claim>,
 ) -> Result<Sent> {
     if !shmem::group().is_online() || !channel::has_coordinator() {
         return Err(closed());
-    }
-    let mut flags = if has_step { FLAG_PINS } else { 0 };
-    if local_effects {
-        flags |= FLAG_LOCAL_EFFECTS;
     }
     if guc::consistent_after() {
         flags |= FLAG_AWAITED;
@@ -251,6 +252,7 @@ fn multicast(
         return Err(serialization().detail("Another member runs the subscription now."));
     }
     singleton::check()?;
+    group_xid::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
     let relations = pending.builder.relations();
     let riding = ride::locks()?;

@@ -6,7 +6,7 @@
 //! follows, and can't lose any more.
 
 use super::locks::{self, ask, session};
-use super::{detached, errors, fragments, fresh, outgoing};
+use super::{detached, errors, fragments, fresh, group_xid, outgoing};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
 use crate::certifier::pins::Step;
@@ -50,6 +50,8 @@ pub fn before_write(name: &str) -> Result<()> {
 
 /// Called before the foreign servers commit. Afterwards the transaction loses against no other.
 pub fn hold() -> Result<()> {
+    // Its id could still be ended after the foreign servers have committed.
+    group_xid::need_changeset()?;
     if captured::extent() != Extent::Changes {
         return session::check().and_then(|()| serializable::check_uncaptured());
     }
@@ -59,7 +61,8 @@ pub fn hold() -> Result<()> {
     }
     serializable::check_grouped()?;
     fragments::settle()?;
-    let (keys, is_coarse) = captured::keys();
+    let (mut keys, is_coarse) = captured::keys();
+    keys.extend(group_xid::opened().map(group_xid::key));
     let claim = locks::commit::before_multicast(is_coarse, fresh::is_awaited())?;
     // Helpers may need the locks that have no keys.
     prepare::give_back(&captured::relations())?;
@@ -67,6 +70,7 @@ pub fn hold() -> Result<()> {
     SENT.set(Some(xid));
     let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;
+    group_xid::check()?;
     guard::check_interrupts()?;
     slot()
         .stays_ticket

@@ -30,6 +30,8 @@ pub mod fragments;
 #[cfg(feature = "server")]
 pub mod fresh;
 #[cfg(feature = "server")]
+pub mod group_xid;
+#[cfg(feature = "server")]
 pub mod inquiry;
 #[cfg(feature = "server")]
 pub mod large;
@@ -68,6 +70,7 @@ pub fn ended() {
     victim::ended();
     locks::ride::end();
     foreign::ended();
+    group_xid::ended();
     locks::transaction_ended();
     sequence::transaction_ended();
     fairness::ended();

@@ -4,7 +4,7 @@
 //! turn every member prepares the transaction, and a helper then passes the turn. COMMIT PREPARED
 //! and ROLLBACK PREPARED are detached changesets, so any member can send them.
 
-use super::{barrier, commit, detached, fresh, last_commit, locks, outcome, outgoing};
+use super::{barrier, commit, detached, fresh, group_xid, last_commit, locks, outcome, outgoing};
 use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
 use crate::certifier::pins::Step;
 use crate::changeset::{Key, LockMode};
@@ -13,7 +13,7 @@ use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
 use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
-use crate::process::{channel, failover, membership, refused};
+use crate::process::{channel, failover, membership, refused, xact_log};
 use crate::writeset::hash::{Digest, KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
 use std::cell::Cell;
@@ -85,6 +85,10 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     if two_phase::find(name).is_some_and(|found| found.database != backend::database()) {
         return Err(in_use());
     }
+    // Its id must stay open after its turn.
+    if group_xid::is_on() {
+        group_xid::number()?;
+    }
     let (user, listed) = (
         two_phase::user(),
         [prepare::list_locks()?, advisory, locks::turns()].concat(),
@@ -119,6 +123,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
     match prepare::keep_only(&listed)
         .and_then(|()| failover::label(transaction::xid()? as u32, certified.gid))
+        .and_then(|()| xact_log::before_prepare(group_xid::message()))
         .and_then(|()| two_phase::reserve(name, certified.sent.at, user))
     {
         Ok(entry) => {

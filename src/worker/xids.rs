@@ -11,12 +11,12 @@ pub fn warn(uses: sys::PgrXidUses) -> Result<bool> {
     let (detail, hint) = if uses.reads_xmin {
         (
             c"The query reads xmin of a replicated table. On another member, a row's current version does not match, and an old one may.",
-            c"Use a version column. Or keep all sessions of this application on one member, and set \"replication_xid_warning\" to off.",
+            c"Turn \"replication_group_xids\" on for this database, or use a version column.",
         )
     } else if uses.stores_xid || compares_snapshot {
         (
             c"The query stores a transaction ID, or gets a snapshot to compare IDs with. A reader that does so skips rows of other members.",
-            c"Mark the rows that were read, or use a failover slot. Or keep all sessions of this application on one member, and set \"replication_xid_warning\" to off.",
+            c"Turn \"replication_group_xids\" on for this database, or use a failover slot.",
         )
     } else {
         return Ok(false);

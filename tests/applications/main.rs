@@ -8,6 +8,7 @@ mod installed;
 #[allow(dead_code, reason = "shared with the tests of groups")]
 #[path = "../group/support.rs"]
 mod support;
+mod xids;
 
 use haproxy::HaProxy;
 use installed::Installed;

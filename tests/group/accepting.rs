@@ -246,3 +246,16 @@ fn what_can_not_be_accepted_is_refused_and_changes_nothing() {
     refused("app", &format!("{accept} app"), "has another name here");
     server.stop(StopMode::Fast).expect("stop");
 }
+
+#[test]
+fn a_group_that_has_used_group_ids_refuses_to_be_accepted() {
+    let group = group_with("accepting-xids", filled_first(2), "CREATE TABLE t ()");
+    let sql = "SET replication_group_xids = on; INSERT INTO t DEFAULT VALUES";
+    group.execute(1, sql);
+    let server = other_server(&group);
+    let mut client = server.connect("app").expect("a session");
+    let refusal = client.batch_execute("ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app");
+    server.stop(StopMode::Immediate).expect("stop");
+    let refusal = format!("{:?}", refusal.expect_err("it could not count on"));
+    assert!(refusal.contains("replication_group_xids"), "{refusal}");
+}

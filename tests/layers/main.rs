@@ -15,6 +15,7 @@ const LAYERS: &[&str] = &[
     "writeset",
     "row",
     "changeset",
+    "xact_log",
     "gcs",
     "transport",
     "locks",

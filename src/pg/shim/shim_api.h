@@ -939,6 +939,23 @@ typedef struct PgrXidUses
 
 extern void pgr_shim_watch_xids(void);
 
+/* shim_xact_log.c */
+extern Size pgr_shim_xact_log_size(void);
+extern int	pgr_shim_xact_log_init(ErrorData **edata);
+extern bool pgr_shim_has_xact_log(void);
+extern int	pgr_shim_xact_log_read(uint64 at, uint64 *words, Size count, ErrorData **edata);
+extern void pgr_shim_xact_log_write(uint64 at, const uint64 *words, Size count);
+extern int	pgr_shim_xact_log_forget(uint64 from, uint64 to, ErrorData **edata);
+extern int	pgr_shim_xact_log_checkpoint(ErrorData **edata);
+
+/* shim_group_xids.c */
+extern uint64 pgr_shim_full_xid(TransactionId xid);
+extern bool pgr_shim_is_live_xid(TransactionId xid);
+extern int	pgr_shim_subxids(TransactionId **xids);
+extern int	pgr_shim_leader_slot(void);
+extern bool pgr_shim_had_ended(TransactionId xid, Snapshot snapshot);
+extern int	pgr_shim_did_commit(TransactionId xid, bool *out, ErrorData **edata);
+
 /* shim_statistics.c */
 extern int	pgr_shim_written_statistics(Relation rel, List **out, ErrorData **edata);
 extern int	pgr_shim_store_statistic(bool is_extended, const uint8 *bytes, uint32 length,

@@ -9,7 +9,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "parser/parsetree.h"
-#include "replication/postgres_r.h"
+#include "replication/postgres_r_xids.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
@@ -144,7 +144,8 @@ visit(Node *node, Walk *walk)
 static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	if (replication_xid_warning && !pgr_knows_of_xids && pgr_replicated() && pgr_shim_runs_sql())
+	if (replication_xid_warning && !pgr_knows_of_xids && pgr_replicated() && pgr_shim_runs_sql() &&
+		!pgr_has_group_xids())
 	{
 		/* A trigger assigns to its row without a statement that names the table. */
 		Walk		walk = {.is_stored = DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0};

@@ -51,6 +51,28 @@ fn both_sides_commit_or_neither() {
 }
 
 #[test]
+fn a_group_id_has_the_outcome_of_both_sides() {
+    let (group, _stock) = with_remote("foreign-xids", options(3));
+    let mut client = group.client_with(2, "replication_group_xids", "on");
+    for (sql, wanted, status) in [
+        ("INSERT INTO remote VALUES (1)", "00000", "committed"),
+        ("INSERT INTO remote VALUES (1)", "23505", "aborted"),
+        (
+            "INSERT INTO remote VALUES (2); DELETE FROM t",
+            "00000",
+            "committed",
+        ),
+    ] {
+        run(&mut client, &format!("BEGIN; {sql}"));
+        let id = number(&mut client, "txid_current()");
+        fails(&mut client, "COMMIT", wanted);
+        let shown = super::text(&mut client, &format!("txid_status({id})"));
+        assert_eq!(shown, status, "{sql}");
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn a_lost_conflict_leaves_nothing_on_the_foreign_server() {
     let (group, stock) = with_remote("foreign-conflicts", local_locks(3));
     let outcomes = super::everywhere(&group, 2, |nth, client| {

@@ -10,6 +10,7 @@ mod failover_consumers;
 mod failover_slots;
 mod faults;
 mod foreign;
+mod group_xids;
 mod invalidations;
 mod launchers;
 mod logins;

@@ -1,0 +1,68 @@
+//! The first helper ends group ids that have lost their transaction: those of its own member, and
+//! as the leader those of members that are away.
+
+use crate::ids::MemberId;
+use crate::pg::guard::Result;
+use crate::pg::xact_log::{self, LOG};
+use crate::pg::{elog, shmem, sys};
+use crate::process::view;
+use crate::process::wait::LOOK_INTERVAL;
+use crate::worker::group_xid;
+use crate::xact_log::id::Number;
+use crate::xact_log::message::Message;
+use crate::xact_log::orphans::{Hold, Sighting, Watch};
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
+
+/// Most numbers in one message. The next look finds the others.
+const NUMBERS_MAX: usize = 4096;
+
+/// Looks for orphans now and then.
+pub(super) struct Sweeper {
+    watch: Watch,
+    due: Instant,
+}
+
+impl Sweeper {
+    pub fn new() -> Sweeper {
+        Sweeper {
+            watch: Watch::default(),
+            due: Instant::now(),
+        }
+    }
+
+    /// Called between transactions, at least once in a [`LOOK_INTERVAL`].
+    pub fn sweep(&mut self) -> Result<()> {
+        if !xact_log::exists() || !shmem::group().is_online() || Instant::now() < self.due {
+            return Ok(());
+        }
+        self.due = Instant::now() + LOOK_INTERVAL;
+        let mut numbers = self.watch.look(&LOG, sight)?;
+        numbers.truncate(NUMBERS_MAX);
+        let commits = false;
+        if !numbers.is_empty()
+            && let Err(error) = group_xid::send(&Message::End { commits, numbers })
+        {
+            let text = format!("could not end the IDs of lost transactions: {error}");
+            elog::log(sys::LOG, &text);
+        }
+        Ok(())
+    }
+}
+
+fn sight(number: Number, member: MemberId) -> Sighting {
+    if member == shmem::group().me() {
+        let holds = shmem::shared().slots().iter();
+        let mut holds = holds.map(|slot| Hold::from_bits(slot.group_xid.load(SeqCst)));
+        return match holds.any(|hold| hold.covers(number)) {
+            true => Sighting::Running,
+            false => Sighting::Gone,
+        };
+    }
+    let leads = shmem::reports().runs_subscriptions.load(SeqCst) == 1;
+    let answers = || (view::members().iter()).any(|row| row.id == member && row.answers());
+    match leads && !answers() {
+        true => Sighting::Away,
+        false => Sighting::Running,
+    }
+}

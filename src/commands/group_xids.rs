@@ -1,0 +1,79 @@
+//! What SQL shows of group ids (`src/xact_log/README.md`).
+
+use crate::pg::guard::{PgError, Result};
+use crate::pg::xact_log::{self, LOG};
+use crate::pg::{copy, shmem, snapshots};
+use crate::process::membership;
+use crate::process::xact_log::number_of;
+use crate::shmem::imsg::message::ToCoordinator;
+use crate::worker::{barrier, group_xid};
+use crate::xact_log::entry::State;
+use crate::xact_log::id::{self, Number};
+use std::ffi::CStr;
+
+/// `FrozenTransactionId`.
+const FROZEN: u32 = 2;
+
+/// The column `xmin` of a row that is not frozen. `is_own`: the current transaction has written it.
+pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
+    let number = match is_own {
+        true => Some(group_xid::number()?),
+        false => number_of(xid)?,
+    };
+    Ok(number.map_or(xid, id::xid))
+}
+
+/// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
+pub fn snapshot() -> Result<Vec<u64>> {
+    let snapshot = LOG.snapshot(&copy::active_snapshot())?;
+    let numbers = [snapshot.xmin, snapshot.xmax].into_iter();
+    Ok(numbers.chain(snapshot.running).map(id::xid8).collect())
+}
+
+/// `pg_xact_status()`.
+pub fn status(number: Number) -> Result<Option<&'static CStr>> {
+    let is_late = number > LOG.head()?.last || LOG.state(number)?.is_undecided();
+    if is_late && group_xid::opened() != Some(number) && membership::is_member() {
+        // A ROLLBACK does not wait for its message. Those of this member come before the barrier.
+        if let Some(gid) = barrier::ask(|ticket| ToCoordinator::OrderBarrier { ticket })? {
+            barrier::await_visible(gid)?;
+        }
+    }
+    if number > LOG.head()?.last {
+        let message = format!("transaction ID {} is in the future", id::xid8(number));
+        return Err(PgError::new("22023", message));
+    }
+    Ok(match LOG.outcome(number, &snapshots::take()?)? {
+        Some(State::Unknown) => None,
+        Some(State::Committed(_) | State::Empty(_)) => Some(c"committed"),
+        Some(State::Aborted(_)) => Some(c"aborted"),
+        _ => Some(c"in progress"),
+    })
+}
+
+/// The number of an id that `pg_xact_status()` gets, if that is a group id.
+#[must_use]
+pub fn number_in(xid8: u64) -> Option<Number> {
+    id::of_xid8(xid8).filter(|_| shmem::try_shared().is_some())
+}
+
+/// The XID whose commit time is that of a value of `xmin`.
+pub fn committing_xid(shown: u32) -> Result<u32> {
+    let Some(number) = id::of_xid(shown, LOG.head()?.last) else {
+        return Ok(shown);
+    };
+    Ok(match LOG.state(number)? {
+        State::Committed(xid) | State::Empty(xid) => xid,
+        State::Unknown if xact_log::is_live(shown) => shown,
+        _ => FROZEN,
+    })
+}
+
+/// `age()`. Monitors pass it `relfrozenxid`, so an XID that this member can have counts as such.
+pub fn age(shown: u32, own_age: i32) -> Result<i32> {
+    let last = LOG.head()?.last;
+    let now = group_xid::opened().unwrap_or(last + 1);
+    let number = id::of_xid(shown, last).filter(|_| !xact_log::is_live(shown));
+    let age = |number: Number| now.cast_signed() - number.cast_signed();
+    Ok(number.map_or(own_age, |n| age(n).try_into().unwrap_or(i32::MAX)))
+}

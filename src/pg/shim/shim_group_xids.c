@@ -1,0 +1,146 @@
+/*
+ * This member's XIDs, as group IDs need them: in rows, in snapshots, and of the
+ * current transaction.
+ */
+#include "shim.h"
+
+#include "access/heapam.h"
+#include "access/parallel.h"
+#include "replication/postgres_r_xids.h"
+#include "storage/bufmgr.h"
+#include "storage/lwlock.h"
+#include "utils/snapmgr.h"
+
+/* Rust.  Both return the XID itself if it has no group ID. */
+extern TransactionId pgr_group_xid_of(TransactionId xid);
+extern TransactionId pgr_group_xmin(TransactionId xid, bool is_own);
+
+bool		pgr_freezes_xmins = false;
+
+/* The rows of a page that get a group ID. */
+static struct
+{
+	HeapTupleHeader tuple;
+	TransactionId xmin;
+}			freezing[MaxHeapTuplesPerPage];
+static int	nfreezing;
+
+TransactionId
+pgr_shown_xmin(TupleTableSlot *slot, TransactionId xid)
+{
+	bool		is_in_heap = TTS_IS_BUFFERTUPLE(slot) || TTS_IS_HEAPTUPLE(slot);
+
+	if (!is_in_heap || !TransactionIdIsNormal(xid) ||
+		HeapTupleHeaderXminFrozen(((HeapTupleTableSlot *) slot)->tuple->t_data))
+		return xid;
+	return pgr_group_xmin(xid, TransactionIdIsCurrentTransactionId(xid));
+}
+
+/* What a row has in its field xmin after a plan. */
+static TransactionId
+frozen_xmin(HeapTupleHeader tuple, const HeapTupleFreeze *plan)
+{
+	TransactionId xid = HeapTupleHeaderGetRawXmin(tuple);
+
+	if ((plan->t_infomask & HEAP_XMIN_FROZEN) != HEAP_XMIN_FROZEN ||
+		HeapTupleHeaderXminFrozen(tuple) || !TransactionIdIsNormal(xid))
+		return xid;
+	return pgr_group_xid_of(xid);
+}
+
+void
+pgr_prepare_frozen_xmins(Buffer buffer, const HeapTupleFreeze *plans, int count)
+{
+	Page		page = BufferGetPage(buffer);
+
+	nfreezing = 0;
+	if (!pgr_shim_has_xact_log())
+		count = 0;
+	for (int i = 0; i < count; i++)
+	{
+		HeapTupleHeader tuple = (HeapTupleHeader) PageGetItem(page, PageGetItemId(page, plans[i].offset));
+
+		freezing[nfreezing].tuple = tuple;
+		freezing[nfreezing].xmin = frozen_xmin(tuple, &plans[i]);
+		nfreezing += freezing[nfreezing].xmin != HeapTupleHeaderGetRawXmin(tuple);
+	}
+	pgr_freezes_xmins = nfreezing > 0;
+}
+
+/* Comes before pruning moves the rows. */
+void
+pgr_store_frozen_xmins(void)
+{
+	for (int i = 0; i < nfreezing; i++)
+		HeapTupleHeaderSetXmin(freezing[i].tuple, freezing[i].xmin);
+	nfreezing = 0;
+}
+
+void
+pgr_freeze_xmin(HeapTupleHeader tuple, const HeapTupleFreeze *plan)
+{
+	if (pgr_shim_has_xact_log())
+		HeapTupleHeaderSetXmin(tuple, frozen_xmin(tuple, plan));
+}
+
+/* The last full XID that was assigned with this low half, or that comes next.  0 if there is none. */
+uint64
+pgr_shim_full_xid(TransactionId xid)
+{
+	uint64		next = U64FromFullTransactionId(ReadNextFullTransactionId());
+	uint32		age = (uint32) next - xid;
+
+	return age <= next ? next - age : 0;
+}
+
+/* Can a row, a table or a session of this member have the XID? */
+bool
+pgr_shim_is_live_xid(TransactionId xid)
+{
+	bool		is_live;
+
+	LWLockAcquire(XidGenLock, LW_SHARED);
+	is_live = (uint32) (xid - TransamVariables->oldestXid) <=
+		(uint32) (XidFromFullTransactionId(TransamVariables->nextXid) - TransamVariables->oldestXid);
+	LWLockRelease(XidGenLock);
+	return is_live;
+}
+
+/* The XIDs of the current transaction's released subtransactions, in ascending order. */
+int
+pgr_shim_subxids(TransactionId **xids)
+{
+	return xactGetCommittedChildren(xids);
+}
+
+/* The slot of the process whose transaction this one works in. */
+int
+pgr_shim_leader_slot(void)
+{
+	return IsParallelWorker() ? ParallelLeaderProcNumber : MyProcNumber;
+}
+
+/* The XID must be that of a top transaction. */
+bool
+pgr_shim_had_ended(TransactionId xid, Snapshot snapshot)
+{
+	return !XidInMVCCSnapshot(xid, snapshot);
+}
+
+static bool
+did_commit(TransactionId xid)
+{
+	bool		result;
+
+	LWLockAcquire(XactTruncationLock, LW_SHARED);
+	result = TransactionIdPrecedes(xid, TransamVariables->oldestClogXid) || TransactionIdDidCommit(xid);
+	LWLockRelease(XactTruncationLock);
+	return result;
+}
+
+/* An XID that is older than pg_xact counts as committed. */
+int
+pgr_shim_did_commit(TransactionId xid, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = did_commit(xid));
+}

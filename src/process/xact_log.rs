@@ -1,0 +1,85 @@
+//! Changes of the log of group ids, by the process that has the commit turn.
+
+use crate::ids::{Gid, MemberId};
+use crate::pg::guard::Result;
+use crate::pg::xact_log::{self, LOG};
+use crate::pg::{commit_gid, shmem, transaction};
+use crate::xact_log::entry::State;
+use crate::xact_log::id::Number;
+use crate::xact_log::log::Turn;
+use crate::xact_log::message::Message;
+use std::cell::Cell;
+
+thread_local! {
+    /// The last changeset with a message that this process was to commit, and its origin.
+    static EXPECTED: Cell<Option<(Gid, MemberId, Message)>> = const { Cell::new(None) };
+}
+
+/// Has a message carried out if this process commits the GID.
+pub fn expect(gid: Gid, origin: MemberId, message: Option<Message>) {
+    EXPECTED.set(message.map(|message| (gid, origin, message)));
+}
+
+/// Called at the commit turn, before the commit record.
+pub fn before_commit() -> Result<()> {
+    let is_due = |(gid, ..): &(Gid, _, _)| *gid == commit_gid::get();
+    let Some((gid, origin, message)) = EXPECTED.take().filter(is_due) else {
+        return Ok(());
+    };
+    let (group, xid) = (shmem::group().id(), transaction::xid()? as u32);
+    let turn = Turn { group, gid, xid };
+    match message {
+        Message::Count {} => assign(LOG.count(turn, State::Committed(xid))?),
+        Message::Open {} => LOG.count(turn, State::Open(origin)).map(drop),
+        Message::Own { number } => {
+            LOG.set(number, State::Committed(xid))?;
+            assign(number)
+        }
+        Message::End { commits, numbers } => {
+            let state = match commits {
+                true => State::Empty(xid),
+                false => State::Aborted(xid),
+            };
+            (numbers.into_iter()).try_for_each(|number| LOG.end(number, state))
+        }
+    }
+}
+
+fn assign(number: Number) -> Result<()> {
+    LOG.assign(&xact_log::own_xids()?, number);
+    Ok(())
+}
+
+/// Called when all earlier GIDs are visible, before the current transaction is prepared.
+pub fn before_prepare(message: Option<Message>) -> Result<()> {
+    let Some(Message::Own { number }) = message else {
+        return Ok(());
+    };
+    LOG.set(number, State::Prepared)?;
+    assign(number)
+}
+
+/// Likewise before a prepared transaction is finished.
+pub fn before_finish(xid: u32, commits: bool) -> Result<()> {
+    let state = match commits {
+        true => State::Committed(xid),
+        false => State::Aborted(xid),
+    };
+    number_of(xid)?.map_or(Ok(()), |number| LOG.set(number, state))
+}
+
+/// The number of an XID that has had its turn.
+pub fn number_of(xid: u32) -> Result<Option<Number>> {
+    match xact_log::exists() {
+        true => LOG.number_of(xact_log::full_xid(xid)),
+        false => Ok(None),
+    }
+}
+
+/// Called when no row has an XID before `oldest` any more.
+pub fn truncate(oldest: u32) -> Result<()> {
+    match xact_log::exists() {
+        true => LOG.truncate(xact_log::full_xid(oldest)),
+        false => Ok(()),
+    }
+}

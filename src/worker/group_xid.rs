@@ -1,0 +1,165 @@
+//! The group id of the session's transaction (`src/xact_log/README.md`).
+
+use super::{barrier, detached, errors, trips};
+use crate::capture::transaction::{self as captured, Extent, Pending};
+use crate::changeset::Key;
+use crate::changeset::header::FLAG_GROUP_XID;
+use crate::codec::Codec;
+use crate::coordinator::message::feature;
+use crate::pg::guard::{PgError, Result};
+use crate::pg::xact_log::{self, LOG};
+use crate::pg::{backend, guc, shmem, sys, transaction};
+use crate::process::{channel, membership};
+use crate::shmem::trips::Purpose;
+use crate::xact_log::entry::State;
+use crate::xact_log::id::Number;
+use crate::xact_log::message::{self, Message, PREFIX};
+use crate::xact_log::orphans::Hold;
+use std::cell::Cell;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
+
+thread_local! {
+    /// What the slot says, until the transaction ends.
+    static HOLD: Cell<Hold> = const { Cell::new(Hold::Nothing) };
+    /// Whether the group has ordered the end of that number.
+    static IS_DECIDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this session sees group ids, and gives one to its transactions.
+#[must_use]
+pub fn is_on() -> bool {
+    guc::has_group_xids()
+        && shmem::try_shared().is_some()
+        && !backend::is_helper()
+        && membership::enabled()
+        && membership::is_member()
+        && shmem::group().all_have(feature::GROUP_XIDS)
+}
+
+fn hold(hold: Hold) {
+    HOLD.set(hold);
+    channel::slot().group_xid.store(hold.to_bits(), SeqCst);
+}
+
+/// The number that the transaction has opened, if any.
+#[must_use]
+pub fn opened() -> Option<Number> {
+    match HOLD.get() {
+        Hold::Exactly(number) => Some(number),
+        _ => None,
+    }
+}
+
+/// The number of the transaction. The first call takes a round trip.
+pub fn number() -> Result<Number> {
+    let leader = xact_log::leader_slot();
+    if leader == shmem::my_slot() {
+        return opened().map_or_else(open, Ok);
+    }
+    match Hold::from_bits(shmem::shared().slot(leader).group_xid.load(SeqCst)) {
+        Hold::Exactly(number) => Ok(number),
+        _ => Err(PgError::new(
+            "25000",
+            "cannot assign transaction IDs during a parallel operation",
+        )),
+    }
+}
+
+fn open() -> Result<Number> {
+    transaction::xid()?;
+    channel::attach(false);
+    let (since, after) = (Instant::now(), LOG.head()?.last);
+    hold(Hold::Above(after));
+    let gid = send(&Message::Open {})?.await_order(sys::WAIT_EVENT_REPLICATION_VERDICT)?;
+    let gid = gid.ok_or_else(errors::closed)?;
+    trips::note(Purpose::Commit, 1, since);
+    barrier::await_visible(gid)?;
+    let number = LOG.counted_at(shmem::group().id(), gid, after)?;
+    let number = number.ok_or_else(errors::closed)?;
+    hold(Hold::Exactly(number));
+    Ok(number)
+}
+
+/// Sends a message that belongs to no changeset of a transaction.
+pub fn send(message: &Message) -> Result<detached::Sent> {
+    let keys: Vec<Key> = match message {
+        Message::End { numbers, .. } => numbers.iter().copied().map(key).collect(),
+        _ => Vec::new(),
+    };
+    // These are about earlier messages.
+    while channel::receive().is_some() {}
+    detached::send_to_server(FLAG_GROUP_XID, PREFIX, &message.encoded(), &keys)
+}
+
+/// The key of a number.
+#[must_use]
+pub fn key(number: Number) -> Key {
+    message::key(number, captured::now())
+}
+
+/// What the changeset of the transaction does to the log.
+#[must_use]
+pub fn message() -> Option<Message> {
+    let own = opened().map(|number| Message::Own { number });
+    own.or_else(|| is_on().then_some(Message::Count {}))
+}
+
+/// Adds the number that the transaction has opened to its changeset.
+pub fn add_to(pending: &mut Pending) -> Result<()> {
+    opened().map_or(Ok(()), |number| {
+        pending.add_message(PREFIX, &Message::Own { number }.encoded(), key(number))
+    })
+}
+
+/// Gives a transaction with a number a changeset, even if it has changed nothing.
+pub fn need_changeset() -> Result<()> {
+    match opened().filter(|_| captured::extent() != Extent::Changes) {
+        Some(number) => captured::add_message(PREFIX, &Message::Own { number }.encoded()),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the number was ended for this member. It must be called after the snapshot GID is read:
+/// certification finds a later end.
+pub fn check() -> Result<()> {
+    match opened().map(|number| LOG.state(number)).transpose()? {
+        None | Some(State::Open(_)) => Ok(()),
+        Some(_) => Err(errors::serialization()
+            .detail("The group has ended the transaction's ID while this member was away.")),
+    }
+}
+
+/// Called when the changeset has passed.
+pub fn passed() {
+    IS_DECIDED.set(true);
+}
+
+/// Called at the COMMIT of a transaction without a changeset.
+pub fn commit_empty() -> Result<()> {
+    let Some(number) = opened().filter(|_| membership::is_member()) else {
+        return Ok(());
+    };
+    let _held = backend::HeldInterrupts::new();
+    let (commits, numbers, since) = (true, vec![number], Instant::now());
+    let gid = send(&Message::End { commits, numbers })?.verdict()?;
+    let gid = gid.ok_or_else(errors::closed)?;
+    passed();
+    trips::note(Purpose::Commit, 1, since);
+    if barrier::await_own_commit(gid) && matches!(LOG.state(number)?, State::Aborted(_)) {
+        return check();
+    }
+    Ok(())
+}
+
+/// Called at the end of a transaction. A number that this can't end becomes an orphan.
+pub fn ended() {
+    if let Some(number) = opened().filter(|_| !IS_DECIDED.get() && channel::is_attached()) {
+        let (commits, numbers) = (false, vec![number]);
+        let _ = send(&Message::End { commits, numbers });
+    }
+    IS_DECIDED.set(false);
+    if HOLD.get() != Hold::Nothing {
+        hold(Hold::Nothing);
+    }
+}

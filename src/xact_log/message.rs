@@ -1,0 +1,80 @@
+//! What changesets say about group ids.
+
+use super::id::Number;
+use crate::changeset::decode::Changeset;
+use crate::changeset::entry::Entry;
+use crate::changeset::header::FLAG_GROUP_XID;
+use crate::changeset::{Key, LockMode};
+use crate::codec::{Codec, variants};
+use crate::ids::Gid;
+use crate::writeset::hash::{KeyHash, What};
+use std::ffi::CStr;
+
+/// Prefix of the entry. No session can send one.
+pub const PREFIX: &CStr = c"postgres_r transaction ids";
+
+/// OID of `pg_replication_origin`. Its keys are the same in all databases, and no login reads it.
+const KEY_RELATION: u32 = 6000;
+
+/// What a changeset with [`FLAG_GROUP_XID`] does to the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Message {
+    /// Its transaction gets the next number. That needs no entry.
+    Count {},
+    /// A transaction of its origin gets the next number, and goes on.
+    Open {},
+    /// Its transaction has opened this number.
+    Own {
+        /// The number.
+        number: Number,
+    },
+    /// These transactions have ended without a changeset.
+    End {
+        /// Whether they have committed.
+        commits: bool,
+        /// Their numbers.
+        numbers: Vec<Number>,
+    },
+}
+
+variants!(Message {
+    1 => Count {},
+    2 => Open {},
+    3 => Own { number },
+    4 => End { commits, numbers },
+});
+
+impl Message {
+    /// The message of a changeset, if it has one.
+    #[must_use]
+    pub fn of(changeset: &Changeset<'_>) -> Option<Message> {
+        if changeset.header().flags & FLAG_GROUP_XID == 0 {
+            return None;
+        }
+        let find = || {
+            let opened = changeset.open().ok()?;
+            opened.entries().find_map(|entry| match entry {
+                Ok(Entry::Message { prefix, content }) if prefix == PREFIX => {
+                    Message::decoded(content)
+                }
+                _ => None,
+            })
+        };
+        let found = (!changeset.outline().has_only_rows()).then(find);
+        Some(found.flatten().unwrap_or(Message::Count {}))
+    }
+}
+
+/// The key by which only one changeset ends a number.
+#[must_use]
+pub const fn key(number: Number, now: Gid) -> Key {
+    Key {
+        hash: KeyHash::new(KEY_RELATION, What::Object)
+            .add(number)
+            .finish(),
+        lock_gid: now,
+        relation: KEY_RELATION,
+        mode: LockMode::Update,
+        flags: 0,
+    }
+}

@@ -1,0 +1,10 @@
+//! Transaction ids of the whole group: their log, and the snapshots that follow from it.
+//! `README.md` has the design.
+
+pub mod entry;
+pub mod id;
+pub mod log;
+pub mod message;
+pub mod orphans;
+#[cfg(test)]
+mod tests;
