@@ -117,8 +117,7 @@ impl Subjects {
         let mut options = UpOptions::new(root.join("pgsql/bin"));
         options.port = 6211;
         options.init = Some(init);
-        options.configuration =
-            format!("{CONFIGURATION}replication_helpers = {helpers}\nreplication_locks = local\n");
+        options.configuration = format!("{CONFIGURATION}replication_helpers = {helpers}\n");
         let group = LocalGroup::up(&dir.join("group"), &options, &mut |text| {
             println!("  {text}")
         })

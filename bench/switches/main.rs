@@ -1,4 +1,4 @@
-//! What a setting gains that is on by default. One group of three runs whole workloads with all
+//! What a setting gains or costs. One group of three runs whole workloads with all
 //! settings on, and with each one off, in turns.
 
 #[path = "../comparison.rs"]
