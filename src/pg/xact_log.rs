@@ -24,7 +24,7 @@ impl Store for Slru {
     }
 
     fn write(&self, at: u64, words: &[u64]) {
-        // SAFETY: reads the slice. It works in a critical section, so it returns or ends the server.
+        // SAFETY: reads the slice. In its critical section, an error ends the server.
         unsafe { sys::pgr_shim_xact_log_write(at, words.as_ptr(), words.len()) }
     }
 

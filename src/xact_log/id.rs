@@ -5,7 +5,7 @@ const FIRST_NORMAL: u64 = 3;
 /// Normal XIDs in an epoch.
 const PER_EPOCH: u64 = (1 << 32) - FIRST_NORMAL;
 /// Where number 0 would stand among all normal XIDs. No server reaches that epoch, so group ids are
-/// above all that an application has stored before. Their low half begins far from a young server's.
+/// above all that an application has stored before. Their low half is far from a young server's.
 const ORIGIN: u64 = 4096 * PER_EPOCH + (1 << 30);
 
 /// The place of a transaction among those that have a group id, from 1.
