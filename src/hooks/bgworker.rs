@@ -8,7 +8,7 @@ use crate::group_state::{GroupState, HAS_FAILED, MemberRole};
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
-use crate::process::{databases, disks, membership};
+use crate::process::{databases, disks, launchers, membership};
 use crate::utility::classify;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
@@ -84,6 +84,7 @@ pub fn gate() -> Result<()> {
     if !databases::is_replicated(mine) {
         return inherited::check_entry(mine);
     }
+    launchers::await_open(|| check_open().is_ok())?;
     if let Err(closed) = check_open() {
         // SAFETY: a variable that the postmaster has set.
         let is_upgrade = unsafe { sys::IsBinaryUpgrade };

@@ -231,11 +231,19 @@ pub fn worker_library() -> &'static CStr {
     unsafe { CStr::from_ptr(sys::pgr_shim_worker_library()) }
 }
 
-/// The PID of the background worker that alone can start this one again.
+/// The PID of the background worker that alone can start this process again.
 #[must_use]
 pub fn worker_launcher() -> Option<i32> {
-    // SAFETY: in a background worker.
+    // SAFETY: reads the entry of this process, if it has one.
     Some(unsafe { sys::pgr_shim_worker_launcher() }).filter(|pid| *pid != 0)
+}
+
+/// Whether the database has the extension of this background worker's library.
+pub fn has_own_extension() -> Result<bool> {
+    // SAFETY: in a background worker that has a database and no transaction.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_has_own_extension(out, e)
+    })
 }
 
 /// Ends the background worker with a PID, if there is one.
@@ -244,8 +252,8 @@ pub fn end_worker(pid: i32) {
     unsafe { sys::pgr_shim_end_worker(pid) };
 }
 
-/// Has the postmaster start such workers again after a second, if their libraries have not asked
-/// for that. They end whenever their member loses the lead.
+/// Has the postmaster start such workers again after a second, unless their libraries ask for
+/// less. They end whenever their member loses the lead.
 pub fn keep_singletons() -> Result<()> {
     // SAFETY: in the postmaster, after `shared_preload_libraries`.
     guard::call0(|e| unsafe { sys::pgr_shim_keep_singletons(1, e) })

@@ -3,8 +3,9 @@
 //! Such a launcher never starts one again that has ended, and it learns of CREATE EXTENSION only
 //! from its own server. But the postmaster starts a launcher again, which then starts all anew.
 
+use super::wait::{Topic, Wait};
 use crate::pg::guard::Result;
-use crate::pg::{self, names, shmem, sys, transaction};
+use crate::pg::{self, shmem, sys};
 use crate::writeset::hash::Digest;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -35,13 +36,16 @@ pub fn note_own() {
 /// Whether this singleton has a launcher, and its database lacks the extension of its library.
 /// Such a worker ends by itself. If it waited first, nobody could drop or copy the database.
 pub fn is_idle() -> Result<bool> {
-    if pg::databases::worker_launcher().is_none() {
-        return Ok(false);
+    Ok(pg::databases::worker_launcher().is_some() && !pg::databases::has_own_extension()?)
+}
+
+/// Lets a singleton with a launcher wait until its database is open. A refusal would be for good.
+pub fn await_open(is_open: impl Fn() -> bool) -> Result<()> {
+    if pg::databases::worker_launcher().is_none() || !pg::databases::is_singleton()? {
+        return Ok(());
     }
-    transaction::begin()?;
-    let extension = names::plain(sys::ExtensionRelationId, pg::databases::worker_library())?;
-    transaction::commit()?;
-    Ok(extension.is_none())
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).woken_by(Topic::Group);
+    pg::databases::mortal(|| wait.until(|| Ok(is_open())).map(drop))
 }
 
 /// Restarts the launcher of this singleton, if it has one.

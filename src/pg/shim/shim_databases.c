@@ -15,6 +15,7 @@
 #include "catalog/pg_subscription.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
+#include "commands/extension.h"
 #include "commands/tablespace.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -480,14 +481,32 @@ pgr_shim_worker_library(void)
 	return library_of(MyBgworkerEntry);
 }
 
-/* The background worker that alone can start this one again, or 0. */
+/* The background worker that alone can start this process again, or 0. */
 int
 pgr_shim_worker_launcher(void)
 {
-	pid_t		pid = MyBgworkerEntry->bgw_notify_pid;
+	pid_t		pid = MyBgworkerEntry != NULL ? MyBgworkerEntry->bgw_notify_pid : 0;
 
-	return MyBgworkerEntry->bgw_restart_time == BGW_NEVER_RESTART && pid != 0 &&
+	return pid != 0 && MyBgworkerEntry->bgw_restart_time == BGW_NEVER_RESTART &&
 		GetBackgroundWorkerTypeByPid(pid) != NULL ? pid : 0;
+}
+
+static bool
+has_own_extension(void)
+{
+	bool		exists;
+
+	StartTransactionCommand();
+	exists = OidIsValid(get_extension_oid(pgr_shim_worker_library(), true));
+	CommitTransactionCommand();
+	return exists;
+}
+
+/* Is that library an extension of the database?  This takes no snapshot, so it needs no majority. */
+int
+pgr_shim_has_own_extension(bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = has_own_extension());
 }
 
 /* Ends a background worker as pg_terminate_backend() would, if there is one with the PID. */
@@ -507,7 +526,8 @@ keep_singletons(int restart_seconds)
 	{
 		BackgroundWorker *worker = &dlist_container(RegisteredBgWorker, rw_lnode, iter.cur)->rw_worker;
 
-		if (worker->bgw_restart_time == BGW_NEVER_RESTART && is_singleton(worker, true))
+		if ((worker->bgw_restart_time == BGW_NEVER_RESTART || worker->bgw_restart_time > restart_seconds) &&
+			is_singleton(worker, true))
 			worker->bgw_restart_time = restart_seconds;
 	}
 }

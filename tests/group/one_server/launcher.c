@@ -40,7 +40,7 @@ describe(const char *type, int restart_time)
 void
 _PG_init(void)
 {
-	BackgroundWorker launcher = describe("launcher", 0);
+	BackgroundWorker launcher = describe("launcher", 3600);
 
 	RegisterBackgroundWorker(&launcher);
 }

@@ -1,6 +1,6 @@
 //! A scheduler that its launcher starts only once runs on the leader, and moves with the lead.
 
-use super::{await_any, connect, number, run, whole};
+use super::{await_any, connect, crash, number, run, whole};
 use crate::support::bin_dir;
 use postgres_r::local_group::server::StopMode;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn install(folder: &Path) -> String {
     std::fs::write(extension.join("jobs--1.sql"), script).expect("a file");
     format!(
         "shared_preload_libraries = '{library}'\nextension_control_path = '$system:{}'\n\
-         replication_singleton_workers = 'scheduler'\n",
+         replication_singleton_workers = 'jobs, scheduler'\n",
         folder.display()
     )
 }
@@ -44,6 +44,9 @@ fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
     lead(1);
     let mut client = connect(&group, 2, "postgres");
     run(&mut client, "CREATE EXTENSION jobs");
+    // Its scheduler comes while the database is closed.
+    crash(&group, 3);
+    group.start(3);
     for leader in [1, 3, 1] {
         lead(leader);
         let port = group.member(leader).expect("member").port;
