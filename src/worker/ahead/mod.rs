@@ -26,6 +26,9 @@ use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
+/// Rows that are computed ahead of their turn can differ from those of one server.
+const BUFFERS_ROWS: bool = false;
+
 /// COPY asks for so many values of a sequence, and then for so many times as many as it has taken.
 const COPY_VALUES: u32 = 16;
 
@@ -87,7 +90,7 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
 pub fn query_runs(query: &sys::QueryDesc, count: u64) -> Result<()> {
     // A cursor, or the check of a foreign key, would give back most of what it gets.
     let is_fetch = count != 0 && query.operation == sys::CMD_SELECT;
-    if is_fetch || query.already_executed {
+    if !BUFFERS_ROWS || is_fetch || query.already_executed {
         return Ok(());
     }
     let kind = Kind::Query {

@@ -23,6 +23,8 @@ use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// A rider can pass the lock of another session, so no statement rides.
+const IS_ON: bool = false;
 /// The attempt after so many takes all its locks. So no client sees a loss.
 const ATTEMPTS_MAX: u32 = 2;
 /// A statement settles at its first row after this time, so that it can't lose much work.
@@ -103,7 +105,8 @@ impl Ride {
 #[must_use]
 pub fn is_possible() -> bool {
     let board = shmem::board();
-    board.has_leading_home()
+    IS_ON
+        && board.has_leading_home()
         && board.has_new_defaults()
         && backend::is_client()
         && shmem::group().all_have(feature::RIDES)
