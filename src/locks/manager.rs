@@ -50,6 +50,8 @@ pub struct Surroundings {
     pub is_sick: bool,
     /// Whether its log takes no writes, so that it can't follow the directory.
     pub is_stuck: bool,
+    /// Whether it leaves the homes of relations where they are, however they are used.
+    pub leaves_homes: bool,
 }
 
 /// What the manager wants done.

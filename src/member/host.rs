@@ -30,6 +30,7 @@ use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
 use crate::locks::key::Lock;
+use crate::locks::manager::Surroundings;
 use crate::locks::ride::Stamp;
 use crate::pg::guard::PgError;
 use crate::pg::{elog, guc, healing, shmem, sys};
@@ -496,7 +497,10 @@ impl Host for PgHost {
         self.helpers.tick();
         self.transfers.tick();
         self.supervise(stats, connected);
-        self.locks.tick(self.supervisor.surroundings(stats.state));
+        self.locks.tick(Surroundings {
+            leaves_homes: !guc::enable_home_moves(),
+            ..self.supervisor.surroundings(stats.state)
+        });
         self.surveys.tick(stats);
         match &mut self.healer {
             None if !self.has_data => {}

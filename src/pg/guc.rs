@@ -409,6 +409,13 @@ pub fn enable_btree_paths() -> bool {
     unsafe { sys::replication_enable_btree_paths }
 }
 
+/// `replication_enable_home_moves`.
+#[must_use]
+pub fn enable_home_moves() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_enable_home_moves }
+}
+
 /// `replication_max_helpers`.
 #[must_use]
 pub fn max_helpers() -> u32 {

@@ -365,6 +365,7 @@ impl World {
             heir: all().find(|other| yields(&at) && !yields(other)).map(id),
             is_sick: yields(&at),
             is_stuck: false,
+            leaves_homes: false,
         };
         self.members[at].manager.tick(around);
         (0..SLOTS).for_each(|slot| self.serve(at, slot, true));

@@ -103,7 +103,8 @@ impl<S: Server> Manager<S> {
         let has_room = self.directory.homes.len() < LOCK_HOMES_MAX
             || self.directory.homes.contains_key(&space)
             || self.homes.full >= FULL_PERIODS;
-        if space.is_relation() && !has_moved && has_room && self.may_move_to(member) {
+        let may_move = space.is_relation() && !self.around.leaves_homes && !has_moved;
+        if may_move && has_room && self.may_move_to(member) {
             let epoch = self.directory.home(space).epoch;
             self.order(Order::Move {
                 space,

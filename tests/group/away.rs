@@ -1,0 +1,52 @@
+//! Keeps the lead and all locks on one member, so that sessions of the others must ask for them.
+
+use super::{PATIENCE, TestGroup, watch};
+use postgres::Client;
+use postgres_r::local_group::server::wait_for;
+
+/// A column of `pg_stat_replication_round_trips`, summed over the requests for locks and sequence
+/// values.
+fn lock_trips(client: &mut Client, column: &str) -> Result<i64, postgres::Error> {
+    let sql = format!(
+        "SELECT sum({column})::int8 FROM pg_stat_get_replication_round_trips()
+         WHERE purpose IN ('rows', 'objects', 'sequences')"
+    );
+    Ok(client.query_one(&sql, &[])?.get(0))
+}
+
+impl TestGroup {
+    /// Makes a member the leader and the home of all locks and sequences, also after restarts. It
+    /// must be called before any table is busy, because a home that has moved stays where it is.
+    pub fn keep_locks_on(&self, home: usize) {
+        for server in &self.servers {
+            let priority = u8::from(server.number == home);
+            let lines = format!(
+                "replication_enable_home_moves = off\nreplication_leader_priority = {priority}\n"
+            );
+            server.configure(&lines).expect("configure");
+            let reload = "SELECT pg_reload_conf()";
+            server.execute("postgres", "reload", reload).expect(reload);
+        }
+        self.await_locks_on(home);
+    }
+
+    /// Waits until a member grants the locks that have no home of their own.
+    pub fn await_locks_on(&self, home: usize) {
+        let mut client = self.client(home);
+        let is_home = || {
+            let before = lock_trips(&mut client, "session_round_trips").ok()?;
+            let lock = "SELECT pg_try_advisory_xact_lock(2147483647, 2147483647)";
+            client.batch_execute(lock).ok()?;
+            (lock_trips(&mut client, "session_round_trips").ok()? == before).then_some(())
+        };
+        wait_for(PATIENCE, is_home).unwrap_or_else(|| panic!("member {home} gets no locks"));
+    }
+
+    /// The round trips for locks and sequence values that the sessions of a member have taken since
+    /// it started.
+    pub fn lock_trips(&self, member: usize) -> i64 {
+        watch(self.member(member).expect("member"), "postgres")
+            .and_then(|mut client| lock_trips(&mut client, "round_trips"))
+            .unwrap_or_else(|e| panic!("round trips of member {member}: {e:?}"))
+    }
+}
