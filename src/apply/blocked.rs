@@ -111,7 +111,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         if wait_rule::action(slot, blocker.who.id, cause.gid) == Action::Wait {
             continue;
         }
-        let (counters, kind) = (&shmem::applied().blockers, kind_of(slot, blocker.who));
+        let (counters, kind) = (&shmem::applied().blockers, kind_of(slot));
         if let Some(kind) = kind
             && !std::mem::replace(&mut blocker.is_counted, true)
         {
@@ -166,11 +166,9 @@ fn is_leaving(who: Local, tag: &sys::LOCKTAG, mode: i32) -> bool {
     is_ours || is_brief
 }
 
-/// How a process counts in `pg_stat_replication_blockers`. Those of Postgres-R don't, nor does a
-/// statement that begins again unseen. Its successor may have begun by now.
-fn kind_of(slot: &ProcSlot, who: Local) -> Option<Kind> {
+/// How a process counts in `pg_stat_replication_blockers`. Those of Postgres-R don't.
+fn kind_of(slot: &ProcSlot) -> Option<Kind> {
     match slot.part()? {
-        Part::Session if slot.ride_ticket.load(Ordering::SeqCst) >= who.id => None,
         Part::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
         Part::Session | Part::Parallel => Some(Kind::Session),
         Part::Autovacuum => Some(Kind::Autovacuum),

@@ -8,7 +8,7 @@ use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::{self, Column, Handle, HashProc};
-use crate::pg::{extensions, local, rebuild, roles, search, sys, tuple};
+use crate::pg::{extensions, guess, local, rebuild, roles, search, sys, tuple};
 use crate::row::image::{self, Values};
 use crate::row::layout::{Attr, Attrs, Span};
 use crate::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
@@ -77,6 +77,8 @@ pub struct Relation {
     pub row_types: Vec<u32>,
     /// Unique indexes other than `identity_index`.
     pub uniques: Vec<Unique>,
+    /// Whether the keys of all unique indexes are hashed without any code of a user.
+    pub has_inert_keys: bool,
     /// Indexes that can be searched by leading columns or ranges.
     pub sorted: Vec<Sorted>,
     /// Definitions of the indexes that have expressions or a predicate.
@@ -400,6 +402,7 @@ fn build(rel: Handle) -> Result<Relation> {
         has_own_xid: extensions::own_xid_column(rel).is_some(),
         row_types: Vec::new(),
         uniques: Vec::new(),
+        has_inert_keys: true,
         sorted: Vec::new(),
         definitions: None,
         exclusive: false,
@@ -552,6 +555,7 @@ fn add_index(
     if !form.indislive || !form.indisunique && !relation::is_sorted(index) {
         return Ok(());
     }
+    rel.has_inert_keys &= !form.indisunique || guess::is_inert(index)?;
     let own_columns = relation::columns(index);
     let mut hashes = Vec::with_capacity(keys.len());
     for (i, key) in keys.iter().enumerate() {

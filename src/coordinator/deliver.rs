@@ -88,7 +88,7 @@ impl Coordinator {
         if (id.member, id.incarnation) == (self.config.me, self.config.incarnation) {
             own = self.in_flight.delivered(id.number);
             let wrong = match &own {
-                Some(own) if message::is_same(own.payload(), &delivery.payload) => None,
+                Some(own) if own.payload().equals(&delivery.payload) => None,
                 Some(_) => Some("with other content: a copy of this server has been at work"),
                 None => Some("out of its turn"),
             };
@@ -99,23 +99,11 @@ impl Coordinator {
         }
         match message::parse(&delivery.payload) {
             Ok(Message::Changeset(report, bytes)) => {
-                let (own, stamp) = (
-                    own.and_then(Own::into_worker),
-                    message::stamp(&delivery.payload),
-                );
-                match stamp.filter(|stamp| !stamp.is_valid(&self.replicated.directory)) {
-                    Some(stamp) => {
-                        let relation = stamp.relation();
-                        self.verdict(
-                            own.map(|own| own.ticket),
-                            Outcome::Unstamped { relation },
-                            out,
-                        );
-                    }
-                    None => self.changeset(&delivery, bytes, own, out),
+                // Only a member of release 0.4.0 waits for the verdict on a stamped changeset.
+                let stamp = message::stamp(&delivery.payload);
+                if stamp.is_none_or(|stamp| stamp.is_valid(&self.replicated.directory)) {
+                    self.changeset(&delivery, bytes, own.and_then(Own::into_worker), out);
                 }
-                let claim = stamp.and_then(|_| message::claim(&delivery.payload));
-                out.extend(claim.map(|claim| Effect::RideEnded(id.member, claim)));
                 self.replicated.report(id.member, report);
             }
             Ok(Message::Status(report, point)) => {

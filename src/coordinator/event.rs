@@ -113,17 +113,6 @@ pub enum Event {
         /// What it says about its locks, if the group locks across members.
         claim: Option<Claim>,
     },
-    /// A worker multicasts a changeset whose locks travel with it.
-    Ride {
-        /// Process slot of the worker.
-        worker: u32,
-        /// Number of the multicast.
-        ticket: u64,
-        /// A [`crate::locks::ride::Ride`], and the changeset.
-        content: Chunks,
-        /// What it says about its locks.
-        claim: Claim,
-    },
     /// A worker sends a fragment ahead of its changeset. The answer is [`Outcome::Fragment`]. All
     /// fragments come before [`Event::Multicast`].
     Fragment {
@@ -371,8 +360,6 @@ pub enum Effect {
         /// What it says about its locks.
         claim: Option<Claim>,
     },
-    /// A changeset of some member whose locks have travelled with it has got its verdict.
-    RideEnded(MemberId, Claim),
     /// This member can't apply a changeset, for this reason. It goes on voting, but its state is
     /// [`GroupState::Failed`]. Its helpers and the sessions of its database must end.
     Witness(String),
@@ -456,11 +443,6 @@ pub enum Outcome {
     BelowFloor,
     /// The member has lost its tenure, and so the locks of the transaction (40001).
     Fenced,
-    /// The leader has not taken the locks that travelled with the changeset.
-    Unstamped {
-        /// OID of the relation in which one was not free, or 0.
-        relation: u32,
-    },
     /// The changeset does not agree with the prepared transactions.
     Refused(Refusal),
     /// The result for one fragment. It may come after the worker has multicast the changeset.

@@ -23,10 +23,11 @@
 //! | applied | position of a transaction's first fragment u64, number of its fragments that were streamed u64 |
 //! | swap | a message of a hot swap, as in [`super::swap::message`] |
 //! | claimed changeset | a [`Claim`], then the changeset |
-//! | riding changeset | a [`Claim`], a [`Ride`], then the changeset |
+//! | stamped changeset, of release 0.4.0 | a [`Claim`], a [`Stamp`], a list of locks, then the changeset |
 //! | locks | an [`Order`] |
 //! | fragment of a further database | OID of the database u32, then the fragment |
 
+use super::stamp::Stamp;
 use crate::changeset;
 use crate::changeset::fragment::{FRAGMENTS_OF_BYTES, FragmentHead, FragmentsOf, fragment_head};
 use crate::codec::Codec;
@@ -35,7 +36,6 @@ use crate::ids::{Gid, MemberId};
 use crate::limits::RESERVED_RELATIONS_MAX;
 use crate::locks::directory::{Claim, Order};
 use crate::locks::key::Lock;
-use crate::locks::ride::{Ride, Stamp};
 use bytes::Bytes;
 use std::fmt;
 
@@ -58,7 +58,7 @@ const KIND_CLAIMED: u8 = 9;
 const KIND_LOCKS: u8 = 10;
 const KIND_FRAGMENT_IN: u8 = 11;
 const KIND_UNPIN: u8 = 12;
-const KIND_RIDING: u8 = 13;
+const KIND_STAMPED: u8 = 13;
 
 const RESERVE_BYTES: usize = ENVELOPE_BYTES + 4 * RESERVED_RELATIONS_MAX;
 const RELEASE_BYTES: usize = ENVELOPE_BYTES + 16;
@@ -145,8 +145,7 @@ pub mod feature {
     pub const PLAIN_WRITERS: u8 = 20;
     /// Templates that are copied ahead of CREATE DATABASE.
     pub const TEMPLATE_COPIES: u8 = 21;
-    /// Locks that travel with their changeset.
-    pub const RIDES: u8 = 22;
+    // 22 stands for stamped changesets, which this release only reads.
     /// Members that tell each other which LSNs their sessions have read.
     pub const LSN_READINGS: u8 = 23;
     /// Notifications that name their session.
@@ -271,60 +270,37 @@ pub fn changeset(sender: impl Into<Sender>, changeset: Chunks) -> Chunks {
 /// Encodes [`Message::Changeset`] of a group that locks across members.
 #[must_use]
 pub fn claimed(sender: impl Into<Sender>, claim: Claim, changeset: Chunks) -> Chunks {
-    behind_claim(KIND_CLAIMED, sender, claim, changeset)
-}
-
-/// The same if `content` begins with a [`Ride`].
-#[must_use]
-pub fn riding(sender: impl Into<Sender>, claim: Claim, content: Chunks) -> Chunks {
-    behind_claim(KIND_RIDING, sender, claim, content)
-}
-
-fn behind_claim(kind: u8, sender: impl Into<Sender>, claim: Claim, content: Chunks) -> Chunks {
     let mut out = [0; CLAIMED_BYTES];
-    envelope(&mut out, kind, sender);
+    envelope(&mut out, KIND_CLAIMED, sender);
     out[ENVELOPE_BYTES..].copy_from_slice(&claim.encode());
-    content.behind(Bytes::from_owner(out))
+    changeset.behind(Bytes::from_owner(out))
 }
 
-/// The ride of a changeset that has one, and where the changeset begins.
-fn ride(payload: &[u8]) -> Option<(Ride, usize)> {
+/// The stamp of a changeset that has one, and where the changeset begins.
+fn stamped(payload: &[u8]) -> Option<(Stamp, usize)> {
     let mut rest = payload
         .get(CLAIMED_BYTES..)
-        .filter(|_| payload[0] == KIND_RIDING)?;
-    Ride::get(&mut rest).map(|ride| (ride, payload.len() - rest.len()))
+        .filter(|_| payload[0] == KIND_STAMPED)?;
+    let stamp = Stamp::get(&mut rest)?;
+    Vec::<Lock>::get(&mut rest)?;
+    Some((stamp, payload.len() - rest.len()))
 }
 
 /// The stamp of a delivered changeset whose locks have travelled with it.
 #[must_use]
 pub fn stamp(payload: &[u8]) -> Option<Stamp> {
-    ride(payload).map(|(ride, _)| ride.stamp)
+    stamped(payload).map(|(stamp, _)| stamp)
 }
 
-/// Such a message with a stamp in place of its locks. `None` for any other.
-pub fn stamped(payload: &Chunks, stamp: impl FnOnce(Claim, &[Lock]) -> Stamp) -> Option<Chunks> {
-    let payload = (payload.first() == Some([KIND_RIDING])).then(|| payload.joined())?;
-    let (Ride { locks, .. }, changeset_at) = ride(&payload)?;
-    let stamped = Ride {
-        stamp: stamp(claim(&payload)?, &locks),
-        locks: Vec::new(),
-    };
-    let mut head = payload[..CLAIMED_BYTES].to_vec();
-    stamped.put(&mut head);
-    Some(Chunks::from(payload.slice(changeset_at..)).behind(head))
-}
-
-/// Whether a delivered payload is the one that was sent, but for a stamp.
-#[must_use]
-pub fn is_same(sent: &Chunks, delivered: &[u8]) -> bool {
-    let Some((_, changeset_at)) = ride(delivered) else {
-        return sent.equals(delivered);
-    };
-    let changeset = &delivered[changeset_at..];
-    let own = sent
-        .clone()
-        .skip(sent.len().saturating_sub(changeset.len()));
-    sent.first::<CLAIMED_BYTES>().as_ref() == delivered.first_chunk() && own.equals(changeset)
+/// Encodes such a changeset, as release 0.4.0 does.
+#[cfg(test)]
+pub(super) fn with_stamp(claim: Claim, stamp: Stamp, locks: Vec<Lock>, changeset: &[u8]) -> Bytes {
+    let content = [&stamp.encoded(), &locks.encoded(), changeset].concat();
+    let mut payload = claimed(Report::default(), claim, content.into())
+        .joined()
+        .to_vec();
+    payload[0] = KIND_STAMPED;
+    payload.into()
 }
 
 /// Encodes [`Message::Locks`].
@@ -452,7 +428,7 @@ pub fn parse(payload: &Bytes) -> Result<Message, MessageError> {
         KIND_CLAIMED if claim(payload).is_some() => {
             Ok(Message::Changeset(report, payload.slice(CLAIMED_BYTES..)))
         }
-        KIND_RIDING => (ride(payload).filter(|_| claim(payload).is_some()))
+        KIND_STAMPED => (stamped(payload).filter(|_| claim(payload).is_some()))
             .map(|(_, at)| Message::Changeset(report, payload.slice(at..)))
             .ok_or(MessageError::Length(payload.len())),
         KIND_LOCKS => Order::decode(&payload[ENVELOPE_BYTES..])
@@ -531,7 +507,7 @@ pub fn capabilities(payload: &[u8]) -> Capabilities {
 #[must_use]
 pub fn claim(payload: &[u8]) -> Option<Claim> {
     let bytes = payload.get(ENVELOPE_BYTES..CLAIMED_BYTES)?;
-    matches!(payload[0], KIND_CLAIMED | KIND_RIDING).then(|| Claim::decode(bytes))?
+    matches!(payload[0], KIND_CLAIMED | KIND_STAMPED).then(|| Claim::decode(bytes))?
 }
 
 /// The role of the sender of a delivered payload.
@@ -694,34 +670,25 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_a_ride_and_of_its_stamp() {
+    fn golden_bytes_of_stamped_changesets() {
         let lock = Lock::new(Space(0x0102, 0), 3, Mode::Write);
-        let ride = Ride {
-            stamp: Stamp::Missing {},
-            locks: vec![lock],
-        };
-        let content = Chunks::from(b"rows".to_vec()).behind(ride.encoded());
-        let sent = riding(REPORT, Claim::default(), content);
-        assert_eq!(sent.first(), Some([13, 4]));
-        let golden = b"\0\x01\0\0\0\x02\x01\0\0\x03\0\0\0\0\0\0\0\x05rows";
-        assert_eq!(sent.joined()[CLAIMED_BYTES..], golden[..]);
-
-        let granted = Stamp::Granted { version: 0x0203 };
-        let stamper = |_, locks: &[Lock]| {
-            assert_eq!(locks, [lock]);
-            granted
-        };
-        let bytes = stamped(&sent, stamper).expect("it rides").joined();
-        assert_eq!(
-            bytes[CLAIMED_BYTES..],
-            b"\x01\x03\x02\0\0\0\0\0\0\0\0\0\0rows"[..]
-        );
-        assert_eq!(stamp(&bytes), Some(granted));
-        assert_eq!(parse(&bytes), Ok(Message::Changeset(REPORT, "rows".into())));
-        assert!(is_same(&sent, &bytes) && is_same(&sent, &sent.joined()));
-        assert!(!is_same(&sent, &[&bytes[..bytes.len() - 1], b"z"].concat()));
-        let plain = claimed(REPORT, Claim::default(), ride.encoded().into());
-        assert_eq!(stamped(&plain, stamper), None);
+        let unstamped = &b"\0\x01\0\0\0\x02\x01\0\0\x03\0\0\0\0\0\0\0\x05rows"[..];
+        let granted = &b"\x01\x03\x02\0\0\0\0\0\0\0\0\0\0rows"[..];
+        for (wanted, locks, golden) in [
+            (Stamp::Missing {}, vec![lock], unstamped),
+            (Stamp::Granted { version: 0x0203 }, vec![], granted),
+        ] {
+            let bytes = with_stamp(Claim::default(), wanted, locks, b"rows");
+            assert_eq!(
+                (&bytes[..2], &bytes[CLAIMED_BYTES..]),
+                (&[13, 4][..], golden)
+            );
+            assert_eq!(stamp(&bytes), Some(wanted));
+            let changeset = Message::Changeset(Report::default(), "rows".into());
+            assert_eq!(parse(&bytes), Ok(changeset));
+        }
+        let plain = claimed(REPORT, Claim::default(), granted.to_vec().into());
+        assert_eq!(stamp(&plain.joined()), None);
     }
 
     #[test]
@@ -748,7 +715,7 @@ mod tests {
     proptest! {
         #[test]
         fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = stamped(&Chunks::from(bytes.clone()).behind(vec![KIND_RIDING]), |_, _| Stamp::Missing {});
+            let _ = stamp(&[&[KIND_STAMPED], &bytes[..]].concat());
             let _ = parse(&Bytes::from(bytes));
         }
 

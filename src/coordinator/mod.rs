@@ -22,6 +22,7 @@ mod pool;
 mod replicated;
 mod reserving;
 pub mod row_check;
+pub mod stamp;
 mod step;
 mod streaming;
 pub mod supervisor;

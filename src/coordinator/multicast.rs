@@ -13,18 +13,28 @@ use crate::gcs::{Chunks, Refused};
 use crate::group_state::GroupState;
 use crate::ids::MessageId;
 use crate::limits::IN_FLIGHT_MAX;
-use crate::locks::directory::Order;
+use crate::locks::directory::{Claim, Order};
 
 impl Coordinator {
-    /// Accepts the message with a worker's changeset. That is checked when it is delivered, here as
-    /// on every member.
-    pub(super) fn multicast(&mut self, ticket: Ticket, message: Chunks, out: &mut Vec<Effect>) {
+    /// Accepts a changeset from a worker.
+    pub(super) fn multicast(
+        &mut self,
+        ticket: Ticket,
+        changeset: Chunks,
+        claim: Option<Claim>,
+        out: &mut Vec<Effect>,
+    ) {
         if self.state != GroupState::Online || self.stopping {
             return self.verdict(Some(ticket), Outcome::NotPrimary, out);
         }
         if self.in_flight.changesets() >= IN_FLIGHT_MAX {
             return self.verdict(Some(ticket), Outcome::Busy, out);
         }
+        // The changeset is checked when it is delivered, here as on every member.
+        let message = match claim {
+            Some(claim) => message::claimed(self.sender(), claim, changeset),
+            None => message::changeset(self.sender(), changeset),
+        };
         self.reported.0 = self.progress;
         self.quiet_ticks = 0;
         self.in_flight.hold(ticket, message);

@@ -188,22 +188,7 @@ impl Coordinator {
                 ticket,
                 changeset,
                 claim,
-            } => {
-                let message = match claim {
-                    Some(claim) => message::claimed(self.sender(), claim, changeset),
-                    None => message::changeset(self.sender(), changeset),
-                };
-                self.multicast((worker, ticket), message, out);
-            }
-            Event::Ride {
-                worker,
-                ticket,
-                content,
-                claim,
-            } => {
-                let message = message::riding(self.sender(), claim, content);
-                self.multicast((worker, ticket), message, out);
-            }
+            } => self.multicast((worker, ticket), changeset, claim, out),
             Event::Fragment {
                 worker,
                 ticket,
@@ -537,7 +522,6 @@ impl Coordinator {
     fn refuse_after_the_end(&mut self, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Multicast { worker, ticket, .. }
-            | Event::Ride { worker, ticket, .. }
             | Event::ReadBarrier { worker, ticket }
             | Event::OrderBarrier { worker, ticket }
             | Event::Reserve { worker, ticket, .. }

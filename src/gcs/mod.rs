@@ -218,9 +218,6 @@ pub trait Gcs {
     fn answers_missing(&self) -> usize;
     /// Whether messages wait from now on, so that more of them share an entry of the log.
     fn hold(&mut self, holds: bool);
-    /// On the leader, lets `stamp` replace the messages that members have sent since the last call.
-    /// A message that goes to a later leader is shown there as it was sent.
-    fn stamp(&mut self, stamp: &mut dyn FnMut(MemberId, &Chunks) -> Option<Chunks>);
     /// Passes an input to the engine. [`Gcs::drain`] returns the effects.
     fn step(&mut self, input: Input);
     /// Appends outputs to `out`. Must be called again until there are none.

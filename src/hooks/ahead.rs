@@ -1,7 +1,7 @@
-//! Queries and their nodes, as reported by the executor and by COPY.
+//! The start and the end of queries and of COPY.
 
-use crate::pg::guard::{boundary, boundary_nofail};
-use crate::pg::plan_rows::{Node, Query};
+use crate::pg::guard::boundary;
+use crate::pg::plan_rows::Query;
 use crate::pg::sys;
 use crate::worker::ahead;
 
@@ -28,22 +28,5 @@ extern "C" fn pgr_do_copy_runs(query: Query) {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_query_done(query: Query) {
-    boundary_nofail(|| ahead::query_done(query));
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_next_row(node: Node, slot: *mut *mut sys::TupleTableSlot) -> bool {
-    let row = boundary(|| ahead::next_row(node));
-    // SAFETY: PostgreSQL passes a variable of its own.
-    row.inspect(|row| unsafe { slot.write(*row) }).is_some()
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_bound_rows(node: Node, count: i64) {
-    boundary_nofail(|| ahead::bound(node, usize::try_from(count).ok()));
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_rescan_rows(node: Node) {
-    boundary_nofail(|| ahead::rescan(node));
+    boundary(|| ahead::query_done(query));
 }

@@ -36,6 +36,7 @@ unsafe extern "C" fn pgr_do_capture_insert(
             Tuple::from_raw(original),
         )
     };
+    boundary(|| worker::ahead::before_new(rel, stored));
     capture(|| change::insert(rel, stored, original));
 }
 

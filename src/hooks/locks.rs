@@ -9,6 +9,7 @@ use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
+use crate::worker::ahead;
 use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
 use std::ffi::{c_char, c_int};
@@ -66,8 +67,14 @@ unsafe extern "C" fn pgr_do_lock_row(
         sys::LockWaitError => Policy::Fail,
         _ => Policy::Wait,
     };
-    let usage = Use::lock(mode);
-    boundary(|| rows::before_old(rel, Place { tid, command }, usage, policy))
+    before_old(rel, Place { tid, command }, Use::lock(mode), policy)
+}
+
+fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> bool {
+    boundary(|| {
+        Ok(ahead::before_old(rel, place, usage, policy)?
+            && rows::before_old(rel, place, usage, policy)?)
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -85,7 +92,7 @@ unsafe extern "C" fn pgr_do_lock_old_row(
         )
     };
     let usage = new.map_or(Use::Delete, Use::Update);
-    boundary(|| rows::before_old(rel, Place { tid, command }, usage, Policy::Wait));
+    before_old(rel, Place { tid, command }, usage, Policy::Wait);
 }
 
 #[unsafe(no_mangle)]
@@ -97,18 +104,23 @@ extern "C" fn pgr_do_lock_catalog_row(catalog: u32, &tid: &sys::ItemPointerData)
 unsafe extern "C" fn pgr_do_lock_new_row(rel: sys::Relation, tuple: sys::HeapTuple) -> bool {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
-    boundary(|| rows::before_new(rel, tuple))
+    boundary(|| Ok(!ahead::before_new(rel, tuple)? && rows::before_new(rel, tuple)?))
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_await_duplicate(
     rel: sys::Relation,
     &tid: &sys::ItemPointerData,
-    command: u32,
 ) -> bool {
     // SAFETY: the relation is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    boundary(|| rows::await_duplicate(rel, Place { tid, command }))
+    // With the last command, a row that the same statement has inserted is current, too.
+    let command = u32::MAX;
+    let place = Place { tid, command };
+    boundary(|| {
+        ahead::before_old(rel, place, Use::Duplicate, Policy::Wait)?;
+        rows::await_duplicate(rel, place)
+    })
 }
 
 #[unsafe(no_mangle)]

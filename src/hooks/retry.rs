@@ -3,7 +3,6 @@
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::query::{self, Message};
 use crate::pg::sys;
-use crate::worker::locks::{ride, rows};
 use crate::worker::retry;
 use std::ffi::{c_char, c_int};
 use std::slice;
@@ -54,30 +53,4 @@ unsafe extern "C" fn pgr_repeat_message(body: *mut Message) {
     // SAFETY: the buffer into which the main loop reads messages.
     let body = unsafe { &mut *body };
     boundary(|| retry::read_next(body));
-}
-
-/// See postgres_r_ride.h.
-#[unsafe(no_mangle)]
-pub static mut pgr_rides: bool = false;
-
-/// Likewise.
-#[unsafe(no_mangle)]
-pub static mut pgr_has_seed: bool = false;
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_before_effect() {
-    boundary(rows::settle);
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_before_function(function: sys::Oid) {
-    boundary(|| match ride::can_repeat(function)? {
-        true => Ok(()),
-        false => rows::settle(),
-    });
-}
-
-#[unsafe(no_mangle)]
-extern "C" fn pgr_do_withholds_output() -> bool {
-    boundary_nofail(ride::withholds_output)
 }

@@ -6,7 +6,7 @@ use crate::commands::exports;
 use crate::member::collations;
 use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
-use crate::pg::{snapshots, sys, transaction};
+use crate::pg::{guess, snapshots, sys, transaction};
 use crate::process::phase::Phase;
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
@@ -93,7 +93,10 @@ extern "C" fn on_subxact(
             unlogged::forget(ended);
             serializable::subtransaction_aborted();
             victim::subtransaction_aborted();
-            locks::subtransaction_aborted(ended);
+            // A guess has taken no lock of the group, and the statement still needs its early ones.
+            if !guess::has_succeeded() {
+                locks::subtransaction_aborted(ended);
+            }
             large::subtransaction_aborted();
             // Its locks no longer tell that it has read anything.
             snapshots::set_fixed(true);

@@ -7,7 +7,6 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, sys};
 use crate::utility::{self, classify};
 use crate::worker::foreign;
-use crate::worker::locks::rows;
 use crate::worker::two_phase::{self, Turn};
 use std::ffi::{CStr, c_char, c_void};
 
@@ -46,7 +45,7 @@ unsafe extern "C" fn pgr_do_foreign_write(rel: sys::Relation) {
     // SAFETY: PostgreSQL passes an open relation.
     let rel = unsafe { Handle::from_raw(rel) };
     if !classify::is_explained_only() {
-        boundary(|| rows::settle().and_then(|()| foreign::before_write(&relation::name(rel))));
+        boundary(|| foreign::before_write(&relation::name(rel)));
     }
 }
 

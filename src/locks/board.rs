@@ -24,7 +24,6 @@ pub struct Board {
     pub(super) has_peers: AtomicBool,
     /// This member is the home of all spaces.
     pub(super) serves_all: AtomicBool,
-    pub(super) has_leading_home: AtomicBool,
     pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
@@ -72,7 +71,6 @@ impl Default for Board {
             has_lease: AtomicBool::default(),
             has_peers: AtomicBool::default(),
             serves_all: AtomicBool::default(),
-            has_leading_home: AtomicBool::default(),
             leads: AtomicBool::default(),
             has_readers: AtomicBool::default(),
             tenure: AtomicU64::default(),
@@ -116,12 +114,6 @@ impl Board {
     #[must_use]
     pub fn serves_all(&self) -> bool {
         self.serves_all.load(Relaxed)
-    }
-
-    /// Whether another member leads, and is the home of any space. It is only a hint.
-    #[must_use]
-    pub fn has_leading_home(&self) -> bool {
-        self.has_leading_home.load(Relaxed)
     }
 
     /// Whether this member was the leader at the last tick.

@@ -18,27 +18,15 @@ pub(super) struct Name {
     pub space: Space,
     /// The round of row locks; 0 for others.
     pub round: u32,
-    /// Whether they have come with a changeset. Only its delivery releases them.
-    pub rides: bool,
 }
 
 impl Name {
-    fn new(owner: Owner, space: Space, round: u32) -> Name {
-        Name {
-            owner,
-            space,
-            round: if space.is_relation() { round } else { 0 },
-            rides: false,
-        }
-    }
-
     /// All names of a session.
     pub fn of(owner: Owner) -> impl RangeBounds<Name> {
         let bound = |n| Name {
             owner,
             space: Space(n, n),
             round: n,
-            rides: n != 0,
         };
         bound(0)..=bound(u32::MAX)
     }
@@ -90,18 +78,13 @@ impl Holdings {
     }
 
     pub fn hold(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, round: u32) {
-        self.add(table, Name::new(owner, lock.key.space, round), lock);
-    }
-
-    pub fn hold_riding(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock, round: u32) {
+        let space = lock.key.space;
+        let round = if space.is_relation() { round } else { 0 };
         let name = Name {
-            rides: true,
-            ..Name::new(owner, lock.key.space, round)
+            owner,
+            space,
+            round,
         };
-        self.add(table, name, lock);
-    }
-
-    fn add(&mut self, table: &mut Table<'_>, name: Name, lock: Lock) {
         let number = *self.open.entry(name).or_insert_with(|| {
             self.last_number += 1;
             let batch = Batch {
@@ -123,8 +106,7 @@ impl Holdings {
     pub fn release(&mut self, table: &mut Table<'_>, owner: Owner, lock: Lock) -> bool {
         let own = self
             .held(lock.key)
-            .filter(|(_, holder)| *holder == (owner, lock.mode))
-            .filter(|((number, _), _)| !self.batches[number].name.rides);
+            .filter(|(_, holder)| *holder == (owner, lock.mode));
         let Some((place @ (number, at), _)) = own.last() else {
             return false;
         };

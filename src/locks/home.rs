@@ -276,18 +276,6 @@ impl Home {
     /// has locks here.
     pub fn note_end(&mut self, owner: Owner, round: u32, gid: Gid) -> bool {
         self.ended.insert(owner, (round, gid));
-        self.has_locks(owner)
-    }
-
-    /// Releases the locks that have come with a changeset of this round.
-    pub fn end_ride(&mut self, table: &mut Table<'_>, owner: Owner, round: u32) {
-        self.end(table, Name::of(owner), Gid::ZERO, |name| {
-            name.rides && name.round == round
-        });
-    }
-
-    /// Whether a session of another member has locks here.
-    pub fn has_locks(&self, owner: Owner) -> bool {
         self.holdings.names(Name::of(owner)).next().is_some()
     }
 

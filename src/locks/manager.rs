@@ -7,7 +7,6 @@ mod granting;
 mod homes;
 mod promises;
 mod questions;
-mod stamps;
 mod surveys;
 mod tenure;
 mod ticks;

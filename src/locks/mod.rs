@@ -14,7 +14,6 @@ pub mod key;
 mod link;
 pub mod manager;
 pub mod request;
-pub mod ride;
 pub mod server;
 pub mod stock;
 pub mod survey;

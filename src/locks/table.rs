@@ -85,16 +85,6 @@ const fn strength(mode: Mode) -> usize {
     }
 }
 
-/// Who grants the locks of a realm.
-#[derive(Clone, Copy, Default, Debug)]
-#[repr(C)]
-pub(super) struct Served {
-    /// Its epoch if this member does, else 0.
-    pub epoch: u64,
-    /// Whether another member does that leads. It is only a hint.
-    pub by_leader: bool,
-}
-
 /// The part of the table that has a fixed size. All bytes 0 are its initial state.
 #[derive(Debug)]
 #[repr(C)]
@@ -111,9 +101,10 @@ pub struct Head {
     withholds_advisory: bool,
     /// No grant names a lower GID.
     floor: Gid,
-    default: Served,
-    /// The relations with a home of their own, sorted.
-    homes: [(Space, Served); LOCK_HOMES_MAX],
+    /// Epoch of the default home if this member serves it, else 0.
+    default: u64,
+    /// The same for the relations with a home of their own, sorted.
+    homes: [(Space, u64); LOCK_HOMES_MAX],
     home_count: usize,
     /// Transactions of this member since the manager has looked, by space.
     uses: [u32; USE_BUCKETS],
@@ -134,8 +125,8 @@ impl Default for Head {
             wholes: 0,
             withholds_advisory: false,
             floor: Gid::ZERO,
-            default: Served::default(),
-            homes: [Default::default(); LOCK_HOMES_MAX],
+            default: 0,
+            homes: [(Space::DEFAULT, 0); LOCK_HOMES_MAX],
             home_count: 0,
             uses: [0; USE_BUCKETS],
             buckets: [Bucket::default(); BUCKETS],
@@ -179,20 +170,10 @@ impl Table<'_> {
 
     /// Epoch in which this member serves a space; 0 if it does not.
     fn served(&self, space: Space) -> u64 {
-        self.realm(space).epoch
-    }
-
-    /// Whether the home of a space is another member that leads.
-    #[must_use]
-    pub fn has_leading_home(&self, space: Space) -> bool {
-        self.realm(space).by_leader
-    }
-
-    fn realm(&self, space: Space) -> Served {
         let homes = &self.head.homes[..self.head.home_count];
         match homes.binary_search_by_key(&space, |home| home.0) {
             Ok(at) => homes[at].1,
-            Err(_) if space.is(Space::BARS) => Served::default(),
+            Err(_) if space.is(Space::BARS) => 0,
             Err(_) => self.head.default,
         }
     }
@@ -581,14 +562,14 @@ impl Table<'_> {
             .map(|record| (record.slot, record.lock()))
     }
 
-    /// Says who serves each realm. Spaces are sorted.
-    pub(super) fn serve(&mut self, realms: impl Iterator<Item = (Space, Served)>) {
-        (self.head.default, self.head.home_count) = Default::default();
-        for (space, served) in realms {
+    /// Says what this member serves: the epoch of each realm, or 0. Spaces are sorted.
+    pub(super) fn serve(&mut self, realms: impl Iterator<Item = (Space, u64)>) {
+        (self.head.default, self.head.home_count) = (0, 0);
+        for (space, epoch) in realms {
             if space == Space::DEFAULT {
-                self.head.default = served;
+                self.head.default = epoch;
             } else {
-                self.head.homes[self.head.home_count] = (space, served);
+                self.head.homes[self.head.home_count] = (space, epoch);
                 self.head.home_count += 1;
             }
         }

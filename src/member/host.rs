@@ -29,9 +29,7 @@ use crate::gcs::{Leadership, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
-use crate::locks::key::Lock;
 use crate::locks::manager::Surroundings;
-use crate::locks::ride::Stamp;
 use crate::pg::guard::PgError;
 use crate::pg::{elog, guc, healing, shmem, sys};
 use crate::process::announce::announce;
@@ -270,7 +268,6 @@ impl Host for PgHost {
                 ticket,
                 reason: refusal.to_bits(),
             },
-            Outcome::Unstamped { relation } => ToWorker::Unstamped { ticket, relation },
             Outcome::Fenced => ToWorker::Fenced { ticket },
             Outcome::Pass { gid } => return self.outbox.pass(SlotNo(worker), ticket, gid),
             Outcome::Conflict {
@@ -570,14 +567,6 @@ impl Host for PgHost {
         if claim.is_some() {
             self.supervisor.monitor.wrote(origin);
         }
-    }
-
-    fn stamp(&mut self, origin: MemberId, claim: Claim, locks: &[Lock]) -> Stamp {
-        self.locks.manager.stamp(origin, claim, locks)
-    }
-
-    fn ride_ended(&mut self, origin: MemberId, claim: Claim) {
-        self.locks.manager.ride_ended(origin, claim);
     }
 }
 

@@ -34,20 +34,6 @@ pub fn can_abort() -> bool {
     unsafe { sys::QueryCancelHoldoffCount == 0 }
 }
 
-/// Whether the process serves no interrupts here, for example because it has a lightweight lock.
-#[must_use]
-pub fn holds_interrupts() -> bool {
-    // SAFETY: a variable of this process.
-    unsafe { sys::InterruptHoldoffCount != 0 }
-}
-
-/// Whether the session has chosen a seed for its random values.
-#[must_use]
-pub fn has_seed() -> bool {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_has_seed }
-}
-
 /// Whether the current command ends the transaction, or may turn out to do so.
 #[must_use]
 pub fn is_ending() -> bool {

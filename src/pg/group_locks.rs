@@ -145,15 +145,6 @@ pub fn live_row(rel: Handle, place: Place, is_key_share: bool) -> Result<Option<
     Ok((!copy.is_null()).then_some(Tuple(copy)))
 }
 
-/// Whether [`live_row`] finds the row.
-pub fn is_live(rel: Handle, place: Place, is_key_share: bool) -> Result<bool> {
-    let copy = live_row(rel, place, is_key_share)?;
-    // SAFETY: a copy that nobody else has, in one piece.
-    Ok(copy
-        .inspect(|copy| unsafe { sys::pfree(copy.0.cast()) })
-        .is_some())
-}
-
 /// Lets a lock that the process has last until the end of the transaction or savepoint.
 pub fn keep(catalog: u32, object: u32, mode: c_int) -> Result<()> {
     // SAFETY: plain integers.

@@ -17,6 +17,7 @@ pub mod group_locks;
 pub mod guard;
 pub mod guard_test;
 pub mod guc;
+pub mod guess;
 pub mod healing;
 pub mod heap;
 pub mod index;

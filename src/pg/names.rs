@@ -70,12 +70,10 @@ pub fn creation_schema(names: &sys::List) -> Result<u32> {
     })
 }
 
-/// The schema into which a relation with this name would go.
-pub fn relation_creation_schema(name: &sys::RangeVar) -> Result<u32> {
+/// The schema into which a relation with this name would go, if that exists.
+pub fn relation_creation_schema(name: &sys::RangeVar) -> Result<Option<u32>> {
     // SAFETY: a node of the parser.
-    guard::call(0, |out, e| unsafe {
-        sys::pgr_shim_relation_creation_schema(name, out, e)
-    })
+    find(|out, e| unsafe { sys::pgr_shim_relation_creation_schema(name, out, e) })
 }
 
 /// Whether this is the session's temporary schema.

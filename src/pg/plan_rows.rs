@@ -1,10 +1,10 @@
-//! Running queries, and the rows that their ModifyTable and LockRows nodes get.
+//! Running queries, and the rows that their ModifyTable and LockRows nodes are going to get.
 
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::{list, sys};
 use smallvec::SmallVec;
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CString, c_int, c_void};
 use std::ptr::null_mut;
 
 /// Most tables of one FOR UPDATE whose rows are looked at.
@@ -15,45 +15,7 @@ const TARGETS_MAX: usize = 8;
 #[repr(transparent)]
 pub struct Query(*mut sys::EState);
 
-/// A call of a volatile function.
-#[derive(Debug)]
-pub struct Call {
-    /// Its name in C; empty in other languages.
-    pub symbol: String,
-    /// The sequence that is its constant argument, or 0.
-    pub sequence: u32,
-}
-
-/// The name in C of a volatile function that is written in that language. A function of another one
-/// is set up together with the handler of its language.
-pub fn volatile_symbol(function: u32) -> Result<Option<String>> {
-    // SAFETY: in a transaction; the result is null or a C string.
-    let symbol = unsafe {
-        let text = guard::call(std::ptr::null(), |out, e| {
-            sys::pgr_shim_volatile_symbol(function, out, e)
-        })?;
-        super::text::optional(text)
-    };
-    let symbol = symbol.filter(|symbol| !symbol.is_empty());
-    Ok(symbol.map(|symbol| symbol.to_string_lossy().into_owned()))
-}
-
-/// What a plan does besides reading tables.
-#[derive(Debug)]
-pub struct PlanFacts {
-    /// Its calls of volatile functions.
-    pub calls: Vec<Call>,
-    /// Whether a node may take only some rows of its child.
-    pub may_stop: bool,
-}
-
 impl Query {
-    /// The state of a query that is ready to run.
-    #[must_use]
-    pub fn of(query: &sys::QueryDesc) -> Query {
-        Query(query.estate)
-    }
-
     /// Has a function called with the query when that is freed, also after an error.
     pub fn on_end(self, function: extern "C" fn(Query)) -> Result<()> {
         type Callback = unsafe extern "C" fn(*mut c_void);
@@ -69,46 +31,80 @@ impl Query {
         // SAFETY: a live query.
         unsafe { (*self.0).es_output_cid }
     }
+}
 
-    /// `None` if the plan has a node whose work is not known. The query must have a plan.
-    pub fn facts(self) -> Result<Option<PlanFacts>> {
-        // SAFETY: a live query. All bytes 0 are no facts.
-        let facts = guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
-            sys::pgr_shim_plan_facts((*self.0).es_plannedstmt, out, e)
+/// The plan of a query, from the start of its run until the query is done.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    root: *mut sys::PlanState,
+    owner: sys::ResourceOwner,
+}
+
+impl Plan {
+    /// That of a query which is about to run.
+    #[must_use]
+    pub fn of(query: &sys::QueryDesc) -> Plan {
+        Plan {
+            root: query.planstate,
+            // SAFETY: a variable of this process.
+            owner: unsafe { sys::CurrentResourceOwner },
+        }
+    }
+
+    /// Its query.
+    #[must_use]
+    pub fn query(self) -> Query {
+        // SAFETY: a live node.
+        Query(unsafe { (*self.root).state })
+    }
+
+    /// The names in C of the volatile functions that it calls. `None` if one is written in another
+    /// language, or if the work of a node is not known.
+    pub fn volatile_calls(self) -> Result<Option<Vec<CString>>> {
+        // SAFETY: a live query. All bytes 0 are no calls.
+        let calls = guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
+            sys::pgr_shim_volatile_calls((*self.query().0).es_plannedstmt, out, e)
         })?;
-        let call = |call: sys::PgrCall| Call {
-            // SAFETY: the shim has ended it with a NUL.
-            symbol: unsafe { CStr::from_ptr(call.symbol.as_ptr()) }
-                .to_string_lossy()
-                .into_owned(),
-            sequence: call.sequence,
-        };
-        // SAFETY: a new list of palloc'd calls.
-        let calls = unsafe { list::into_vec(facts.calls) };
-        Ok((!facts.is_opaque).then(|| PlanFacts {
-            calls: calls.into_iter().map(call).collect(),
-            may_stop: facts.may_stop,
-        }))
+        // SAFETY: a list of C strings.
+        Ok((!calls.is_opaque).then(|| unsafe { list::texts(calls.symbols) }))
+    }
+
+    /// The nodes whose locks are worth a guess. A node comes after those that give it rows.
+    pub fn locking_nodes(self) -> Result<Vec<Node>> {
+        // SAFETY: a live node.
+        let found = guard::call(null_mut(), |out, e| unsafe {
+            sys::pgr_shim_locking_nodes(self.root, out, e)
+        })?;
+        // SAFETY: a new list of palloc'd nodes.
+        Ok(unsafe { list::into_vec(found) })
     }
 }
 
-/// A ModifyTable or LockRows node of a live query.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(transparent)]
-pub struct Node(*mut sys::PlanState);
-
-/// What such a node does.
-pub type NodeFacts = sys::PgrNodeFacts;
+/// A ModifyTable or LockRows node of a [`Plan`].
+pub type Node = sys::PgrNode;
 /// A column of an INSERT that is just the next value of a sequence.
 pub type Serial = sys::PgrSerial;
 /// A row that a node will lock, insert, update or delete.
 pub type Target = sys::PgrTarget;
 
-impl NodeFacts {
+impl Node {
     /// Its serial columns.
     #[must_use]
     pub fn serials(&self) -> &[Serial] {
         &self.serials[..self.nserials as usize]
+    }
+
+    /// The tables whose rows it changes or locks.
+    pub fn tables(&self) -> impl Iterator<Item = u32> {
+        // SAFETY: a list of OIDs, in the memory of the query.
+        unsafe { list::cells(self.tables).iter().map(|cell| cell.oid_value) }
+    }
+
+    /// How many more rows its LIMIT takes, if it has one.
+    #[must_use]
+    pub fn rows_needed(&self) -> Option<usize> {
+        // SAFETY: a live node; the shim only reads it.
+        usize::try_from(unsafe { sys::pgr_shim_rows_needed(self) }).ok()
     }
 }
 
@@ -119,75 +115,61 @@ impl Target {
         // SAFETY: targets are used only while their query runs.
         unsafe { Handle::from_raw(self.rel) }
     }
-
-    /// Whether the row is changed, and the table has triggers, such as those of foreign keys.
-    #[must_use]
-    pub fn has_triggers(&self) -> bool {
-        // SAFETY: as above.
-        self.command != sys::CMD_SELECT && !unsafe { (*self.rel).trigdesc }.is_null()
-    }
 }
 
-impl Node {
-    /// Its query.
-    #[must_use]
-    pub fn query(self) -> Query {
-        // SAFETY: a live node.
-        Query(unsafe { (*self.0).state })
-    }
-
-    /// What it does.
-    pub fn facts(self) -> Result<NodeFacts> {
-        // SAFETY: a live node. All bytes 0 are no facts.
-        guard::call(unsafe { std::mem::zeroed() }, |out, e| unsafe {
-            sys::pgr_shim_node_facts(self.0, out, e)
-        })
-    }
-
-    /// Prepares for copies of its rows. The `open` columns are null in these, so from now on the
-    /// node must get all its rows by [`Rows::hand_out`].
-    pub fn rows(self, open: &[Serial]) -> Result<Rows> {
-        // SAFETY: a live node, and columns of its facts.
-        guard::call(null_mut(), |out, e| unsafe {
-            sys::pgr_shim_rows_ahead(self.0, open.as_ptr(), open.len() as c_int, out, e)
-        })
-        .map(Rows)
-    }
-}
-
-/// Copies of a node's rows, in the memory of its query.
-#[derive(Clone, Copy, Debug)]
+/// A private copy of the plan below a node, and the rows that it has yielded.
+#[derive(Debug)]
 pub struct Rows(*mut sys::PgrRows);
 
 impl Rows {
-    /// Runs the node's child for another row.
-    pub fn read(self) -> Result<Option<Tuple>> {
-        // SAFETY: rows of a live node.
-        let row = guard::call(null_mut(), |out, e| unsafe {
-            sys::pgr_shim_rows_read(self.0, out, e)
-        })?;
-        Ok((!row.is_null()).then_some(Tuple(row)))
-    }
-
-    /// Frees all copies.
-    pub fn reset(self) {
-        // SAFETY: rows of a live node; freeing doesn't raise.
-        unsafe { sys::pgr_shim_rows_reset(self.0) }
-    }
-
-    /// A copy as the child would have returned it. Its open columns are computed now.
-    pub fn hand_out(self, row: Tuple) -> Result<*mut sys::TupleTableSlot> {
-        // SAFETY: a copy that `read` has made.
+    /// Prepares for the copy. [`Rows::end`] must follow, unless the query fails.
+    pub fn new(plan: Plan, node: &Node) -> Result<Rows> {
+        // SAFETY: a node of this plan.
         guard::call(null_mut(), |out, e| unsafe {
-            sys::pgr_shim_rows_hand_out(self.0, row.0, out, e)
+            sys::pgr_shim_rows_new(node, plan.owner, out, e)
+        })
+        .map(Rows)
+    }
+
+    /// Makes the copy, within a guess. Returns false if the plan is not plain.
+    pub fn start(&self, node: &Node) -> Result<bool> {
+        // SAFETY: the node of these rows.
+        guard::call(false, |out, e| unsafe {
+            sys::pgr_shim_rows_start(self.0, node, out, e)
         })
     }
 
-    /// What the node will do with a copy.
-    pub fn targets(self, row: Tuple) -> Result<SmallVec<[Target; 1]>> {
+    /// Runs the copy, within a guess, until it has yielded `count` more rows or `room` bytes. Also
+    /// returns whether it has come to its end; it must not run again then.
+    pub fn read(&self, count: usize, room: usize) -> Result<(Vec<Tuple>, bool)> {
+        let (mut rows, mut is_drained) = (Vec::with_capacity(count), false);
+        // SAFETY: a copy that was started, and room for so many rows.
+        let found = guard::call(0, |found, e| unsafe {
+            let (out, count) = (rows.as_mut_ptr(), count as c_int);
+            sys::pgr_shim_rows_read(self.0, out, count, room, &raw mut is_drained, found, e)
+        })?;
+        // SAFETY: the shim has written so many.
+        unsafe { rows.set_len(found as usize) };
+        Ok((rows.into_iter().map(Tuple).collect(), is_drained))
+    }
+
+    /// Frees a row that [`Rows::read`] has returned. It must not be used again.
+    pub fn free(&self, row: Tuple) {
+        // SAFETY: it was allocated in one piece.
+        unsafe { sys::pfree(row.0.cast()) }
+    }
+
+    /// Frees the copy and all its rows, outside of a guess.
+    pub fn end(self) -> Result<()> {
+        // SAFETY: rows of a live query, which nobody can use afterwards.
+        guard::call0(|e| unsafe { sys::pgr_shim_rows_end(self.0, e) })
+    }
+
+    /// What the node will do with a row.
+    pub fn targets(&self, row: Tuple) -> Result<SmallVec<[Target; 1]>> {
         // SAFETY: all bytes 0 are a valid target, which the shim replaces.
         let mut all: [Target; TARGETS_MAX] = unsafe { std::mem::zeroed() };
-        // SAFETY: a copy that `read` has made, and an array of this size.
+        // SAFETY: a row that `read` has made, and an array of this size.
         let count = guard::call(0, |out, e| unsafe {
             let room = TARGETS_MAX as c_int;
             sys::pgr_shim_rows_targets(self.0, row.0, all.as_mut_ptr(), room, out, e)
@@ -196,12 +178,20 @@ impl Rows {
     }
 
     /// The row that the last target of an UPDATE gets in place of `old`, or that of an INSERT with
-    /// these values in its first open columns. It is valid until [`Rows::targets`] is called again.
-    pub fn new_version(self, target: &Target, old: Option<Tuple>, values: &[i64]) -> Result<Tuple> {
-        let (old, count) = (old.map_or(null_mut(), |old| old.0), values.len() as c_int);
-        // SAFETY: a row of the target's table or null, and no more values than open columns.
+    /// these values in the first of these serial columns. It is valid until [`Rows::targets`] is
+    /// called again.
+    pub fn new_version(
+        &self,
+        target: &Target,
+        old: Option<Tuple>,
+        (open, values): (&[Serial], &[i64]),
+    ) -> Result<Tuple> {
+        let old = old.map_or(null_mut(), |old| old.0);
+        let count = values.len().min(open.len()) as c_int;
+        let (open, values) = (open.as_ptr(), values.as_ptr());
+        // SAFETY: a row of the target's table or null, and so many columns and values.
         guard::call(null_mut(), |out, e| unsafe {
-            sys::pgr_shim_rows_new_version(self.0, target, old, values.as_ptr(), count, out, e)
+            sys::pgr_shim_rows_new_version(self.0, target, old, open, values, count, out, e)
         })
         .map(Tuple)
     }

@@ -109,26 +109,6 @@ pub fn is_serialization_failure() -> bool {
     unsafe { sys::pgr_shim_is_serialization_failure() }
 }
 
-/// Whether it is a cancel, or the end of `statement_timeout`.
-#[must_use]
-pub fn is_cancelled() -> bool {
-    // SAFETY: called only after an error was caught.
-    unsafe { sys::pgr_shim_is_cancelled() }
-}
-
-/// The type of the client's next message, if that has begun to arrive.
-#[must_use]
-pub fn next_kind() -> Option<u8> {
-    // SAFETY: reads the state of this process.
-    u8::try_from(unsafe { sys::pq_next_type() }).ok()
-}
-
-/// Whether PostgreSQL tells of what the statement can't take back.
-pub fn set_rides(rides: bool) {
-    // SAFETY: a variable of this process.
-    unsafe { sys::pgr_rides = rides };
-}
-
 /// Whether the main loop calls [`crate::worker::retry::begin_retry`] if the query fails.
 pub fn set_may_retry(may: bool) {
     // SAFETY: a variable of this process.

@@ -18,6 +18,14 @@ pub fn of(table: Handle) -> Result<Vec<Reference>> {
     Ok(unsafe { list::into_vec(found) })
 }
 
+/// The version of a row that its committed updates lead to.
+pub fn newest_version(table: Handle, tid: sys::ItemPointerData) -> Result<sys::ItemPointerData> {
+    // SAFETY: an open relation, and the position of one of its rows.
+    guard::call(tid, |tid, e| unsafe {
+        sys::pgr_shim_newest_version(table.raw(), tid, e)
+    })
+}
+
 impl Reference {
     /// Leads from a new row to the one of the same table that has its values in these columns,
     /// which count from 0.
@@ -46,7 +54,7 @@ impl Reference {
         Ok((index != 0).then_some(index))
     }
 
-    /// Follows it from a row, by that index. Returns at most `most` current rows.
+    /// Follows it from a row, by that index, within a guess. Returns at most `most` current rows.
     pub fn follow(
         &self,
         (from, row): (Handle, Tuple),

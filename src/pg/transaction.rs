@@ -191,10 +191,3 @@ pub fn current_command() -> u32 {
     // SAFETY: reads a variable of this process.
     unsafe { sys::pgr_shim_current_command() }
 }
-
-/// Whether a subtransaction is open.
-#[must_use]
-pub fn is_nested() -> bool {
-    // SAFETY: reads the state of this process.
-    unsafe { sys::IsSubTransaction() }
-}

@@ -74,7 +74,6 @@
 #include "replication/postgres_r_ahead.h"
 #include "replication/postgres_r_failover.h"
 #include "replication/postgres_r_pids.h"
-#include "replication/postgres_r_ride.h"
 #include "replication/postgres_r_snapshots.h"
 #include "replication/postgres_r_timeline.h"
 #include "replication/postgres_r_xids.h"

@@ -35,7 +35,6 @@ pub fn attach(helper: bool) {
     while slot.replies_down.pop().is_some() {}
     drop_work();
     slot.victim_ticket.store(0, Ordering::SeqCst);
-    slot.ride_ticket.store(0, Ordering::SeqCst);
     slot.maintenance.store(0, Ordering::SeqCst);
     slot.gid.store(0, Ordering::SeqCst);
     slot.phase.store(Phase::Open.shared(), Ordering::SeqCst);
@@ -84,7 +83,7 @@ pub fn set_phase(next: Phase) {
 /// Sends a request to the coordinator.
 pub fn request(message: ToCoordinator) -> std::result::Result<(), QueueFull> {
     let notify = match message {
-        ToCoordinator::Multicast { .. } | ToCoordinator::Ride { .. } => wake::notify_commit,
+        ToCoordinator::Multicast { .. } => wake::notify_commit,
         _ => wake::notify,
     };
     slot().requests_up.push(message.into())?;

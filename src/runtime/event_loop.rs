@@ -15,7 +15,7 @@ use super::peers::{Notice, Peers};
 use super::reread::Reread;
 use super::run_queue::RunQueue;
 use super::segments::LogFailure;
-use crate::coordinator::message::{self, feature};
+use crate::coordinator::message::feature;
 use crate::coordinator::{
     Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer,
 };
@@ -26,8 +26,6 @@ use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::directory::{Claim, Directory};
-use crate::locks::key::Lock;
-use crate::locks::ride::Stamp;
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -139,12 +137,6 @@ pub trait Host {
     fn logins_change(&mut self, _gid: Gid) {}
     /// See [`Effect::Passed`].
     fn passed(&mut self, _gid: Gid, _origin: MemberId, _claim: Option<Claim>) {}
-    /// Takes the locks that travel with a changeset, which this member is about to order.
-    fn stamp(&mut self, _origin: MemberId, _claim: Claim, _locks: &[Lock]) -> Stamp {
-        Stamp::Missing {}
-    }
-    /// See [`Effect::RideEnded`].
-    fn ride_ended(&mut self, _origin: MemberId, _claim: Claim) {}
 }
 
 /// Reason for the end of the loop.
@@ -371,11 +363,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             while let Some(event) = self.events.pop_front() {
                 self.step(event);
             }
-            self.gcs.stamp(&mut |origin, payload| {
-                message::stamped(payload, |claim, locks| {
-                    self.host.stamp(origin, claim, locks)
-                })
-            });
             self.awaited = self.delay.awaits(self.gcs.backlog(), Instant::now());
             self.gcs.hold(self.awaited.is_some());
             self.gcs.drain(&mut self.outputs);
@@ -470,7 +457,6 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             Effect::Directory(directory, gid) => self.host.directory(*directory, gid),
             Effect::LoginsChange(gid) => self.host.logins_change(gid),
             Effect::Passed { gid, origin, claim } => self.host.passed(gid, origin, claim),
-            Effect::RideEnded(origin, claim) => self.host.ride_ended(origin, claim),
             Effect::Witness(reason) => self.host.witness(&reason),
             Effect::Fail(reason, cure) => {
                 self.host.failed(&reason);

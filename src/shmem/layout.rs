@@ -85,9 +85,6 @@ pub struct ProcSlot {
     /// Ticket of a transaction that was told to give way but stays. It has passed certification,
     /// and its session would lose local effects. Written by the process (relaxed).
     pub stays_ticket: AtomicU64,
-    /// Local id of the last transaction whose locks were to travel with its changeset. Written by
-    /// the process.
-    pub ride_ticket: AtomicU32,
     /// Number of the database of the fragments that the process sends.
     pub database: AtomicU32,
     /// For a background worker that runs on one member only, its database in the high half and its

@@ -32,7 +32,6 @@ use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
 use crate::shmem::part::Upkeep;
 use crate::worker::locks::early;
-use crate::worker::locks::rows;
 use crate::worker::locks::session::Asker;
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
@@ -125,7 +124,6 @@ fn utility(
     text: &CStr,
     context: sys::ProcessUtilityContext,
 ) -> Result<Option<After>> {
-    rows::settle()?;
     // The transaction must be announced before it reads START's epoch, because START does both in
     // the opposite order.
     fence(Ordering::SeqCst);

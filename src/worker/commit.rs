@@ -1,7 +1,7 @@
 //! COMMIT of a transaction that has changed replicated rows: multicast, verdict, and commit turn.
 
 use super::errors::{self, applied_already, busy, closed, serialization};
-use super::locks::{self as group_locks, ride, rows, session};
+use super::locks::{self as group_locks, session};
 use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
@@ -18,10 +18,9 @@ use crate::changeset::header::{
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::directory::Claim;
-use crate::locks::key::Lock;
 use crate::pg::guard::{self, Result};
 use crate::pg::replorigin::{self, CurrentOrigin};
-use crate::pg::{backend, elog, guc, latch, locks, notify, shmem, sys, transaction};
+use crate::pg::{backend, elog, guc, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::Wait;
@@ -53,7 +52,6 @@ pub fn pre_commit() -> Result<bool> {
     }
     let Some(pending) = captured::take() else {
         // Its client may have relied on rows that it has only locked.
-        rows::settle()?;
         session::check()?;
         serializable::check_uncaptured()?;
         group_xid::commit_empty()?;
@@ -62,13 +60,9 @@ pub fn pre_commit() -> Result<bool> {
         }
         return Ok(true);
     };
-    if ride::is_rider() {
-        latch::fail_point(c"replication-ride")?;
-    }
     // From here on only the verdict can end this transaction.
     guard::check_interrupts()?;
     if !has_group()? {
-        rows::settle()?;
         left::check_writes()?;
         serializable::check_alone()?;
         notify::queue_alone()?;
@@ -136,7 +130,6 @@ pub(super) fn certify(
     let gid = wait_verdict(&sent)?;
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
-    ride::end();
     trips::note(Purpose::Commit, 1, sent.since);
     backend::end_transaction_timeout();
     fairness::won();
@@ -255,10 +248,8 @@ fn multicast(
     group_xid::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
     let relations = pending.builder.relations();
-    let riding = ride::locks()?;
     let changeset = finish(pending.builder, header)?;
-    send(changeset, claim, riding)?;
-    ride::sent();
+    send(changeset, claim)?;
     count_sent(changeset.len);
     Ok(Sent {
         at: header.commit_ts,
@@ -270,32 +261,22 @@ fn multicast(
     })
 }
 
-fn send(changeset: Chain, claim: Option<Claim>, riding: Vec<Lock>) -> Result<()> {
-    let (pool, ticket) = (shmem::shared().pool(), channel::ticket());
+fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
+    let pool = shmem::shared().pool();
     // These are answers to earlier transactions that gave up.
     while channel::receive().is_some() {}
-    let rides = !riding.is_empty();
-    let content = pool.post(match rides {
-        true => outgoing::behind_ride(changeset, riding)?,
-        false => changeset,
-    });
-    let message = match rides {
-        // A group that has stopped to lock across members stamps nothing.
-        true => ToCoordinator::Ride {
-            ticket,
-            content,
-            claim: claim.unwrap_or_default(),
-        },
-        false => ToCoordinator::Multicast {
-            ticket,
-            changeset: content,
-            claim,
-        },
-    };
+    let changeset = pool.post(changeset);
     set_phase(Phase::Multicast);
-    if channel::request(message).is_err() {
+    let ticket = channel::ticket();
+    if channel::request(ToCoordinator::Multicast {
+        ticket,
+        changeset,
+        claim,
+    })
+    .is_err()
+    {
         set_phase(Phase::Open);
-        pool.free(content);
+        pool.free(changeset);
         return Err(busy());
     }
     Ok(())
@@ -326,9 +307,6 @@ fn wait_verdict(sent: &Sent) -> Result<Gid> {
 /// Counts a changeset that has not passed, and prepares the next attempt.
 fn note_failure(verdict: ToWorker) {
     match verdict {
-        ToWorker::Conflict { relation, gid, .. } if ride::is_rider() => ride_failed(relation, gid),
-        ToWorker::Unstamped { relation, .. } => ride_failed(relation, Gid::ZERO),
-        _ if ride::is_rider() => ride_failed(0, Gid::ZERO),
         ToWorker::Conflict { relation, gid, .. } => {
             failed(relation, Kind::Certification);
             fairness::lost(relation);
@@ -349,11 +327,6 @@ fn note_failure(verdict: ToWorker) {
         ToWorker::FragmentsLost { .. } => fragments::judged(),
         _ => {}
     }
-}
-
-/// A rider begins again after any failure. Its loss is no client's, so it does not count.
-fn ride_failed(relation: u32, winner: Gid) {
-    drop(ride::lose(relation, winner));
 }
 
 /// Records that the changeset has failed certification.

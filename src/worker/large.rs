@@ -1,7 +1,6 @@
 //! Large transactions: a part of their changes is sent ahead of COMMIT.
 
 use super::fragments;
-use super::locks::rows;
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
 use crate::pg::sys;
@@ -34,8 +33,6 @@ pub fn make_room() -> Result<()> {
 
 /// Sends all entries so far, if there is a group. Serves interrupts.
 pub fn send_ahead() -> Result<()> {
-    // Other members would apply rows whose locks their own sessions may have.
-    rows::settle()?;
     if !fragments::are_left() && !fragments::has_group() {
         return Ok(());
     }

@@ -1,7 +1,5 @@
 //! A client's transaction, from COMMIT to its position in the total order. See `README.md`.
 
-pub mod backoff;
-pub mod repeatable;
 pub mod retry_buffer;
 
 #[cfg(any(feature = "server", test))]
@@ -68,7 +66,6 @@ pub mod xids;
 #[cfg(feature = "server")]
 pub fn ended() {
     victim::ended();
-    locks::ride::end();
     foreign::ended();
     group_xid::ended();
     locks::transaction_ended();

@@ -3,13 +3,10 @@
 use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::changeset::header::{FLAG_FURTHER, FLAG_STRICT, Header};
 use crate::changeset::sink::Sink;
-use crate::codec::Codec;
 use crate::coordinator::message::feature;
 use crate::group_state::GroupState;
 use crate::ids::{Incarnation, Oid};
 use crate::limits::COMPRESSED_FROM_BYTES;
-use crate::locks::key::Lock;
-use crate::locks::ride::{Ride, Stamp};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
@@ -83,17 +80,6 @@ pub fn finish(builder: ChainBuilder, header: Header) -> Result<Chain> {
         .append(&head)
         .map_err(|_| captured::no_memory(bytes))?;
     Ok(pool.concat(pool.concat(first.finish(), keys.finish()), entries.finish()))
-}
-
-/// Puts the locks that travel with a changeset before it. After an error, the changeset is freed.
-pub fn behind_ride(changeset: Chain, locks: Vec<Lock>) -> Result<Chain> {
-    let (pool, stamp) = (shmem::shared().pool(), Stamp::Missing {});
-    let mut ride = ChainWriter::new(pool, Class::Local, shmem::my_slot());
-    if ride.append(&Ride { stamp, locks }.encoded()).is_err() {
-        pool.free(changeset);
-        return Err(captured::no_memory(changeset.len as usize));
-    }
-    Ok(pool.concat(ride.finish(), changeset))
 }
 
 /// Whether this session compresses entries of this size.

@@ -1,5 +1,5 @@
-//! If a single statement loses against another member, it is run again without telling the client:
-//! as often as `replication_retry` says, and if its locks were to ride (`locks/ride.rs`).
+//! `replication_retry`: if a single statement loses against another member, it is run again without
+//! telling the client.
 //!
 //! This is possible under three conditions. The statement is the whole transaction. It sees
 //! everything that was committed before it began (READ COMMITTED). And no part of its answer was
@@ -10,7 +10,6 @@
 //! visible here. Otherwise the statement would lose again.
 
 use super::barrier;
-use super::locks::ride;
 use super::retry_buffer::{Batch, Kept};
 use crate::ids::Gid;
 use crate::pg::guard::Result;
@@ -64,7 +63,7 @@ pub fn keep(kind: u8, body: &[u8]) {
         if !backend::is_in_batch() {
             query.messages.clear();
         }
-        if query::in_block() || guc::retries() == 0 && !ride::is_possible() && !ride::is_rider() {
+        if query::in_block() {
             query.messages.spoil();
         }
         match query.messages.keep(kind, body) {
@@ -72,15 +71,10 @@ pub fn keep(kind: u8, body: &[u8]) {
                 query.mark = query::mark();
                 query.tries = 0;
                 await_winner(None);
-                ride::new_query();
             }
             Kept::No | Kept::More => {}
-            Kept::Spoilt => {
-                query::set_may_retry(false);
-                ride::spoil();
-            }
+            Kept::Spoilt => query::set_may_retry(false),
         }
-        ride::message(query.messages.is_last(kind, query::next_kind()));
     });
 }
 
@@ -88,9 +82,7 @@ pub fn keep(kind: u8, body: &[u8]) {
 /// those of its transaction.
 pub fn begin(single: bool) {
     LOST.set(None);
-    let can_repeat = single && with(|query| query.messages.is_kept());
-    query::set_may_retry(can_repeat);
-    ride::begin(can_repeat);
+    query::set_may_retry(single && with(|query| query.messages.is_kept()));
 }
 
 /// Lets the simple query `text`, which is one statement and the whole transaction, run once more if
@@ -123,20 +115,21 @@ pub fn refused(relation: u32) {
 
 /// Called when an error was caught. Returns true if the query is run again instead.
 pub fn begin_retry() -> bool {
-    let rider = ride::failed().map(|(relation, gid)| (relation, Winner::At(gid)));
-    let Some((relation, winner)) = rider.or(LOST.take()) else {
+    let Some((relation, winner)) = LOST.take() else {
         return false;
     };
     let again = with(|query| {
         // Before its commit, the statement of `allow_once` has sent nothing but notices.
         let is_once = ONCE.take() == Some(transaction::local_id());
-        let has_lost = query::is_serialization_failure() && !backend::is_interrupted();
-        let has_tries = query.tries < guc::retries() && transaction::is_read_committed();
-        let again = has_lost && is_once
-            || (rider.is_some() || has_lost && has_tries) && query::take_back(query.mark);
+        let again = query::is_serialization_failure()
+            && !backend::is_interrupted()
+            && (is_once
+                || query.tries < guc::retries()
+                    && transaction::is_read_committed()
+                    && query::take_back(query.mark));
         IS_SECOND.set(again && is_once);
         if again {
-            query.tries += u32::from(rider.is_none());
+            query.tries += 1;
             query.messages.rewind();
         }
         again
@@ -157,13 +150,11 @@ pub fn next_kind() -> u8 {
 /// Reads the body of that message.
 pub fn read_next(into: &mut Message) -> Result<()> {
     with(|query| {
-        let (kind, body) = query.messages.next().expect("a message is left");
+        let (_, body) = query.messages.next().expect("a message is left");
         let read = query::append(into, body);
         // Even after an error the message must not be read again.
         query.messages.advance();
-        let next = query.messages.next().map(|(kind, _)| kind);
-        query::set_repeats(next.is_some());
-        ride::message(query.messages.is_last(kind, next.or_else(query::next_kind)));
+        query::set_repeats(query.messages.next().is_some());
         read
     })
 }

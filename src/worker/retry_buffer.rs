@@ -107,15 +107,6 @@ impl Batch {
         matches!(self.stage, Stage::Bound | Stage::Executed)
     }
 
-    /// Whether the batch can still be run again when its transaction ends, if this message has just
-    /// been read. `next` is the type of the following one, if that has arrived.
-    #[must_use]
-    pub fn is_last(&self, kind: u8, next: Option<u8>) -> bool {
-        let has_room = self.bytes.len() + HEAD_BYTES <= REPEATED_BYTES_MAX;
-        matches!(kind, kind::QUERY | kind::SYNC)
-            || (kind, next) == (kind::EXECUTE, Some(kind::SYNC)) && has_room
-    }
-
     /// Begins to read all messages again.
     pub fn rewind(&mut self) {
         self.next = 0;

@@ -5,7 +5,6 @@
 //! already multicast.
 
 use super::errors::serialization;
-use super::locks::ride;
 use super::{abort_request, fairness, foreign, preparing, retry};
 use crate::capture::relation::described;
 use crate::ids::Gid;
@@ -41,7 +40,7 @@ pub fn serve() -> Result<()> {
     backend::clear_interrupt();
     super::locks::end_if_lost();
     let id = transaction::local_id();
-    if id == 0 || !abort_request::is_made() && DOOMED.get() != id && !ride::is_doomed() {
+    if id == 0 || !abort_request::is_made() && DOOMED.get() != id {
         return Ok(());
     }
     if (channel::phase() != Phase::Open || foreign::held().is_some()) && !backend::is_helper() {
@@ -50,9 +49,6 @@ pub fn serve() -> Result<()> {
     }
     if !backend::holds_transaction() {
         return Ok(());
-    }
-    if ride::is_rider() {
-        return serve_rider();
     }
     // The client has sent COMMIT or ROLLBACK, but not the message that executes it.
     let stalls = backend::is_ending() && backend::is_idle() && !backend::has_unread();
@@ -110,22 +106,6 @@ pub fn serve() -> Result<()> {
     Err(serialization().detail(describe()))
 }
 
-/// A rider begins again. If it is between two messages, the second one has arrived.
-fn serve_rider() -> Result<()> {
-    if backend::is_idle() || !backend::can_abort() {
-        backend::want_interrupt();
-        return Ok(());
-    }
-    let relation = slot().victim_relation.load(Ordering::Relaxed);
-    let gid = Gid(slot().victim_gid.load(Ordering::Relaxed));
-    let is_placed = abort_request::is_made() && gid != Gid::UNPLACED && gid != Cause::LOG.gid;
-    backend::lock_error_cleanup();
-    Err(ride::lose(
-        relation,
-        if is_placed { gid } else { Gid::ZERO },
-    ))
-}
-
 /// Serves the interrupt while COPY FROM STDIN waits for a message of its client.
 ///
 /// An error is possible only while no byte of the message has been read, which means that the read
@@ -143,7 +123,7 @@ pub fn serve_in_copy(blocked: bool) -> Result<()> {
 /// Called after an inner level was rolled back. The outer levels of a transaction that must abort
 /// still hold locks.
 pub fn subtransaction_aborted() {
-    if DOOMED.get() != 0 && DOOMED.get() == transaction::local_id() || ride::is_doomed() {
+    if DOOMED.get() != 0 && DOOMED.get() == transaction::local_id() {
         backend::want_interrupt();
     }
 }

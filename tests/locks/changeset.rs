@@ -5,7 +5,6 @@ use postgres_r::changeset::{Key, LockMode};
 use postgres_r::ids::Gid;
 use postgres_r::locks::directory::Claim;
 use postgres_r::locks::key::{Lock, Mode};
-use postgres_r::locks::ride::Stamp;
 use postgres_r::writeset::hash::{KeyHash, What};
 use postgres_r::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
 use postgres_r::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
@@ -61,8 +60,6 @@ pub struct Changeset {
     pub locks: Vec<(Lock, Gid)>,
     pub rows: Vec<RowUse>,
     pub grain: Grain,
-    /// Set if its locks travel with it.
-    pub stamp: Option<Stamp>,
 }
 
 impl Changeset {
@@ -78,7 +75,6 @@ impl Changeset {
             locks: Vec::new(),
             rows: Vec::new(),
             grain: Grain::Exact,
-            stamp: None,
         }
     }
 

@@ -64,10 +64,6 @@ fn seeds() {
         "given back",
         "put back",
         "withdrawn",
-        "stamp",
-        "old stamp",
-        "stamp refused",
-        "no stamp",
         "value",
         "leased read",
         "relayed",
@@ -98,9 +94,6 @@ fn plants_are_caught() {
         (Plant::TrustsTwins, "wrong verdict"),
         (Plant::IgnoresEarlyGid, "does not see"),
         (Plant::KeepsEarly, "false deadlock"),
-        (Plant::StampsAll, "lost update"),
-        (Plant::TrustsOldStamp, "lost update"),
-        (Plant::KeepsRide, "no rest"),
     ] {
         let shows = |seed| World::run(seed, Some(plant)).is_err_and(|why| why.contains(symptom));
         assert!((0..600).any(shows), "{plant:?} is not caught");

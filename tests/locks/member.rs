@@ -32,8 +32,6 @@ pub struct Local {
     pub held: Vec<(Lock, Gid)>,
     /// What it waits for there, and since when.
     pub awaited: Option<(Lock, u64)>,
-    /// Whether the group knows of these locks only from its changeset.
-    pub rides: bool,
 }
 
 /// What the processes of a server share.

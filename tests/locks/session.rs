@@ -1,7 +1,6 @@
 //! A client's session. It uses the table, the board and the manager as `src/worker/locks` does.
 
 mod ahead;
-mod ride;
 
 use crate::changeset::{Changeset, Grain, RowUse};
 use crate::check::Check;
@@ -249,9 +248,7 @@ impl Session {
             self.plan.dedup_by_key(|lock| lock.key);
             self.plan.truncate(2);
         }
-        if c.rng.per_mille(c.scenario.riding) {
-            self.ride(c);
-        } else if c.rng.per_mille(c.scenario.guessing) {
+        if c.rng.per_mille(c.scenario.guessing) {
             self.ask_ahead(c);
         }
     }
@@ -510,7 +507,6 @@ impl Session {
                 true => c.rng.pick(&[Grain::Coarse, Grain::Twins]),
                 false => Grain::Exact,
             },
-            stamp: None,
         };
         if c.rng.per_mille(c.scenario.preparing) {
             changeset.step = Some(Step::Prepare {
@@ -554,9 +550,7 @@ impl Session {
             Some(Plant::ReleasesWithoutGid) => Gid::ZERO,
             _ => own.max(c.machine.visible()),
         };
-        self.local(c, |local| {
-            (local.held, local.awaited, local.rides) = (Vec::new(), None, false)
-        });
+        self.local(c, |local| (local.held, local.awaited) = (Vec::new(), None));
         let objects = std::mem::take(&mut self.objects);
         let may_release = c.machine.board.tenure() == self.tenure;
         let mut released = Released::Quietly;

@@ -8,7 +8,6 @@ use postgres_r::certifier::pins::{Refusal, Step};
 use postgres_r::changeset::header::{FLAG_DETACHED, FLAG_STRICT, Header};
 use postgres_r::coordinator::{GroupParameters, Replicated, birth_with_locks};
 use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
-use postgres_r::locks::ride::Stamp;
 
 pub struct Verdicts {
     pub state: Replicated,
@@ -87,20 +86,6 @@ impl Verdicts {
             ..header(sender, self.flags(changeset))
         };
         let (step, claim) = (changeset.step.as_ref(), changeset.claim);
-        let is_trusted = |stamp: Stamp| {
-            stamp.is_valid(&self.state.directory)
-                || matches!(stamp, Stamp::Granted { .. })
-                    && self.plant == Some(Plant::TrustsOldStamp)
-        };
-        if let Some(stamp) = changeset.stamp {
-            check.count(match stamp {
-                _ if is_trusted(stamp) => "stamp",
-                Stamp::Granted { .. } => "old stamp",
-                Stamp::Refused { .. } => "stamp refused",
-                Stamp::Missing {} => "no stamp",
-            });
-            is_trusted(stamp).then_some(())?;
-        }
         let has_locks = !claim.is_some_and(|claim| self.state.directory.fences(sender.0, claim))
             || self.plant == Some(Plant::NoFence);
         if !has_locks && self.state.fences((&header, step), claim) {
@@ -108,12 +93,7 @@ impl Verdicts {
             return None;
         }
         let locks = if has_locks { &changeset.locks[..] } else { &[] };
-        // Only certification keeps a rider from what was committed before its stamp.
-        check.ordered(if changeset.stamp.is_some() {
-            &[]
-        } else {
-            locks
-        });
+        check.ordered(locks);
         let is_promised = self.state.pins.is_held(&header, step);
         let verdict = self
             .state

@@ -11,7 +11,6 @@ use postgres_r::locks::directory::{Directory, Order};
 use postgres_r::locks::frame::Frame;
 use postgres_r::locks::key::{Lock, Space};
 use postgres_r::locks::manager::{Output, Surroundings};
-use postgres_r::locks::ride::Stamp;
 use postgres_r::locks::server::Server;
 use postgres_r::sequence::Range;
 use std::cell::Cell;
@@ -49,12 +48,6 @@ pub enum Plant {
     IgnoresEarlyGid,
     /// It waits while it has early locks.
     KeepsEarly,
-    /// The leader stamps a changeset without a look at its locks.
-    StampsAll,
-    /// A stamp counts although the directory has changed since.
-    TrustsOldStamp,
-    /// The locks of a rider that has failed stay taken.
-    KeepsRide,
 }
 
 /// What a seed has chosen. Rates are per thousand steps.
@@ -68,8 +61,6 @@ pub struct Scenario {
     pub fetching: u64,
     /// Of a thousand transactions, so many ask ahead.
     pub guessing: u64,
-    /// So many send their locks with their changesets.
-    pub riding: u64,
     /// Of a thousand transactions, so many are prepared, commit on foreign servers, have inexact
     /// keys, and use a row without the group's lock.
     pub preparing: u64,
@@ -81,8 +72,6 @@ pub struct Scenario {
     /// Longest delay of a frame, in steps.
     delay: u64,
     applying: u64,
-    /// Steps in which a changeset with a stamp is ordered.
-    ordering: u64,
 }
 
 /// A message of the total order.
@@ -171,7 +160,6 @@ impl World {
             cancelling: rng.pick(&[0, 0, 20]),
             fetching: rng.pick(&[0, 100]),
             guessing: rng.pick(&[0, 300, 1000]),
-            riding: rng.pick(&[0, 200, 600]),
             preparing: rng.pick(&[0, 0, 200]),
             holding: rng.pick(&[0, 500]),
             blurring: rng.pick(&[0, 300, 900]),
@@ -179,7 +167,6 @@ impl World {
             resigning: rng.pick(&[0, 30]),
             delay: rng.pick(&[1, 2, 8]),
             applying: rng.pick(&[100, 500, 1000]),
-            ordering: rng.pick(&[30, 500]),
         };
         let count = rng.between(2, 5) as usize;
         let first = Entry {
@@ -374,12 +361,8 @@ impl World {
     /// Has the next message ordered, delivers, and answers the read barrier.
     fn talk_to_order(&mut self, at: usize) {
         while self.rng.per_mille(700)
-            && let Some(mut payload) = self.sites[at].unordered.pop_front()
+            && let Some(payload) = self.sites[at].unordered.pop_front()
         {
-            if !self.stamp(at, &mut payload) {
-                self.sites[at].unordered.push_front(payload);
-                break;
-            }
             self.append(at, payload);
         }
         let member = &mut self.members[at];
@@ -403,12 +386,6 @@ impl World {
             if let Some(gid) = entry.gid {
                 member.manager.committed(gid, entry.sender.0, claim);
             }
-            if let (Payload::Changeset(sent), Some(claim)) = (&entry.payload, claim)
-                && sent.stamp.is_some()
-                && self.scenario.plant != Some(Plant::KeepsRide)
-            {
-                member.manager.ride_ended(entry.sender.0, claim);
-            }
             let Some(session) = session else { continue };
             let own = &mut member.sessions[session.0 as usize];
             if entry.sender == (member.id, member.incarnation) && own.awaits(session.1) {
@@ -423,43 +400,6 @@ impl World {
         {
             member.manager.confirmed(true);
         }
-    }
-
-    /// Shows a rider to a member that believes that it leads. It is then ordered only later, or
-    /// lost and shown to another one. Returns whether the message is ordered now.
-    fn stamp(&mut self, at: usize, payload: &mut Payload) -> bool {
-        let Payload::Changeset(Changeset {
-            stamp: Some(stamp),
-            claim: Some(claim),
-            locks,
-            ..
-        }) = payload
-        else {
-            return true;
-        };
-        if self.rng.per_mille(if *stamp == (Stamp::Missing {}) {
-            50
-        } else {
-            self.scenario.ordering
-        }) {
-            return true;
-        }
-        let all = 0..self.members.len();
-        let leader = match self.rng.per_mille(900) {
-            true => all.into_iter().find(|other| self.is_in_touch(*other)),
-            false => Some(self.rng.below(all.end as u64) as usize),
-        };
-        let is_new = *stamp == (Stamp::Missing {}) || self.rng.per_mille(5);
-        if let Some(leader) = leader.filter(|leader| is_new && self.runs(*leader)) {
-            let locks = Vec::from_iter(locks.iter().map(|(lock, _)| *lock));
-            let (origin, manager) = (self.members[at].id, &mut self.members[leader].manager);
-            let version = manager.directory().version;
-            *stamp = match self.scenario.plant {
-                Some(Plant::StampsAll) => Stamp::Granted { version },
-                _ => manager.stamp(origin, *claim, &locks),
-            };
-        }
-        false
     }
 
     fn append(&mut self, at: usize, payload: Payload) {
@@ -613,9 +553,6 @@ impl World {
         for other in (0..self.members.len()).filter(|other| *other != at) {
             let member = &self.members[other];
             for rival in member.machine.rivals(SLOTS, lock) {
-                if member.machine.locals.borrow()[rival].rides {
-                    continue;
-                }
                 let has_passed = member.machine.locals.borrow()[rival]
                     .held
                     .iter()

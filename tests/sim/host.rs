@@ -163,9 +163,7 @@ impl Server {
             }
             Effect::Swap(..) => unreachable!("no member sends one"),
             Effect::LoginsChange(_) => {}
-            Effect::Directory(..) | Effect::Passed { .. } | Effect::RideEnded(..) => {
-                unreachable!("tests/locks has locks")
-            }
+            Effect::Directory(..) | Effect::Passed { .. } => unreachable!("tests/locks has locks"),
             Effect::SetView(view) => {
                 ctx.check.view(&view);
                 if let Some(own) = &mut running.supervision {

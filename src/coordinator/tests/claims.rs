@@ -2,15 +2,13 @@
 
 use super::bench::*;
 use crate::changeset::{Key, LockMode};
-use crate::codec::Codec;
 use crate::coordinator::message::{self, Report};
 use crate::coordinator::replicated::Replicated;
+use crate::coordinator::stamp::Stamp;
 use crate::coordinator::testing::changeset;
-use crate::coordinator::{Effect, Event, Outcome};
-use crate::gcs::Chunks;
+use crate::coordinator::{Event, Outcome};
 use crate::ids::{Gid, Incarnation, MessageId};
 use crate::locks::directory::{Claim, Order};
-use crate::locks::ride::{Ride, Stamp};
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_READ, KEY_RELATION};
 use bytes::Bytes;
 
@@ -89,40 +87,22 @@ fn a_changeset_behind_the_end_of_its_tenure_fails() {
 }
 
 #[test]
-fn a_rider_passes_only_with_a_stamp_of_the_present_directory_and_its_ride_ends_in_any_case() {
-    let unstamped = |relation| Outcome::Unstamped { relation };
-    let present = TENURES[0].max(TENURES[1]);
-    for (stamp, outcome) in [
-        (
-            Stamp::Granted { version: present },
-            Outcome::Pass { gid: Gid(1) },
-        ),
-        (
-            Stamp::Granted {
-                version: present - 1,
-            },
-            unstamped(0),
-        ),
-        (Stamp::Refused { relation: 9 }, unstamped(9)),
-        (Stamp::Missing {}, unstamped(0)),
+fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
+    let version = TENURES[0].max(TENURES[1]);
+    let earlier = version - 1;
+    for (stamp, passes) in [
+        (Stamp::Granted { version }, true),
+        (Stamp::Granted { version: earlier }, false),
+        (Stamp::Refused { relation: 9 }, false),
+        (Stamp::Missing {}, false),
     ] {
-        let (mut b, claim) = (locking(), claim(TENURES[0], true));
-        let ride = Ride {
-            stamp,
-            locks: Vec::new(),
-        }
-        .encoded();
-        let changeset = changeset(GROUP, ME, LIFE, Gid(b.position), 0, &[key(0)]);
-        b.step(Event::Ride {
-            worker: 7,
-            ticket: 1,
-            content: Chunks::from(changeset).behind(ride),
-            claim,
-        });
-        b.deliver_own();
-        let is_end = |e: &Effect| matches!(e, Effect::RideEnded(ME, of) if *of == claim);
-        assert!(b.effects.iter().any(is_end), "{stamp:?}");
-        assert_eq!(b.verdicts(), [(7, 1, outcome)]);
+        let mut b = locking();
+        let theirs = changeset(GROUP, OTHER, Incarnation(1), Gid::ZERO, 0, &[key(0)]);
+        let payload = message::with_stamp(claim(TENURES[1], true), stamp, Vec::new(), &theirs);
+        from_other(&mut b, payload);
+        // A changeset with the same key passes only if theirs has not.
+        let mine = verdict(&mut b, claim(TENURES[0], false), 0);
+        assert_eq!(mine == Outcome::Pass { gid: Gid(1) }, !passes, "{stamp:?}");
     }
 }
 

@@ -479,10 +479,6 @@ impl Gcs for Node {
         }
     }
 
-    fn stamp(&mut self, stamp: &mut dyn FnMut(MemberId, &Chunks) -> Option<Chunks>) {
-        self.proposals.stamp(stamp);
-    }
-
     fn answers_missing(&self) -> usize {
         let raft = &self.raft.raft;
         let (log, next) = (&raft.raft_log, raft.raft_log.committed + 1);

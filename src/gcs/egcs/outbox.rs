@@ -99,8 +99,6 @@ impl Outbox {
 pub struct Proposals {
     queue: VecDeque<(MessageId, Chunks)>,
     bytes: usize,
-    /// Messages that were queued since [`Proposals::stamp`].
-    unseen: usize,
     /// Messages that were proposed and are not delivered.
     under_way: usize,
     /// Last message accepted from each member.
@@ -149,19 +147,7 @@ impl Proposals {
         self.last.insert(id.member, (id.incarnation, id.number));
         self.bytes += payload.len();
         self.queue.push_back((id, payload));
-        self.unseen += 1;
         Offered::Taken
-    }
-
-    /// See [`crate::gcs::Gcs::stamp`].
-    pub fn stamp(&mut self, stamp: &mut dyn FnMut(MemberId, &Chunks) -> Option<Chunks>) {
-        let seen = (self.queue.len()).saturating_sub(std::mem::take(&mut self.unseen));
-        for (id, payload) in self.queue.range_mut(seen..) {
-            if let Some(stamped) = stamp(id.member, payload) {
-                self.bytes = self.bytes - payload.len() + stamped.len();
-                *payload = stamped;
-            }
-        }
     }
 
     /// Records a delivered message, which an earlier leader may have proposed.

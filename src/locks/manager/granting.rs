@@ -3,7 +3,6 @@
 use super::Manager;
 use crate::ids::{Gid, MemberId};
 use crate::limits::READ_LEASE;
-use crate::locks::directory;
 use crate::locks::frame::{Held, Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
 use crate::locks::key::{Lock, Owner, Space};
@@ -12,9 +11,7 @@ use crate::locks::request::Answer;
 use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use crate::locks::survey::Wait;
-use crate::locks::table::Served;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Spaces that this member is the home of, in one epoch.
 #[derive(Debug)]
@@ -275,14 +272,16 @@ impl<S: Server> Manager<S> {
 
     /// Tells sessions which spaces they can use without a word.
     pub(super) fn publish_realms(&mut self) {
-        let leader = self.around.leader.filter(|leader| *leader != self.me);
-        let served = |(realm, home): (Space, directory::Home)| {
-            let epoch = home.epoch * u64::from(self.granting.is_ready(realm));
-            let by_leader = Some(home.member) == leader;
-            (realm, Served { epoch, by_leader })
+        let served = |(realm, home): (Space, crate::locks::directory::Home)| {
+            (
+                realm,
+                if self.granting.is_ready(realm) {
+                    home.epoch
+                } else {
+                    0
+                },
+            )
         };
-        let has_leading_home = leader.is_some_and(|leader| self.directory.is_home(leader));
-        (self.server.board().has_leading_home).store(has_leading_home, Relaxed);
         (self.server).with_table(|table| table.serve(self.directory.realms().map(served)));
     }
 

@@ -46,13 +46,9 @@ impl<S: Server> Manager<S> {
     pub fn tick(&mut self, around: Surroundings) {
         let leads = around.leader == Some(self.me);
         self.server.board().leads.store(leads, Relaxed);
-        let has_new_leader = self.around.leader != around.leader;
         self.around = around;
         if !self.directory.is_on {
             return;
-        }
-        if has_new_leader && self.since() != 0 {
-            self.publish_realms();
         }
         let now = self.server.now();
         let ticks = &mut self.ticks;

@@ -43,16 +43,9 @@ pub(super) fn serve() -> Option<SlotNo> {
                     Ok(()) => answer(from, ToWorker::Done),
                     Err(e) => refuse(from, &e.to_string()),
                 },
-                Ok(
-                    ToCoordinator::Multicast {
-                        ticket, changeset, ..
-                    }
-                    | ToCoordinator::Ride {
-                        ticket,
-                        content: changeset,
-                        ..
-                    },
-                ) => {
+                Ok(ToCoordinator::Multicast {
+                    ticket, changeset, ..
+                }) => {
                     shared.pool().free(changeset);
                     answer(from, ToWorker::NotPrimary { ticket });
                 }

@@ -49,16 +49,6 @@ impl PgHost {
                     });
                 }
             }
-            ToCoordinator::Ride {
-                ticket,
-                content,
-                claim,
-            } => out.extend(self.accept(content).map(|content| Event::Ride {
-                worker: from.0,
-                ticket,
-                content,
-                claim,
-            })),
             ToCoordinator::Locks { number, question } => {
                 self.locks.manager.question(
                     Ticket {

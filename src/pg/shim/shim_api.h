@@ -33,20 +33,25 @@ typedef struct PgrHashScan PgrHashScan;
 typedef struct PgrRows PgrRows;
 typedef struct PgrTriggers PgrTriggers;
 
-/* A call of a volatile function in a plan. */
-typedef struct PgrCall
+/* What a guess puts back when it ends. */
+typedef struct PgrOutside
 {
-	char		symbol[NAMEDATALEN];	/* empty unless it is written in C */
-	Oid			sequence;		/* its only argument, if that is a constant regclass */
-} PgrCall;
+	MemoryContext memory;
+	ResourceOwner owner;
+	bool		reads;
+	int			client_min_messages;
+	int			log_min_messages;
+	int			temp_file_limit;
+	int			progress_command;
+	Oid			progress_target;
+} PgrOutside;
 
-/* What a plan does besides reading tables. */
-typedef struct PgrPlanFacts
+/* The volatile functions that a plan calls. */
+typedef struct PgrCalls
 {
-	List	   *calls;			/* of PgrCall */
-	bool		is_opaque;		/* it has a node whose work is not known */
-	bool		may_stop;		/* a node may take only some rows of its child */
-} PgrPlanFacts;
+	List	   *symbols;		/* the names of those in C */
+	bool		is_opaque;		/* it calls others, or has a node whose work is not known */
+} PgrCalls;
 
 /* A column of an INSERT that is just the next value of a sequence. */
 typedef struct PgrSerial
@@ -56,18 +61,23 @@ typedef struct PgrSerial
 	Oid			sequence;
 } PgrSerial;
 
-/* What a ModifyTable or LockRows node does. */
-typedef struct PgrNodeFacts
+/* A ModifyTable or LockRows node of a running query. */
+typedef struct PgrNode
 {
+	PlanState  *state;
+	List	   *initplans;		/* its own, and those of its ancestors */
+	LimitState *limit;			/* that counts its rows, if any */
+	List	   *tables;			/* the OIDs of its targets */
 	bool		locks_only;
 	bool		skips;			/* SKIP LOCKED */
-	bool		has_tables;		/* others may lock the rows of its targets */
-	bool		may_have_triggers;	/* BEFORE ROW ones */
-	Oid			table;			/* the first of its targets */
-	double		rows;			/* that the planner expects of its child */
+	bool		has_triggers;	/* such as those of foreign keys */
+	/* What the planner expects of its child. */
+	double		startup_cost;
+	double		total_cost;
+	double		rows;
 	int			nserials;
 	PgrSerial	serials[4];
-} PgrNodeFacts;
+} PgrNode;
 
 /* A row that such a node will lock (CMD_SELECT), insert, update or delete. */
 typedef struct PgrTarget
@@ -386,7 +396,6 @@ extern bool pgr_shim_in_vacuum(void);
 extern int	pgr_shim_autovacuum(int process);
 extern void pgr_shim_cancel(int process, LocalTransactionId transaction);
 extern bool pgr_shim_is_serialization_failure(void);
-extern bool pgr_shim_is_cancelled(void);
 extern void pgr_shim_terminate(int pid);
 extern int	pgr_shim_before_exit(pg_on_exit_callback callback, ErrorData **edata);
 extern int	pgr_shim_helper_start(Oid database, ErrorData **edata);
@@ -695,26 +704,34 @@ extern int	pgr_shim_finger_prefetch(PgrFinger *finger, const Datum *values, bool
 									 ErrorData **edata);
 extern int	pgr_shim_finger_rest(PgrFinger *finger, ErrorData **edata);
 
-/* shim_plan_rows.c */
+/* shim_guess.c */
+extern int	pgr_shim_guess_begin(PgrOutside *outside, ErrorData **edata);
+extern int	pgr_shim_guess_end(const PgrOutside *outside, ErrorData **edata);
+extern int	pgr_shim_is_inert_index(Relation index, bool *out, ErrorData **edata);
+
+/* shim_plan_nodes.c */
 extern int	pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function,
 								  ErrorData **edata);
-extern int	pgr_shim_volatile_symbol(Oid function, const char **out, ErrorData **edata);
-extern int	pgr_shim_plan_facts(PlannedStmt *statement, PgrPlanFacts *out, ErrorData **edata);
-extern int	pgr_shim_node_facts(PlanState *node, PgrNodeFacts *out, ErrorData **edata);
-extern int	pgr_shim_rows_ahead(PlanState *node, const PgrSerial *open, int nopen, PgrRows **out,
-								ErrorData **edata);
-extern int	pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, ErrorData **edata);
-extern void pgr_shim_rows_reset(PgrRows *rows);
-extern int	pgr_shim_rows_hand_out(PgrRows *rows, HeapTuple row, TupleTableSlot **out,
-								   ErrorData **edata);
+extern int	pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorData **edata);
+extern int	pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata);
+extern int64 pgr_shim_rows_needed(const PgrNode *node);
+
+/* shim_plan_rows.c */
+extern int	pgr_shim_rows_new(const PgrNode *node, ResourceOwner owner, PgrRows **out,
+							  ErrorData **edata);
+extern int	pgr_shim_rows_start(PgrRows *rows, const PgrNode *node, bool *out, ErrorData **edata);
+extern int	pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, int count, Size room,
+							   bool *is_drained, int *n, ErrorData **edata);
+extern int	pgr_shim_rows_end(PgrRows *rows, ErrorData **edata);
 extern int	pgr_shim_rows_targets(PgrRows *rows, HeapTuple row, PgrTarget *out, int room, int *n,
 								  ErrorData **edata);
 extern int	pgr_shim_rows_new_version(PgrRows *rows, const PgrTarget *target, HeapTuple old,
-									  const int64 *serials, int n, HeapTuple *out,
-									  ErrorData **edata);
+									  const PgrSerial *open, const int64 *serials, int n,
+									  HeapTuple *out, ErrorData **edata);
 
 /* shim_references.c */
 extern int	pgr_shim_references(Relation rel, List **out, ErrorData **edata);
+extern int	pgr_shim_newest_version(Relation table, ItemPointerData *tid, ErrorData **edata);
 extern int	pgr_shim_index_for(Relation table, const PgrReference *key, Oid *out,
 							   ErrorData **edata);
 extern int	pgr_shim_find_rows(Relation table, Relation index, const PgrReference *key,

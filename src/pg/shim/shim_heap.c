@@ -909,12 +909,6 @@ pgr_shim_is_serialization_failure(void)
 	return geterrcode() == ERRCODE_T_R_SERIALIZATION_FAILURE;
 }
 
-bool
-pgr_shim_is_cancelled(void)
-{
-	return geterrcode() == ERRCODE_QUERY_CANCELED;
-}
-
 void
 pgr_shim_terminate(int pid)
 {

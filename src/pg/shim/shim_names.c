@@ -160,10 +160,24 @@ pgr_shim_creation_schema(const List *names, Oid *out, ErrorData **edata)
 	GUARD(*out = QualifiedNameGetCreationNamespace(names, &name));
 }
 
+/* As RangeVarGetCreationNamespace(), but it neither raises errors nor makes a temporary schema. */
+static Oid
+relation_creation_schema(const RangeVar *relation)
+{
+	SearchPathMatcher *path;
+
+	if (relation->schemaname != NULL)
+		return LookupNamespaceNoError(relation->schemaname);
+	if (relation->relpersistence == RELPERSISTENCE_TEMP)
+		return LookupNamespaceNoError("pg_temp");
+	path = GetSearchPathMatcher(CurrentMemoryContext);
+	return path->schemas != NIL ? linitial_oid(path->schemas) : InvalidOid;
+}
+
 int
 pgr_shim_relation_creation_schema(const RangeVar *relation, Oid *out, ErrorData **edata)
 {
-	GUARD(*out = RangeVarGetCreationNamespace(relation));
+	GUARD(*out = relation_creation_schema(relation));
 }
 
 int

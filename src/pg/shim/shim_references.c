@@ -2,7 +2,7 @@
  * Foreign keys, and the rows that they or a unique index lead to.  Nothing here
  * waits, locks a row, or counts as a read of the transaction.
  */
-#include "shim.h"
+#include "shim_guess.h"
 
 #include "access/htup_details.h"
 #include "catalog/objectaddress.h"
@@ -58,6 +58,22 @@ int
 pgr_shim_references(Relation rel, List **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = references(rel));
+}
+
+static void
+newest_version(Relation table, ItemPointerData *tid)
+{
+	TableScanDesc scan = table_beginscan_tid(table, SnapshotSelf);
+
+	table_tuple_get_latest_tid(scan, tid);
+	table_endscan(scan);
+}
+
+/* Moves *tid along the committed updates of a row. */
+int
+pgr_shim_newest_version(Relation table, ItemPointerData *tid, ErrorData **edata)
+{
+	PGR_GUARD(edata, newest_version(table, tid));
 }
 
 static int
@@ -120,11 +136,13 @@ find_rows(Relation table, Relation index, const PgrReference *key, Relation from
 		if (IsBinaryCoercible(type, input))
 			type = input;
 		equals = get_opfamily_member(index->rd_opfamily[i], input, type, BTEqualStrategyNumber);
-		if (is_null || !OidIsValid(equals))
+		if (is_null || !OidIsValid(equals) || !pgr_is_in_c(get_opcode(equals)))
 			return 0;
 		ScanKeyEntryInitialize(&keys[i], 0, i + 1, BTEqualStrategyNumber, type,
 							   index->rd_indcollation[i], get_opcode(equals), value);
 	}
+	pgr_hide_scans(table);
+	pgr_hide_scans(index);
 	slot = table_slot_create(table, NULL);
 	scan = index_beginscan(table, index, SnapshotSelf, NULL, key->ncolumns, 0);
 	index_rescan(scan, keys, key->ncolumns, NULL, 0);
@@ -135,7 +153,7 @@ find_rows(Relation table, Relation index, const PgrReference *key, Relation from
 	return n;
 }
 
-/* The current rows of the other table that have the values of a row. */
+/* The current rows of the other table that have the values of a row.  Only within a guess. */
 int
 pgr_shim_find_rows(Relation table, Relation index, const PgrReference *key, Relation from,
 				   HeapTuple row, ItemPointerData *out, int room, int *n, ErrorData **edata)

@@ -26,15 +26,6 @@ pub enum ToCoordinator {
         /// What it says about its locks, if the group locks across members.
         claim: Option<Claim>,
     },
-    /// The same for a changeset whose locks travel with it.
-    Ride {
-        /// The transaction's ticket.
-        ticket: u64,
-        /// A [`crate::locks::ride::Ride`], and the changeset.
-        content: Chain,
-        /// What it says about its locks.
-        claim: Claim,
-    },
     /// A question for the lock manager.
     Locks {
         /// Its number.
@@ -259,13 +250,6 @@ pub enum ToWorker {
         /// The transaction's ticket.
         ticket: u64,
     },
-    /// The leader has not taken the locks that travelled with the transaction's changeset.
-    Unstamped {
-        /// The transaction's ticket.
-        ticket: u64,
-        /// OID of the relation in which one was not free, or 0.
-        relation: u32,
-    },
     /// An answer of the lock manager.
     Locks {
         /// Number of the question.
@@ -461,7 +445,6 @@ variants!(ToCoordinator {
     25 => SetLeader { member },
     26 => RemoveMember { member },
     27 => Ahead { number, request, fetches },
-    28 => Ride { ticket, content, claim },
 });
 
 variants!(ToWorker {
@@ -480,7 +463,6 @@ variants!(ToWorker {
     13 => Long { number, answer },
     14 => Done,
     15 => Failed,
-    16 => Unstamped { ticket, relation },
 });
 
 variants!(ToHelper {
@@ -573,11 +555,6 @@ mod tests {
                 ticket,
                 changeset,
                 claim: Some(claim),
-            },
-            ToCoordinator::Ride {
-                ticket,
-                content: changeset,
-                claim,
             },
             ToCoordinator::Ahead {
                 number,

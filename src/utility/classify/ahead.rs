@@ -10,7 +10,7 @@ use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
 use crate::pg::names::{self, Name};
 use crate::pg::schema::Object;
-use crate::pg::{catalog, relation, sys};
+use crate::pg::{catalog, guess, relation, sys};
 use crate::process::membership;
 use crate::worker::locks::session::Asker;
 use crate::worker::locks::{early, objects, rows};
@@ -32,20 +32,32 @@ pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
     if !early::is_on() || !rows::waits() {
         return Ok(());
     }
-    let mut guess = Guess::default();
-    // SAFETY: each cast is to what the tag says.
-    unsafe {
-        match (*statement).type_ {
-            sys::T_CreateStmt => guess.new_table(node(statement))?,
-            sys::T_IndexStmt => guess.new_index(node(statement), tables)?,
-            sys::T_AlterTableStmt => guess.altered(node(statement), tables)?,
-            sys::T_DropStmt if node::<sys::DropStmt>(statement).removeType != sys::OBJECT_INDEX => {
-                guess.dropped(tables)?
-            }
-            _ => {}
-        }
+    // SAFETY: a node begins with its tag.
+    let tag = unsafe { (*statement).type_ };
+    let kinds = [
+        sys::T_CreateStmt,
+        sys::T_IndexStmt,
+        sys::T_AlterTableStmt,
+        sys::T_DropStmt,
+    ];
+    if !kinds.contains(&tag) {
+        return Ok(());
     }
-    early::ask_for_locks(Asker::Schema, &guess.0).map(drop)
+    let locks = guess::attempt(|| {
+        let mut guess = Guess::default();
+        // SAFETY: each cast is to what the tag says.
+        unsafe {
+            match tag {
+                sys::T_CreateStmt => guess.new_table(node(statement))?,
+                sys::T_IndexStmt => guess.new_index(node(statement), tables)?,
+                sys::T_AlterTableStmt => guess.altered(node(statement), tables)?,
+                _ if node::<sys::DropStmt>(statement).removeType == sys::OBJECT_INDEX => {}
+                _ => guess.dropped(tables)?,
+            }
+        }
+        Ok(guess.0)
+    })?;
+    early::ask_for_locks(Asker::Schema, &locks.unwrap_or_default()).map(drop)
 }
 
 /// Text of a statement.
@@ -144,8 +156,8 @@ impl Guess {
         // SAFETY: the statement names its table.
         let relation = unsafe { &*create.relation };
         let schema = names::relation_creation_schema(relation)?;
-        let Some(name) = text(relation.relname).filter(|_| !names::is_temporary_schema(schema))
-        else {
+        let schema = schema.filter(|schema| !names::is_temporary_schema(*schema));
+        let Some((name, schema)) = text(relation.relname).zip(schema) else {
             return Ok(());
         };
         let (table, types) = (

@@ -92,7 +92,7 @@ fn has_member(parent: Option<u32>, catalog: u32, member: *const c_char) -> Resul
 /// Whether the schema into which this relation would go has one of its name.
 fn is_taken(relation: &sys::RangeVar) -> Result<bool> {
     let schema = names::relation_creation_schema(relation)?;
-    has_member(Some(schema), sys::RelationRelationId, relation.relname)
+    has_member(schema, sys::RelationRelationId, relation.relname)
 }
 
 fn has_index(create: &sys::IndexStmt) -> Result<bool> {

@@ -1,4 +1,4 @@
-//! The locks that rows are going to need. Nothing here waits for a lock, or runs a user's code.
+//! The locks that rows are going to need. Nothing here runs a user's code.
 
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use};
@@ -9,14 +9,14 @@ use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::locks::Tentative;
-use crate::pg::plan_rows::{Query, Rows, Target};
+use crate::pg::plan_rows::{Query, Rows, Serial, Target};
 use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::sys;
+use crate::pg::{guess, sys, transaction};
 use crate::worker::locks::early;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
@@ -46,12 +46,59 @@ struct Path {
     index: Handle,
 }
 
-/// Collects the locks of one request.
+/// The relation, if other members can reach its rows, and its keys can be computed in a guess.
+pub(super) fn guessable(rel: Handle) -> Result<Option<Rc<Relation>>> {
+    Ok(row_locks::shared(rel)?.filter(|relation| relation.has_inert_keys))
+}
+
+/// The locks of some consecutive rows.
+#[derive(Default)]
+pub(super) struct Foreseen {
+    /// Those that the rows take one after the other.
+    pub locks: Vec<Lock>,
+    /// Where those of each row end.
+    ends: Vec<usize>,
+    /// Those among them whose rows have changed since the statement's snapshot.
+    pub changed: BTreeSet<Lock>,
+    /// Those that their AFTER triggers take.
+    pub later: Vec<Lock>,
+}
+
+impl Foreseen {
+    pub const NOTHING: Foreseen = Foreseen {
+        locks: Vec::new(),
+        ends: Vec::new(),
+        changed: BTreeSet::new(),
+        later: Vec::new(),
+    };
+
+    /// The number of the rows.
+    pub fn rows(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The row that takes the lock with this index.
+    pub fn row_at(&self, index: usize) -> usize {
+        self.ends.partition_point(|end| *end <= index)
+    }
+
+    /// The first row that locks the key of one of these locks.
+    pub fn row_of(&self, locks: &[Lock]) -> Option<usize> {
+        let index = |lock: &Lock| self.locks.iter().position(|own| own.key == lock.key);
+        Some(self.row_at(locks.iter().filter_map(index).min()?))
+    }
+
+    /// Whether no row takes several locks.
+    pub fn has_one_lock_a_row(&self) -> bool {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).all(|(start, end)| end - start <= 1)
+    }
+}
+
+/// Collects the locks of one request, within a guess.
 pub(super) struct Forecast {
     command: u32,
-    /// Those that the rows take one after the other, and those of AFTER triggers.
-    locks: Vec<Lock>,
-    later: Vec<Lock>,
+    found: Foreseen,
     /// By table, and by the command that follows them.
     paths: BTreeMap<(u32, sys::CmdType), Rc<[Path]>>,
     table_locks: Tentative,
@@ -62,31 +109,24 @@ impl Forecast {
     pub fn new(query: Query) -> Forecast {
         Forecast {
             command: query.command(),
-            locks: Vec::new(),
-            later: Vec::new(),
+            found: Foreseen::default(),
             paths: BTreeMap::new(),
             table_locks: Tentative::default(),
             opened: Vec::new(),
         }
     }
 
-    /// The locks that the rows themselves take.
-    pub fn locks(&self) -> &[Lock] {
-        &self.locks
-    }
-
-    /// How many more fit into the request.
+    /// How many more locks fit into the request.
     pub fn room(&self) -> usize {
-        EARLY_MAX.saturating_sub(self.locks.len() + self.later.len())
+        EARLY_MAX.saturating_sub(self.found.locks.len() + self.found.later.len())
     }
 
-    /// Returns the locks of the rows, and those of their AFTER triggers.
-    pub fn finish(self) -> Result<(Vec<Lock>, Vec<Lock>)> {
+    pub fn finish(self) -> Result<Foreseen> {
         for rel in self.opened {
             relation::close(rel, 0)?;
         }
         self.table_locks.give_back()?;
-        Ok((self.locks, self.later))
+        Ok(self.found)
     }
 
     fn place(&self, tid: sys::ItemPointerData) -> Place {
@@ -94,27 +134,44 @@ impl Forecast {
         Place { tid, command }
     }
 
-    /// Adds a row of a node, with the values of its open columns as far as they are known.
-    pub fn add(&mut self, rows: Rows, row: Tuple, values: &[i64]) -> Result<()> {
-        for target in rows.targets(row)? {
-            let Some(relation) = row_locks::shared(target.table())? else {
+    /// Adds a row of a node, with the values of its serial columns as far as they are known.
+    pub fn add(&mut self, rows: &Rows, row: Tuple, serials: (&[Serial], &[i64])) -> Result<()> {
+        for mut target in rows.targets(row)? {
+            let Some(relation) = guessable(target.table())? else {
                 continue;
             };
-            in_memory(|| match target.command {
-                sys::CMD_INSERT => {
-                    self.insert(&target, &relation, rows.new_version(&target, None, values)?)
+            in_memory(|| {
+                if target.command == sys::CMD_INSERT {
+                    let new = rows.new_version(&target, None, serials)?;
+                    return self.insert(&target, &relation, new);
                 }
-                sys::CMD_UPDATE => self.update(rows, &target, &relation),
-                sys::CMD_DELETE => self.delete(target.table(), &relation, target.tid, 0),
-                _ => self.old_row(&target, &relation, target.tid, Use::lock(target.mode)),
+                let before = self.found.locks.len();
+                self.existing(rows, &target, &relation)?;
+                // At READ COMMITTED, the executor follows a row that has changed.
+                if self.found.locks.len() == before && transaction::is_read_committed() {
+                    target.tid = references::newest_version(target.table(), target.tid)?;
+                    self.existing(rows, &target, &relation)?;
+                    self.found.changed.extend(&self.found.locks[before..]);
+                }
+                Ok(())
             })?;
         }
+        self.found.ends.push(self.found.locks.len());
         Ok(())
+    }
+
+    /// Adds nothing if the target's version is not current.
+    fn existing(&mut self, rows: &Rows, target: &Target, relation: &Relation) -> Result<()> {
+        match target.command {
+            sys::CMD_UPDATE => self.update(rows, target, relation),
+            sys::CMD_DELETE => self.delete(target.table(), relation, target.tid, 0),
+            _ => self.old_row(target, relation, target.tid, Use::lock(target.mode)),
+        }
     }
 
     /// Adds a row that is inserted without ON CONFLICT.
     pub fn new_row(&mut self, rel: Handle, new: Tuple) -> Result<()> {
-        match row_locks::shared(rel)? {
+        match guessable(rel)? {
             Some(relation) => in_memory(|| self.version(rel, &relation, None, new)),
             None => Ok(()),
         }
@@ -128,7 +185,7 @@ impl Forecast {
         usage: Use,
     ) -> Result<()> {
         let locks = row_locks::of_old_row(target.table(), relation, self.place(tid), usage)?;
-        self.locks.extend(locks.into_iter().flatten());
+        self.found.locks.extend(locks.into_iter().flatten());
         Ok(())
     }
 
@@ -147,12 +204,12 @@ impl Forecast {
         self.version(rel, relation, None, new)
     }
 
-    fn update(&mut self, rows: Rows, target: &Target, relation: &Relation) -> Result<()> {
+    fn update(&mut self, rows: &Rows, target: &Target, relation: &Relation) -> Result<()> {
         let rel = target.table();
         let Some(old) = group_locks::live_row(rel, self.place(target.tid), false)? else {
             return Ok(());
         };
-        let new = rows.new_version(target, Some(old), &[])?;
+        let new = rows.new_version(target, Some(old), (&[], &[]))?;
         self.old_row(target, relation, target.tid, Use::Update(new))?;
         self.version(rel, relation, Some(old), new)
     }
@@ -165,7 +222,8 @@ impl Forecast {
         old: Option<Tuple>,
         new: Tuple,
     ) -> Result<()> {
-        self.locks
+        self.found
+            .locks
             .extend(row_locks::of_new_version(rel, relation, old, new)?);
         let command = old.map_or(sys::CMD_INSERT, |_| sys::CMD_UPDATE);
         for path in self.references(rel, command)?.iter() {
@@ -175,12 +233,12 @@ impl Forecast {
             let found = path
                 .reference
                 .follow((rel, new), (path.table, path.index), 1)?;
-            if let ([tid], Some(parent)) = (&found[..], row_locks::shared(path.table)?) {
+            if let ([tid], Some(parent)) = (&found[..], guessable(path.table)?) {
                 let usage = Use::Lock(LockMode::KeyShare);
                 let locks = row_locks::of_old_row(path.table, &parent, self.place(*tid), usage)?;
                 match path.reference.is_deferred {
                     true => early::expect_at_commit(locks.into_iter().flatten()),
-                    false => self.later.extend(locks.into_iter().flatten()),
+                    false => self.found.later.extend(locks.into_iter().flatten()),
                 }
             }
         }
@@ -196,9 +254,9 @@ impl Forecast {
     ) -> Result<()> {
         let locks = row_locks::of_old_row(rel, relation, self.place(tid), Use::Delete)?;
         let all = if depth == 0 {
-            &mut self.locks
+            &mut self.found.locks
         } else {
-            &mut self.later
+            &mut self.found.later
         };
         all.extend(locks.into_iter().flatten());
         let paths = self.references(rel, sys::CMD_DELETE)?;
@@ -209,7 +267,7 @@ impl Forecast {
             return Ok(());
         };
         for path in paths.iter() {
-            let Some(child) = row_locks::shared(path.table)? else {
+            let Some(child) = guessable(path.table)? else {
                 continue;
             };
             for tid in path
@@ -263,6 +321,7 @@ impl Forecast {
                 && let Some(table) = self.open(reference.table)?
                 && let Some(index) = reference.index(table)?
                 && let Some(index) = self.open(index)?
+                && guess::is_inert(index)?
             {
                 paths.push(Path {
                     reference,

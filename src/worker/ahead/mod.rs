@@ -1,54 +1,51 @@
 //! A statement asks for the locks and sequence values of many rows in one request.
 //!
-//! Away from the home, ModifyTable and LockRows get their rows from a buffer. Nothing runs twice:
-//! the heap's hooks take every lock as they do without it, and find it granted. So a wrong guess
-//! costs only time.
+//! The executor runs as on one server, and the heap's hooks take every lock when it is needed. When
+//! the first one would cost a round trip, the library *guesses* the further ones: it runs a private
+//! copy of the plan below the ModifyTable or LockRows node, and asks for the locks of those rows.
+//! The hooks then find them granted.
+//!
+//! The executor gets no row and no value from the copy. The copy has only what is known to be free
+//! of effects (`src/pg/shim/shim_plain_plan.c`), and its errors go nowhere (`src/pg/guess.rs`). So
+//! a wrong guess costs only time.
 
-mod buffer;
 mod forecast;
-mod order;
+mod node;
 mod values;
+mod window;
 
+use super::locks::early;
+use super::locks::rows::{self, Policy};
 use super::locks::session::{self, Asker};
-use super::locks::{early, ride, rows};
 use super::sequence;
+use crate::capture::relation::Relation;
+use crate::capture::row_locks::{self, Locks, Use};
 use crate::locks::ahead::{Ahead, EARLY_MAX};
-use crate::locks::key::Space;
-use crate::locks::ride::RIDING_MAX;
+use crate::pg::group_locks::Place;
 use crate::pg::guard::Result;
-use crate::pg::plan_rows::{self, Node, NodeFacts, Query};
+use crate::pg::plan_rows::{self, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{shmem, sys};
-use crate::process::membership;
-use buffer::Buffer;
+use crate::pg::{guess, shmem, sys};
 use forecast::Forecast;
+use node::NodeGuess;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
-/// Rows that are computed ahead of their turn can differ from those of one server.
-const BUFFERS_ROWS: bool = false;
-
 /// COPY asks for so many values of a sequence, and then for so many times as many as it has taken.
 const COPY_VALUES: u32 = 16;
-
-/// A node for which the planner expects more rows asks for their locks.
-const RIDING_ROWS_MAX: f64 = (RIDING_MAX / 4) as f64;
 
 /// A statement that may ask ahead.
 struct Statement {
     query: Query,
-    kind: Kind,
+    kind: RefCell<Kind>,
 }
 
 enum Kind {
     Query {
-        /// Most rows that it returns in this run.
-        count: Option<usize>,
-        /// What LIMIT takes of its nodes.
-        bounds: Vec<(Node, usize)>,
-        /// The nodes that have run, each with its buffer if it has one.
-        nodes: Vec<(Node, Option<Rc<RefCell<Buffer>>>)>,
+        plan: Plan,
+        /// Found when the first lock or value is needed.
+        nodes: Option<Vec<NodeGuess>>,
     },
     Copy {
         /// The values that it has asked for, by sequence.
@@ -58,28 +55,35 @@ enum Kind {
 
 thread_local! {
     /// Outermost first. Borrowed only while no PostgreSQL code runs.
-    static STATEMENTS: ManuallyDrop<RefCell<Vec<Statement>>> =
+    static STATEMENTS: ManuallyDrop<RefCell<Vec<Rc<Statement>>>> =
         const { ManuallyDrop::new(RefCell::new(Vec::new())) };
 }
 
-fn with_all<T>(body: impl FnOnce(&mut Vec<Statement>) -> T) -> T {
+fn with_all<T>(body: impl FnOnce(&mut Vec<Rc<Statement>>) -> T) -> T {
     STATEMENTS.with(|all| body(&mut all.borrow_mut()))
 }
 
-fn with<T>(query: Query, body: impl FnOnce(&mut Kind) -> Option<T>) -> Option<T> {
-    with_all(|all| body(&mut all.iter_mut().rfind(|s| s.query == query)?.kind))
+fn innermost() -> Option<Rc<Statement>> {
+    with_all(|all| all.last().cloned())
+}
+
+fn remove(query: Query) -> Option<Rc<Statement>> {
+    with_all(|all| {
+        let statement = all.remove(all.iter().rposition(|s| s.query == query)?);
+        plan_rows::set_looks_ahead(!all.is_empty());
+        Some(statement)
+    })
 }
 
 fn begin(query: Query, kind: Kind) -> Result<()> {
+    // After an error, PostgreSQL frees the copies together with their query.
     extern "C" fn ended(query: Query) {
-        with_all(|all| {
-            all.retain(|statement| statement.query != query);
-            plan_rows::set_looks_ahead(!all.is_empty());
-        });
+        remove(query);
     }
     if !shmem::board().serves_all() && rows::waits() && early::is_on() {
         query.on_end(ended)?;
-        with_all(|all| all.push(Statement { query, kind }));
+        let kind = RefCell::new(kind);
+        with_all(|all| all.push(Rc::new(Statement { query, kind })));
         plan_rows::set_looks_ahead(true);
     }
     Ok(())
@@ -90,15 +94,11 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
 pub fn query_runs(query: &sys::QueryDesc, count: u64) -> Result<()> {
     // A cursor, or the check of a foreign key, would give back most of what it gets.
     let is_fetch = count != 0 && query.operation == sys::CMD_SELECT;
-    if !BUFFERS_ROWS || is_fetch || query.already_executed {
+    if is_fetch || query.already_executed {
         return Ok(());
     }
-    let kind = Kind::Query {
-        count: (count != 0).then_some(count as usize),
-        bounds: Vec::new(),
-        nodes: Vec::new(),
-    };
-    begin(Query::of(query), kind)
+    let plan = Plan::of(query);
+    begin(plan.query(), Kind::Query { plan, nodes: None })
 }
 
 /// Called before COPY FROM reads its rows.
@@ -107,91 +107,118 @@ pub fn copy_runs(query: Query) -> Result<()> {
 }
 
 /// Called when either needs no more locks.
-pub fn query_done(query: Query) {
+pub fn query_done(query: Query) -> Result<()> {
+    if let Some(statement) = remove(query)
+        && let Kind::Query { nodes, .. } = &mut *statement.kind.borrow_mut()
+    {
+        nodes.iter_mut().flatten().try_for_each(NodeGuess::end)?;
+    }
     early::done(Asker::Query(query));
+    Ok(())
 }
 
-/// Called when a LIMIT is going to take so many rows of a LockRows node. `None` if it can't tell.
-pub fn bound(node: Node, rows: Option<usize>) {
-    with(node.query(), |kind| {
-        if let Kind::Query { bounds, .. } = kind {
-            bounds.retain(|(other, _)| *other != node);
-            bounds.extend(rows.map(|rows| (node, rows)));
+/// Runs `body` on the nodes of the innermost statement, if that is a query.
+fn with_nodes<T: Default>(body: impl FnOnce(&mut [NodeGuess]) -> Result<T>) -> Result<T> {
+    let Some(statement) = innermost() else {
+        return Ok(T::default());
+    };
+    let Kind::Query { plan, nodes } = &mut *statement.kind.borrow_mut() else {
+        return Ok(T::default());
+    };
+    let nodes = match nodes {
+        Some(nodes) => nodes,
+        None => {
+            let found = plan.locking_nodes()?.into_iter();
+            nodes.insert(found.map(|node| NodeGuess::new(*plan, node)).collect())
         }
-        Some(())
-    });
+    };
+    body(nodes)
 }
 
-/// The buffer of a node, if it has run.
-fn buffer_of(node: Node) -> Option<Option<Rc<RefCell<Buffer>>>> {
-    with(node.query(), |kind| match kind {
-        Kind::Query { nodes, .. } => Some(nodes.iter().find(|n| n.0 == node)?.1.clone()),
-        Kind::Copy { .. } => None,
+/// What the heap is about to do with a row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Intent {
+    Change,
+    Lock,
+    LockOrSkip,
+}
+
+/// What a guess has brought for that row.
+#[derive(Default)]
+struct News {
+    has_asked: bool,
+    is_busy: bool,
+}
+
+/// Lets the nodes ask ahead that may be working on a row with these locks.
+fn before_row(
+    rel: Handle,
+    intent: Intent,
+    locks: impl FnOnce(&Relation) -> Result<Locks>,
+) -> Result<News> {
+    with_nodes(|nodes| {
+        let (mut news, oid) = (News::default(), relation::oid(rel));
+        let may_use = |node: &NodeGuess| node.may_use(oid, intent != Intent::Change);
+        if !nodes.iter().any(may_use) {
+            return Ok(news);
+        }
+        let Some(relation) = forecast::guessable(rel)? else {
+            return Ok(news);
+        };
+        let mut missing = locks(&relation)?;
+        for node in nodes.iter_mut().filter(|node| may_use(node)) {
+            early::keep_missing(&mut missing);
+            let is_skipped =
+                |node: &NodeGuess| intent == Intent::LockOrSkip && node.is_busy(&missing);
+            news.has_asked |= node.before_row(if is_skipped(node) { &[] } else { &missing })?;
+            news.is_busy = is_skipped(node);
+            if news.has_asked || news.is_busy {
+                break;
+            }
+        }
+        Ok(news)
     })
 }
 
-/// Called when a LockRows node begins again.
-pub fn rescan(node: Node) {
-    if let Some(buffer) = buffer_of(node).flatten() {
-        buffer.borrow_mut().rescan();
-    }
+/// Called before the heap marks an existing row, or waits for its writers. Returns false if the row
+/// is to be skipped.
+pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
+    let intent = match (usage, policy) {
+        (Use::Lock(_), Policy::Skip) => Intent::LockOrSkip,
+        (Use::Lock(_), _) => Intent::Lock,
+        _ => Intent::Change,
+    };
+    let locks = |relation: &Relation| {
+        row_locks::of_old_row(rel, relation, place, usage).map(Option::unwrap_or_default)
+    };
+    Ok(!before_row(rel, intent, locks)?.is_busy)
 }
 
-/// The next row for a node, which is null at the end. `None` if the node has no buffer.
-pub fn next_row(node: Node) -> Result<Option<*mut sys::TupleTableSlot>> {
-    let limits = with(node.query(), |kind| match kind {
-        Kind::Query { count, bounds, .. } => {
-            Some((*count, bounds.iter().find(|b| b.0 == node).map(|b| b.1)))
-        }
-        Kind::Copy { .. } => None,
-    });
-    let Some((count, bound)) = limits else {
-        return Ok(None);
-    };
-    let buffer = match buffer_of(node) {
-        Some(known) => known,
-        None => {
-            let facts = node.facts()?;
-            if rides(&facts)? {
-                return Ok(None);
-            }
-            let new = Buffer::new(node, &facts, bound.is_some())?.map(|b| Rc::new(RefCell::new(b)));
-            with(node.query(), |kind| {
-                if let Kind::Query { nodes, .. } = kind {
-                    nodes.push((node, new.clone()));
-                }
-                Some(())
-            });
-            new
-        }
-    };
-    // No node runs within itself.
-    let next = buffer.map(|buffer| buffer.borrow_mut().next(bound.or(count)));
-    next.transpose()
-}
-
-/// Whether the next row of a node needs no buffer, because its locks travel with the changeset.
-fn rides(facts: &NodeFacts) -> Result<bool> {
-    if facts.has_tables && (facts.skips || facts.rows > RIDING_ROWS_MAX) {
-        rows::settle()?;
-    }
-    Ok(ride::carries(Space(facts.table, membership::number())))
+/// Called before the keys of a new row are locked. Returns whether the session has asked ahead. It
+/// may see newer rows then.
+pub fn before_new(rel: Handle, new: Tuple) -> Result<bool> {
+    let locks = |relation: &Relation| row_locks::of_new_version(rel, relation, None, new);
+    Ok(before_row(rel, Intent::Change, locks)?.has_asked)
 }
 
 /// Runs `body` on the innermost statement, if that is a COPY.
 fn with_copy<T>(body: impl FnOnce(Query, &mut Vec<(u32, u32)>) -> T) -> Option<T> {
-    with_all(|all| match all.last_mut()? {
-        Statement {
-            query,
-            kind: Kind::Copy { drawn },
-        } => Some(body(*query, drawn)),
-        _ => None,
-    })
+    let statement = innermost()?;
+    match &mut *statement.kind.borrow_mut() {
+        Kind::Copy { drawn } => Some(body(statement.query, drawn)),
+        Kind::Query { .. } => None,
+    }
 }
 
-/// Called before nextval. COPY can't tell how many rows will come, so it asks for more and more.
+/// Called before nextval.
 pub fn before_nextval(rel: Handle) -> Result<()> {
     let oid = relation::oid(rel);
+    with_nodes(|nodes| nodes.iter_mut().try_for_each(|node| node.before_value(oid)))?;
+    draw_for_copy(oid)
+}
+
+/// COPY can't tell how many rows will come, so it asks for more and more values.
+fn draw_for_copy(oid: u32) -> Result<()> {
     let space = values::space(oid);
     if with_copy(|_, _| ()).is_none() || early::has_value(space) || !session::is_away(space) {
         return Ok(());
@@ -218,15 +245,18 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
 }
 
 /// Called when COPY has put rows into the heap, before they are captured.
-pub fn before_copied_rows(rel: Handle, new: impl Iterator<Item = Tuple>) -> Result<()> {
+pub fn before_copied_rows(rel: Handle, mut new: impl Iterator<Item = Tuple>) -> Result<()> {
     let Some(query) = with_copy(|query, _| query) else {
         return Ok(());
     };
-    let mut forecast = Forecast::new(query);
-    for row in new {
-        forecast.new_row(rel, row)?;
+    if forecast::guessable(rel)?.is_none() {
+        return Ok(());
     }
-    let (mut locks, later) = forecast.finish()?;
-    locks.extend(later);
+    let foreseen = guess::attempt(|| {
+        let mut forecast = Forecast::new(query);
+        new.try_for_each(|row| forecast.new_row(rel, row))?;
+        forecast.finish()
+    })?;
+    let locks = foreseen.map_or_else(Vec::new, |f| [f.locks, f.later].concat());
     early::ask_for_locks(Asker::Query(query), &locks).map(drop)
 }

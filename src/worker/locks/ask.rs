@@ -1,6 +1,5 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
-use super::ride;
 use super::session::{Session, is_away, me, with};
 use crate::codec::Codec;
 use crate::ids::{Gid, MemberId};
@@ -438,15 +437,14 @@ pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
 }
 
 /// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
-/// first. So does a session with early locks, which must give them back before it waits, and a
-/// rider.
+/// first. So does a session with early locks, which must give them back before it waits.
 pub(super) fn patiently(
     patience: Patience,
     ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
     let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
     let timeout = group_locks::lock_timeout().filter(|_| waits);
-    let tries = timeout.is_some() || with(|s| s.early.is_asked()) || ride::is_rider();
+    let tries = timeout.is_some() || with(|s| s.early.is_asked());
     if tries && patience == (Patience::Wait {}) {
         match ask(Patience::Try {}, None)? {
             Outcome::Busy => {}
@@ -454,7 +452,6 @@ pub(super) fn patiently(
         }
     }
     if waits {
-        ride::before_wait(0)?;
         with(Session::give_back_early);
     }
     ask(patience, timeout)

@@ -35,7 +35,7 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             std::mem::take(&mut t.exclusive),
         )
     });
-    if let Err(relation) = rows::claim(&mut claims)? {
+    if let Some(relation) = rows::claim(&mut claims)? {
         shmem::sessions()
             .conflicts
             .count(relation, Kind::Certification);
@@ -98,9 +98,7 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
                 .round
                 .unwrap_or_else(|| group_locks::with_table(|table| table.round(me()))),
             is_covered: since.is_some(),
-            has_waited: claims.is_empty()
-                && !super::ride::is_rider()
-                && since.is_some_and(|(_, gid)| replaced <= gid.0),
+            has_waited: claims.is_empty() && since.is_some_and(|(_, gid)| replaced <= gid.0),
             is_awaited,
         }
     })))

@@ -5,6 +5,7 @@
 
 use super::ask::{self, StatementCount};
 use super::session::{Asker, Session, begin, me, takes_part, with};
+use crate::capture::row_locks::Locks;
 use crate::ids::Gid;
 use crate::locks::ahead::{Ahead, EARLY_MAX, Grant};
 use crate::locks::key::{Lock, Space};
@@ -41,6 +42,11 @@ fn is_missing(table: &Table<'_>, lock: Lock) -> bool {
 /// For each of these locks, whether it would still cost a round trip.
 pub fn missing(locks: impl Iterator<Item = Lock>) -> Vec<bool> {
     with_table(|table| locks.map(|lock| is_missing(table, lock)).collect())
+}
+
+/// Removes the locks that would cost none.
+pub fn keep_missing(locks: &mut Locks) {
+    with_table(|table| locks.retain(|lock| is_missing(table, *lock)));
 }
 
 /// Asks for those of some locks that would cost a round trip. Returns the GID of the answer, or 0.

@@ -1,7 +1,7 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
 use super::session::TAKES_PART;
-use super::{ask, early, ride};
+use super::{ask, early};
 use crate::locks::key::Mode;
 use crate::locks::request::{Answer, Question};
 use crate::pg::guard::Result;
@@ -35,7 +35,6 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     {
         return Ok(());
     }
-    ride::before_wait(0).inspect_err(|_| backend::lock_error_cleanup())?;
     early::give_back();
     let (number, now) = (group_locks::wait_start(), Instant::now());
     let mut next = match WAIT.get().filter(|(known, _)| *known == number) {

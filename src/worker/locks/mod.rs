@@ -11,7 +11,6 @@ pub mod deputies;
 pub mod early;
 pub mod local_wait;
 pub mod objects;
-pub mod ride;
 pub mod rows;
 pub mod session;
 

@@ -1,8 +1,8 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
+use super::early;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{early, ride};
 use crate::capture::relation::{FIRST_NORMAL_OID, Relation, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
@@ -69,9 +69,6 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         return Ok(true);
     };
     early::before_row()?;
-    if policy != Policy::Wait || ride::is_too_long(1) {
-        settle()?;
-    }
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
     };
@@ -226,9 +223,9 @@ pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
     let Some(relation) = awaited(rel)? else {
         return Ok(false);
     };
-    // This also finds a row that the same command has inserted. No other member has seen that.
+    // A helper may have changed it since the executor has found it.
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, Use::Duplicate)? else {
-        return Ok(false);
+        return Ok(true);
     };
     acquire(&locks, Patience::Wait {}, false)?;
     Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
@@ -265,11 +262,6 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
-    // The rules for these rely on locks that the table of this member shows.
-    let is_special = |w: &Wanted| w.is_turn || w.has_twins || w.is_deferrable();
-    if wanted.iter().any(is_special) || ride::is_too_long(wanted.len()) {
-        settle()?;
-    }
     if !is_optimistic() && shmem::board().has_new_defaults() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
             change_deferrable(value.lock)?;
@@ -371,26 +363,18 @@ fn claim_later(locks: &[Lock]) {
     });
 }
 
-/// Has a rider ask for its locks, before something that can't be repeated.
-pub fn settle() -> Result<()> {
-    ride::settle(claim)
-}
-
-/// Takes the locks that the transaction has put off. Returns their GID, or else a relation in which
-/// another member has one of them.
-pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<std::result::Result<Gid, u32>> {
+/// Takes the locks that the transaction has put off. Returns a relation in which another member has
+/// one of them.
+pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
     locks.sort_unstable();
     locks.dedup();
-    let mut gid = early::ask_for_locks(Asker::Commit, locks)?;
+    early::ask_for_locks(Asker::Commit, locks)?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
-        match acquire(same, Patience::Claim {}, true)? {
-            Some(granted) => gid = gid.max(granted),
-            None => return Ok(Err(same[0].key.space.0)),
+        if acquire(same, Patience::Claim {}, true)?.is_none() {
+            return Ok(Some(same[0].key.space.0));
         }
     }
-    // They must outlast the row that the heap is working on.
-    with(|s| s.transaction.tried = None);
-    Ok(Ok(gid))
+    Ok(None)
 }
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
@@ -409,10 +393,6 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
         let (request, count) = match next_request(rest, (whole, tenure), keeps) {
             Step::Held => {
                 rest = &rest[1..];
-                continue;
-            }
-            Step::Ask(asked, _) if patience == (Patience::Wait {}) && ride::carry(&asked)? => {
-                rest = &rest[asked.len()..];
                 continue;
             }
             Step::Ask(asked, true) if asked.len() < rest.len() && asks_ahead => {

@@ -143,12 +143,8 @@ impl Session {
         if self.early.asker.take().is_some() {
             self.release(|table, me, gid| table.release_early(me, gid));
         }
-        for values in self
-            .early
-            .values
-            .drain(..)
-            .filter(|values| values.count > 0)
-        {
+        // A home takes back only the last values that it has handed out.
+        for values in self.early.values.drain(..).rev().filter(|v| v.count > 0) {
             // If the queue is full, they leave a gap.
             let question = Question::PutBack { values };
             let _ = channel::request(ToCoordinator::Locks {

@@ -30,41 +30,41 @@ pub fn trips(client: &mut Client) -> i64 {
     number(client, sql)
 }
 
-/// The round trips of some work on the member that needs most. Members take turns, as behind a
-/// balancer. The best of three runs counts, because a sequence runs out now and then.
-fn slowest(clients: &mut [Client; 3], work: impl Fn(&mut Client, usize)) -> i64 {
-    let mut best = [i64::MAX; 3];
-    for run in 0..9 {
-        let client = &mut clients[run % 3];
+/// A member of [`with_home`] that neither leads nor is the home of anything.
+pub const AWAY: usize = 2;
+
+/// A group whose first member keeps the lead and all locks.
+pub fn with_home(name: &str, init: &str) -> TestGroup {
+    let group = three(name, init);
+    group.keep_locks_on(1);
+    group
+}
+
+/// The round trips of some work. The best of three runs counts, because a sequence runs out now and
+/// then.
+fn fewest(client: &mut Client, work: impl Fn(&mut Client, usize)) -> i64 {
+    let count = |run| {
         let before = trips(client);
-        work(client, run + 1);
-        best[run % 3] = best[run % 3].min(trips(client) - before);
-    }
-    best.into_iter().max().expect("three members")
+        work(client, run);
+        trips(client) - before
+    };
+    (1..=3).map(count).min().expect("three runs")
 }
 
 /// Checks transactions, in which `$n` differs each time. A COMMIT takes two round trips.
 fn assert_trips(group: &TestGroup, cases: &[(&str, i64)]) {
-    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    let mut client = group.client(AWAY);
     let count = |(sql, _): &(&'_ str, i64)| {
         let work = |client: &mut Client, n: usize| {
             let statements = sql.replace("$n", &n.to_string());
             statements.split("; ").for_each(|one| run(client, one));
         };
-        slowest(&mut clients, work)
+        fewest(&mut client, work)
     };
     let found = cases.iter().zip(cases.iter().map(count));
     let wrong: Vec<_> = found.filter(|(case, trips)| case.1 != *trips).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
     group.assert_identical();
-}
-
-/// The same for statements that take two round trips alone, and a third one after BEGIN.
-fn assert_rides(group: &TestGroup, statements: &[&str]) {
-    for sql in statements {
-        let in_block = format!("BEGIN; {sql}; COMMIT").replace("$n", "($n + 10)");
-        assert_trips(group, &[(sql, 2), (&in_block, 3)]);
-    }
 }
 
 /// A member that is not the home of a table's rows.
@@ -85,7 +85,7 @@ pub fn away(group: &TestGroup, table: &str) -> usize {
 #[test]
 fn a_statement_on_rows_takes_one_round_trip() {
     assert_trips(
-        &three("trips-rows", SHOP),
+        &with_home("trips-rows", SHOP),
         &[
             ("SELECT FROM users WHERE id = $n", 0),
             ("INSERT INTO events (v) VALUES (1)", 3),
@@ -98,7 +98,8 @@ fn a_statement_on_rows_takes_one_round_trip() {
                 "BEGIN; INSERT INTO orders (user_id) VALUES ($n); \
                  INSERT INTO lines (order_id, product_id) SELECT currval('orders_id_seq'), $n * 5 + g FROM generate_series(1, 5) g; \
                  UPDATE products SET stock = stock - 1 WHERE id BETWEEN $n * 5 + 1 AND $n * 5 + 5; COMMIT",
-                5,
+                // The order's random token can't be foreseen.
+                6,
             ),
             (
                 "BEGIN; INSERT INTO likes VALUES (1, 1); INSERT INTO likes SELECT g, g FROM generate_series(2, 20) g; COMMIT",
@@ -117,6 +118,11 @@ fn a_statement_on_rows_takes_one_round_trip() {
                 "UPDATE jobs SET done = true WHERE id IN (SELECT id FROM jobs WHERE NOT done ORDER BY id LIMIT 10 FOR UPDATE SKIP LOCKED)",
                 3,
             ),
+            // Each request is for 4,096 rows.
+            (
+                "INSERT INTO wide SELECT generate_series($n * 10000, $n * 10000 + 9999)",
+                5,
+            ),
             (
                 "BEGIN; SET LOCAL replication_row_locks = commit; UPDATE users SET seen = 2; UPDATE kv SET v = 2; COMMIT",
                 3,
@@ -126,26 +132,48 @@ fn a_statement_on_rows_takes_one_round_trip() {
 }
 
 #[test]
-fn a_statement_without_begin_takes_none() {
-    let orders = "INSERT INTO orders (user_id) SELECT generate_series(1, 20);
-        INSERT INTO lines (order_id, product_id) SELECT o, p FROM generate_series(1, 20) o, generate_series(1, 5) p";
-    assert_rides(
-        &three("trips-riders", &format!("{SHOP} {orders}")),
-        &[
-            "UPDATE users SET seen = 1 WHERE id = $n",
-            "UPDATE lines SET product_id = product_id + 100 WHERE order_id = $n",
-            "DELETE FROM orders WHERE id = $n",
-            "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
-            "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
-            "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
-        ],
+fn so_does_every_kind_of_plain_statement_with_and_without_begin() {
+    let more = "INSERT INTO orders (user_id) SELECT generate_series(1, 20);
+        INSERT INTO lines (order_id, product_id) SELECT o, p FROM generate_series(1, 20) o, generate_series(1, 5) p;
+        CREATE DOMAIN code AS text CHECK (VALUE <> '');
+        CREATE TABLE items (code code PRIMARY KEY, due timestamptz DEFAULT now(), tags int4[], note text);
+        CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.due = now(); RETURN NEW; END';
+        CREATE TRIGGER touch BEFORE UPDATE ON items FOR EACH ROW EXECUTE FUNCTION touch();
+        CREATE FUNCTION own(int4) RETURNS text LANGUAGE plpgsql STABLE AS 'BEGIN RETURN $1; END';
+        CREATE FUNCTION bump(ids int4[]) RETURNS void LANGUAGE plpgsql AS
+            'BEGIN UPDATE products SET stock = stock + 1 WHERE id = ANY (ids); END';
+        ANALYZE";
+    let statements = [
+        "UPDATE users SET seen = 1 WHERE id = $n",
+        "UPDATE users SET email = 'new' || $n WHERE id = $n",
+        "UPDATE lines SET product_id = product_id + 100 WHERE order_id = $n",
+        "DELETE FROM orders WHERE id = $n",
+        "INSERT INTO wide SELECT $n * 50 + g, 1 FROM generate_series(1, 50) g ON CONFLICT (k) DO UPDATE SET v = wide.v + 1",
+        "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
+        "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
+        "INSERT INTO items (code, note) SELECT concat($n, '-', g), own(g) FROM generate_series(1, 30) g",
+        "UPDATE items SET tags[1] = 7 WHERE due > now() - interval '1 day'",
+        "UPDATE products SET stock = n FROM (VALUES (1, $n), (2, 0), (3, 0)) v (i, n) WHERE id = i",
+        "UPDATE users SET seen = 3 WHERE id IN (SELECT user_id FROM orders)",
+        "UPDATE users SET seen = 4 WHERE id > (SELECT max(id) - 9 FROM users)",
+        "INSERT INTO wide SELECT -order_id - 100 * $n, count(*) FROM lines GROUP BY order_id",
+        "INSERT INTO wide SELECT k - 10000 * $n, v FROM kv ORDER BY k LIMIT 40",
+        "SELECT bump(ARRAY[$n, 100, 200, 300])",
+    ];
+    let in_block = statements.map(|sql| format!("BEGIN; {sql}; COMMIT").replace("$n", "($n + 10)"));
+    let all = statements
+        .into_iter()
+        .chain(in_block.iter().map(String::as_str));
+    assert_trips(
+        &with_home("trips-plain", &format!("{SHOP} {more}")),
+        &Vec::from_iter(all.map(|sql| (sql, 3))),
     );
 }
 
 #[test]
 fn a_schema_change_takes_one_round_trip() {
     assert_trips(
-        &three("trips-schema", SHOP),
+        &with_home("trips-schema", SHOP),
         &[
             (
                 "BEGIN; CREATE TABLE m$n (id bigserial PRIMARY KEY, u int8 REFERENCES users, v text UNIQUE); \
@@ -169,8 +197,8 @@ fn a_schema_change_takes_one_round_trip() {
 
 #[test]
 fn copy_asks_for_many_values_keys_and_parents_at_once() {
-    let group = three("trips-copy", SHOP);
-    let mut clients = [1, 2, 3].map(|member| group.client(member));
+    let group = with_home("trips-copy", SHOP);
+    let mut client = group.client(AWAY);
     let copy = |client: &mut Client, _| {
         let mut rows = client
             .copy_in("COPY lines (product_id) FROM STDIN")
@@ -179,9 +207,9 @@ fn copy_asks_for_many_values_keys_and_parents_at_once() {
         rows.finish().expect("COPY");
     };
     // Two requests for values, one for locks, and the commit.
-    assert_eq!(slowest(&mut clients, copy), 5);
+    assert_eq!(fewest(&mut client, copy), 5);
     let ids = "SELECT (count(*), min(id), max(id)) FROM lines";
-    assert_eq!(text(&mut clients[0], ids), "(1800,1,1800)");
+    assert_eq!(text(&mut client, ids), "(600,1,600)");
     group.assert_identical();
 }
 

@@ -5,7 +5,7 @@ use crate::world::Plant;
 use postgres_r::ids::Gid;
 use postgres_r::locks::ahead::{Ahead, Choice, Draw, SerialKey};
 use postgres_r::locks::frame::Ticket;
-use postgres_r::locks::key::{Lock, Mode, Space};
+use postgres_r::locks::key::{Lock, Space};
 use postgres_r::locks::request::Question;
 use postgres_r::locks::server::Server;
 use postgres_r::locks::table::Released;
@@ -21,14 +21,7 @@ impl Session {
         let wrong = choose(c.rng, false);
         let mut request = Ahead::default();
         for lock in self.plan.iter().rev().chain([&wrong]) {
-            // This one would stand for the lock of a write, and keeps no duplicate waiting.
-            let write = Lock {
-                mode: Mode::NoKeyWrite,
-                ..*lock
-            };
-            let is_weaker = lock.mode == Mode::NoKeyUpdate && self.plan.contains(&write);
             if !lock.mode.is_weak()
-                && !is_weaker
                 && !lock.key.space.is_advisory()
                 && !request.locks.contains(lock)
             {

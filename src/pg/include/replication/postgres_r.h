@@ -586,7 +586,7 @@ extern bool pgr_do_retry(void);
 static inline void
 pgr_keep_message(int type, const StringInfoData *body)
 {
-	if (pgr_replicated())
+	if (unlikely(replication_retry > 0) && pgr_replicated())
 		pgr_do_keep_message(type, body->data, body->len);
 }
 
@@ -597,7 +597,7 @@ pgr_keep_message(int type, const StringInfoData *body)
 static inline void
 pgr_begin_query(const RawStmt *stmt)
 {
-	if (pgr_replicated())
+	if (unlikely(replication_retry > 0) && pgr_replicated())
 		pgr_do_begin_query(stmt);
 }
 
@@ -840,8 +840,7 @@ extern void pgr_do_lock_old_row(Relation rel, const ItemPointerData *tid, Comman
 								HeapTuple newtup);
 extern void pgr_do_lock_catalog_row(Oid catalog, const ItemPointerData *tid);
 extern bool pgr_do_lock_new_row(Relation rel, HeapTuple tup);
-extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid,
-								   CommandId cid);
+extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid);
 extern void pgr_do_row_done(bool is_locked);
 extern void pgr_do_add_locks(LockData *data);
 extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
@@ -999,9 +998,9 @@ pgr_row_done(TM_Result result)
  * members.  Returns true if one has changed it.
  */
 static inline bool
-pgr_await_duplicate(Relation rel, const ItemPointerData *tid, CommandId cid)
+pgr_await_duplicate(Relation rel, const ItemPointerData *tid)
 {
-	return pgr_replicated() && pgr_do_await_duplicate(rel, tid, cid);
+	return pgr_replicated() && pgr_do_await_duplicate(rel, tid);
 }
 
 /* Adds the locks that only the group knows of, for pg_locks. */

@@ -43,42 +43,6 @@ pgr_query_done(EState *estate)
 		pgr_do_query_done(estate);
 }
 
-/*
- * The next row for a ModifyTable or LockRows node.  The library returns false
- * if it has none in its hands.
- */
-extern bool pgr_do_next_row(PlanState *node, TupleTableSlot **slot);
-
-static inline TupleTableSlot *
-pgr_next_row(PlanState *node, PlanState *child)
-{
-	TupleTableSlot *slot;
-
-	if (unlikely(pgr_looks_ahead) && pgr_do_next_row(node, &slot))
-		return slot;
-	return ExecProcNode(child);
-}
-
-/* A LIMIT takes so many rows of a node; all if that is negative. */
-extern void pgr_do_bound_rows(PlanState *node, int64 count);
-
-static inline void
-pgr_bound_rows(PlanState *node, int64 count)
-{
-	if (unlikely(pgr_looks_ahead) && IsA(node, LockRowsState))
-		pgr_do_bound_rows(node, count);
-}
-
-/* A LockRows node begins again.  Raises nothing. */
-extern void pgr_do_rescan_rows(PlanState *node);
-
-static inline void
-pgr_rescan_rows(PlanState *node)
-{
-	if (unlikely(pgr_looks_ahead))
-		pgr_do_rescan_rows(node);
-}
-
 /* Round trips to other members, and the time in them. */
 typedef struct PgrTrips
 {

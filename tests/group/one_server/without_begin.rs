@@ -1,15 +1,13 @@
-//! A statement without BEGIN sends its locks with its changeset. No client can tell if it has had
-//! to begin again.
+//! A statement without BEGIN runs once, and has the lock of each row before it uses that.
 
-use super::trips::{away, trips};
-use super::{TABLE, Waiting, code, everywhere, fails, number, run, session};
-use super::{stop_at, text, three};
-use crate::support::{PATIENCE, TestGroup};
-use postgres::{Client, NoTls};
-use postgres_r::local_group::server::wait_for;
+use super::trips::{AWAY, with_home};
+use super::{TABLE, Waiting, assert_bystanders_go_on, await_any, code, everywhere, fails};
+use super::{go_on, number, run, session, text, three};
+use crate::support::TestGroup;
+use postgres::NoTls;
 use std::sync::{Arc, Mutex};
 
-const FUNCTIONS: &str = "CREATE EXTENSION injection_points; CREATE SEQUENCE s;
+const FUNCTIONS: &str = "CREATE SEQUENCE s;
     CREATE TABLE log (id int4 PRIMARY KEY);
     CREATE FUNCTION change(after text) RETURNS text LANGUAGE plpgsql AS $$
     DECLARE result text;
@@ -23,46 +21,14 @@ const FUNCTIONS: &str = "CREATE EXTENSION injection_points; CREATE SEQUENCE s;
     CREATE FUNCTION stubborn() RETURNS int8 LANGUAGE plpgsql AS $$
         BEGIN RETURN nextval('s'); EXCEPTION WHEN OTHERS THEN RETURN -nextval('s'); END $$;";
 
-/// A group, and a member whose statements ride.
-fn riding(name: &str) -> (TestGroup, usize) {
-    let group = three(name, &format!("{TABLE} {FUNCTIONS}"));
-    let rides = || {
-        let member = away(&group, "t");
-        let mut client = session(&group, member, "UPDATE t SET v = 0 WHERE id = 1");
-        (trips(&mut client) == 2).then_some(member)
-    };
-    let member = wait_for(PATIENCE, rides).expect("a statement rides");
-    (group, member)
-}
-
-fn retries(client: &mut Client) -> i64 {
-    let sql = "SELECT coalesce(sum(retries), 0) FROM pg_stat_replication_conflicts";
-    number(client, sql)
+/// A group, and a member that holds no locks.
+fn away(name: &str) -> (TestGroup, usize) {
+    (with_home(name, &format!("{TABLE} {FUNCTIONS}")), AWAY)
 }
 
 #[test]
-fn a_function_with_many_statements_takes_only_the_round_trips_of_its_commit() {
-    let (group, member) = riding("rides-function");
-    group.execute(
-        1,
-        "CREATE FUNCTION many(first int4) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
-            FOR i IN 1..10 LOOP
-                UPDATE t SET v = v + random(1, 1) WHERE id = i;
-                INSERT INTO log VALUES (first + i) ON CONFLICT DO NOTHING;
-            END LOOP; END $$",
-    );
-    let mut client = group.client(member);
-    run(&mut client, "SELECT many(0)");
-    assert_eq!(trips(&mut client), 2);
-    (client.execute("SELECT many($1)", &[&10])).expect("the extended protocol");
-    assert_eq!(trips(&mut client), 4);
-    assert_eq!(number(&mut client, "SELECT sum(v) FROM t"), 20);
-    group.assert_identical();
-}
-
-#[test]
-fn a_rider_waits_for_the_holder_of_a_row_and_has_each_effect_once() {
-    let (group, member) = riding("rides-once");
+fn a_function_waits_for_the_holder_of_a_row_and_has_each_effect_once() {
+    let (group, member) = away("alone-once");
     let cases = [
         ("1", "1"),
         ("nextval(''s'')", "1"),
@@ -105,13 +71,12 @@ fn a_rider_waits_for_the_holder_of_a_row_and_has_each_effect_once() {
             );
         }
     }
-    assert!(retries(&mut group.client(member)) >= 6);
     group.assert_identical();
 }
 
 #[test]
 fn rows_and_errors_reach_the_client_only_under_their_locks() {
-    let (group, member) = riding("rides-output");
+    let (group, member) = away("alone-output");
     let other = member % 3 + 1;
     // Without its lock, each of these would end at once, and in another way.
     for (hold, sql, outcome) in [
@@ -163,7 +128,7 @@ fn rows_and_errors_reach_the_client_only_under_their_locks() {
 
 #[test]
 fn a_seed_gives_the_same_values_when_a_statement_meets_a_lock() {
-    let (group, member) = riding("rides-seed");
+    let (group, member) = away("alone-seed");
     let seeded = || session(&group, member, "SELECT setseed(0.5)");
     let wanted = number(&mut seeded(), "SELECT random(1, 1000000)");
     let mut holder = session(&group, member % 3 + 1, "BEGIN; INSERT INTO t VALUES (11)");
@@ -175,41 +140,56 @@ fn a_seed_gives_the_same_values_when_a_statement_meets_a_lock() {
 }
 
 #[test]
-fn a_rider_gives_way_to_a_commit_of_another_member_and_is_no_blocker() {
-    let (group, member) = riding("rides-victim");
-    let point = "replication-ride";
+fn a_function_waits_for_a_row_that_another_session_has_only_locked() {
+    let (group, member) = away("alone-mutex");
+    let book = "CREATE FUNCTION book() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM FROM t WHERE id = 1 FOR UPDATE;
+        INSERT INTO log SELECT 1 WHERE NOT EXISTS (SELECT FROM log); END $$";
+    group.execute(1, book);
+    let mut holder = session(&group, 3, "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE");
+    // The parser's notice about this name reaches the client before the wait.
+    let sql = format!("SELECT book() AS {}", "a".repeat(64));
+    let waiting = Waiting::begin(&group, group.client(member), &sql);
+    group.execute(3, "INSERT INTO log VALUES (2)");
+    run(&mut holder, "COMMIT");
+    let booked = "SELECT array_agg(id) FROM log";
+    assert_eq!(text(&mut waiting.ends_with("00000"), booked), "{2}");
+}
+
+#[test]
+fn a_statement_that_is_busy_holds_up_only_the_next_writer_of_its_row() {
+    let (group, member) = away("alone-busy");
+    let mut stopper = session(&group, member, "CREATE EXTENSION injection_points");
+    let mut busy = group.client(member);
+    let pid = number(&mut busy, "SELECT pg_backend_pid()");
+    run(
+        &mut stopper,
+        "SELECT injection_points_attach('busy', 'wait')",
+    );
     std::thread::scope(|scope| {
-        let mut rider = None;
-        stop_at(&group, member, point, || {
-            let update = || {
-                group
-                    .client(member)
-                    .batch_execute("UPDATE t SET v = v + 1 WHERE id = 1")
-            };
-            rider = Some(scope.spawn(update));
-        });
-        let mut watcher = group.client(member);
-        run(
-            &mut watcher,
-            &format!("SELECT injection_points_detach('{point}')"),
+        let first =
+            scope.spawn(|| busy.batch_execute("SELECT change('injection_points_run(''busy'')')"));
+        let stands = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND wait_event = 'busy'"
         );
-        run(
-            &mut group.client(member % 3 + 1),
+        await_any(&mut stopper, &stands);
+        let second = Waiting::begin(
+            &group,
+            group.client(3),
             "UPDATE t SET v = v + 10 WHERE id = 1",
         );
-        assert_eq!(
-            code(&rider.expect("it was begun").join().expect("a session")),
-            "00000"
-        );
-        assert_eq!(number(&mut watcher, "SELECT v FROM t WHERE id = 1"), 11);
-        assert!(retries(&mut watcher) > 0);
+        assert_bystanders_go_on(&group);
+        go_on(&group, member, "busy");
+        assert_eq!(code(&first.join().expect("a session")), "00000");
+        second.ends_with("00000");
     });
+    assert_eq!(number(&mut stopper, "SELECT v FROM t WHERE id = 1"), 11);
     group.assert_identical();
 }
 
 #[test]
-fn riders_of_all_members_lose_no_update_and_see_no_error_while_the_leader_changes() {
-    let (group, _) = riding("rides-storm");
+fn statements_of_all_members_lose_no_update_and_see_no_error_while_the_leader_changes() {
+    let group = three("alone-storm", TABLE);
     let done = everywhere(&group, 3, |nth, client| {
         for round in 0..120 {
             if nth == 0 && round % 40 == 20 {

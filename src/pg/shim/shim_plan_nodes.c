@@ -1,0 +1,386 @@
+/*
+ * Running queries: their ModifyTable and LockRows nodes, the volatile functions
+ * that they call, and what EXPLAIN shows of their round trips.
+ */
+#include "shim_guess.h"
+
+#include "access/htup_details.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "commands/explain_format.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "replication/postgres_r_ahead.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/syscache.h"
+
+void
+pgr_do_explain_trips(struct ExplainState *es, PgrTrips before)
+{
+	ExplainPropertyUInteger("Round Trips", NULL, pgr_trips.count - before.count, es);
+	ExplainPropertyFloat("Round Trip Time", "ms",
+						 (pgr_trips.microseconds - before.microseconds) / 1000.0, 3, es);
+}
+
+static void
+on_query_end(EState *estate, MemoryContextCallbackFunction function)
+{
+	MemoryContextCallback *callback =
+		MemoryContextAlloc(estate->es_query_cxt, sizeof(MemoryContextCallback));
+
+	callback->func = function;
+	callback->arg = estate;
+	MemoryContextRegisterResetCallback(estate->es_query_cxt, callback);
+}
+
+/* Has a function called with the state of a query when that is freed, also after an error. */
+int
+pgr_shim_on_query_end(EState *estate, MemoryContextCallbackFunction function, ErrorData **edata)
+{
+	PGR_GUARD(edata, on_query_end(estate, function));
+}
+
+/* ---------------- what a plan calls ---------------- */
+
+static bool
+note_function(Oid function, void *context)
+{
+	PgrCalls   *calls = context;
+	HeapTuple	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Form_pg_proc form;
+
+	if (!HeapTupleIsValid(row))
+		elog(ERROR, "cache lookup failed for function %u", function);
+	form = (Form_pg_proc) GETSTRUCT(row);
+	if (form->provolatile == PROVOLATILE_VOLATILE)
+	{
+		if (form->prolang == INTERNALlanguageId || form->prolang == ClanguageId)
+		{
+			Datum		symbol = SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc);
+
+			calls->symbols = lappend(calls->symbols, TextDatumGetCString(symbol));
+		}
+		else
+			calls->is_opaque = true;
+	}
+	ReleaseSysCache(row);
+	return false;
+}
+
+static bool
+note_calls(Node *node, PgrCalls *calls)
+{
+	if (node == NULL)
+		return false;
+	check_functions_in_node(node, note_function, calls);
+	return expression_tree_walker(node, note_calls, calls);
+}
+
+/* The planner puts no volatile function into the keys of indexes, sorts and joins. */
+static void
+note_plan(Plan *plan, PgrCalls *calls)
+{
+	List	   *expressions = NIL;
+	List	   *children = NIL;
+
+	if (plan == NULL)
+		return;
+	check_stack_depth();
+	switch (nodeTag(plan))
+	{
+		case T_ModifyTable:
+			{
+				ModifyTable *modify = (ModifyTable *) plan;
+
+				expressions = list_make5(modify->withCheckOptionLists, modify->returningLists,
+										 modify->onConflictSet, modify->onConflictWhere,
+										 list_make2(modify->mergeActionLists,
+													modify->mergeJoinConditions));
+			}
+			break;
+		case T_Result:
+			expressions = list_make1(((Result *) plan)->resconstantqual);
+			break;
+		case T_FunctionScan:
+			expressions = ((FunctionScan *) plan)->functions;
+			break;
+		case T_ValuesScan:
+			expressions = ((ValuesScan *) plan)->values_lists;
+			break;
+		case T_NestLoop:
+		case T_MergeJoin:
+		case T_HashJoin:
+			expressions = ((Join *) plan)->joinqual;
+			break;
+		case T_Limit:
+			expressions = list_make2(((Limit *) plan)->limitOffset, ((Limit *) plan)->limitCount);
+			break;
+		case T_Append:
+			children = ((Append *) plan)->appendplans;
+			break;
+		case T_MergeAppend:
+			children = ((MergeAppend *) plan)->mergeplans;
+			break;
+		case T_SubqueryScan:
+			children = list_make1(((SubqueryScan *) plan)->subplan);
+			break;
+		case T_Agg:
+		case T_BitmapAnd:
+		case T_BitmapHeapScan:
+		case T_BitmapIndexScan:
+		case T_BitmapOr:
+		case T_CteScan:
+		case T_Group:
+		case T_Hash:
+		case T_IncrementalSort:
+		case T_IndexOnlyScan:
+		case T_IndexScan:
+		case T_LockRows:
+		case T_Material:
+		case T_Memoize:
+		case T_NamedTuplestoreScan:
+		case T_ProjectSet:
+		case T_RecursiveUnion:
+		case T_SeqScan:
+		case T_SetOp:
+		case T_Sort:
+		case T_TidRangeScan:
+		case T_TidScan:
+		case T_Unique:
+		case T_WindowAgg:
+		case T_WorkTableScan:
+			break;
+		default:
+			calls->is_opaque = true;
+			return;
+	}
+	note_calls((Node *) list_make3(plan->targetlist, plan->qual, expressions), calls);
+	note_plan(plan->lefttree, calls);
+	note_plan(plan->righttree, calls);
+	foreach_ptr(Plan, child, children)
+		note_plan(child, calls);
+}
+
+static void
+volatile_calls(PlannedStmt *statement, PgrCalls *calls)
+{
+	note_plan(statement->planTree, calls);
+	foreach_ptr(Plan, subplan, statement->subplans)
+		note_plan(subplan, calls);
+}
+
+/* *out must be zeroed. */
+int
+pgr_shim_volatile_calls(PlannedStmt *statement, PgrCalls *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, volatile_calls(statement, out));
+}
+
+/* ---------------- the nodes that lock rows ---------------- */
+
+/* The sequence that a call names by a constant, if it does. */
+static Oid
+named_sequence(Node *node)
+{
+	Const	   *first;
+
+	if (IsA(node, NextValueExpr))
+		return ((NextValueExpr *) node)->seqid;
+	if (!IsA(node, FuncExpr) || list_length(((FuncExpr *) node)->args) != 1)
+		return InvalidOid;
+	first = linitial(((FuncExpr *) node)->args);
+	if (!IsA(first, Const) || first->consttype != REGCLASSOID || first->constisnull)
+		return InvalidOid;
+	return DatumGetObjectId(first->constvalue);
+}
+
+/* The call of nextval() that an entry of a target list consists of, if it does. */
+static Node *
+serial_call(TargetEntry *entry)
+{
+	Node	   *node = (Node *) entry->expr;
+	Oid			type = exprType(node);
+
+	if (entry->resjunk || (type != INT2OID && type != INT4OID && type != INT8OID))
+		return NULL;
+	if (IsA(node, FuncExpr) &&
+		(((FuncExpr *) node)->funcid == F_INT4_INT8 || ((FuncExpr *) node)->funcid == F_INT2_INT8))
+		node = linitial(((FuncExpr *) node)->args);
+	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid != F_NEXTVAL)
+		return NULL;
+	return OidIsValid(named_sequence(node)) ? node : NULL;
+}
+
+/* Can a node return more than one row? */
+static bool
+has_many_rows(PlanState *state)
+{
+	IndexScanState *scan = (IndexScanState *) state;
+
+	if (IsA(state, ResultState))
+		return outerPlanState(state) != NULL;
+	if (!IsA(state, IndexScanState) || !scan->iss_RelationDesc->rd_index->indisunique ||
+		scan->iss_NumScanKeys != IndexRelationGetNumberOfKeyAttributes(scan->iss_RelationDesc))
+		return true;
+	for (int i = 0; i < scan->iss_NumScanKeys; i++)
+	{
+		ScanKey		key = &scan->iss_ScanKeys[i];
+
+		if (key->sk_attno != i + 1 || key->sk_strategy != BTEqualStrategyNumber ||
+			(key->sk_flags & (SK_SEARCHARRAY | SK_SEARCHNULL | SK_ROW_HEADER)) != 0)
+			return true;
+	}
+	return false;
+}
+
+/* As ExecUpdateLockMode(), which would prepare the expressions of generated columns. */
+LockTupleMode
+pgr_update_lock_mode(EState *estate, ResultRelInfo *target)
+{
+	Bitmapset  *keys = RelationGetIndexAttrBitmap(target->ri_RelationDesc, INDEX_ATTR_BITMAP_KEY);
+	bool		sets_key = bms_overlap(keys, ExecGetUpdatedCols(target, estate));
+
+	bms_free(keys);
+	return sets_key ? LockTupleExclusive : LockTupleNoKeyExclusive;
+}
+
+/* Returns whether the node may take its locks in more than one request. */
+static bool
+describe_lock_rows(LockRowsState *state, PgrNode *node)
+{
+	node->locks_only = node->skips = true;
+	foreach_ptr(ExecAuxRowMark, mark, state->lr_arowMarks)
+	{
+		node->skips &= mark->rowmark->waitPolicy == LockWaitSkip;
+		node->tables = lappend_oid(node->tables, mark->rowmark->relid);
+	}
+	return list_length(node->tables) > 1 || has_many_rows(outerPlanState(state));
+}
+
+/* Likewise. */
+static bool
+describe_modify_table(ModifyTableState *state, PgrNode *node)
+{
+	PlanState  *child = outerPlanState(state);
+
+	for (int i = 0; i < state->mt_nrels; i++)
+	{
+		Relation	table = state->resultRelInfo[i].ri_RelationDesc;
+
+		node->tables = lappend_oid(node->tables, RelationGetRelid(table));
+		node->has_triggers |= table->trigdesc != NULL;
+	}
+	if (state->operation == CMD_INSERT)
+		foreach_node(TargetEntry, entry, child->plan->targetlist)
+		{
+			Node	   *call = serial_call(entry);
+
+			if (call != NULL && node->nserials < lengthof(node->serials))
+				node->serials[node->nserials++] = (PgrSerial)
+				{
+					.column = entry->resno,
+					.sequence = named_sequence(call),
+					.is_identity = IsA(call, NextValueExpr),
+				};
+		}
+	return node->has_triggers || node->nserials > 0 || has_many_rows(child) ||
+		(state->operation == CMD_UPDATE &&
+		 pgr_update_lock_mode(state->ps.state, state->resultRelInfo) == LockTupleExclusive);
+}
+
+/* What the ancestors of a node do with its rows. */
+typedef struct Ancestors
+{
+	PlanState  *parent;
+	List	   *initplans;
+	LimitState *limit;			/* counts exactly the node's rows */
+	bool		may_stop;		/* before the node's last row */
+	List	  **found;
+} Ancestors;
+
+/* Is this the plan of a subquery whose rows may not all be read? */
+static bool
+is_brief_subplan(const PlanState *state, List *subplans)
+{
+	foreach_node(SubPlanState, subplan, subplans)
+		if (subplan->planstate == state)
+			return subplan->subplan->subLinkType != CTE_SUBLINK &&
+				subplan->subplan->subLinkType != ARRAY_SUBLINK && !subplan->subplan->useHashTable;
+	return false;
+}
+
+static bool
+find_nodes(PlanState *state, Ancestors *above)
+{
+	PlanState  *parent = above->parent;
+	Ancestors	below = *above;
+	PgrNode		node = {.state = state};
+
+	if (parent != NULL)
+	{
+		if (state != outerPlanState(parent) || !(IsA(parent, LimitState) || IsA(parent, ResultState)))
+			below.limit = NULL;
+		else if (IsA(parent, LimitState))
+			below.limit = (LimitState *) parent;
+		below.may_stop |= IsA(parent, LimitState) || is_brief_subplan(state, parent->initPlan) ||
+			is_brief_subplan(state, parent->subPlan);
+	}
+	below.parent = state;
+	below.initplans = list_concat_copy(above->initplans, state->initPlan);
+
+	/* ModifyTable always runs to its end. */
+	if (IsA(state, ModifyTableState))
+	{
+		below.limit = NULL;
+		below.may_stop = false;
+	}
+	planstate_tree_walker(state, find_nodes, &below);
+
+	if (IsA(state, ModifyTableState) ? describe_modify_table((ModifyTableState *) state, &node) :
+		IsA(state, LockRowsState) && (below.limit != NULL || !below.may_stop) &&
+		describe_lock_rows((LockRowsState *) state, &node))
+	{
+		Plan	   *child = outerPlanState(state)->plan;
+
+		node.initplans = below.initplans;
+		node.limit = below.limit;
+		node.startup_cost = child->startup_cost;
+		node.total_cost = child->total_cost;
+		node.rows = child->plan_rows;
+		*above->found = lappend(*above->found, memcpy(palloc(sizeof(node)), &node, sizeof(node)));
+	}
+	return false;
+}
+
+static List *
+locking_nodes(PlanState *root)
+{
+	MemoryContext old = MemoryContextSwitchTo(root->state->es_query_cxt);
+	List	   *found = NIL;
+
+	find_nodes(root, &(Ancestors) {.found = &found});
+	MemoryContextSwitchTo(old);
+	return found;
+}
+
+/*
+ * The nodes of a query whose locks are worth a guess, as a list of PgrNode.  A
+ * node comes after those that give it rows.
+ */
+int
+pgr_shim_locking_nodes(PlanState *root, List **out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = locking_nodes(root));
+}
+
+/* How many more rows the LIMIT of a node takes; -1 if it has none.  Raises nothing. */
+int64
+pgr_shim_rows_needed(const PgrNode *node)
+{
+	const LimitState *limit = node->limit;
+
+	if (limit == NULL || limit->noCount || limit->count > PG_INT64_MAX - limit->offset)
+		return -1;
+	return Max(limit->offset + limit->count - limit->position, 1);
+}

@@ -1,0 +1,365 @@
+//! When a ModifyTable or LockRows node asks ahead, and for what.
+
+use super::forecast;
+use super::values;
+use super::window::Window;
+use crate::capture::row_locks::{self, Locks};
+use crate::locks::ahead::{Ahead, Choice, EARLY_MAX, SerialKey};
+use crate::locks::key::{Lock, Space};
+use crate::pg::guard::Result;
+use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
+use crate::pg::{guess, shmem};
+use crate::process::membership;
+use crate::worker::locks::early;
+use crate::worker::locks::session::{self, Asker};
+use crate::worker::sequence;
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+
+/// After a lock that was not free, the next request is for at least so many rows.
+const WINDOW_MIN: usize = 8;
+/// SKIP LOCKED offers so many candidates beyond its LIMIT at first, and then so many times as many.
+const SPARE_CANDIDATES: usize = 64;
+const SPARE_GROWTH: usize = 8;
+/// The copy repeats the work of the plan. It starts when the node has needed one round trip for
+/// each so many units of the planner's cost, so a long search for a few rows runs only once.
+const COST_PER_TRIP: f64 = 10_000.0;
+
+/// The volatile functions that return at once, and wait for nobody, by their names in C. With any
+/// other one, a statement could keep the locks of later rows for long, where one server has none.
+const BRIEF: [&CStr; 21] = [
+    c"clock_timestamp",
+    c"currval_oid",
+    c"drandom",
+    c"drandom_normal",
+    c"gen_random_uuid",
+    c"int4random",
+    c"int8random",
+    c"lastval",
+    c"nextval_oid",
+    c"numeric_random",
+    c"pg_gen_salt",
+    c"pg_gen_salt_rounds",
+    c"pg_notify",
+    c"pg_random_bytes",
+    c"pg_random_uuid",
+    c"timeofday",
+    c"uuid_generate_v1",
+    c"uuid_generate_v1mc",
+    c"uuid_generate_v4",
+    c"uuidv7",
+    c"uuidv7_interval",
+];
+
+enum Stage {
+    /// There is no copy yet. The node has needed so many round trips.
+    Waiting(u32),
+    Running(Box<Window>),
+    /// The plan is not plain, or its copy has failed.
+    Over,
+}
+
+/// The guess for one node.
+pub(super) struct NodeGuess {
+    plan: Plan,
+    node: Node,
+    tables: BTreeSet<u32>,
+    stage: Stage,
+    /// The rows that the heap has reported. One row may be reported several times.
+    reported: usize,
+    /// The values that each serial column has taken.
+    taken: Vec<usize>,
+    /// The generation of early locks in which it has last asked.
+    generation: u64,
+    /// Whether a home has answered that request, and the first lock that it has not granted.
+    is_answered: bool,
+    refused: Option<Lock>,
+    /// The candidates of SKIP LOCKED that others have locked.
+    busy: BTreeSet<Lock>,
+    /// Most rows of the next request.
+    window: usize,
+    spare: usize,
+}
+
+impl NodeGuess {
+    pub fn new(plan: Plan, node: Node) -> NodeGuess {
+        NodeGuess {
+            plan,
+            node,
+            tables: node.tables().collect(),
+            stage: Stage::Waiting(0),
+            reported: 0,
+            taken: vec![0; node.serials().len()],
+            generation: early::generation(),
+            is_answered: false,
+            refused: None,
+            busy: BTreeSet::new(),
+            window: EARLY_MAX,
+            spare: SPARE_CANDIDATES,
+        }
+    }
+
+    /// Whether the node may be the one that changes a row of this table, or only locks it.
+    pub fn may_use(&self, table: u32, only_locks: bool) -> bool {
+        let is_over = matches!(self.stage, Stage::Over);
+        !is_over && self.tables.contains(&table) && (only_locks || !self.node.locks_only)
+    }
+
+    /// Whether a home has said that another transaction has one of these locks. That was so at a
+    /// moment of this statement, which has not waited for anybody since.
+    pub fn is_busy(&self, locks: &[Lock]) -> bool {
+        !self.has_given_back() && locks.iter().any(|lock| self.busy.contains(lock))
+    }
+
+    /// Called before the heap works on a row, with those of its locks that would cost a round trip.
+    /// Returns whether the session has asked ahead.
+    pub fn before_row(&mut self, missing: &[Lock]) -> Result<bool> {
+        let row = self.reported;
+        self.reported += 1;
+        if !self.is_due(missing, row) {
+            return Ok(false);
+        }
+        let count = self.count();
+        let found = self.attempt(|window| match window.open.is_empty() {
+            true => window.seek(missing, row, count).map(Some),
+            false => Ok(None),
+        })?;
+        let (Some(is_found), Stage::Running(window)) = (found.flatten(), &self.stage) else {
+            return Ok(false);
+        };
+        if is_found {
+            self.reported = window.start() + 1;
+        }
+        match self.node.skips {
+            true => self.choose(),
+            false => self.ask(missing),
+        }?;
+        Ok(self.is_answered)
+    }
+
+    /// Called before nextval.
+    pub fn before_value(&mut self, sequence: u32) -> Result<()> {
+        let is_it = |serial: &Serial| serial.sequence == sequence;
+        let Some(column) = self.node.serials().iter().position(is_it) else {
+            return Ok(());
+        };
+        let row = self.taken[column];
+        self.taken[column] += 1;
+        let is_due = match &self.stage {
+            Stage::Waiting(_) => true,
+            Stage::Running(window) => {
+                window.open.iter().any(is_it) && (self.has_given_back() || window.ends_before(row))
+            }
+            Stage::Over => false,
+        };
+        if !is_due || early::has_value(values::space(sequence)) || self.is_at_home() {
+            return Ok(());
+        }
+        let count = self.count();
+        let sequences = self.attempt(|window| match window.open.iter().any(is_it) {
+            true => window.move_to(row, count).and_then(|()| keyed(window)),
+            false => Ok(Vec::new()),
+        })?;
+        match sequences.filter(|sequences| !sequences.is_empty()) {
+            Some(sequences) => self.draw(&sequences),
+            None => Ok(()),
+        }
+    }
+
+    /// Frees the copy.
+    pub fn end(&mut self) -> Result<()> {
+        match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Running(window) => window.rows.end(),
+            Stage::Waiting(_) | Stage::Over => Ok(()),
+        }
+    }
+
+    fn has_given_back(&self) -> bool {
+        self.generation != early::generation()
+    }
+
+    /// Whether the rows are unlikely to need anything of another member.
+    fn is_at_home(&self) -> bool {
+        let sequences = self.node.serials().iter().map(|serial| serial.sequence);
+        let mut all = self.tables.iter().copied().chain(sequences);
+        !self.node.has_triggers
+            && !all.any(|oid| session::is_away(Space(oid, membership::number())))
+    }
+
+    /// Whether another request may save round trips, now that the executor is at about this row.
+    /// Foreign keys may need locks of another member even if the row itself needs none.
+    fn is_due(&self, missing: &[Lock], row: usize) -> bool {
+        let needs_any = !missing.is_empty() || self.node.has_triggers;
+        match &self.stage {
+            Stage::Waiting(_) => needs_any,
+            Stage::Running(window) if needs_any && window.open.is_empty() => {
+                let is_refused = self.refused.is_some_and(|lock| missing.contains(&lock));
+                match window.foreseen.row_of(missing) {
+                    Some(_) => self.has_given_back() || self.is_answered && !is_refused,
+                    None => window.ends_before(row),
+                }
+            }
+            Stage::Running(_) | Stage::Over => false,
+        }
+    }
+
+    /// The rows that the node is still going to lock, at most.
+    fn needed(&self) -> usize {
+        self.node.rows_needed().unwrap_or(EARLY_MAX).min(EARLY_MAX)
+    }
+
+    /// The rows that the next request is for.
+    fn count(&self) -> usize {
+        match self.node.skips {
+            true => EARLY_MAX.min(self.needed() + self.spare),
+            false => self.window.min(self.needed()),
+        }
+    }
+
+    /// Runs `body` as a guess, on a copy that is made first if the time has come. After an error,
+    /// there is no further guess for this node.
+    fn attempt<T>(&mut self, body: impl FnOnce(&mut Window) -> Result<T>) -> Result<Option<T>> {
+        let is_new = matches!(self.stage, Stage::Waiting(_));
+        if let Stage::Waiting(trips) = self.stage {
+            self.stage = self.next_stage(trips + 1)?;
+        }
+        let Stage::Running(window) = &mut self.stage else {
+            return Ok(None);
+        };
+        let result = guess::attempt(|| match is_new && !window.rows.start(&self.node)? {
+            true => Ok(None),
+            false => body(window).map(Some),
+        });
+        if !matches!(result, Ok(Some(Some(_)))) {
+            self.end()?;
+        }
+        result.map(Option::flatten)
+    }
+
+    fn next_stage(&self, trips: u32) -> Result<Stage> {
+        let node = &self.node;
+        let share = (self.count() as f64 / node.rows).min(1.0);
+        let cost = node.startup_cost + share * (node.total_cost - node.startup_cost);
+        if f64::from(trips) * COST_PER_TRIP < cost {
+            return Ok(Stage::Waiting(trips));
+        }
+        let calls = self.plan.volatile_calls()?;
+        if !calls.is_some_and(|calls| calls.iter().all(|call| BRIEF.contains(&call.as_c_str()))) {
+            return Ok(Stage::Over);
+        }
+        let mut open = Vec::new();
+        for serial in node.serials() {
+            let is_same = |other: &&Serial| other.sequence == serial.sequence;
+            if node.serials().iter().filter(is_same).count() == 1
+                && sequence::may_draw_ahead(serial.sequence, serial.is_identity)?
+            {
+                open.push(*serial);
+            }
+        }
+        let window = Window::new(self.plan.query(), Rows::new(self.plan, node)?, open);
+        Ok(Stage::Running(Box::new(window)))
+    }
+
+    fn asker(&self) -> Asker {
+        Asker::Query(self.plan.query())
+    }
+
+    fn foreseen(&self) -> &forecast::Foreseen {
+        match &self.stage {
+            Stage::Running(window) => &window.foreseen,
+            Stage::Waiting(_) | Stage::Over => const { &forecast::Foreseen::NOTHING },
+        }
+    }
+
+    /// Asks for the foreseen locks, after those that the executor needs now.
+    fn ask(&mut self, missing: &[Lock]) -> Result<()> {
+        let foreseen = self.foreseen();
+        let request = Ahead {
+            locks: [missing, &foreseen.locks, &foreseen.later].concat(),
+            ..Ahead::default()
+        };
+        let is_answered = early::ask(self.asker(), request)?.is_some();
+        self.note_answer(is_answered);
+        // The executor must get to wait for such a lock, and not ask ahead for it again.
+        let mut missing = Locks::from_slice(missing);
+        early::keep_missing(&mut missing);
+        self.refused = missing.first().copied().or(self.refused);
+        Ok(())
+    }
+
+    /// Asks for the values of the foreseen rows, and for their locks.
+    fn draw(&mut self, sequences: &[(u32, Option<SerialKey>)]) -> Result<()> {
+        let (foreseen, asker) = (self.foreseen(), self.asker());
+        let (count, before) = (foreseen.rows(), foreseen.locks.clone());
+        let request = Ahead {
+            locks: [&before[..], &foreseen.later].concat(),
+            ..Ahead::default()
+        };
+        let is_answered = values::ask(asker, request, sequences, count)?.is_some();
+        // Keys of several columns, and those with another home, need the values first.
+        if is_answered && !early::missing(before.into_iter()).contains(&true) {
+            self.attempt(|window| window.foresee(count))?;
+            early::ask_for_locks(asker, &self.foreseen().locks)?;
+        }
+        self.note_answer(is_answered);
+        Ok(())
+    }
+
+    /// A home stops at the first lock that is not free. More of those are likely to follow then.
+    fn note_answer(&mut self, is_answered: bool) {
+        let foreseen = self.foreseen();
+        let missing = early::missing(foreseen.locks.iter().copied());
+        let refused = missing.iter().position(|is_missing| *is_missing);
+        let covered = refused.map_or(foreseen.rows(), |lock| foreseen.row_at(lock) + 1);
+        self.refused = refused.map(|lock| foreseen.locks[lock]);
+        if is_answered {
+            self.window = (2 * covered).clamp(WINDOW_MIN, EARLY_MAX);
+        }
+        (self.is_answered, self.generation) = (is_answered, early::generation());
+    }
+
+    /// Asks for the first free candidates of SKIP LOCKED. As on one server, the executor also locks
+    /// a row that has changed since its snapshot. But that is unlikely to count for the LIMIT.
+    fn choose(&mut self) -> Result<()> {
+        if self.has_given_back() {
+            self.busy.clear();
+        }
+        let foreseen = self.foreseen();
+        let mut locks = foreseen.locks.clone();
+        // A row of a join may be skipped when some of its locks are taken already.
+        locks.retain(|lock| foreseen.has_one_lock_a_row() && !self.busy.contains(lock));
+        let (mut left, mut limit) = (self.needed(), 0);
+        for (lock, is_missing) in locks.iter().zip(early::missing(locks.iter().copied())) {
+            if left == 0 {
+                break;
+            }
+            limit += u32::from(is_missing);
+            left -= usize::from(!foreseen.changed.contains(lock));
+        }
+        let request = Ahead {
+            locks,
+            choice: Some(Choice {
+                limit,
+                seen: shmem::order().shown(),
+            }),
+            draws: Vec::new(),
+        };
+        let grant = early::ask(self.asker(), request)?;
+        (self.is_answered, self.generation) = (grant.is_some(), early::generation());
+        self.busy.extend(grant.into_iter().flat_map(|g| g.busy));
+        self.spare = EARLY_MAX.min(self.spare * SPARE_GROWTH);
+        Ok(())
+    }
+}
+
+/// The sequences of the open columns, each with the key that its values are. There are none if no
+/// row is waiting.
+fn keyed(window: &Window) -> Result<Vec<(u32, Option<SerialKey>)>> {
+    let Some(first) = window.first() else {
+        return Ok(Vec::new());
+    };
+    let targets = window.rows.targets(first)?;
+    let relation = (targets.first()).map_or(Ok(None), |t| forecast::guessable(t.table()))?;
+    let key = |s: &Serial| row_locks::serial_key(relation.as_ref()?, s.column as u16 - 1);
+    Ok(window.open.iter().map(|s| (s.sequence, key(s))).collect())
+}

@@ -1,0 +1,116 @@
+//! The next rows of one node, as a private copy of its plan yields them, and their locks.
+//!
+//! Nothing tells the library which row the executor is working on. It finds that out when a lock is
+//! missing, by looking for its key among those that it has foreseen. If the key is not there, it
+//! goes by the number of rows that the heap has reported.
+
+use super::forecast::{Forecast, Foreseen};
+use super::values;
+use crate::locks::key::Lock;
+use crate::pg::guard::Result;
+use crate::pg::plan_rows::{self, Query, Rows, Serial};
+use crate::pg::relation::Tuple;
+use crate::worker::locks::early;
+use std::collections::VecDeque;
+
+pub(super) struct Window {
+    query: Query,
+    pub rows: Rows,
+    /// The serial columns whose values are asked for together with the locks.
+    pub open: Vec<Serial>,
+    waiting: VecDeque<Tuple>,
+    is_drained: bool,
+    /// The rows of the copy before the first waiting one.
+    passed: usize,
+    /// The locks of the first waiting rows.
+    pub foreseen: Foreseen,
+}
+
+impl Window {
+    pub fn new(query: Query, rows: Rows, open: Vec<Serial>) -> Window {
+        Window {
+            query,
+            rows,
+            open,
+            waiting: VecDeque::new(),
+            is_drained: false,
+            passed: 0,
+            foreseen: Foreseen::default(),
+        }
+    }
+
+    /// The number of the first waiting row, from 0.
+    pub fn start(&self) -> usize {
+        self.passed
+    }
+
+    /// Whether the row with this number comes after all that were foreseen, and may exist.
+    pub fn ends_before(&self, row: usize) -> bool {
+        let foreseen = self.foreseen.rows();
+        row >= self.passed + foreseen && !(self.is_drained && foreseen == self.waiting.len())
+    }
+
+    /// Moves on to the row with this number, and foresees the locks of up to `count` rows. Like all
+    /// that follows, it must run within a guess.
+    pub fn move_to(&mut self, row: usize, count: usize) -> Result<()> {
+        loop {
+            let past = self.waiting.len().min(row.saturating_sub(self.passed));
+            self.waiting
+                .drain(..past)
+                .for_each(|row| self.rows.free(row));
+            self.passed += past;
+            self.fill(count)?;
+            if self.passed >= row || self.waiting.is_empty() {
+                return self.foresee(count);
+            }
+        }
+    }
+
+    /// Moves on to the row that needs one of the `missing` locks. If there is none, it stops where
+    /// the row with number `reached` is among the foreseen ones. Returns whether it has found one.
+    pub fn seek(&mut self, missing: &[Lock], reached: usize, count: usize) -> Result<bool> {
+        let mut is_fresh = false;
+        loop {
+            match self.foreseen.row_of(missing) {
+                Some(0) if is_fresh => return Ok(true),
+                Some(row) => return self.move_to(self.passed + row, count).map(|()| true),
+                None if !self.ends_before(reached) => return Ok(false),
+                None => self.move_to(self.passed + self.foreseen.rows(), count)?,
+            }
+            is_fresh = true;
+        }
+    }
+
+    fn fill(&mut self, count: usize) -> Result<()> {
+        let used: usize = self.waiting.iter().map(|row| row.bytes()).sum();
+        let room = plan_rows::work_memory().saturating_sub(used);
+        if !self.is_drained && self.waiting.len() < count {
+            let (rows, is_drained) = self.rows.read(count - self.waiting.len(), room)?;
+            self.waiting.extend(rows);
+            self.is_drained = is_drained;
+        }
+        Ok(())
+    }
+
+    /// Foresees the locks of up to `count` waiting rows, with the values that the session has now.
+    pub fn foresee(&mut self, count: usize) -> Result<()> {
+        let known = |serial: &Serial| early::values(values::space(serial.sequence));
+        let columns: Vec<Vec<i64>> = self.open.iter().map(known).collect();
+        let mut forecast = Forecast::new(self.query);
+        for (nth, row) in self.waiting.iter().take(count).enumerate() {
+            let values: Vec<i64> = columns.iter().map_while(|c| c.get(nth).copied()).collect();
+            forecast.add(&self.rows, *row, (&self.open, &values))?;
+            // A value that is still to come may be a key.
+            if forecast.room() <= (self.open.len() - values.len()) * (nth + 1) {
+                break;
+            }
+        }
+        self.foreseen = forecast.finish()?;
+        Ok(())
+    }
+
+    /// The first waiting row.
+    pub fn first(&self) -> Option<Tuple> {
+        self.waiting.front().copied()
+    }
+}

@@ -1,0 +1,276 @@
+//! Away from its locks, a statement does what it does on one server. Nobody can tell that its locks
+//! were guessed.
+
+use super::trips::{AWAY, trips, with_home};
+use super::{TABLE, Waiting, await_any, code, fails, number, run, session, text};
+use crate::stock::stock;
+use postgres::{Client, NoTls, SimpleQueryMessage};
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+
+/// The rows, notices and errors of statements, each sent by itself in one new session.
+fn transcript(url: &str, statements: &[&str]) -> (Vec<String>, Client) {
+    let heard = Arc::new(Mutex::new(Vec::new()));
+    let note = {
+        let heard = Arc::clone(&heard);
+        move |line: String| heard.lock().expect("no panic").push(line)
+    };
+    let mut config: postgres::Config = url.parse().expect("a connection string");
+    let on_notice = note.clone();
+    config.notice_callback(move |notice| on_notice(notice.to_string()));
+    let mut client = config.connect(NoTls).expect("a session");
+    for sql in statements {
+        match client.simple_query(sql) {
+            Ok(answer) => answer.iter().for_each(|message| match message {
+                SimpleQueryMessage::Row(row) => {
+                    note(format!(
+                        "{:?}",
+                        Vec::from_iter((0..row.len()).map(|i| row.get(i)))
+                    ));
+                }
+                SimpleQueryMessage::CommandComplete(count) => note(format!("{sql}: {count}")),
+                _ => {}
+            }),
+            Err(error) => {
+                let e = error.as_db_error().expect("the session lives");
+                note(format!("{sql}: {e} {:?} {:?}", e.code(), e.position()));
+            }
+        }
+    }
+    let lines = heard.lock().expect("no panic").clone();
+    (lines, client)
+}
+
+/// Runs each script on one server and on a member that holds no locks, after `init`.
+fn assert_as_on_one_server(name: &str, init: &str, scripts: &[&[&str]]) {
+    let group = with_home(name, init);
+    let reference = stock(&group, "", init);
+    let member = group.member(AWAY).expect("member").url("app");
+    for script in scripts {
+        let (wanted, _) = transcript(&reference.0.url("postgres"), script);
+        let (found, _) = transcript(&member, script);
+        assert_eq!(found, wanted);
+    }
+    assert!(group.lock_trips(AWAY) >= scripts.len() as i64);
+    group.assert_identical();
+}
+
+#[test]
+fn expressions_run_once_and_in_order() {
+    let init = "CREATE SEQUENCE s;
+        CREATE TABLE places (id int8 PRIMARY KEY, g int4, place int8);
+        CREATE FUNCTION label() RETURNS text LANGUAGE plpgsql STABLE AS $$ BEGIN RETURN 'INV-' || currval('s'); END $$;
+        CREATE TABLE invoices (id int8 PRIMARY KEY DEFAULT nextval('s'), label text DEFAULT label(), amount int4);
+        CREATE TABLE chain (id int4 PRIMARY KEY, previous text DEFAULT current_setting('my.last'));
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN PERFORM set_config('my.last', NEW.id::text, false); RETURN NEW; END $$;
+        CREATE TRIGGER note BEFORE INSERT ON chain FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE TABLE codes (id int4 PRIMARY KEY, code text);
+        CREATE FUNCTION unused(c text) RETURNS bool LANGUAGE plpgsql AS
+            'BEGIN RETURN NOT EXISTS (SELECT FROM public.codes WHERE code = c); END';
+        CREATE DOMAIN fresh AS text CHECK (unused(VALUE)); ALTER TABLE codes ALTER code TYPE fresh;
+        CREATE FUNCTION rows_so_far(int8, int4) RETURNS int8 LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM places); END';
+        CREATE AGGREGATE so_far(int4) (SFUNC = rows_so_far, STYPE = int8);
+        CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1'), (2, '2'), (3, 'x');
+        CREATE FUNCTION step(c refcursor) RETURNS int4 LANGUAGE plpgsql AS $$ DECLARE i int4;
+            BEGIN FETCH c INTO i; UPDATE t SET v = v WHERE id = i; RAISE NOTICE '%', i; RETURN i; END $$;";
+    assert_as_on_one_server(
+        "guesses-order",
+        init,
+        &[
+            &[
+                "INSERT INTO places SELECT nextval('s'), g, row_number() OVER (ORDER BY g DESC) FROM generate_series(1, 3) g RETURNING *",
+            ],
+            &[
+                "INSERT INTO places SELECT -g, g, so_far(g) OVER (ORDER BY g) FROM generate_series(1, 3) g RETURNING *",
+            ],
+            &[
+                "INSERT INTO invoices (amount) VALUES (5) RETURNING *",
+                "INSERT INTO invoices (amount) SELECT generate_series(1, 3) RETURNING *",
+            ],
+            &[
+                "SET my.last = 0",
+                "INSERT INTO chain (id) VALUES (1), (2), (3) RETURNING *",
+            ],
+            &["INSERT INTO codes VALUES (1, 'a'), (2, 'a')", "TABLE codes"],
+            &["UPDATE places SET g = 0 WHERE EXISTS (SELECT FROM t WHERE v::int4 > 0 FOR UPDATE)"],
+            &[
+                "BEGIN",
+                "DECLARE c CURSOR FOR SELECT v::int4 FROM t FOR UPDATE",
+                "FETCH 0 c",
+                "FETCH 1 c",
+                "COMMIT",
+            ],
+            &["WITH gone AS (DELETE FROM t RETURNING *) INSERT INTO t SELECT id + 1, v FROM gone"],
+            &[
+                "DECLARE c CURSOR WITH HOLD FOR SELECT id FROM t ORDER BY id",
+                "SELECT step('c')",
+                "SELECT step('c')",
+                "SELECT step('c')",
+            ],
+            &[
+                "INSERT INTO invoices (amount) SELECT 1 / (50 - g) FROM generate_series(1, 99) g",
+                "SELECT currval('s'), nextval('s')",
+            ],
+        ],
+    );
+}
+
+#[test]
+fn a_guess_leaves_no_trace() {
+    let init = format!(
+        "{TABLE} CREATE TABLE c (id int4 PRIMARY KEY, t int4 REFERENCES t, words tsquery);
+        CREATE FUNCTION stop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''stop at %'', NEW.id; END';
+        CREATE TRIGGER stop BEFORE UPDATE ON t FOR EACH ROW WHEN (NEW.v = -1) EXECUTE FUNCTION stop();
+        CREATE FUNCTION loud(int4, int4) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS
+            'BEGIN PERFORM nextval(''calls''); RETURN btint4cmp($1, $2); END';
+        CREATE TEMPORARY SEQUENCE calls;
+        CREATE OPERATOR CLASS loud FOR TYPE int4 USING btree AS
+            OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 =, OPERATOR 4 >=, OPERATOR 5 >, FUNCTION 1 loud(int4, int4);
+        CREATE TABLE u (id int4 PRIMARY KEY, k int4, v int4); INSERT INTO u SELECT g, g FROM generate_series(1, 9) g;
+        CREATE INDEX ON u (k loud); DROP SEQUENCE calls;"
+    );
+    let scans = "SELECT relname, seq_scan, seq_tup_read, idx_scan, idx_tup_fetch FROM pg_stat_xact_user_tables
+        WHERE relname IN ('c', 't') ORDER BY 1";
+    assert_as_on_one_server(
+        "guesses-traces",
+        &init,
+        &[
+            // An error of a later row, and a notice of a built-in function.
+            &["UPDATE t SET v = CASE id WHEN 2 THEN -1 ELSE 1 / (5 - id) END"],
+            &["SELECT id FROM t WHERE 1 / (5 - id) >= 0 LIMIT 2 FOR UPDATE SKIP LOCKED"],
+            &[
+                "INSERT INTO c SELECT g, g, plainto_tsquery('english', repeat('the ', g)) FROM generate_series(1, 3) g",
+            ],
+            // Statistics, and the numbers of commands.
+            &[
+                "BEGIN",
+                "UPDATE t SET v = 1",
+                "DELETE FROM c",
+                scans,
+                "SELECT DISTINCT cmin::text FROM t",
+                "ROLLBACK",
+            ],
+            // Functions of an operator class.
+            &[
+                "CREATE TEMPORARY SEQUENCE calls",
+                "SET enable_seqscan = off",
+                "DELETE FROM u WHERE k < 5",
+                "SELECT nextval('calls')",
+            ],
+            // A schema change.
+            &[
+                "CREATE TABLE nowhere.n (i int4)",
+                "CREATE TABLE IF NOT EXISTS nowhere.n (i int4)",
+                "SET search_path = ''",
+                "CREATE TABLE n (i int4)",
+            ],
+        ],
+    );
+}
+
+#[test]
+fn a_guess_is_no_read_of_a_serializable_transaction() {
+    let group = with_home("guesses-reads", TABLE);
+    let begin = "SET enable_seqscan = off; BEGIN ISOLATION LEVEL SERIALIZABLE";
+    let mut worker = session(&group, AWAY, begin);
+    // The guess offers all ten rows as candidates.
+    run(
+        &mut worker,
+        "SELECT FROM t ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED",
+    );
+    assert_eq!(trips(&mut worker), 1);
+    let mut rival = session(&group, 3, begin);
+    run(&mut rival, "UPDATE t SET v = 1 WHERE id = 9; COMMIT");
+    run(&mut worker, "UPDATE t SET v = 1 WHERE id = 1; COMMIT");
+}
+
+#[test]
+fn copy_reports_its_progress_after_a_guess_and_leaves_no_gap() {
+    let group = with_home(
+        "guesses-copy",
+        "CREATE TABLE e (id serial PRIMARY KEY, v int4)",
+    );
+    let (mut client, mut watcher) = (group.client(AWAY), group.client(AWAY));
+    run(&mut client, "SELECT nextval('e_id_seq')");
+    for (count, next) in [(20, 22), (3000, 3023)] {
+        let mut rows = client.copy_in("COPY e (v) FROM STDIN").expect("COPY");
+        (0..count).for_each(|v| writeln!(rows, "{v}").expect("a row"));
+        rows.flush().expect("the rows");
+        // COPY stores a thousand rows at a time.
+        if count > 1000 {
+            let past = "SELECT count(*) FROM pg_stat_progress_copy WHERE tuples_processed > 1000";
+            await_any(&mut watcher, past);
+        }
+        rows.finish().expect("COPY");
+        assert_eq!(number(&mut client, "SELECT nextval('e_id_seq')"), next);
+    }
+}
+
+#[test]
+fn a_cancel_within_a_guess_ends_the_statement() {
+    let group = with_home("guesses-cancel", TABLE);
+    // The first row is found at once. The planner takes the search for the next one for short.
+    let sql = "UPDATE t SET v = 1 FROM (SELECT generate_series(id, id * 1e15::int8) AS n FROM t WHERE id = 1) s
+        WHERE n = 1 AND id = 1";
+    let mut client = session(&group, AWAY, "SET statement_timeout = '300ms'");
+    fails(&mut client, sql, "57014");
+    run(&mut client, "RESET statement_timeout; UPDATE t SET v = 2");
+    assert_eq!(number(&mut group.client(1), "SELECT sum(v) FROM t"), 20);
+}
+
+#[test]
+fn skip_locked_follows_a_row_that_has_changed() {
+    let group = with_home("guesses-follows", TABLE);
+    let mut gate = session(&group, 3, "SELECT pg_advisory_lock(1)");
+    // A stable function may wait, so the rows change after the statement's snapshot.
+    run(
+        &mut gate,
+        "CREATE FUNCTION pause() RETURNS int4 STABLE LANGUAGE plpgsql AS
+            'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN 3; END';
+        CREATE TABLE claimed (id int4, v int8)",
+    );
+    let claim = "BEGIN; INSERT INTO claimed SELECT * FROM
+        (SELECT * FROM t WHERE v < 5 ORDER BY id LIMIT (SELECT pause()) FOR UPDATE SKIP LOCKED) j";
+    let waiting = Waiting::begin(&group, group.client(AWAY), claim);
+    run(&mut gate, "UPDATE t SET v = id * 2 WHERE id < 5");
+    run(&mut gate, "SELECT pg_advisory_unlock(1)");
+    let mut worker = waiting.ends_with("00000");
+    let rows = "SELECT string_agg(id || ':' || v, ' ' ORDER BY id) FROM claimed";
+    assert_eq!(text(&mut worker, rows), "1:2 2:4 5:0");
+    // As on one server, it keeps the rows that no longer match, and has no others.
+    let free = "SELECT array_agg(id) FROM (SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED) f";
+    assert_eq!(text(&mut gate, free), "{6,7,8,9,10}");
+}
+
+#[test]
+fn do_nothing_never_passes_a_delete_that_commits_meanwhile() {
+    let group = with_home("guesses-duplicate", TABLE);
+    let (mut deleter, mut inserter) = (group.client(3), group.client(AWAY));
+    for round in 0..150 {
+        let rows = ["(1)", "(1), (2)", "(2), (1)"][round % 3];
+        let insert = format!("INSERT INTO t VALUES {rows} ON CONFLICT DO NOTHING");
+        run(&mut deleter, "BEGIN; DELETE FROM t WHERE id = 1");
+        std::thread::scope(|scope| {
+            let inserted = scope.spawn(|| inserter.batch_execute(&insert));
+            run(&mut deleter, "COMMIT");
+            assert_eq!(code(&inserted.join().expect("a session")), "00000");
+        });
+        let found = number(&mut deleter, "SELECT count(*) FROM t WHERE id = 1");
+        assert_eq!(found, 1, "round {round}");
+    }
+}
+
+#[test]
+fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
+    let init = "CREATE TABLE k (id int4 PRIMARY KEY, name text UNIQUE);
+        CREATE FUNCTION shift() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.name = upper(NEW.name); RETURN NEW; END';
+        CREATE TRIGGER shift BEFORE INSERT ON k FOR EACH ROW EXECUTE FUNCTION shift();";
+    let group = with_home("guesses-upsert", init);
+    let mut holder = session(&group, 3, "BEGIN; INSERT INTO k VALUES (1, 'x')");
+    let upsert = "INSERT INTO k VALUES (1, 'a'), (2, 'b') ON CONFLICT DO NOTHING";
+    let waiting = Waiting::begin(&group, group.client(AWAY), upsert);
+    run(&mut holder, "COMMIT");
+    let names = "SELECT string_agg(name, '' ORDER BY id) FROM k";
+    assert_eq!(text(&mut waiting.ends_with("00000"), names), "XB");
+}
