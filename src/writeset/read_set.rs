@@ -66,10 +66,13 @@ impl ReadSet {
         self.relations.get(&relation).is_some_and(|r| r.whole)
     }
 
-    /// Whether this key was read, alone or with the whole relation.
+    /// Whether the transaction may have looked for this key: alone, with the whole relation, or by a
+    /// search for index entries.
     #[must_use]
     pub fn covers(&self, relation: u32, key: Option<u64>) -> bool {
-        let is_in = |r: &Reads| r.whole || key.is_some_and(|k| r.keys.contains_key(&k));
+        let is_in = |r: &Reads| {
+            r.whole || r.detail > Detail::Some || key.is_some_and(|k| r.keys.contains_key(&k))
+        };
         self.relations.get(&relation).is_some_and(is_in)
     }
 
@@ -204,6 +207,8 @@ mod tests {
         assert_eq!(keys(&set), expected);
         assert!(set.covers(1, Some(5)) && !set.covers(1, Some(6)) && !set.covers(1, None));
         assert_eq!(set.count, 2);
+        set.entries(1, 1001, Detail::Prefixes);
+        assert!(set.covers(1, Some(6)) && !set.covers(2, Some(6)));
     }
 
     #[test]
