@@ -180,7 +180,8 @@ pgr_is_inert_type(Oid type)
 		case TYPTYPE_MULTIRANGE:
 			return entry->type_id < FirstGenbkiObjectId;
 		default:
-			return false;
+			/* That of a literal which a function of "any" takes. */
+			return entry->type_id == UNKNOWNOID;
 	}
 }
 

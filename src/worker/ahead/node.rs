@@ -271,11 +271,13 @@ impl NodeGuess {
         }
     }
 
-    /// Asks for the foreseen locks, after those that the executor needs now.
+    /// Asks for the foreseen locks, and first for any others that the executor needs now.
     fn ask(&mut self, missing: &[Lock]) -> Result<()> {
         let foreseen = self.foreseen();
+        let mut unforeseen = Locks::from_slice(missing);
+        unforeseen.retain(|lock| foreseen.row_of(&[*lock]).is_none());
         let request = Ahead {
-            locks: [missing, &foreseen.locks, &foreseen.later].concat(),
+            locks: [&unforeseen[..], &foreseen.locks, &foreseen.later].concat(),
             ..Ahead::default()
         };
         let is_answered = early::ask(self.asker(), request)?.is_some();

@@ -172,13 +172,12 @@ fn a_guess_leaves_no_trace() {
 #[test]
 fn a_guess_is_no_read_of_a_serializable_transaction() {
     let group = with_home("guesses-reads", TABLE);
-    let begin = "SET enable_seqscan = off; BEGIN ISOLATION LEVEL SERIALIZABLE";
+    let begin = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;
+        SET enable_material = off; BEGIN ISOLATION LEVEL SERIALIZABLE";
     let mut worker = session(&group, AWAY, begin);
-    // The guess offers all ten rows as candidates.
-    run(
-        &mut worker,
-        "SELECT FROM t ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED",
-    );
+    // The statement looks up two rows. The guess offers all three as candidates.
+    let claim = "SELECT FROM (VALUES (1), (2), (9)) v (i) JOIN t ON id = i LIMIT 2 FOR UPDATE OF t SKIP LOCKED";
+    run(&mut worker, claim);
     assert_eq!(trips(&mut worker), 1);
     let mut rival = session(&group, 3, begin);
     run(&mut rival, "UPDATE t SET v = 1 WHERE id = 9; COMMIT");
