@@ -93,7 +93,8 @@ extern "C" fn on_subxact(
             unlogged::forget(ended);
             serializable::subtransaction_aborted();
             victim::subtransaction_aborted();
-            // A guess has taken no lock of the group, and the statement still needs its early ones.
+            worker::ahead::subtransaction_aborted(ended);
+            // A guess has taken no lock of the group, and must not cost a round trip.
             if !guess::has_succeeded() {
                 locks::subtransaction_aborted(ended);
             }

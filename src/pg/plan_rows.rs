@@ -141,12 +141,15 @@ impl Rows {
 
     /// Runs the copy, within a guess, until it has yielded `count` more rows or `room` bytes. Also
     /// returns whether it has come to its end; it must not run again then.
-    pub fn read(&self, count: usize, room: usize) -> Result<(Vec<Tuple>, bool)> {
+    ///
+    /// It fails if the search for more than the `needed` rows takes long.
+    pub fn read(&self, count: usize, needed: usize, room: usize) -> Result<(Vec<Tuple>, bool)> {
         let (mut rows, mut is_drained) = (Vec::with_capacity(count), false);
         // SAFETY: a copy that was started, and room for so many rows.
         let found = guard::call(0, |found, e| unsafe {
             let (out, count) = (rows.as_mut_ptr(), count as c_int);
-            sys::pgr_shim_rows_read(self.0, out, count, room, &raw mut is_drained, found, e)
+            let (needed, is_drained) = (needed as c_int, &raw mut is_drained);
+            sys::pgr_shim_rows_read(self.0, out, count, needed, room, is_drained, found, e)
         })?;
         // SAFETY: the shim has written so many.
         unsafe { rows.set_len(found as usize) };

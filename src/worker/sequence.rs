@@ -181,6 +181,10 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     }
     let oid = relation::oid(rel);
     let ((rule, _), space) = (sequence::rule(oid)?, Space(oid, membership::number()));
+    // A trigger may alter a sequence whose next values its statement has drawn.
+    if early::has_value(space) {
+        early::give_back();
+    }
     while let Some(tenure) = session::await_tenure()? {
         session::check()?;
         match ask::ask_for_value(Question::Peek { space, last }, tenure)? {

@@ -39,6 +39,7 @@ typedef struct PgrOutside
 	MemoryContext memory;
 	ResourceOwner owner;
 	bool		reads;
+	bool		exit_on_error;
 	int			client_min_messages;
 	int			log_min_messages;
 	int			temp_file_limit;
@@ -720,7 +721,7 @@ extern int64 pgr_shim_rows_needed(const PgrNode *node);
 extern int	pgr_shim_rows_new(const PgrNode *node, ResourceOwner owner, PgrRows **out,
 							  ErrorData **edata);
 extern int	pgr_shim_rows_start(PgrRows *rows, const PgrNode *node, bool *out, ErrorData **edata);
-extern int	pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, int count, Size room,
+extern int	pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, int count, int needed, Size room,
 							   bool *is_drained, int *n, ErrorData **edata);
 extern int	pgr_shim_rows_end(PgrRows *rows, ErrorData **edata);
 extern int	pgr_shim_rows_targets(PgrRows *rows, HeapTuple row, PgrTarget *out, int room, int *n,

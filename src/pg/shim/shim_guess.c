@@ -13,6 +13,7 @@
 #include "catalog/pg_amproc.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/postgres_r.h"
 #include "utils/catcache.h"
@@ -39,6 +40,7 @@ guess_begin(PgrOutside *outside)
 		.memory = CurrentMemoryContext,
 		.owner = CurrentResourceOwner,
 		.reads = pgr_reads,
+		.exit_on_error = ExitOnAnyError,
 		.client_min_messages = client_min_messages,
 		.log_min_messages = log_min_messages,
 		.temp_file_limit = temp_file_limit,
@@ -50,6 +52,7 @@ guess_begin(PgrOutside *outside)
 
 	XactReadOnly = true;
 	pgr_reads = false;
+	ExitOnAnyError = false;
 	client_min_messages = ERROR;
 	log_min_messages = Max(log_min_messages, ERROR);
 	/* The statement may need all that a limit allows. */
@@ -95,6 +98,7 @@ guess_end(const PgrOutside *outside)
 	}
 	hidden_scans = NIL;
 	pgr_reads = outside->reads;
+	ExitOnAnyError = outside->exit_on_error;
 	client_min_messages = outside->client_min_messages;
 	log_min_messages = outside->log_min_messages;
 	temp_file_limit = outside->temp_file_limit;

@@ -12,8 +12,10 @@
  */
 #include "shim_guess.h"
 
+#include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/pg_aggregate.h"
 #include "catalog/pg_proc.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -22,6 +24,7 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrtab.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 /* What the expressions of one plan node can refer to. */
 typedef struct Scope
@@ -49,18 +52,26 @@ is_time_type(Oid type)
 		type == TIMESTAMPOID || type == TIMESTAMPTZOID || type == INTERVALOID;
 }
 
-/* A stable function of dates and times depends on nothing but the time zone and now(). */
+/*
+ * A stable function of dates and times depends on nothing but settings and
+ * now().  It may also take text, such as the name of a unit.
+ */
 static bool
-takes_only_times(Oid function)
+is_of_times(Oid function)
 {
 	Oid		   *types;
 	int			n;
+	bool		has_time = false;
 
 	get_func_signature(function, &types, &n);
 	for (int i = 0; i < n; i++)
-		if (!is_time_type(types[i]))
+	{
+		if (is_time_type(types[i]))
+			has_time = true;
+		else if (types[i] != TEXTOID)
 			return false;
-	return n > 0;
+	}
+	return has_time;
 }
 
 static bool
@@ -89,13 +100,30 @@ is_plain_function(Oid function)
 		return false;
 	volatility = func_volatile(function);
 	return volatility == PROVOLATILE_IMMUTABLE ||
-		(volatility == PROVOLATILE_STABLE && takes_only_times(function));
+		(volatility == PROVOLATILE_STABLE && is_of_times(function));
 }
 
 static bool
 is_other_function(Oid function, void *context)
 {
 	return !is_plain_function(function);
+}
+
+/* An aggregate may be marked immutable although its functions are not. */
+static bool
+is_plain_aggregate(Oid function)
+{
+	HeapTuple	row = SearchSysCache1(AGGFNOID, ObjectIdGetDatum(function));
+	Form_pg_aggregate form;
+	bool		is_plain;
+
+	if (!HeapTupleIsValid(row))
+		return false;
+	form = (Form_pg_aggregate) GETSTRUCT(row);
+	is_plain = function < FirstGenbkiObjectId && is_plain_function(form->aggtransfn) &&
+		(!OidIsValid(form->aggfinalfn) || is_plain_function(form->aggfinalfn));
+	ReleaseSysCache(row);
+	return is_plain;
 }
 
 /* Is the text form of a type read and written by PostgreSQL alone, with no check of a domain? */
@@ -128,8 +156,7 @@ is_plain_node(Node *node, const Scope *scope)
 			return ((Param *) node)->paramkind == PARAM_EXEC &&
 				bms_is_member(((Param *) node)->paramid, scope->loop_params);
 		case T_Aggref:
-			return ((Aggref *) node)->aggfnoid < FirstGenbkiObjectId &&
-				func_volatile(((Aggref *) node)->aggfnoid) == PROVOLATILE_IMMUTABLE;
+			return is_plain_aggregate(((Aggref *) node)->aggfnoid);
 		case T_CoerceViaIO:
 			return has_plain_text(exprType(node)) &&
 				has_plain_text(getBaseType(exprType((Node *) ((CoerceViaIO *) node)->arg)));
@@ -345,12 +372,15 @@ passes_rows_on(PlanState *state)
 }
 
 static void
-scan_table(PlanState *state, Scope *scope)
+scan_table(Plan *plan, PlanState *state, Scope *scope)
 {
 	Relation	table = ((ScanState *) state)->ss_currentRelation;
 
 	scope->is_plain &= table->rd_tableam == GetHeapamTableAmRoutine();
 	*scope->relations = lappend(*scope->relations, table);
+	/* The work of the copy is counted in its conditions. */
+	if (plan->qual == NIL)
+		plan->qual = list_make1(makeBoolConst(true, false));
 }
 
 static void
@@ -419,7 +449,7 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 							  ((BitmapAndState *) state)->nplans, scope);
 			return false;
 		case T_BitmapHeapScan:
-			scan_table(state, scope);
+			scan_table(plan, state, scope);
 			COPY_CONDITION(((BitmapHeapScan *) plan)->bitmapqualorig);
 			return true;
 		case T_BitmapIndexScan:
@@ -451,14 +481,14 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 				return false;
 			}
 		case T_IndexOnlyScan:
-			scan_table(state, scope);
+			scan_table(plan, state, scope);
 			scan_index(((IndexOnlyScanState *) state)->ioss_RelationDesc, scope);
 			COPY_CONDITION(((IndexOnlyScan *) plan)->indexqual);
 			COPY_CONDITION(((IndexOnlyScan *) plan)->recheckqual);
 			COPY_CONDITION(((IndexOnlyScan *) plan)->indexorderby);
 			return true;
 		case T_IndexScan:
-			scan_table(state, scope);
+			scan_table(plan, state, scope);
 			scan_index(((IndexScanState *) state)->iss_RelationDesc, scope);
 			COPY_CONDITION(((IndexScan *) plan)->indexqual);
 			COPY_CONDITION(((IndexScan *) plan)->indexqualorig);
@@ -497,14 +527,14 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 			COPY_CONDITION(((Result *) plan)->resconstantqual);
 			return true;
 		case T_SeqScan:
-			scan_table(state, scope);
+			scan_table(plan, state, scope);
 			return true;
 		case T_SubqueryScan:
 			((SubqueryScan *) plan)->subplan =
 				copy_plan(((SubqueryScanState *) state)->subplan, scope, &scope->scan);
 			return true;
 		case T_TidScan:
-			scan_table(state, scope);
+			scan_table(plan, state, scope);
 			COPY_CONDITION(((TidScan *) plan)->tidquals);
 			return true;
 		case T_Unique:

@@ -7,6 +7,15 @@
 
 #include "access/htup_details.h"
 #include "executor/executor.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/guc.h"
+
+/*
+ * SKIP LOCKED offers more candidates than the statement needs.  The search for
+ * those may test so many rows, and so many more for each candidate.
+ */
+#define SPARE_TESTS 20000
+#define SPARE_TESTS_EACH 16
 
 struct PgrRows
 {
@@ -28,7 +37,53 @@ struct PgrRows
 	List	   *relations;
 	/* It is at work, or an error has left it in the middle of that. */
 	bool		is_busy;
+	/* How many more rows its conditions may test. */
+	int64		tests_left;
 };
+
+/* A condition of the copy that counts its calls. */
+typedef struct CountedQual
+{
+	ExprState	state;
+	ExprState  *original;
+	PgrRows    *rows;
+} CountedQual;
+
+static Datum
+test_counted(ExprState *state, ExprContext *context, bool *is_null)
+{
+	CountedQual *qual = (CountedQual *) state;
+
+	if (qual->rows->tests_left-- <= 0)
+		elog(ERROR, "the search for more candidates takes too long");
+	return ExecEvalExpr(qual->original, context, is_null);
+}
+
+static ExprState *
+counted(ExprState *original, PgrRows *rows)
+{
+	CountedQual *qual;
+
+	if (original == NULL)
+		return NULL;
+	qual = palloc0(sizeof(CountedQual));
+	qual->state.type = T_ExprState;
+	qual->state.flags = EEO_FLAG_IS_QUAL;
+	qual->state.evalfunc = test_counted;
+	qual->original = original;
+	qual->rows = rows;
+	return &qual->state;
+}
+
+/* A node returns only when it has a row, so only its conditions can end a long search. */
+static bool
+count_tests(PlanState *state, void *rows)
+{
+	state->qual = counted(state->qual, rows);
+	if (IsA(state, NestLoopState) || IsA(state, MergeJoinState) || IsA(state, HashJoinState))
+		((JoinState *) state)->joinqual = counted(((JoinState *) state)->joinqual, rows);
+	return planstate_tree_walker(state, count_tests, rows);
+}
 
 static PgrRows *
 rows_new(PlanState *node, ResourceOwner owner)
@@ -98,6 +153,8 @@ rows_start(PgrRows *rows, List *initplans)
 	Plan	   *plan = pgr_plain_copy(outerPlanState(rows->node), initplans, &rows->relations);
 
 	rows->copy = ExecInitNode(plan, rows->estate, 0);
+	if (plan != NULL)
+		count_tests(rows->copy, rows);
 	leave(rows, caller);
 	return plan != NULL;
 }
@@ -110,7 +167,7 @@ pgr_shim_rows_start(PgrRows *rows, const PgrNode *node, bool *out, ErrorData **e
 }
 
 static int
-rows_read(PgrRows *rows, HeapTuple *out, int count, Size room, bool *is_drained)
+rows_read(PgrRows *rows, HeapTuple *out, int count, int needed, Size room, bool *is_drained)
 {
 	Caller		caller;
 	Size		used = 0;
@@ -119,10 +176,14 @@ rows_read(PgrRows *rows, HeapTuple *out, int count, Size room, bool *is_drained)
 	foreach_ptr(RelationData, rel, rows->relations)
 		pgr_hide_scans(rel);
 	caller = enter(rows);
+	rows->tests_left = PG_INT64_MAX;
 	while (n < count && used < room)
 	{
-		TupleTableSlot *slot = ExecProcNode(rows->copy);
+		TupleTableSlot *slot;
 
+		if (n == needed)
+			rows->tests_left = SPARE_TESTS + SPARE_TESTS_EACH * (int64) count;
+		slot = ExecProcNode(rows->copy);
 		*is_drained = TupIsNull(slot);
 		if (*is_drained)
 			break;
@@ -138,10 +199,10 @@ rows_read(PgrRows *rows, HeapTuple *out, int count, Size room, bool *is_drained)
 
 /* Runs the copy, within a guess, until it has yielded "count" rows or "room" bytes. */
 int
-pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, int count, Size room, bool *is_drained, int *n,
-				   ErrorData **edata)
+pgr_shim_rows_read(PgrRows *rows, HeapTuple *out, int count, int needed, Size room,
+				   bool *is_drained, int *n, ErrorData **edata)
 {
-	PGR_GUARD(edata, *n = rows_read(rows, out, count, room, is_drained));
+	PGR_GUARD(edata, *n = rows_read(rows, out, count, needed, room, is_drained));
 }
 
 static void
@@ -170,11 +231,24 @@ rows_end(PgrRows *rows)
 	ResourceOwnerDelete(owner);
 }
 
+static int
+guarded_end(PgrRows *rows, ErrorData **edata)
+{
+	PGR_GUARD(edata, rows_end(rows));
+}
+
 /* Frees the copy and all its rows, outside of a guess. */
 int
 pgr_shim_rows_end(PgrRows *rows, ErrorData **edata)
 {
-	PGR_GUARD(edata, rows_end(rows));
+	int			logged = log_temp_files;
+	int			failed;
+
+	/* Temporary files are logged when they are closed. */
+	log_temp_files = -1;
+	failed = guarded_end(rows, edata);
+	log_temp_files = logged;
+	return failed;
 }
 
 static Oid

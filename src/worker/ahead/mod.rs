@@ -25,7 +25,7 @@ use crate::pg::group_locks::Place;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guess, shmem, sys};
+use crate::pg::{guess, shmem, sys, transaction};
 use forecast::Forecast;
 use node::NodeGuess;
 use std::cell::RefCell;
@@ -38,6 +38,8 @@ const COPY_VALUES: u32 = 16;
 /// A statement that may ask ahead.
 struct Statement {
     query: Query,
+    /// The subtransaction in which it runs.
+    subtransaction: u32,
     kind: RefCell<Kind>,
 }
 
@@ -82,8 +84,12 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     }
     if !shmem::board().serves_all() && rows::waits() && early::is_on() {
         query.on_end(ended)?;
-        let kind = RefCell::new(kind);
-        with_all(|all| all.push(Rc::new(Statement { query, kind })));
+        let statement = Statement {
+            query,
+            subtransaction: transaction::current_subtransaction(),
+            kind: RefCell::new(kind),
+        };
+        with_all(|all| all.push(Rc::new(statement)));
         plan_rows::set_looks_ahead(true);
     }
     Ok(())
@@ -115,6 +121,15 @@ pub fn query_done(query: Query) -> Result<()> {
     }
     early::done(Asker::Query(query));
     Ok(())
+}
+
+/// Forgets the statements that have failed in a subtransaction. PostgreSQL releases what their
+/// copies hold, but frees a cursor of an outer level only when that is closed.
+pub fn subtransaction_aborted(ended: u32) {
+    with_all(|all| {
+        all.retain(|statement| statement.subtransaction < ended);
+        plan_rows::set_looks_ahead(!all.is_empty());
+    });
 }
 
 /// Runs `body` on the nodes of the innermost statement, if that is a query.

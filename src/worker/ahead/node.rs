@@ -119,7 +119,7 @@ impl NodeGuess {
         if !self.is_due(missing, row) {
             return Ok(false);
         }
-        let count = self.count();
+        let count = self.resized(row);
         let found = self.attempt(|window| match window.open.is_empty() {
             true => window.seek(missing, row, count).map(Some),
             false => Ok(None),
@@ -155,7 +155,7 @@ impl NodeGuess {
         if !is_due || early::has_value(values::space(sequence)) || self.is_at_home() {
             return Ok(());
         }
-        let count = self.count();
+        let count = self.resized(row);
         let sequences = self.attempt(|window| match window.open.iter().any(is_it) {
             true => window.move_to(row, count).and_then(|()| keyed(window)),
             false => Ok(Vec::new()),
@@ -216,6 +216,18 @@ impl NodeGuess {
         }
     }
 
+    /// The same for a request at about this row. A statement that waits at every row gives back
+    /// what it has got each time, so it must not get much more than it has used.
+    fn resized(&mut self, row: usize) -> usize {
+        if let Stage::Running(window) = &self.stage
+            && self.has_given_back()
+        {
+            let used = row.saturating_sub(window.start());
+            self.window = self.window.min(WINDOW_MIN.max(2 * used));
+        }
+        self.count()
+    }
+
     /// Runs `body` as a guess, on a copy that is made first if the time has come. After an error,
     /// there is no further guess for this node.
     fn attempt<T>(&mut self, body: impl FnOnce(&mut Window) -> Result<T>) -> Result<Option<T>> {
@@ -223,9 +235,11 @@ impl NodeGuess {
         if let Stage::Waiting(trips) = self.stage {
             self.stage = self.next_stage(trips + 1)?;
         }
+        let needed = self.needed();
         let Stage::Running(window) = &mut self.stage else {
             return Ok(None);
         };
+        window.needed = needed;
         let result = guess::attempt(|| match is_new && !window.rows.start(&self.node)? {
             true => Ok(None),
             false => body(window).map(Some),

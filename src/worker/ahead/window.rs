@@ -18,6 +18,9 @@ pub(super) struct Window {
     pub rows: Rows,
     /// The serial columns whose values are asked for together with the locks.
     pub open: Vec<Serial>,
+    /// So many further rows the executor is sure to look for. The copy searches for others only
+    /// briefly.
+    pub needed: usize,
     waiting: VecDeque<Tuple>,
     is_drained: bool,
     /// The rows of the copy before the first waiting one.
@@ -32,6 +35,7 @@ impl Window {
             query,
             rows,
             open,
+            needed: 0,
             waiting: VecDeque::new(),
             is_drained: false,
             passed: 0,
@@ -85,7 +89,9 @@ impl Window {
         let used: usize = self.waiting.iter().map(|row| row.bytes()).sum();
         let room = plan_rows::work_memory().saturating_sub(used);
         if !self.is_drained && self.waiting.len() < count {
-            let (rows, is_drained) = self.rows.read(count - self.waiting.len(), room)?;
+            let [count, needed] =
+                [count, self.needed].map(|n| n.saturating_sub(self.waiting.len()));
+            let (rows, is_drained) = self.rows.read(count, needed, room)?;
             self.waiting.extend(rows);
             self.is_drained = is_drained;
         }

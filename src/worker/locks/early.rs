@@ -12,7 +12,7 @@ use crate::locks::key::{Lock, Space};
 use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
-use crate::pg::{plan_rows, shmem};
+use crate::pg::{plan_rows, shmem, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::process::wait::Standing;
@@ -84,8 +84,10 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     let Some(tenure) = begin()? else {
         return Ok(None);
     };
+    let subtransaction = transaction::current_subtransaction();
     with(|s| {
         s.early.asker.get_or_insert(asker);
+        s.early.subtransaction = s.early.subtransaction.max(subtransaction);
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
@@ -179,7 +181,7 @@ pub fn generation() -> u64 {
 }
 
 /// Gives everything back, and waits for nobody.
-pub(super) fn give_back() {
+pub fn give_back() {
     if with(|s| s.early.is_asked()) {
         with(Session::give_back_early);
         ask::wake_manager();

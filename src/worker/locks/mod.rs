@@ -44,7 +44,10 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 /// Releases the row locks of a subtransaction that was rolled back.
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
-        with(Session::give_back_early);
+        // A statement may catch an error for each of its rows, and still needs the later ones.
+        if with(|s| s.early.subtransaction >= ended) {
+            with(Session::give_back_early);
+        }
         if let Some(kept) = with(|s| s.transaction.marks.rolled_back(ended)) {
             rows::release(kept);
         }

@@ -55,6 +55,8 @@ pub(super) struct Early {
     pub(super) values: Vec<Values>,
     /// The outermost statement that has asked for some of that.
     pub(super) asker: Option<Asker>,
+    /// The innermost subtransaction in which one has.
+    pub(super) subtransaction: u32,
     /// How often all was given back.
     pub(super) generation: u64,
 }
@@ -152,6 +154,7 @@ impl Session {
                 question,
             });
         }
+        self.early.subtransaction = 0;
         self.early.generation += 1;
     }
 
@@ -179,6 +182,7 @@ thread_local! {
             early: Early {
                 values: Vec::new(),
                 asker: None,
+                subtransaction: 0,
                 generation: 0,
             },
         }))

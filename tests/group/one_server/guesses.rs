@@ -170,6 +170,61 @@ fn a_guess_leaves_no_trace() {
 }
 
 #[test]
+fn a_guess_works_wherever_a_statement_can_run() {
+    let init = format!(
+        "{TABLE} CREATE TABLE d (id int4 PRIMARY KEY);
+        CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET v = v + 1; RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER bump AFTER INSERT ON d INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION bump();
+        CREATE TYPE mood AS ENUM ('ok');
+        CREATE FUNCTION told(mood) RETURNS json LANGUAGE plpgsql AS 'BEGIN RETURN to_json(nextval(''calls'')); END';
+        CREATE CAST (mood AS json) WITH FUNCTION told(mood);
+        CREATE TABLE j (id int4 PRIMARY KEY, doc jsonb);
+        CREATE TABLE e (id serial PRIMARY KEY, v int4);
+        CREATE FUNCTION widen() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN ALTER SEQUENCE e_id_seq INCREMENT 10; RETURN NEW; END';
+        CREATE TRIGGER widen BEFORE INSERT ON e FOR EACH ROW WHEN (NEW.v = 3) EXECUTE FUNCTION widen();"
+    );
+    assert_as_on_one_server(
+        "guesses-places",
+        &init,
+        &[
+            // A cursor that outlives the savepoint in which it has failed.
+            &[
+                "BEGIN",
+                "DECLARE c CURSOR FOR SELECT id FROM (SELECT id FROM t ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED) a WHERE 1 / (id - 3) < 9",
+                "DECLARE other CURSOR FOR SELECT id FROM t WHERE id > 5 ORDER BY id FOR UPDATE",
+                "SAVEPOINT s",
+                "FETCH ALL c",
+                "ROLLBACK TO s",
+                "FETCH 4 other",
+                "COMMIT",
+            ],
+            &[
+                "BEGIN",
+                "INSERT INTO d VALUES (1)",
+                "COMMIT",
+                "SELECT sum(v) FROM t",
+            ],
+            &[
+                "SET exit_on_error = on",
+                "SELECT id FROM t WHERE 10 / (id - 5) <> 77 LIMIT 1 FOR UPDATE SKIP LOCKED",
+            ],
+            // This aggregate is marked immutable, but calls casts.
+            &[
+                "CREATE TEMPORARY SEQUENCE calls",
+                "INSERT INTO j SELECT id, jsonb_object_agg('k', 'ok'::mood) FROM t GROUP BY id",
+                "SELECT nextval('calls')",
+            ],
+            &["INSERT INTO e (v) SELECT generate_series(1, 8) RETURNING id"],
+            // A second candidate would take years to find.
+            &[
+                "SELECT id FROM t, LATERAL (SELECT generate_series(1, 1e15::int8 + id) AS n) s WHERE n::text = '1' LIMIT 1 FOR UPDATE OF t SKIP LOCKED",
+            ],
+        ],
+    );
+}
+
+#[test]
 fn a_guess_is_no_read_of_a_serializable_transaction() {
     let group = with_home("guesses-reads", TABLE);
     let begin = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;

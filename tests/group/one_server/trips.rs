@@ -140,6 +140,8 @@ fn so_does_every_kind_of_plain_statement_with_and_without_begin() {
         CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.due = now(); RETURN NEW; END';
         CREATE TRIGGER touch BEFORE UPDATE ON items FOR EACH ROW EXECUTE FUNCTION touch();
         CREATE FUNCTION own(int4) RETURNS text LANGUAGE plpgsql STABLE AS 'BEGIN RETURN $1; END';
+        CREATE FUNCTION caught(text) RETURNS int4 LANGUAGE plpgsql STABLE AS
+            'BEGIN RETURN $1::int4; EXCEPTION WHEN OTHERS THEN RETURN 0; END';
         CREATE FUNCTION bump(ids int4[]) RETURNS void LANGUAGE plpgsql AS
             'BEGIN UPDATE products SET stock = stock + 1 WHERE id = ANY (ids); END';
         ANALYZE";
@@ -152,7 +154,8 @@ fn so_does_every_kind_of_plain_statement_with_and_without_begin() {
         "UPDATE users SET email = email || '+' WHERE id BETWEEN 100 AND 150",
         "MERGE INTO kv USING generate_series(1, 50) g ON k = g WHEN MATCHED THEN UPDATE SET v = g",
         "INSERT INTO items (code, note) SELECT concat($n, '-', g), own(g) FROM generate_series(1, 30) g",
-        "UPDATE items SET tags[1] = 7 WHERE due > now() - interval '1 day'",
+        "UPDATE items SET tags[1] = 7 WHERE due > date_trunc('day', now()) - interval '1 day'",
+        "UPDATE users SET seen = caught('x' || id) WHERE id < 50",
         "UPDATE products SET stock = n FROM (VALUES (1, $n), (2, 0), (3, 0)) v (i, n) WHERE id = i",
         "UPDATE users SET seen = 3 WHERE id IN (SELECT user_id FROM orders)",
         "UPDATE users SET seen = 4 WHERE id > (SELECT max(id) - 9 FROM users)",
