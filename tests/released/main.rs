@@ -2,6 +2,8 @@
 
 #[path = "../group/archive.rs"]
 mod archive;
+mod counters;
+mod stamps;
 #[path = "../group/support.rs"]
 #[allow(dead_code, reason = "shared with the tests of groups")]
 mod support;
@@ -36,6 +38,10 @@ struct Release {
     acknowledged: (&'static str, &'static str),
     /// Whether it has the defaults that came with 0.3.0: group locks, all databases, own timelines.
     is_whole_server: bool,
+    /// Whether its statements send their locks with their changesets (`stamps.rs`).
+    rides: bool,
+    /// Whether it has the database `ids`, with group ids.
+    has_group_ids: bool,
     /// Schema changes of its objects. One of them creates the table `later`.
     changes: &'static [&'static str],
 }
@@ -45,6 +51,8 @@ const RELEASE_0_1_0: Release = Release {
     depth: 0,
     acknowledged: ("acknowledged", "who"),
     is_whole_server: false,
+    rides: false,
+    has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE plain ADD n int4 DEFAULT 7, ALTER price TYPE numeric(12, 3), DROP body",
@@ -62,6 +70,8 @@ const RELEASE_0_2_0: Release = Release {
     depth: 1,
     acknowledged: ("ack", "w"),
     is_whole_server: false,
+    rides: false,
+    has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY, m mood)",
         "ALTER TABLE orders ADD n int4 DEFAULT 8, ALTER late TYPE int8, DROP h",
@@ -79,11 +89,20 @@ const RELEASE_0_3_0: Release = Release {
     depth: 1,
     acknowledged: ("written", "writer"),
     is_whole_server: true,
+    rides: false,
+    has_group_ids: false,
     changes: &[
         "CREATE TABLE later (id int8 PRIMARY KEY)",
         "ALTER TABLE pending ADD n int4 DEFAULT 8; CREATE INDEX CONCURRENTLY ON ack (m)",
         "ALTER DATABASE second RENAME TO renamed; INSERT INTO ack (m) VALUES (3)",
     ],
+};
+
+const RELEASE_0_4_0: Release = Release {
+    name: "0.4.0",
+    rides: true,
+    has_group_ids: true,
+    ..RELEASE_0_3_0
 };
 
 #[test]
@@ -114,11 +133,22 @@ fn what_0_2_0_stored_opens_and_goes_on() {
 
 #[test]
 fn what_0_3_0_stored_opens_and_goes_on() {
-    let release = &RELEASE_0_3_0;
+    whole_server_opens_and_goes_on(&RELEASE_0_3_0);
+}
+
+#[test]
+fn what_0_4_0_stored_opens_and_goes_on() {
+    whole_server_opens_and_goes_on(&RELEASE_0_4_0);
+}
+
+fn whole_server_opens_and_goes_on(release: &Release) {
     let group = open(release, &support::bin_dir());
     has_all_rows(&group, release);
     keeps_own_database(&group);
-    finishes_what_0_3_0_began(&group);
+    finishes_what_was_open(&group);
+    if release.has_group_ids {
+        keeps_group_ids(&group);
+    }
     group.assert_identical();
     goes_on(group, release);
 }
@@ -130,7 +160,7 @@ fn keeps_own_database(group: &TestGroup) {
 }
 
 /// The prepared transaction commits, and the failover slot gives its row and all before it.
-fn finishes_what_0_3_0_began(group: &TestGroup) {
+fn finishes_what_was_open(group: &TestGroup) {
     group.execute(3, "COMMIT PREPARED 'open'");
     let changes = "SELECT count(*) FROM pg_logical_slot_peek_changes('cdc', NULL, NULL) WHERE data ~ '^table public.(ack|pending): INSERT'";
     for server in &group.servers {
@@ -140,6 +170,23 @@ fn finishes_what_0_3_0_began(group: &TestGroup) {
         assert_eq!(count("app", "SELECT sum(id) FROM pending"), 1);
         assert_eq!(count("second", "SELECT count(*) FROM t"), 1000);
         assert_eq!(count("app", changes), 601);
+    }
+}
+
+/// On all members, a row's `xmin` is the id that its transaction has stored in it. Later
+/// transactions get higher ids.
+fn keeps_group_ids(group: &TestGroup) {
+    let count =
+        |server, sql| query_one::<i64>(server, "ids", sql).unwrap_or_else(|e| panic!("{e}"));
+    let matching =
+        "SELECT count(*) FROM outbox WHERE xmin = x::xid AND pg_xact_status(x) = 'committed'";
+    let insert = "WITH new AS (INSERT INTO outbox (id, x) SELECT max(id) + 1, pg_current_xact_id() FROM outbox RETURNING x)
+        SELECT count(*) FROM new, outbox old WHERE old.x < new.x";
+    for (rows, writer) in (2..).zip(&group.servers) {
+        for reader in &group.servers {
+            assert_eq!(count(reader, matching), rows, "member {}", reader.number);
+        }
+        assert_eq!(count(writer, insert), rows, "member {}", writer.number);
     }
 }
 

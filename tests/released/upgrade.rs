@@ -1,9 +1,11 @@
 //! A group of an earlier release is upgraded member by member, while clients write.
 
+use crate::archive::timeline;
+use crate::counters::Counters;
 use crate::support::{PATIENCE, Stop, TestGroup, bin_dir};
 use crate::{
-    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, creates_later_views,
-    finishes_what_0_3_0_began, open,
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, creates_later_views,
+    finishes_what_was_open, keeps_group_ids, open, stamps,
 };
 use postgres::Client;
 use postgres_r::local_group::Server;
@@ -11,25 +13,15 @@ use postgres_r::local_group::group::{query_one, reachable_programs};
 use postgres_r::local_group::server::{StopMode, wait_for};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::time::{Duration, Instant};
 
-/// A client that finds no member for longer than this would call it an outage.
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const WRITERS: i32 = 3;
 /// Numbers of writers in the table, above those of clients that wrote to the stored group.
 const FIRST_WRITER: i32 = 1000;
 
 /// Writes rows 1, 2, 3… until it is told to stop, each until it is acknowledged, on whichever
-/// member answers. Returns the longest time that a row took.
-fn write(
-    servers: &[Server],
-    table: &str,
-    writer: i32,
-    last: &AtomicI32,
-    stop: &AtomicBool,
-) -> Duration {
+/// member answers.
+fn write(servers: &[Server], table: &str, writer: i32, last: &AtomicI32, stop: &AtomicBool) {
     let (mut next, mut client) = (writer as usize, None::<Client>);
-    let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let n = last.load(Ordering::Relaxed) + 1;
         // A lost connection doesn't say whether the row was committed.
@@ -37,7 +29,6 @@ fn write(
             "INSERT INTO {table} VALUES ({}, {n}) ON CONFLICT DO NOTHING",
             FIRST_WRITER + writer
         );
-        let begun = Instant::now();
         let written = wait_for(PATIENCE, || {
             let mut open = match client.take() {
                 Some(open) => open,
@@ -51,10 +42,8 @@ fn write(
             Some(())
         });
         written.unwrap_or_else(|| panic!("no member takes row {n} of writer {writer}"));
-        longest = longest.max(begun.elapsed());
         last.store(n, Ordering::Relaxed);
     }
-    longest
 }
 
 fn all_go_on(last: &[AtomicI32]) {
@@ -81,6 +70,12 @@ fn a_group_of_0_2_0_is_upgraded_under_load() {
 #[ignore = "scripts/build-release makes the programs that it needs"]
 fn a_group_of_0_3_0_is_upgraded_under_load() {
     is_upgraded_under_load(&RELEASE_0_3_0);
+}
+
+#[test]
+#[ignore = "scripts/build-release makes the programs that it needs"]
+fn a_group_of_0_4_0_is_upgraded_under_load() {
+    is_upgraded_under_load(&RELEASE_0_4_0);
 }
 
 /// Each member does what the releases certify, lock or tell each other in different ways.
@@ -131,36 +126,53 @@ fn is_upgraded_under_load(release: &Release) {
     let new = new.unwrap_or_else(|e| panic!("{e}"));
     let last: Vec<AtomicI32> = (0..WRITERS).map(|_| AtomicI32::new(0)).collect();
     let stop = AtomicBool::new(false);
-    let longest = std::thread::scope(|scope| {
-        let _stop = Stop(&stop);
-        let writers: Vec<_> = (0..WRITERS)
-            .map(|writer| {
-                let (servers, last, stop) = (&servers, &last[writer as usize], &stop);
-                scope.spawn(move || write(servers, table, writer, last, stop))
-            })
-            .collect();
+    let counters = release.rides.then(|| Counters::create(&group));
+    let timelines = Vec::from_iter(servers.iter().map(timeline));
+    let go_on = |group: &TestGroup| {
         all_go_on(&last);
+        counters.iter().for_each(|counters| counters.go_on(group));
+    };
+    std::thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        let (servers, stop) = (&servers, &stop);
+        for (writer, last) in (0..).zip(&last) {
+            scope.spawn(move || write(servers, table, writer, last, stop));
+        }
+        if let Some(counters) = &counters {
+            for server in servers {
+                scope.spawn(move || counters.write(server, stop));
+            }
+        }
+        go_on(&group);
         for number in 1..=servers.len() {
             let member = &servers[number - 1];
             member
                 .stop(StopMode::Fast)
                 .unwrap_or_else(|e| panic!("{e}"));
+            // There is no outage: nobody waits for the member's return.
+            go_on(&group);
             group.servers[number - 1].bin.clone_from(&new);
             group.start(number);
-            all_go_on(&last);
+            go_on(&group);
+            if let Some(counters) = counters.as_ref().filter(|_| number == stamps::NEW) {
+                stamps::riders_meet_both_releases(&group, counters);
+            }
             if release.is_whole_server {
                 members_work_together(&group);
             }
         }
-        stop.store(true, Ordering::Relaxed);
-        let waits = writers.into_iter().map(|w| w.join().expect("a writer"));
-        waits.max().expect("there are writers")
     });
-    println!("the longest wait of a write: {longest:?}");
-    assert!(longest < LONGEST_WAIT, "a write took {longest:?}");
     // Until then, the indexes of 0.1.0 have other OIDs on each member.
     creates_later_views(&group);
     group.assert_identical();
+    // A member with other verdicts would have healed itself by a copy, which takes a new timeline.
+    assert_eq!(Vec::from_iter(servers.iter().map(timeline)), timelines);
+    if let Some(counters) = &counters {
+        counters.assert_exact(&group);
+    }
+    if release.has_group_ids {
+        keeps_group_ids(&group);
+    }
     for server in &group.servers {
         for (writer, last) in last.iter().enumerate() {
             let sql = format!(
@@ -179,7 +191,7 @@ fn is_upgraded_under_load(release: &Release) {
     created.expect("schema changes once the group has settled");
     let locks = || query_one::<String>(&group.servers[2], "app", "SHOW replication_locks");
     if release.is_whole_server {
-        finishes_what_0_3_0_began(&group);
+        finishes_what_was_open(&group);
     } else {
         assert_eq!(locks().expect("the setting"), "local");
     }
