@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-/// How often a supervisor starts a process that fails.
-const STARTS: usize = 6;
+/// How often a supervisor starts a tool without a lock. Its processes collide on one server, too.
+const STARTS_WITHOUT_LOCK: usize = 6;
 
 #[derive(Clone, Copy)]
 enum Runtime {
@@ -25,6 +25,8 @@ pub struct Tool {
     runtime: Runtime,
     /// The table of customers, which both releases change.
     customers: &'static str,
+    /// Whether its processes take turns by a lock. Then none of them may fail.
+    locks: bool,
     /// Whether it must make its own tables before it can run several times at once, also on one
     /// server.
     begins_alone: bool,
@@ -35,24 +37,28 @@ pub const TOOLS: [Tool; 4] = [
         name: "django",
         runtime: Runtime::Python,
         customers: "shop_customer",
+        locks: false,
         begins_alone: false,
     },
     Tool {
         name: "alembic",
         runtime: Runtime::Python,
         customers: "customers",
+        locks: false,
         begins_alone: false,
     },
     Tool {
         name: "node-pg-migrate",
         runtime: Runtime::Node,
         customers: "customers",
+        locks: true,
         begins_alone: false,
     },
     Tool {
         name: "knex",
         runtime: Runtime::Node,
         customers: "customers",
+        locks: true,
         begins_alone: true,
     },
 ];
@@ -88,6 +94,7 @@ impl Tool {
             let command = self.command(installed).expect("it is installed");
             migrate(command, server, database, release)
         };
+        let starts_max = if self.locks { 1 } else { STARTS_WITHOUT_LOCK };
         let mut starts = Vec::new();
         for release in 1..=2 {
             migrate(first, SINGLE, release)?;
@@ -96,7 +103,7 @@ impl Tool {
             }
             starts.extend(at_once(group, |server| {
                 let mut last = String::new();
-                for start in 1..=STARTS {
+                for start in 1..=starts_max {
                     match migrate(server, &group.database, release) {
                         Ok(0) => return Ok(start),
                         Ok(more) => return Err(format!("{more} had to be applied again")),

@@ -12,6 +12,8 @@ const options = {
   count: Infinity,
   migrationsTable: "pgmigrations",
   schema,
+  // By default a process fails if another one has the lock, on one server too.
+  advisoryLockMode: "wait",
   log: () => {},
 };
 const migrate = () => runner(options).then((applied) => console.log("applied", applied.length));
