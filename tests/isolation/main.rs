@@ -1,5 +1,5 @@
 //! Isolation levels across members: specifications in `specs`, a job queue and a bank, in one group
-//! of three with local locks. Speaks TAP. See `README.md`.
+//! of three: first with the defaults, and then with local locks. Speaks TAP. See `README.md`.
 
 mod expectation;
 mod members;
@@ -18,12 +18,36 @@ mod tester;
 mod wanted;
 
 use members::Members;
+use spec::Locks;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use storms::{Length, Storm};
 
 /// Of each session of a storm.
 const COMMITS: u64 = 30;
+
+/// What a short run takes with the defaults: SERIALIZABLE, which has the group's own rule, and
+/// waits for rows and keys. `tests/core_isolation` has more of the latter.
+const SHORT_WITH_DEFAULTS: [&str; 8] = [
+    "fk-deferred",
+    "lost-update",
+    "on-conflict",
+    "serializable",
+    "serializable-ranges",
+    "serializable-reads",
+    "serializable-unique",
+    "write-skew",
+];
+
+/// The same with local locks: one for each way in which a transaction loses against another member.
+const SHORT_WITH_LOCAL_LOCKS: [&str; 6] = [
+    "caught",
+    "fk-deferred",
+    "lost-update",
+    "truncate",
+    "under-way",
+    "unique-insert",
+];
 
 /// The specifications, by name.
 fn specs() -> Vec<spec::Spec> {
@@ -53,9 +77,18 @@ fn rage(group: &support::TestGroup, storm: &dyn Storm) -> Result<usize, String> 
 
 fn main() {
     let is_wanted = wanted::names();
-    let specs: Vec<spec::Spec> = specs().into_iter().filter(|s| is_wanted(&s.name)).collect();
+    let specs = specs();
+    for name in SHORT_WITH_DEFAULTS.iter().chain(&SHORT_WITH_LOCAL_LOCKS) {
+        assert!(specs.iter().any(|s| s.name == *name), "{name} is missing");
+    }
+    // Not even the empty name is wanted if the command line has any.
+    let is_short = std::env::var_os("PGR_TEST_SCALE").is_none() && is_wanted("");
+    let chosen = |short: &[&str]| {
+        let is_chosen = |name| is_wanted(name) && (!is_short || short.contains(&name));
+        Vec::from_iter(specs.iter().filter(|spec| is_chosen(&spec.name)))
+    };
 
-    let mut options = support::local_locks(3);
+    let mut options = support::options(3);
     // Plans, and so what a SERIALIZABLE transaction reads, stay those of tables without statistics.
     let settings = "deadlock_timeout = 100ms\nautovacuum = off\n";
     options.configuration.push_str(settings);
@@ -63,7 +96,6 @@ fn main() {
     let mut tables = include_str!("schema.sql").to_owned();
     storms.iter().for_each(|s| tables.push_str(s.tables()));
     let group = support::group_with("isolation", options, &tables);
-    let mut members = Members::new(&group);
     let (mut number, mut failed) = (0, 0);
     let mut tell = |name: &str, start: Instant, outcome: Result<usize, String>| {
         number += 1;
@@ -79,9 +111,18 @@ fn main() {
             }
         }
     };
-    for spec in &specs {
-        let start = Instant::now();
-        tell(&spec.name, start, tester::test(spec, &mut members));
+    let mut members = Members::new(&group, Locks::Group);
+    for spec in chosen(&SHORT_WITH_DEFAULTS) {
+        if !spec.needs_local_locks {
+            tell(&spec.name, Instant::now(), tester::test(spec, &mut members));
+        }
+    }
+    group.use_local_locks();
+    members.in_step().unwrap_or_else(|e| panic!("{e}"));
+    members = Members::new(&group, Locks::Local);
+    for spec in chosen(&SHORT_WITH_LOCAL_LOCKS) {
+        let name = format!("{} with local locks", spec.name);
+        tell(&name, Instant::now(), tester::test(spec, &mut members));
     }
     for storm in &storms {
         if is_wanted(storm.name()) {

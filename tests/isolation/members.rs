@@ -1,6 +1,7 @@
 //! The members as the tester sees them: a control connection to each, and connections for sessions.
 
 use crate::session::{Answer, Session, ask};
+use crate::spec::Locks;
 use crate::support::{PATIENCE, TestGroup};
 use postgres::Client;
 use std::fmt::Write;
@@ -22,6 +23,7 @@ pub struct Stage {
 
 /// Control connections and idle sessions.
 pub struct Members<'a> {
+    pub locks: Locks,
     group: &'a TestGroup,
     control: Vec<Client>,
     idle: Vec<Vec<Session>>,
@@ -30,8 +32,8 @@ pub struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    /// Connects to every member.
-    pub fn new(group: &'a TestGroup) -> Members<'a> {
+    /// Connects to every member of a group that has these locks.
+    pub fn new(group: &'a TestGroup, locks: Locks) -> Members<'a> {
         let mut control: Vec<Client> = (1..=3).map(|number| group.client(number)).collect();
         // Children after their parents, for they were made in this order.
         let sql = "SELECT c.oid::regclass::text FROM pg_class c WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace ORDER BY c.oid";
@@ -54,6 +56,7 @@ impl<'a> Members<'a> {
         }
         contents.push_str(" ORDER BY 1");
         Members {
+            locks,
             group,
             control,
             idle: vec![Vec::new(), Vec::new(), Vec::new()],
@@ -158,6 +161,21 @@ impl<'a> Members<'a> {
             held: row.get(1),
             in_turn: row.get(2),
         })
+    }
+
+    /// Whether a session waits for the group's lock that one of `pids` has. A release may still be
+    /// on its way to the home. Every member is asked, so that one question follows it there.
+    pub fn waits_in_group(&mut self, pid: i32, pids: &[i32]) -> Result<bool, String> {
+        let sql = format!(
+            "SELECT EXISTS (SELECT FROM pg_stat_get_replication_lock_waits() \
+             WHERE pid = {pid} AND blocking_pid = ANY (ARRAY{pids:?}))"
+        );
+        for member in [1, 2, 3, 1] {
+            if self.run(member, &sql)? != "t" {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Whether all members, when in step, hold the same rows, and all went well with helpers.

@@ -6,6 +6,7 @@ use crate::placement::Placement;
 use crate::spec::{Level, Move, Permutation, Session, Spec, Step};
 
 const KEYWORDS: &[&str] = &[
+    "locks",
     "levels",
     "placements",
     "setup",
@@ -139,6 +140,8 @@ impl Parser {
         let line = self.line();
         let keyword = self.word("a keyword")?;
         match keyword.as_str() {
+            "locks" if self.words() == ["local"] => self.spec.needs_local_locks = true,
+            "locks" => return Err("only local locks can be asked for".into()),
             "levels" => {
                 for word in self.words() {
                     let level = Level::named(&word).ok_or(format!("there is no level {word}"))?;

@@ -1,5 +1,6 @@
 //! Which session is on which member.
 
+use crate::spec::Locks;
 use std::fmt;
 
 /// The member of each session, in the order of the sessions.
@@ -41,6 +42,14 @@ impl Placement {
     /// Whether both have the same sessions together, so that only the members' numbers differ.
     pub fn is_like(&self, other: &Placement) -> bool {
         (0..self.0.len()).all(|a| (0..a).all(|b| self.together(a, b) == other.together(a, b)))
+    }
+
+    /// The placement whose lines a run must meet. With group locks, that is one member for all.
+    pub fn as_judged(&self, locks: Locks) -> Placement {
+        match locks {
+            Locks::Group => Placement(vec![1; self.0.len()]),
+            Locks::Local => self.clone(),
+        }
     }
 
     /// Member of a session.

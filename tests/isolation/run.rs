@@ -4,7 +4,7 @@ use crate::expectation::Outcome;
 use crate::members::Members;
 use crate::placement::Placement;
 use crate::session::{Answer, Session};
-use crate::spec::{Level, Move, Permutation, Spec};
+use crate::spec::{Level, Locks, Move, Permutation, Spec};
 use crate::support::PATIENCE;
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -225,6 +225,10 @@ impl Run<'_, '_> {
 
     /// Whether a session waits for something that only another step can end.
     fn waits(&mut self, session: usize) -> Result<bool, String> {
+        if self.members.locks == Locks::Group {
+            let pids = Vec::from_iter(self.actors.iter().map(|actor| actor.session.pid));
+            return self.members.waits_in_group(pids[session], &pids);
+        }
         let stage = self.stage(session)?;
         if stage.blocked || stage.held {
             return Ok(true);

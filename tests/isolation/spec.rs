@@ -32,6 +32,14 @@ impl Level {
     }
 }
 
+/// The group's `replication_locks`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Locks {
+    /// The default: sessions of all members wait for each other.
+    Group,
+    Local,
+}
+
 /// A connection of its own, to the member where a placement puts it.
 #[derive(Default, Debug)]
 pub struct Session {
@@ -84,6 +92,8 @@ pub struct Permutation {
 #[derive(Default, Debug)]
 pub struct Spec {
     pub name: String,
+    /// `locks local`: its lines don't describe a group with the defaults.
+    pub needs_local_locks: bool,
     pub levels: Vec<Level>,
     pub placements: Vec<Placement>,
     pub setup: Vec<String>,

@@ -1,10 +1,10 @@
 //! Runs a specification at all its levels and placements, and says where it is not met.
 
-use crate::expectation::Outcome;
+use crate::expectation::{Expectation, Outcome};
 use crate::members::Members;
 use crate::placement::Placement;
 use crate::run::run;
-use crate::spec::{Level, Permutation, Spec};
+use crate::spec::{Level, Locks, Permutation, Spec};
 use crate::support::scale;
 use std::fmt::Write;
 
@@ -16,7 +16,8 @@ pub fn test(spec: &Spec, members: &mut Members<'_>) -> Result<usize, String> {
     members.clean()?;
     let (mut runs, mut wrong, mut complaint) = (0, 0, String::new());
     for permutation in &spec.permutations {
-        let mut seen = vec![false; permutation.expectations.len()];
+        let lines = permutation.expectations.iter();
+        let mut seen = Vec::from_iter(lines.map(|line| is_moot(spec, line, members.locks)));
         let mut order = Vec::new();
         for (turn, &level) in (permutation.line..).zip(&spec.levels) {
             order.extend(
@@ -57,6 +58,12 @@ pub fn test(spec: &Spec, members: &mut Members<'_>) -> Result<usize, String> {
     }
 }
 
+/// Whether a line is only about sessions that don't wait for each other, while here all do.
+fn is_moot(spec: &Spec, line: &Expectation, locks: Locks) -> bool {
+    let as_one = spec.placements[0].as_judged(locks);
+    locks == Locks::Group && !spec.levels.iter().any(|l| line.applies(*l, &as_one))
+}
+
 /// Placements that are alike take turns. The others are repeats, which a short run leaves out once
 /// it has seen all that it must.
 fn is_repeat(spec: &Spec, placement: &Placement, turn: usize) -> bool {
@@ -85,9 +92,9 @@ fn once(
             if std::env::var_os("PGR_TEST_SHOW").is_some() {
                 println!("# {place}: {}\n{}", told(&outcome), report.transcript);
             }
-            let mut met = false;
+            let (mut met, judged) = (false, placement.as_judged(members.locks));
             for (line, seen) in permutation.expectations.iter().zip(seen) {
-                if line.applies(level, placement) && line.is_met(&outcome) {
+                if line.applies(level, &judged) && line.is_met(&outcome) {
                     met = true;
                     *seen = true;
                 }

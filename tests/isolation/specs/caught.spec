@@ -1,6 +1,9 @@
 # A handler that catches every error keeps no transaction that has lost: s1 waits for an advisory lock
 # of s3 inside one when s2 takes its row.
 
+# Its subject is the abort of a session that is in the way of another member's commit.
+locks local
+
 setup { INSERT INTO item VALUES (1, 0), (2, 0); }
 teardown { DELETE FROM item; }
 final { SELECT * FROM item ORDER BY id; }

@@ -1,6 +1,9 @@
 # A commit that is held just before it becomes visible on its own member: nobody there sees it, nor
 # what is ordered after it, whose COMMIT waits; elsewhere both are there.
 
+# It holds a commit on one member, for which fresh reads would wait.
+locks local
+
 levels rc
 placements 111 121 131 313
 

@@ -1,6 +1,9 @@
 # An exclusion constraint: its table takes one writer at a time, wherever they are, so that bookings
 # never overlap; who does not overlap may have to try again.
 
+# With group locks, such writers take turns between members, and none fails.
+locks local
+
 teardown { DELETE FROM booking; }
 final { SELECT id FROM booking ORDER BY id; }
 

@@ -2,6 +2,9 @@
 # it has the table's lock, so a lock of the table that is taken and given back meanwhile on another
 # member excludes it: neither has seen what the other did.
 
+# With group locks, the table's lock would wait for the statement.
+locks local
+
 levels rc rr
 placements 122
 

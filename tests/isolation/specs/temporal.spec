@@ -1,6 +1,9 @@
 # Keys WITHOUT OVERLAPS, and a foreign key by PERIOD: no two stays in a room overlap, and no meal is
 # served without one.
 
+# With group locks, the writers of a table with such a key take turns between members, and none fails.
+locks local
+
 teardown { DELETE FROM meal; DELETE FROM stay; }
 final { SELECT (SELECT string_agg(guest, ' ' ORDER BY guest) FROM stay), (SELECT count(*) FROM meal); }
 

@@ -2,6 +2,9 @@
 # whether it is of a session there (one) or applied by a helper. Who meets its rows waits, and goes on as
 # PostgreSQL says of a row that was changed meanwhile.
 
+# It holds a commit on one member, for which fresh reads would wait.
+locks local
+
 placements 111 122 133 211 322
 
 setup { INSERT INTO item VALUES (1, 0), (2, 0); INSERT INTO parent VALUES (1, 1); INSERT INTO part VALUES (1, 'n', 0); }

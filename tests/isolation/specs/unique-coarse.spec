@@ -1,6 +1,9 @@
 # A unique column without a hash function: what two members write cannot be told apart. Of two that commit
 # at once one has to try again, whatever their values are; who met the other's row before needs not.
 
+# With group locks, writers of different members take turns here, even with different values.
+locks local
+
 teardown { DELETE FROM coarse; }
 final { SELECT * FROM coarse ORDER BY id; }
 

@@ -1,6 +1,9 @@
 # A unique constraint that is checked at COMMIT: in between a value may be there twice, afterwards it
 # is not, and the check sees what other members have.
 
+# With group locks, a value may pass from one open transaction to another, as on one server.
+locks local
+
 setup { INSERT INTO place VALUES (1, 1), (2, 2); }
 teardown { DELETE FROM place; }
 final { SELECT * FROM place ORDER BY id; }
