@@ -11,12 +11,14 @@ pub enum Isolation {
 }
 use Isolation::{ReadCommitted, RepeatableRead, Serializable};
 
+pub const ISOLATIONS: [Isolation; 3] = [Serializable, RepeatableRead, ReadCommitted];
+
 /// `replication_consistency`. (`after` alone is not here: two readers may see one commit, whose
 /// acknowledgement is still to come, and then not.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     Eventual,
-    /// The defaults of a new group, which also locks across members.
+    /// The default of a new group.
     Fresh,
     /// Snapshots have all that was acknowledged anywhere before.
     Before,
@@ -25,14 +27,41 @@ pub enum Consistency {
 }
 use Consistency::{Before, BeforeAndAfter, Eventual, Fresh};
 
+/// `replication_locks`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Locks {
+    /// The default.
+    Group,
+    Local,
+}
+
 /// What transactions of a history ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
     pub isolation: Isolation,
     pub consistency: Consistency,
+    pub locks: Locks,
 }
 
 impl Level {
+    /// A level of a group that locks across members.
+    pub const fn new(isolation: Isolation, consistency: Consistency) -> Level {
+        Level {
+            isolation,
+            consistency,
+            locks: Locks::Group,
+        }
+    }
+
+    /// Members neither lock for each other nor wait for each other's commits. That is also what
+    /// stock servers do, and sessions need no setting for it.
+    pub const fn with_local_locks(isolation: Isolation) -> Level {
+        Level {
+            locks: Locks::Local,
+            ..Level::new(isolation, Eventual)
+        }
+    }
+
     /// The consistency models, by adya's names, of which a history of this level may break none. A
     /// process of the history is a session, which stays on one member.
     pub fn promised(self) -> &'static str {
@@ -48,10 +77,9 @@ impl Level {
 
     /// The group's `replication_locks`.
     pub fn locks(self) -> &'static str {
-        if self.consistency == Fresh {
-            "group"
-        } else {
-            "local"
+        match self.locks {
+            Locks::Group => "group",
+            Locks::Local => "local",
         }
     }
 
@@ -68,6 +96,7 @@ impl Level {
     /// What a session is opened with, as `psql` takes it from PGOPTIONS.
     pub fn options(self) -> &'static str {
         match self.consistency {
+            Eventual if self.locks == Locks::Group => "-c replication_consistency=eventual",
             Eventual | Fresh => "",
             Before => "-c replication_consistency=before",
             BeforeAndAfter => "-c replication_consistency=before_and_after",
@@ -91,7 +120,8 @@ impl fmt::Display for Level {
             Serializable => "serializable",
         })?;
         f.write_str(match self.consistency {
-            Eventual => "",
+            Eventual if self.locks == Locks::Local => "-local-locks",
+            Eventual => "-eventual",
             Fresh => "-fresh",
             Before => "-before",
             BeforeAndAfter => "-before-and-after",
@@ -102,17 +132,12 @@ impl fmt::Display for Level {
 impl FromStr for Level {
     type Err = String;
     fn from_str(text: &str) -> Result<Level, String> {
-        let isolations = [ReadCommitted, RepeatableRead, Serializable];
-        let levels = isolations.map(|isolation| {
-            [Eventual, Fresh, Before, BeforeAndAfter].map(|consistency| Level {
-                isolation,
-                consistency,
-            })
+        let levels = ISOLATIONS.map(|isolation| {
+            [Eventual, Fresh, Before, BeforeAndAfter].map(|c| Level::new(isolation, c))
         });
-        let named = levels
-            .into_iter()
-            .flatten()
-            .find(|level| level.to_string() == text);
+        let local = ISOLATIONS.map(Level::with_local_locks);
+        let mut all = levels.into_iter().flatten().chain(local);
+        let named = all.find(|level| level.to_string() == text);
         named.ok_or_else(|| format!("{text} is not a level, as repeatable-read-before is"))
     }
 }
@@ -120,7 +145,8 @@ impl FromStr for Level {
 /// `HISTORY_LEVELS`, or what the short run has time for.
 pub fn chosen() -> Vec<Level> {
     let text = std::env::var("HISTORY_LEVELS").unwrap_or_else(|_| {
-        "serializable-fresh,repeatable-read-fresh,read-committed-fresh,serializable".into()
+        "serializable-fresh,repeatable-read-fresh,read-committed-fresh,serializable-local-locks"
+            .into()
     });
     let parse = |name: &str| {
         name.trim()

@@ -25,7 +25,7 @@ mod workload;
 
 use faults::Faults;
 use judge::{Verdict, judge};
-use level::{Consistency, Level};
+use level::{ISOLATIONS, Level};
 use load::Load;
 use members::Group;
 use postgres_r::local_group::network;
@@ -117,11 +117,7 @@ fn keeps_promises(name: &str, group: &Group, levels: &[Level], cuts: bool) {
 #[ignore = "needs stock PostgreSQL: make pg-stock"]
 fn two_servers_with_logical_replication_keep_none_of_them() {
     let seed = seed();
-    // Stock servers do not know the setting of the other levels.
-    for level in level::chosen()
-        .into_iter()
-        .filter(|l| l.consistency == Consistency::Eventual)
-    {
+    for level in ISOLATIONS.map(Level::with_local_locks) {
         let pair = control::Pair::new();
         let path = file("control", level);
         let load = Load::new(&pair.servers, control::DATABASE, level, seed, &path);

@@ -6,10 +6,7 @@ use crate::level::{Consistency, Isolation, Level};
 use crate::recorder::{Outcome, Recorder};
 use crate::workload::Step;
 
-const READ_COMMITTED: Level = Level {
-    isolation: Isolation::ReadCommitted,
-    consistency: Consistency::Eventual,
-};
+const READ_COMMITTED: Level = Level::new(Isolation::ReadCommitted, Consistency::Eventual);
 const REPEATABLE_READ: Level = Level {
     isolation: Isolation::RepeatableRead,
     ..READ_COMMITTED
