@@ -164,7 +164,8 @@ impl<'a> Members<'a> {
     }
 
     /// Whether a session waits for the group's lock that one of `pids` has. A release may still be
-    /// on its way to the home. Every member is asked, so that one question follows it there.
+    /// on its way to the home. So every member is asked in turn: the question of the releasing
+    /// member follows the release there, and the next question sees its effect.
     pub fn waits_in_group(&mut self, pid: i32, pids: &[i32]) -> Result<bool, String> {
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_stat_get_replication_lock_waits() \

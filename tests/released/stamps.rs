@@ -102,8 +102,8 @@ fn lead(group: &TestGroup, leader: usize) -> u64 {
     term.unwrap_or_else(|| panic!("member {leader} does not lead")) as u64
 }
 
-/// Lets a member lead until each kind of statement was acknowledged after attempts as they are
-/// wanted, of which `is_wanted` gets those in the leader's term.
+/// Lets a member lead until each kind of statement has had a write whose attempts are as wanted.
+/// Only acknowledged writes count, and only if this leader has ordered all their attempts.
 fn await_all_kinds(
     group: &TestGroup,
     counters: &Counters,
