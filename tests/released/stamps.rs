@@ -13,7 +13,7 @@ use postgres_r::gcs::egcs::segment::{Header, Scan};
 use postgres_r::gcs::egcs::wire::decode_batch;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::server::wait_for;
-use postgres_r::locks::ride::Stamp;
+use postgres_r::coordinator::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The only member that is upgraded.
