@@ -1,90 +1,141 @@
-//! Scripts whose output differs from what PostgreSQL expects: `different/SUITE/SCRIPT.diff`.
+//! Outputs that differ from what PostgreSQL expects, each stored as `NAME.diff`. The first line of
+//! such a file gives the reason. `tests/core_isolation` shares this.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// How the output of a script differs; the default is not at all.
-#[derive(Default)]
-pub struct Difference {
-    /// Why it does.
-    pub reason: Option<String>,
-    /// Lines that are missing (-) or come instead (+). If a reason stands alone, any may differ.
-    pub lines: String,
+/// How an output differs.
+struct Difference {
+    file: PathBuf,
+    reason: String,
+    /// Lines that are missing (-), come instead (+), or come with numbers that vary (~). Those
+    /// between the lines `(` and `)` come either all or not at all.
+    lines: String,
 }
 
-impl Difference {
-    /// Whether these are the lines that differ.
-    pub fn is(&self, lines: &str) -> bool {
-        let any = self.reason.is_some() && self.lines.is_empty();
-        (any && !lines.is_empty()) || self.lines == lines && !any
-    }
-}
-
-/// The listed differences of a suite, by script.
+/// The stored differences of a suite that have not been compared yet.
 pub struct Differences {
     folder: PathBuf,
-    listed: BTreeMap<String, Difference>,
+    stored: BTreeMap<String, Difference>,
 }
 
 impl Differences {
-    pub fn of(suite: &str) -> Differences {
-        let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/core_regress/different")
-            .join(suite);
-        let mut listed = BTreeMap::new();
-        for entry in std::fs::read_dir(&folder).into_iter().flatten() {
-            let path = entry.expect("a file of the list").path();
-            let text = std::fs::read_to_string(&path).expect("a listed difference");
-            let (reason, lines) = text.split_once('\n').unwrap_or((&text, ""));
-            let reason = reason.strip_prefix("# ").map(str::to_owned);
-            assert!(reason.is_some(), "{} gives no reason", path.display());
-            let script = path.file_stem().expect("a name").to_string_lossy();
-            let lines = lines.to_owned();
-            listed.insert(script.into_owned(), Difference { reason, lines });
+    /// Reads a folder below `tests`. Its subfolder `run` has what holds for this kind of run only.
+    pub fn read(folder: &str, run: &str) -> Differences {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests")
+            .join(folder);
+        let files = [folder.clone(), folder.join(run)]
+            .into_iter()
+            .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten())
+            .map(|entry| entry.expect("a stored difference").path())
+            .filter(|path| path.is_file());
+        let mut stored = BTreeMap::new();
+        for file in files {
+            let text = std::fs::read_to_string(&file).expect("a stored difference");
+            let (reason, lines) = (text.strip_prefix("# "))
+                .and_then(|text| text.split_once('\n'))
+                .filter(|(_, lines)| !lines.is_empty())
+                .unwrap_or_else(|| panic!("{} needs a reason and lines", file.display()));
+            let name = file.file_stem().expect("a name").to_string_lossy();
+            let difference = Difference {
+                file: file.clone(),
+                reason: reason.to_owned(),
+                lines: lines.to_owned(),
+            };
+            stored.insert(name.into_owned(), difference);
         }
-        Differences { folder, listed }
+        Differences { folder, stored }
     }
 
-    /// Takes the difference of a script off the list.
-    pub fn remove(&mut self, script: &str) -> Option<Difference> {
-        self.listed.remove(script)
+    /// Passes if exactly the stored lines differ, and returns their reason if there are any. With
+    /// `PGR_ACCEPT`, it stores the lines that fail.
+    pub fn judge(&mut self, name: &str, lines: &str) -> Result<Option<String>, String> {
+        let known = self.stored.remove(name);
+        let stored = known.as_ref().map_or("", |known| &known.lines);
+        let after: Vec<&str> = lines.lines().collect();
+        let before = choose_variant(stored, &after);
+        let same = count_same(&before, &after);
+        if same == before.len() && same == after.len() {
+            return Ok(known.map(|known| known.reason));
+        }
+        if std::env::var_os("PGR_ACCEPT").is_some() {
+            self.accept(name, known.as_ref(), lines);
+        }
+        let rest = |lines: &[&str]| -> String {
+            let lines = lines.iter().skip(same.saturating_sub(2)).take(30);
+            lines.map(|line| format!("\n  {line}")).collect()
+        };
+        Err(format!(
+            "the difference has changed in its line {}\nstored:{}\nnow:{}",
+            same + 1,
+            rest(&before),
+            rest(&after)
+        ))
     }
 
-    /// Scripts that are still on the list.
-    pub fn left(&self) -> Vec<&String> {
-        self.listed.keys().collect()
+    /// Asserts that each stored difference belongs to an output that was judged.
+    pub fn assert_all_judged(&self) {
+        let left: Vec<_> = self.stored.values().map(|left| &left.file).collect();
+        assert!(left.is_empty(), "no test belongs to {left:?}");
     }
 
-    /// Writes what differs now. Who accepts a new difference must say why it is there.
-    pub fn accept(&self, script: &str, reason: Option<&str>, lines: &str) {
-        let file = self.folder.join(format!("{script}.diff"));
+    /// A new file has no reason, so the suite fails until somebody has written one.
+    fn accept(&self, name: &str, known: Option<&Difference>, lines: &str) {
+        let (file, heading) = match known {
+            Some(known) => (known.file.clone(), format!("# {}", known.reason)),
+            None => (self.folder.join(format!("{name}.diff")), "#".to_owned()),
+        };
         if lines.is_empty() {
             std::fs::remove_file(file).expect("the file of this difference");
-            return;
+        } else {
+            std::fs::create_dir_all(&self.folder).expect("the folder of the differences");
+            std::fs::write(file, format!("{heading}\n{lines}")).expect("written");
         }
-        std::fs::create_dir_all(&self.folder).expect("the folder of the list");
-        let reason = reason.map_or_else(|| "#".to_owned(), |why| format!("# {why}"));
-        std::fs::write(file, format!("{reason}\n{lines}")).expect("written");
     }
 }
 
-/// Takes apart what pg_regress wrote with `diff -U0`, by script. Numbers of lines are left out:
-/// they differ between releases of PostgreSQL.
-pub fn parse(diffs: &str) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    for section in diffs
-        .split("\ndiff -U0 ")
-        .map(|s| s.trim_start_matches("diff -U0 "))
-    {
-        let mut lines = section.lines();
-        let Some(output) = lines.next().and_then(|l| l.rsplit('/').next()) else {
+/// The stored lines, with those of their optional blocks that the actual lines have in that place.
+fn choose_variant<'a>(stored: &'a str, actual: &[&str]) -> Vec<&'a str> {
+    let (mut lines, mut chosen) = (stored.lines(), Vec::new());
+    while let Some(line) = lines.next() {
+        if line != "(" {
+            chosen.push(line);
             continue;
-        };
-        let lines = lines.skip(2).map(|line| match line.strip_prefix("@@") {
-            Some(_) => "@@\n".to_owned(),
-            None => format!("{line}\n"),
-        });
-        found.insert(output.trim_end_matches(".out").to_owned(), lines.collect());
+        }
+        let block: Vec<&str> = lines.by_ref().take_while(|line| *line != ")").collect();
+        if count_same(&block, actual.get(chosen.len()..).unwrap_or_default()) == block.len() {
+            chosen.extend(block);
+        }
     }
-    found
+    chosen
+}
+
+/// How many lines agree, from the first one on.
+fn count_same(stored: &[&str], actual: &[&str]) -> usize {
+    let pairs = stored.iter().zip(actual);
+    pairs.take_while(|(a, b)| is_same(a, b)).count()
+}
+
+fn is_same(stored: &str, line: &str) -> bool {
+    match (stored.strip_prefix('~'), line.strip_prefix('+')) {
+        (Some(stored), Some(line)) => without_numbers(stored) == without_numbers(line),
+        _ => stored == line,
+    }
+}
+
+/// Makes all numbers and LSNs equal, and so also the widths of a table's columns.
+fn without_numbers(line: &str) -> Vec<char> {
+    let masked = line.trim().chars();
+    let mut masked: Vec<char> = masked
+        .map(|c| {
+            if matches!(c, '0'..='9' | 'A'..='F') {
+                '0'
+            } else {
+                c
+            }
+        })
+        .collect();
+    masked.dedup_by(|a, b| a == b && "0 -".contains(*a));
+    masked
 }

@@ -1,11 +1,14 @@
-//! PostgreSQL's own regression suites, with unchanged expected files, on a member of a group.
-//! Speaks TAP. See `README.md`.
+//! PostgreSQL's own regression suites, with unchanged expected files, on a member of a group that
+//! must ask another one for its locks. Speaks TAP. See `README.md`.
 
 mod differences;
 #[path = "../random/members/mod.rs"]
 #[allow(dead_code)]
 mod members;
 mod others;
+mod pg_regress;
+mod placement;
+mod report;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code)]
 mod rng;
@@ -17,14 +20,21 @@ mod support;
 mod wanted;
 
 use differences::Differences;
-use members::checks;
+use members::Checked;
+use members::checks::{self, Check};
 use others::Others;
-use postgres_r::local_group::Server;
-use std::collections::BTreeMap;
-use std::os::unix::fs::symlink;
+use pg_regress::PgRegress;
+use placement::{HOME, Work};
+use postgres_r::local_group::{LocalGroup, verify};
+use report::Report;
 use std::path::{Path, PathBuf};
-use suites::Suite;
-use support::TestGroup;
+use std::time::Instant;
+use suites::{CORE, Suite};
+use support::{PATIENCE, TestGroup};
+
+const SKIPPED: &str = include_str!("skipped.txt");
+
+const DATABASE: &str = "regression";
 
 /// pg_regress makes its database with these settings.
 const SETTINGS: &str = "ALTER DATABASE regression SET lc_messages TO 'C';
@@ -34,86 +44,50 @@ const SETTINGS: &str = "ALTER DATABASE regression SET lc_messages TO 'C';
     ALTER DATABASE regression SET bytea_output TO 'hex';
     ALTER DATABASE regression SET timezone_abbreviations TO 'Default';";
 
+/// Plans depend on how far COPY extends a table, which depends on the buffers of each backend. So
+/// there are as many as initdb gives. The scripts of dblink and postgres_fdw connect to their own
+/// server by the default folder of sockets.
+const CONFIGURATION: &str =
+    "max_prepared_transactions = 2\nshared_buffers = 128MB\nunix_socket_directories = '/tmp'\n";
+
+/// A line of a schedule with so many commits must show by itself where it ran.
+const LINE_COMMITS_MIN: i64 = 200;
+
 fn main() {
-    let name = std::env::var("PGR_SUITE").unwrap_or_else(|_| "core".to_owned());
-    let member =
-        std::env::var("PGR_MEMBER").map_or(1, |m| m.parse().expect("PGR_MEMBER is a number"));
-    let accepts = std::env::var_os("PGR_ACCEPT").is_some();
-    let mut suite = Suite::find(&name, &tree("PGR_SOURCE", "build/src"));
+    let mut suites = Suite::all(&tree("PGR_SOURCE", "build/src"));
+    if let Ok(names) = std::env::var("PGR_SUITE") {
+        let is_named = |s: &Suite, name: &str| name == s.name || name == "contrib" && s.is_module();
+        for name in names.split(',') {
+            assert!(
+                suites.iter().any(|s| is_named(s, name)),
+                "there is no suite {name}"
+            );
+        }
+        suites.retain(|suite| names.split(',').any(|name| is_named(suite, name)));
+    }
     let is_wanted = wanted::names();
-    let all = suite.groups.clone();
-    suite.keep(&is_wanted);
-    let is_whole = suite.groups == all;
-
-    let mut options = support::options(3);
-    options.database = "regression".to_owned();
-    options
-        .configuration
-        .push_str("max_prepared_transactions = 2\n");
-    // As initdb sets it: plans depend on how far COPY extends a table, which depends on the buffers
-    // of each backend.
-    (options.configuration).push_str("shared_buffers = 128MB\n");
-    // The scripts of postgres_fdw connect to their own server by the default folder of sockets.
-    if name == "postgres_fdw" {
-        (options.configuration).push_str("unix_socket_directories = '/tmp'\n");
+    suites.retain_mut(|suite| suite.keep(&is_wanted));
+    let mut report = Report::default();
+    for Suite { name, groups, .. } in &mut suites {
+        let mut skips = |script| report.skip_if_listed(&format!("{name}/{script}"), SKIPPED);
+        groups
+            .iter_mut()
+            .for_each(|group| group.retain(|script| !skips(script.clone())));
+        groups.retain(|group| !group.is_empty());
     }
-    let group = support::group_with("core-regress", options, SETTINGS);
-    let seed = std::env::var("SEED").map_or(1, |s| s.parse().expect("SEED is a number"));
-    let mut others = Others::new(&group, member, seed);
-    let mut run = Run::new(&suite, &group);
-    for scripts in &suite.groups {
-        run.add(scripts, &suite, group.member(member).expect("member"));
-        others
-            .add_past()
-            .unwrap_or_else(|e| panic!("after {scripts:?}: {e}"));
-    }
+    suites.retain(|suite| !suite.groups.is_empty());
 
-    let mut listed = Differences::of(&name);
-    let mut failed = 0;
-    for (number, script) in suite.groups.iter().flatten().enumerate() {
-        let number = number + 1;
-        let now = run.differences.get(script).map_or("", String::as_str);
-        let known = listed.remove(script).unwrap_or_default();
-        if !run.ended.contains_key(script) {
-            failed += 1;
-            println!("not ok {number} - {script}\n# was not run");
-        } else if known.is(now) && run.ended[script] == now.is_empty() {
-            let reason = known.reason.map(|why| format!(" # differs: {why}"));
-            println!("ok {number} - {script}{}", reason.unwrap_or_default());
-        } else {
-            failed += 1;
-            println!("not ok {number} - {script}");
-            print_change(&known.lines, now);
-            if accepts {
-                listed.accept(script, known.reason.as_deref(), now);
+    suites.sort_by_key(|suite| (suite.name != CORE, suite.configuration.clone()));
+    for alike in suites.chunk_by(|a, b| a.configuration == b.configuration) {
+        let group = start_group(&alike[0].configuration);
+        for (number, suite) in alike.iter().enumerate() {
+            if number > 0 {
+                renew_database(&group);
             }
+            run(suite, &group, &mut report);
         }
     }
-    group.execute(member, checks::SETUP);
-    group
-        .wait_in_step(support::PATIENCE)
-        .unwrap_or_else(|e| panic!("{e}"));
-    let mut number = suite.groups.iter().flatten().count();
-    for (name, check) in checks::ALL {
-        number += 1;
-        match check(&group) {
-            Ok(()) => println!("ok {number} - afterwards: {name}"),
-            Err(fault) => {
-                failed += 1;
-                println!("not ok {number} - afterwards: {name}");
-                fault.lines().for_each(|line| println!("# {line}"));
-            }
-        }
-    }
-    println!("1..{number}");
-    if is_whole {
-        assert!(
-            listed.left().is_empty(),
-            "there are no scripts {:?}",
-            listed.left()
-        );
-    }
-    assert_eq!(failed, 0, "of {name}");
+    report.finish();
 }
 
 /// A tree of the build, from the environment or below the checkout.
@@ -124,99 +98,116 @@ fn tree(variable: &str, default: &str) -> PathBuf {
     )
 }
 
-/// What pg_regress said.
-struct Run {
-    /// The folder in which it runs.
-    output: PathBuf,
-    /// Whether the output of each script was as expected.
-    ended: BTreeMap<String, bool>,
-    differences: BTreeMap<String, String>,
+fn start_group(configuration: &str) -> TestGroup {
+    let mut options = support::options(3);
+    options.database = DATABASE.to_owned();
+    options.configuration += CONFIGURATION;
+    options.configuration += configuration;
+    let group = support::group_with("core-regress", options, SETTINGS);
+    group.keep_locks_on(HOME);
+    group
 }
 
-impl Run {
-    fn new(suite: &Suite, group: &TestGroup) -> Run {
-        let server = &group.servers[0];
-        let output = group.dir.join("regress");
-        // Scripts have both the client and the server write files.
-        for folder in ["", "results", "testtablespace"].map(|f| output.join(f)) {
-            std::fs::create_dir(&folder).expect("a new folder");
-            server
-                .account
-                .own(&folder)
-                .unwrap_or_else(|e| panic!("{e}"));
-        }
-        // Scripts of modules name it without a path.
-        symlink(suite.folder.join("data"), output.join("data")).expect("a new link");
-        Run {
-            output,
-            ended: BTreeMap::new(),
-            differences: BTreeMap::new(),
-        }
-    }
-
-    /// Runs scripts at the same time.
-    fn add(&mut self, scripts: &[String], suite: &Suite, server: &Server) {
-        let output = &self.output;
-        let schedule = output.join("schedule");
-        std::fs::write(&schedule, format!("test: {}\n", scripts.join(" "))).expect("the schedule");
-        let library = tree("PGR_OBJECTS", "build/obj-check").join("src/test/regress");
-        let pg_regress = "../lib/postgresql/pgxs/src/test/regress/pg_regress";
-        let said = (server.account)
-            .command(server.bin.join(pg_regress), output)
-            .args([
-                "--use-existing",
-                "--dbname=regression",
-                "--max-concurrent-tests=20",
-            ])
-            .args(["--host=127.0.0.1", "--user=postgres"])
-            .arg(format!("--port={}", server.port))
-            .arg(folder("bindir", &server.bin))
-            .arg(folder("dlpath", &library))
-            .arg(folder("inputdir", &suite.folder))
-            .arg(folder("expecteddir", &suite.folder))
-            .arg(folder("outputdir", output))
-            .arg(folder("schedule", &schedule))
-            .env("PG_REGRESS_DIFF_OPTS", "-U0")
-            .output()
-            .expect("pg_regress, which `make test` builds");
-        let said = String::from_utf8_lossy(&said.stdout);
-        let ended: BTreeMap<_, _> = said.lines().filter_map(outcome).collect();
-        assert!(!ended.is_empty(), "{said}");
-        let diffs = std::fs::read_to_string(output.join("regression.diffs")).unwrap_or_default();
-        self.ended.extend(ended);
-        self.differences.extend(differences::parse(&diffs));
+fn renew_database(group: &TestGroup) {
+    let home = group.member(HOME).expect("member");
+    for sql in [
+        "DROP DATABASE regression WITH (FORCE)",
+        "CREATE DATABASE regression",
+        SETTINGS,
+    ] {
+        (home.execute("postgres", "renewing the database", sql)).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
-fn folder(option: &str, path: &Path) -> String {
-    format!("--{option}={}", path.display())
+/// Makes what the scripts of a suite expect to find.
+fn prepare(suite: &Suite, group: &TestGroup) {
+    for extension in &suite.extensions {
+        group.execute(HOME, &format!("CREATE EXTENSION {extension}"));
+    }
+    // Its connections name no user, so libpq takes the name of the server's account.
+    let account = &group.servers[0].account.name;
+    if suite.name == "dblink" && account != "postgres" {
+        group.execute(HOME, &format!("CREATE ROLE \"{account}\" SUPERUSER LOGIN"));
+    }
+    // It expects WAL to begin at 16 MB, but segments are small here.
+    if suite.name == "test_decoding" {
+        let sql =
+            "SELECT pg_create_restore_point('p'), pg_switch_wal() FROM generate_series(1, 16)";
+        group.execute(placement::member(), sql);
+    }
 }
 
-/// Reads a line like `not ok 71    + create_index      4649 ms`.
-fn outcome(line: &str) -> Option<(String, bool)> {
-    let mut words = line.trim_start_matches("not ").split_whitespace();
-    let (ok, _number, _mark) = (words.next()?, words.next()?, words.next()?);
-    (ok == "ok").then_some((words.next()?.to_owned(), !line.starts_with("not")))
-}
+fn run(suite: &Suite, group: &TestGroup, report: &mut Report) {
+    let (name, member) = (&suite.name, placement::member());
+    let server = group.member(member).expect("member");
+    let objects = tree("PGR_OBJECTS", "build/obj-check");
+    let pg_regress = PgRegress::new(suite, server, &group.dir, &objects);
+    let place = if member == HOME { "leader" } else { "away" };
+    let mut differences = Differences::read(&format!("core_regress/different/{name}"), place);
+    let seed = std::env::var("SEED").ok();
+    let seed = seed.map(|seed| seed.parse().expect("SEED is a number"));
+    let seed = seed.or((name == CORE).then_some(1));
+    let mut others = seed.map(|seed| Others::new(group, member, seed));
+    prepare(suite, group);
 
-/// Prints the lines in which a difference has changed.
-fn print_change(expected: &str, now: &str) {
-    let (before, after): (Vec<_>, Vec<_>) = (expected.lines().collect(), now.lines().collect());
-    let same = before
-        .iter()
-        .zip(&after)
-        .take_while(|(a, b)| a == b)
-        .count();
-    let part = |lines: &[&str], title: &str| {
-        if !lines.is_empty() {
-            println!("# {title}:");
-            lines
-                .iter()
-                .skip(same.saturating_sub(2))
-                .take(30)
-                .for_each(|l| println!("#  {l}"));
+    let before = Work::of(group, member);
+    let mut place_of_lines = Ok(());
+    for scripts in &suite.groups {
+        placement::await_home(group);
+        let before_line = Work::of(group, member);
+        for (script, outcome) in scripts.iter().zip(pg_regress.run(scripts, DATABASE)) {
+            let outcome = outcome.and_then(|outcome| {
+                let reason = differences.judge(script, &outcome.difference)?;
+                Ok(report::remark(reason, outcome.seconds))
+            });
+            report.add(&format!("{name}/{script}"), outcome);
         }
-    };
-    part(&before, "listed, from the first change on");
-    part(&after, "now");
+        let work = Work::of(group, member).since(before_line);
+        println!("# {work}");
+        if work.commits >= LINE_COMMITS_MIN {
+            let place = work.check_place(member);
+            place_of_lines = place_of_lines.and(place.map_err(|e| format!("{e} in {scripts:?}")));
+        }
+        if let Some(others) = &mut others {
+            (others.add_past()).unwrap_or_else(|e| panic!("after {scripts:?}: {e}"));
+        }
+    }
+    let work = Work::of(group, member).since(before);
+    let outcome = place_of_lines.and(work.check_place(member));
+    let outcome = outcome.map(|()| work.to_string());
+    report.add(&format!("{name}: ran {place}"), outcome);
+    if suite.is_whole {
+        differences.assert_all_judged();
+    }
+    check_members(suite, group, report);
+}
+
+fn check_members(suite: &Suite, group: &TestGroup, report: &mut Report) {
+    // All checks take longer than the scripts of most modules.
+    let checks: &[Check] =
+        if suite.is_module() && std::env::var_os("PGR_TEST_EVERY_CHECK").is_none() {
+            &[("verify", verify_database), ("health", checks::healthy)]
+        } else {
+            // The scripts of amcheck may have left the extension in another schema.
+            group.execute(HOME, "DROP EXTENSION IF EXISTS amcheck CASCADE");
+            group.execute(HOME, checks::SETUP);
+            &checks::ALL
+        };
+    (group.wait_in_step(PATIENCE)).unwrap_or_else(|e| panic!("{e}"));
+    for (name, check) in checks {
+        let start = Instant::now();
+        let outcome = check(group).map(|()| report::remark(None, start.elapsed().as_secs_f64()));
+        report.add(&format!("{}: afterwards: {name}", suite.name), outcome);
+    }
+}
+
+/// `pgr verify` finds no difference in the database of the scripts.
+fn verify_database(group: &LocalGroup) -> Checked {
+    let report = verify::verify_except(group, &["postgres", "template1"], PATIENCE);
+    let report = report.map_err(|e| e.to_string())?;
+    let complaints = [report.unreached, report.differences].concat();
+    match complaints.is_empty() {
+        true => Ok(()),
+        false => Err(complaints.join("\n")),
+    }
 }

@@ -24,7 +24,11 @@ impl<'a> Others<'a> {
     pub fn new(group: &'a TestGroup, origin: usize, seed: u64) -> Others<'a> {
         let others = group.servers.iter().filter(|s| s.number != origin);
         let pasts = others.map(|server| {
-            past::create_tablespace(server, "past_space").unwrap_or_else(|e| panic!("{e}"));
+            // An earlier suite on this group has made it, if there was one.
+            let sql = "SELECT 1 FROM pg_tablespace WHERE spcname = 'past_space'";
+            if Session::new(server, "postgres").rows(sql) == Ok(Vec::new()) {
+                past::create_tablespace(server, "past_space").unwrap_or_else(|e| panic!("{e}"));
+            }
             (server.number, Past::new(server, &group.database))
         });
         Others {
