@@ -66,8 +66,8 @@ impl ReadSet {
         self.relations.get(&relation).is_some_and(|r| r.whole)
     }
 
-    /// Whether the transaction may have looked for this key: alone, with the whole relation, or by a
-    /// search for index entries.
+    /// Whether the transaction may have looked for this key: alone, with the whole relation, or by
+    /// a search for index entries.
     #[must_use]
     pub fn covers(&self, relation: u32, key: Option<u64>) -> bool {
         let is_in = |r: &Reads| {

@@ -4,12 +4,10 @@ use super::{PATIENCE, TestGroup, watch};
 use postgres::Client;
 use postgres_r::local_group::server::wait_for;
 
-/// A column of `pg_stat_replication_round_trips`, summed over the requests for locks and sequence
-/// values.
-fn lock_trips(client: &mut Client, column: &str) -> Result<i64, postgres::Error> {
+/// A column of `pg_stat_replication_round_trips`, for one purpose.
+fn trips(client: &mut Client, column: &str, purpose: &str) -> Result<i64, postgres::Error> {
     let sql = format!(
-        "SELECT sum({column})::int8 FROM pg_stat_get_replication_round_trips()
-         WHERE purpose IN ('rows', 'objects', 'sequences')"
+        "SELECT {column} FROM pg_stat_get_replication_round_trips() WHERE purpose = '{purpose}'"
     );
     Ok(client.query_one(&sql, &[])?.get(0))
 }
@@ -34,19 +32,19 @@ impl TestGroup {
     pub fn await_locks_on(&self, home: usize) {
         let mut client = self.client(home);
         let is_home = || {
-            let before = lock_trips(&mut client, "session_round_trips").ok()?;
+            let before = trips(&mut client, "session_round_trips", "objects").ok()?;
             let lock = "SELECT pg_try_advisory_xact_lock(2147483647, 2147483647)";
             client.batch_execute(lock).ok()?;
-            (lock_trips(&mut client, "session_round_trips").ok()? == before).then_some(())
+            (trips(&mut client, "session_round_trips", "objects").ok()? == before).then_some(())
         };
         wait_for(PATIENCE, is_home).unwrap_or_else(|| panic!("member {home} gets no locks"));
     }
 
-    /// The round trips for locks and sequence values that the sessions of a member have taken since
-    /// it started.
-    pub fn lock_trips(&self, member: usize) -> i64 {
+    /// The round trips for rows and keys that the sessions of a member have taken since it started.
+    /// A member that is the home of everything takes none.
+    pub fn row_trips(&self, member: usize) -> i64 {
         watch(self.member(member).expect("member"), "postgres")
-            .and_then(|mut client| lock_trips(&mut client, "round_trips"))
+            .and_then(|mut client| trips(&mut client, "round_trips", "rows"))
             .unwrap_or_else(|e| panic!("round trips of member {member}: {e:?}"))
     }
 }

@@ -7,13 +7,13 @@
 use crate::counters::{Counters, KINDS, Write};
 use crate::support::{PATIENCE, TestGroup, watch};
 use postgres_r::coordinator::message;
+use postgres_r::coordinator::stamp::Stamp;
 use postgres_r::gcs::egcs::disk::{Disk, FileDisk};
 use postgres_r::gcs::egcs::log::{EntryKind, Record};
 use postgres_r::gcs::egcs::segment::{Header, Scan};
 use postgres_r::gcs::egcs::wire::decode_batch;
 use postgres_r::local_group::Server;
 use postgres_r::local_group::server::wait_for;
-use postgres_r::coordinator::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The only member that is upgraded.

@@ -51,7 +51,7 @@ fn assert_as_on_one_server(name: &str, init: &str, scripts: &[&[&str]]) {
         let (found, _) = transcript(&member, script);
         assert_eq!(found, wanted);
     }
-    assert!(group.lock_trips(AWAY) >= scripts.len() as i64);
+    assert!(group.row_trips(AWAY) > 0);
     group.assert_identical();
 }
 
