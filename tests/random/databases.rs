@@ -1,12 +1,13 @@
 //! Statements about databases, and prepared transactions in them, on a group that replicates the
 //! whole server. A server without replication says what is right.
 
-use crate::members::session::{Outcome, Session};
+use crate::away::{self, Writes};
+use crate::members::session::{Outcome, Output, Session};
 use crate::members::{Checked, checks};
 use crate::rng::Rng;
 use crate::stock::stock;
 use crate::support::{TestGroup, group_with, options};
-use crate::{COMMAND, Tap, number, show};
+use crate::{COMMAND, HOME, Tap, number, show, trips};
 use postgres_r::local_group::Server;
 
 const SEEDS: u64 = 1;
@@ -59,7 +60,12 @@ pub fn test(tap: &mut Tap) {
     for seed in crate::seeds(SEEDS) {
         let name = format!("databases, seed {seed}");
         match run(seed) {
-            Ok(()) => tap.pass(&name),
+            Ok(writes) => {
+                tap.pass(&name);
+                if away::is_on() {
+                    tap.away(&name, writes);
+                }
+            }
             Err(fault) => tap.fail(
                 &name,
                 &format!("{fault}\nSEED={seed} SHOW=1 {COMMAND} databases"),
@@ -68,10 +74,11 @@ pub fn test(tap: &mut Tap) {
     }
 }
 
-fn run(seed: u64) -> Checked {
+fn run(seed: u64) -> Checked<Writes> {
     let mut options = options(2);
     options.configuration += ROOM;
     let mut group = group_with("random-databases", options, "");
+    rank(&group)?;
     let reference = stock(&group, ROOM, "");
     for server in [&group.servers[0], &reference.0] {
         Session::new(server, "template1").rows(TABLES)?;
@@ -79,46 +86,73 @@ fn run(seed: u64) -> Checked {
     let mut run = Run {
         rng: Rng::new(seed),
         reference: Session::new(&reference.0, "postgres"),
-        away: None,
+        killed: None,
+        writes: Writes::default(),
     };
     let steps = number("STEPS").unwrap_or(STEPS);
     for step in 0..steps {
         if step == steps / 3 {
             group.join(&mut |_| {}).map_err(|e| e.to_string())?;
+            rank(&group)?;
         } else if step > steps / 3 && run.rng.per_mille(40) {
             run.come_or_go(&group);
         }
         run.step(&group)?;
     }
-    if run.away.is_some() {
+    if run.killed.is_some() {
         run.come_or_go(&group);
     }
-    run.compare(&group)
+    run.compare(&group)?;
+    Ok(run.writes)
+}
+
+/// Keeps the lead and all locks on the first member that runs.
+fn rank(group: &TestGroup) -> Checked {
+    if !away::is_on() {
+        return Ok(());
+    }
+    group.keep_locks_on(HOME);
+    for server in &group.servers {
+        let priority = group.servers.len() - server.number;
+        let line = format!("replication_leader_priority = {priority}\n");
+        server.configure(&line).map_err(|e| e.to_string())?;
+        Session::new(server, "postgres").rows("SELECT pg_reload_conf()")?;
+    }
+    Ok(())
 }
 
 struct Run {
     rng: Rng,
     reference: Session,
-    /// The member that was killed.
-    away: Option<usize>,
+    /// The member that was killed, until it is back.
+    killed: Option<usize>,
+    writes: Writes,
 }
 
 impl Run {
     fn come_or_go(&mut self, group: &TestGroup) {
-        if let Some(member) = self.away.take() {
+        if let Some(member) = self.killed.take() {
             group.start(member);
         } else {
-            let server = self.member(group);
+            let server = self.rng.pick(&self.running(group));
             server.kill().expect("killed");
-            self.away = Some(server.number);
+            self.killed = Some(server.number);
         }
-        show(&format!("away: {:?}", self.away));
+        show(&format!("killed: {:?}", self.killed));
+        if away::is_on() {
+            group.await_locks_on(self.running(group)[0].number);
+        }
     }
 
-    fn member(&mut self, group: &TestGroup) -> Server {
-        let present = |server: &&Server| Some(server.number) != self.away;
-        let present: Vec<&Server> = group.servers.iter().filter(present).collect();
-        self.rng.pick(&present).clone()
+    fn running<'a>(&self, group: &'a TestGroup) -> Vec<&'a Server> {
+        let runs = |server: &&Server| Some(server.number) != self.killed;
+        group.servers.iter().filter(runs).collect()
+    }
+
+    /// A member for a statement.
+    fn member<'a>(&mut self, group: &'a TestGroup) -> &'a Server {
+        let homes = usize::from(away::is_on());
+        self.rng.pick(&self.running(group)[homes..])
     }
 
     fn draw(&mut self, templates: &[&str]) -> String {
@@ -180,18 +214,27 @@ impl Run {
 
     /// A statement that waits for a prepared transaction on one server must do so on any member.
     fn on_both(&mut self, group: &TestGroup, database: &str, sql: &str) -> Checked {
-        let run = |server: &Server, lock_timeout: &str| -> Outcome {
-            let mut session = Session::new(server, database);
+        let run = |session: &mut Session, lock_timeout: &str| -> Outcome {
             session.run(&format!("SET lock_timeout = '{lock_timeout}'"))?;
             session.run(sql)
         };
         let code = |outcome: Outcome| outcome.map_err(|error| error.code);
-        let expected = code(run(&self.reference.server, "200ms"));
+        let expected = code(run(
+            &mut Session::new(&self.reference.server, database),
+            "200ms",
+        ));
         let waits = expected
             .as_ref()
             .is_err_and(|code| code == LOCK_NOT_AVAILABLE);
         let member = self.member(group);
-        let outcome = run(&member, if waits { "200ms" } else { "60s" });
+        let mut session = Session::new(member, database);
+        let outcome = run(&mut session, if waits { "200ms" } else { "60s" });
+        // An UPDATE or DELETE that finds no row needs no lock.
+        let has_rows = |output: &Output| output.count > 0 || sql.contains("INSERT");
+        if sql.split("; ").any(away::is_write) && outcome.as_ref().is_ok_and(has_rows) {
+            let rows = session.rows(&away::row_trips("session_round_trips"))?;
+            self.writes.count(0, trips(&rows));
+        }
         let told = format!("on {} in {database}: {sql}\n{outcome:?}", member.number);
         show(&told);
         if code(outcome) == expected {

@@ -1,5 +1,6 @@
 //! Seeded random statements on a group. Speaks TAP. See `README.md`.
 
+mod away;
 #[path = "../isolation/session.rs"]
 mod background;
 mod concurrent;
@@ -13,6 +14,7 @@ mod rng;
 mod scripts;
 #[path = "../group/stock.rs"]
 mod stock;
+mod stored;
 #[path = "../group/support.rs"]
 #[allow(dead_code)]
 mod support;
@@ -23,6 +25,8 @@ use std::time::Instant;
 
 /// Runs the part of this suite whose name follows.
 const COMMAND: &str = "cargo test --features cli --test random --";
+/// The member that has the lead and all locks, unless `PGR_ON_LEADER` is set.
+const HOME: usize = 1;
 
 fn main() {
     let is_wanted = wanted::names();
@@ -44,6 +48,11 @@ fn main() {
     }
     println!("1..{}", tap.tests);
     assert_eq!(tap.failed, 0, "of {} tests", tap.tests);
+}
+
+/// The result of a query of [`away::row_trips`].
+fn trips(rows: &[String]) -> i64 {
+    rows.concat().parse().expect("a number of round trips")
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -83,6 +92,15 @@ impl Tap {
         self.failed += 1;
         println!("not ok {} - {name}", self.tests);
         comment(why);
+    }
+
+    /// Tests that the writes of a run were away from their locks.
+    fn away(&mut self, run: &str, writes: away::Writes) {
+        let name = format!("{run}, away from the locks");
+        match writes.check() {
+            Ok(directive) => self.pass(&format!("{name} # {directive}")),
+            Err(why) => self.fail(&name, &why),
+        }
     }
 }
 

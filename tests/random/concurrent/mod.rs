@@ -2,11 +2,14 @@
 
 mod schema;
 mod sequence;
+mod serialization;
 mod statement;
 
+use crate::away::{self, Writes};
 use crate::rng::Rng;
 use crate::support::{self, TestGroup};
-use crate::{COMMAND, Tap, number};
+use crate::{COMMAND, HOME, Tap, number};
+use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 use schema::Schema;
 use sequence::Taken;
@@ -21,7 +24,7 @@ const ROUND: usize = 200;
 const TABLES: u64 = 12;
 /// What a statement may fail with: it violates a constraint, meets another transaction, follows an
 /// error (of a savepoint, too), changes a row twice, is not for a block, or a value is too large
-/// for an index; and the first characters of a class.
+/// for an index; and the first characters of a class. `serialization.rs` has the rules for 40001.
 const ALLOWED: &[&str] = &[
     "23", "40001", "40P01", "25P01", "25P02", "21000", "27000", "25001", "22", "3B001", "54000",
 ];
@@ -50,7 +53,12 @@ pub fn test(tap: &mut Tap) {
     for seed in crate::seeds(2) {
         let mut rounds = 0;
         match catch_unwind(AssertUnwindSafe(|| run(seed, length, &mut rounds))) {
-            Ok(summary) => tap.pass(&format!("concurrent, seed {seed} # {summary}")),
+            Ok((summary, writes)) => {
+                tap.pass(&format!("concurrent, seed {seed} # {summary}"));
+                if away::is_on() {
+                    tap.away(&format!("concurrent, seed {seed}"), writes);
+                }
+            }
             Err(_) => {
                 let length = length.min((rounds * ROUND) as u64);
                 tap.fail(
@@ -63,7 +71,7 @@ pub fn test(tap: &mut Tap) {
 }
 
 /// Runs a seed; panics at the end of the first round that is not well.
-fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
+fn run(seed: u64, length: u64, rounds: &mut usize) -> (String, Writes) {
     let mut rng = Rng::new(seed);
     let (schema, sql) = schema::make(&mut rng, TABLES);
     let list: Vec<Work> = (0..length)
@@ -79,9 +87,13 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
     ));
     options.configuration.push_str(support::COMPARES_CHANGES);
     let group = support::group_with(&format!("random-{seed}"), options, &sql);
+    if away::is_on() {
+        group.keep_locks_on(HOME);
+    }
     let mut clients: Vec<Client> = (1..=3).map(|n| group.client(n)).collect();
     let (mut counts, mut done, mut rows) = (BTreeMap::new(), BTreeMap::new(), 0);
     let mut taken = Taken::default();
+    let (mut writes, mut judge) = (Writes::default(), serialization::Judge::default());
     for round in list.chunks(ROUND) {
         *rounds += 1;
         let sessions: Vec<Session> = std::thread::scope(|scope| {
@@ -96,7 +108,10 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
                 .map(|s| s.join().expect("a session ends"))
                 .collect()
         });
+        let mut failures = Vec::new();
         for session in sessions {
+            writes.add(session.writes);
+            failures.extend(session.failures);
             for (code, n) in session.counts {
                 *counts.entry(code).or_insert(0) += n;
             }
@@ -108,6 +123,7 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
             }
         }
         rows = group.assert_identical();
+        judge.end_round(&group, &failures);
         indexes(&group);
         let orphans = group.client(1).query(&schema.orphans(), &[]);
         let orphans = orphans.unwrap_or_else(|e| panic!("{e:?}"));
@@ -124,7 +140,8 @@ fn run(seed: u64, length: u64, rounds: &mut usize) -> String {
         assert!(taken.count() > 0, "no sequence is only taken from");
     }
     let values = taken.count();
-    format!("{statements} statements, {rows} rows left, {values} values, {counts:?}")
+    let summary = format!("{statements} statements, {rows} rows left, {values} values, {counts:?}");
+    (summary, writes)
 }
 
 /// What came of a session's transactions.
@@ -136,19 +153,29 @@ struct Session {
     done: BTreeMap<String, u32>,
     /// Sequences, and what they gave.
     values: Vec<(String, i64)>,
+    failures: Vec<serialization::Failure>,
+    /// Transactions that changed rows, unless the session is the rival on the home.
+    writes: Writes,
 }
 
 /// Runs transactions one after the other.
 fn session(client: &mut Client, list: &[&Work], schema: &Schema) -> Session {
     let show = std::env::var_os("SHOW").is_some();
     let mut session = Session::default();
+    let mut trips = row_trips(client);
     for work in list {
+        let mut has_written = false;
         for sql in &work.statements {
             let code = match client.simple_query(sql) {
                 Ok(messages) => {
                     let word = sql.split(' ').next().unwrap_or_default();
                     *session.done.entry(word.to_owned()).or_insert(0) += 1;
                     session.read(&messages, schema, sql);
+                    has_written |= away::is_write(sql)
+                        && matches!(
+                            messages.last(),
+                            Some(SimpleQueryMessage::CommandComplete(1..))
+                        );
                     "ok".to_owned()
                 }
                 Err(error) => {
@@ -165,6 +192,17 @@ fn session(client: &mut Client, list: &[&Work], schema: &Schema) -> Session {
                             || ALLOWED_TEXT.iter().any(|a| text.starts_with(a)),
                         "{sql}: {error:?}"
                     );
+                    if let Some(error) = error.as_db_error()
+                        && *error.code() == SqlState::T_R_SERIALIZATION_FAILURE
+                        && work.is_read_committed
+                    {
+                        session.failures.push(serialization::Failure {
+                            member: work.member + 1,
+                            error: error.clone(),
+                            statement: sql.clone(),
+                            transaction: work.statements.join("; "),
+                        });
+                    }
                     code
                 }
             };
@@ -175,8 +213,17 @@ fn session(client: &mut Client, list: &[&Work], schema: &Schema) -> Session {
         }
         // A COMMIT that lost, or that was not reached, leaves the block open.
         let _ = client.batch_execute("ROLLBACK");
+        let before = std::mem::replace(&mut trips, row_trips(client));
+        if has_written && work.member + 1 != HOME {
+            session.writes.count(before, trips);
+        }
     }
     session
+}
+
+fn row_trips(client: &mut Client) -> i64 {
+    let row = client.query_one(&away::row_trips("session_round_trips"), &[]);
+    row.unwrap_or_else(|e| panic!("{e:?}")).get(0)
 }
 
 impl Session {

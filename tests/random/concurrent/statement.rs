@@ -10,6 +10,7 @@ const IDS: u64 = 30;
 pub struct Work {
     /// Which member it is for, from 0.
     pub member: usize,
+    pub is_read_committed: bool,
     pub statements: Vec<String>,
 }
 
@@ -19,6 +20,7 @@ pub fn work(rng: &mut Rng, schema: &Schema) -> Work {
     if rng.per_mille(500) {
         return Work {
             member,
+            is_read_committed: true,
             statements: vec![statement(rng, schema)],
         };
     }
@@ -51,7 +53,11 @@ pub fn work(rng: &mut Rng, schema: &Schema) -> Work {
         }
         .into(),
     );
-    Work { member, statements }
+    Work {
+        member,
+        is_read_committed: level == "READ COMMITTED",
+        statements,
+    }
 }
 
 fn statement(rng: &mut Rng, schema: &Schema) -> String {

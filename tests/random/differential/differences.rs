@@ -2,9 +2,20 @@
 
 use crate::members::session::{Outcome, SqlError};
 
+/// A reason for which a member may fail alone: an SQLSTATE or its beginning, and a text.
+pub type Refusal = (&'static str, &'static str);
+
+/// A permanent table can't have a column of a temporary type.
+const TEMPORARY: Refusal = ("0A000", "depend on a temporary object");
+/// The name of what [`unbuilt_index`] finds.
+pub const UNBUILT_INDEX: Refusal = ("55000", "could not build index");
+/// Errors about the children of a table, which don't name them. They count only while the member's
+/// past has one.
+const ABOUT_CHILDREN: [Refusal; 2] = [("", "child tables"), ("", "inheritance parent")];
+
 /// Errors that only a member may raise: the SQLSTATE or its beginning, and a part of the message or
 /// the detail.
-const REFUSALS: &[(&str, &str)] = &[
+const REFUSALS: &[Refusal] = &[
     // docs/differences.md
     ("0A000", "cannot PREPARE a transaction that has"),
     // SERIALIZABLE writes, and schema changes that can't be right for the rows of other members.
@@ -28,12 +39,24 @@ const REFUSALS: &[(&str, &str)] = &[
     ("23", "_ccold"),
 ];
 
-/// Whether the error is one of those. The reference then does not run the statement.
-pub fn is_refusal(statement: &str, error: &SqlError) -> bool {
-    if error.text.contains("depend on a temporary object") {
-        return statement.starts_with("ALTER TABLE") && statement.contains("pg_temp.");
+fn find(refusals: &[Refusal], error: &SqlError) -> Option<Refusal> {
+    let fits = |(code, text): &Refusal| error.code.starts_with(code) && error.text.contains(text);
+    refusals.iter().copied().find(fits)
+}
+
+/// Which of those the error is. The reference then does not run the statement.
+pub fn refusal(statement: &str, error: &SqlError) -> Option<Refusal> {
+    match find(&[TEMPORARY], error) {
+        None => find(REFUSALS, error),
+        found => {
+            found.filter(|_| statement.starts_with("ALTER TABLE") && statement.contains("pg_temp."))
+        }
     }
-    (REFUSALS.iter()).any(|(code, text)| error.code.starts_with(code) && error.text.contains(text))
+}
+
+/// Which of [`ABOUT_CHILDREN`] the error is.
+pub fn about_children(error: &SqlError) -> Option<Refusal> {
+    find(&ABOUT_CHILDREN, error)
 }
 
 /// The unique index that another member could not build from its rows. That is right only for an

@@ -3,7 +3,8 @@
 //! depend on what a group does.
 
 use super::script::{Script, Step, WRITES};
-use super::servers::{MEMBERS, Servers};
+use super::servers::{self, MEMBERS, Servers};
+use crate::HOME;
 use crate::members::past;
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler, SEPARATOR};
@@ -79,7 +80,11 @@ impl Generator {
             self.filler.forget();
         }
         let rng = &mut self.filler.rng;
-        let (member, is_past) = (rng.between(1, MEMBERS as u64) as usize, rng.per_mille(300));
+        let (mut member, is_past) = (rng.between(1, MEMBERS as u64) as usize, rng.per_mille(300));
+        // The home has only a past.
+        while member == HOME && !is_past && servers::is_away() {
+            member = rng.between(1, MEMBERS as u64) as usize;
+        }
         let lines = if is_past {
             let template = self.past.draw(rng);
             vec![self.filler.fill(&template, &mut self.session)?]

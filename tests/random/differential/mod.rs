@@ -11,6 +11,8 @@ mod shrink;
 mod unlogged;
 mod watchdog;
 
+use crate::away::Writes;
+use crate::stored::Stored;
 use crate::{Tap, comment, number, scripts};
 use runner::Counts;
 use script::Script;
@@ -36,6 +38,7 @@ pub fn test(tap: &mut Tap) {
                 tap,
                 &name,
                 Script::parse(&text),
+                None,
                 number("SHRINK").unwrap_or(0),
             );
         }
@@ -45,6 +48,10 @@ pub fn test(tap: &mut Tap) {
     let without: Vec<&str> = without.split_terminator(',').collect();
     let steps = number("STEPS").unwrap_or(STEPS) as usize;
     let (mut succeeded, mut others) = (0, 0);
+    let (mut stored, mut writes) = (
+        Stored::read("differential/refusals.txt", SEEDS),
+        Writes::default(),
+    );
     for seed in crate::seeds(SEEDS) {
         let generate = || generator::generate(&test.reference, seed, steps, &without);
         let Ok(script) = std::panic::catch_unwind(generate) else {
@@ -59,10 +66,17 @@ pub fn test(tap: &mut Tap) {
             tap,
             &format!("seed {seed}"),
             script,
+            stored.get(seed),
             number("SHRINK").unwrap_or(SHRINK),
         );
+        let Some(counts) = counts else { continue };
+        stored.update(seed, counts.refusals());
+        writes.add(counts.writes);
         succeeded += counts.succeeded;
-        others += counts.failed + counts.refused;
+        others += counts.failed + counts.refused.values().sum::<usize>();
+    }
+    if servers::is_away() {
+        tap.away("differential", writes);
     }
     assert!(succeeded >= others, "most statements fail or are refused");
 }
@@ -75,27 +89,40 @@ struct Test {
 }
 
 impl Test {
-    /// Runs a script and reports it. A failure is shrunk for at most `seconds`.
-    fn run(&mut self, tap: &mut Tap, name: &str, mut script: Script, seconds: u64) -> Counts {
+    /// Runs a script and reports it. It must meet the `stored` refusals, if there are any. A
+    /// failure is shrunk for at most `seconds`.
+    fn run(
+        &mut self,
+        tap: &mut Tap,
+        name: &str,
+        mut script: Script,
+        stored: Option<String>,
+        seconds: u64,
+    ) -> Option<Counts> {
         let run = |script: &Script, only| runner::run(&self.group, &self.reference, script, only);
+        let title = format!("differential, {name}");
         let failure = match run(&script, None) {
-            Ok(
-                counts @ Counts {
-                    succeeded,
-                    failed,
-                    refused,
-                },
-            ) => {
-                tap.pass(&format!(
-                    "differential, {name} # statements: {succeeded} succeeded, {failed} failed alike, {refused} refused"
-                ));
-                return counts;
+            Ok(counts) => {
+                let (succeeded, failed) = (counts.succeeded, counts.failed);
+                let refusals = counts.refusals();
+                if let Some(stored) = stored.filter(|stored| *stored != refusals) {
+                    tap.fail(
+                        &title,
+                        &format!("refused: {refusals}\nrefusals.txt has: {stored}"),
+                    );
+                    scripts::save("differential", name, &script);
+                } else {
+                    tap.pass(&format!(
+                        "{title} # statements: {succeeded} succeeded, {failed} failed alike; refused: {refusals}"
+                    ));
+                }
+                return Some(counts);
             }
             Err(failure) => failure,
         };
         let (phase, steps) = (failure.phase, failure.steps);
         tap.fail(
-            &format!("differential, {name}"),
+            &title,
             &format!("{phase}, at step {steps}: {}", failure.fault),
         );
         script.0.truncate(steps);
@@ -108,6 +135,6 @@ impl Test {
             comment(&format!("-- shrunk: {fault}\n{script}"));
             scripts::save("differential", &format!("{name} shrunk"), &script);
         }
-        Counts::default()
+        None
     }
 }

@@ -1,13 +1,17 @@
 //! Runs a script on the group and on the reference, statement by statement, and compares them.
 
+use super::differences::{self, Refusal};
 use super::generator::CLEAN_UP;
 use super::script::{Script, Step};
-use super::servers::{DATABASE, MEMBERS, Servers};
-use super::{differences, unlogged, watchdog};
+use super::servers::{DATABASE, Servers};
+use super::{unlogged, watchdog};
+use crate::away::{self, Writes};
 use crate::members::past::Past;
 use crate::members::session::{Outcome, Session, SqlError};
 use crate::members::template::SEPARATOR;
 use crate::members::{Checked, Fault, checks};
+use crate::trips;
+use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
@@ -42,7 +46,27 @@ impl Failure {
 pub struct Counts {
     pub succeeded: usize,
     pub failed: usize,
-    pub refused: usize,
+    pub refused: BTreeMap<Refusal, usize>,
+    /// Transactions that changed rows.
+    pub writes: Writes,
+}
+
+impl Counts {
+    /// A line of `refusals.txt`.
+    pub fn refusals(&self) -> String {
+        let each = self
+            .refused
+            .iter()
+            .map(|((code, text), n)| format!("{n} of {code:*<5} ({text})"));
+        match Vec::from_iter(each).join(", ") {
+            line if line.is_empty() => "none".to_owned(),
+            line => line,
+        }
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        *self.refused.entry(refusal).or_default() += 1;
+    }
 }
 
 /// Runs a script from the first state of the servers. With `only`, the final checks of other phases
@@ -55,7 +79,7 @@ pub fn run(
 ) -> Result<Counts, Failure> {
     group.reset();
     reference.reset();
-    (1..=MEMBERS).for_each(|member| group.0.await_online(member));
+    group.await_members();
     let (progress, watched) = mpsc::channel();
     let mut run = Run::new(group, reference);
     let result = std::thread::scope(|scope| {
@@ -92,6 +116,12 @@ struct Side {
     unlogged: unlogged::Tables,
 }
 
+impl Side {
+    fn row_trips(&mut self) -> Checked<i64> {
+        Ok(trips(&self.observer.rows(&away::row_trips("round_trips"))?))
+    }
+}
+
 struct Run<'a> {
     group: &'a Servers,
     members: Vec<Side>,
@@ -99,6 +129,8 @@ struct Run<'a> {
     reference: Side,
     baselines: unlogged::Baselines,
     counts: Counts,
+    /// Whether a statement of the current step has changed rows.
+    has_written: bool,
     steps: usize,
     phase: &'static str,
     shows: bool,
@@ -123,6 +155,7 @@ impl<'a> Run<'a> {
             reference: side(reference.first()),
             baselines: unlogged::Baselines::default(),
             counts: Counts::default(),
+            has_written: false,
             steps: 0,
             phase: STEPS,
             shows: std::env::var_os("SHOW").is_some(),
@@ -191,7 +224,7 @@ impl<'a> Run<'a> {
             let side = &mut self.members[step.member - 1];
             side.client.close();
             side.observer.close();
-            (1..=MEMBERS).for_each(|member| self.group.0.await_online(member));
+            self.group.await_members();
             // A crash empties unlogged tables.
             self.read_unlogged()?;
         }
@@ -221,8 +254,14 @@ impl<'a> Run<'a> {
         if unlogged::digests(&side.unlogged) != unlogged::digests(&self.reference.unlogged) {
             unlogged::copy(&mut side.observer, &mut self.reference.observer)?;
         }
+        let trips_before = side.row_trips()?;
+        self.has_written = false;
         for statement in step.lines.iter().flat_map(|line| line.split(SEPARATOR)) {
             self.statement(step.member, statement)?;
+        }
+        if self.has_written {
+            let after = self.members[origin].row_trips()?;
+            self.counts.writes.count(trips_before, after);
         }
         self.members[origin].client.rows(CLEAN_UP)?;
         self.reference.client.rows(CLEAN_UP)?;
@@ -252,14 +291,19 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Whether the error is about children of a table, while the member's past has one. It does not
-    /// name them.
-    fn meets_past_child(&mut self, member: usize, error: &SqlError) -> Checked<bool> {
+    fn refusal(&mut self, member: usize, sql: &str, error: &SqlError) -> Checked<Option<Refusal>> {
         const CHILDREN: &str = "SELECT oid FROM pg_class JOIN pg_inherits ON inhrelid = oid
             WHERE relpersistence = 't' AND relname LIKE 'past_%'";
-        let mut texts = ["child tables", "inheritance parent"].iter();
-        Ok(texts.any(|text| error.text.contains(text))
-            && !self.members[member - 1].observer.rows(CHILDREN)?.is_empty())
+        let observer = &mut self.members[member - 1].observer;
+        Ok(
+            match (
+                differences::refusal(sql, error),
+                differences::about_children(error),
+            ) {
+                (None, Some(refusal)) if !observer.rows(CHILDREN)?.is_empty() => Some(refusal),
+                (refusal, _) => refusal,
+            },
+        )
     }
 
     fn statement(&mut self, member: usize, statement: &str) -> Checked {
@@ -273,7 +317,7 @@ impl<'a> Run<'a> {
             );
             let observer = &mut self.members[member - 1].observer;
             if let Some(index) = observer.rows(&find)?.first() {
-                self.counts.refused += 1;
+                self.counts.refuse(differences::UNBUILT_INDEX);
                 // The group keeps an invalid index, which the reference can't be made to have.
                 // Event triggers have committed their rows with the first part of the statement.
                 let sql = format!("DROP INDEX IF EXISTS {index}; DELETE FROM harness.audit");
@@ -282,10 +326,9 @@ impl<'a> Run<'a> {
             }
         }
         if let Err(error) = &own
-            && (differences::is_refusal(statement, error)
-                || self.meets_past_child(member, error)?)
+            && let Some(refusal) = self.refusal(member, statement, error)?
         {
-            self.counts.refused += 1;
+            self.counts.refuse(refusal);
             // The reference's transaction must end up in the same state.
             let ends = statement == "COMMIT" || statement.starts_with("PREPARE TRANSACTION");
             let _ = self
@@ -302,6 +345,7 @@ impl<'a> Run<'a> {
                 "{a} instead of {b}\n{statement}\nmember {member}: {own}\nthe reference: {expected}"
             ));
         }
+        self.has_written |= away::is_write(statement) && own.as_ref().is_ok_and(|o| o.count > 0);
         self.counts.succeeded += usize::from(own.is_ok());
         self.counts.failed += usize::from(own.is_err());
         Ok(())

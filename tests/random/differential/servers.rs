@@ -4,6 +4,7 @@
 use crate::members::session::Session;
 use crate::members::{accept, checks, past};
 use crate::support::{self, PATIENCE, TestGroup};
+use crate::{HOME, away};
 use postgres_r::local_group::group::Beginning;
 use postgres_r::local_group::server::StopMode;
 use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions};
@@ -19,6 +20,16 @@ pub const MEMBERS: usize = 3;
 const CONFIGURATION: &str = "shared_buffers = 16MB\nmax_connections = 16\nfsync = off\nautovacuum = off
     max_prepared_transactions = 2\nallow_in_place_tablespaces = on\nmin_wal_size = 2MB\nmax_parallel_workers_per_gather = 0
     replication_unlogged_tables = local\nreplication_helpers = 2\nreplication_imessage_buffers = 16MB\nlog_line_prefix = '%m [%p] <%i> '\n";
+
+/// Whether the group has one database and local locks, and member 3 came by ACCEPT.
+fn accepts() -> bool {
+    std::env::var_os("ACCEPTED").is_some()
+}
+
+/// Whether transactions run away from their locks. Local locks have no home.
+pub fn is_away() -> bool {
+    away::is_on() && !accepts()
+}
 
 fn options(members: usize) -> UpOptions {
     // All servers must run the same programs, even if a link to them moves meanwhile.
@@ -48,9 +59,8 @@ fn must<T>(result: Result<T>) -> T {
 pub struct Servers(pub TestGroup);
 
 impl Servers {
-    /// With `ACCEPTED`, the group has one database and local locks, and member 3 came by ACCEPT.
     pub fn group() -> Servers {
-        let accepts = std::env::var_os("ACCEPTED").is_some();
+        let accepts = accepts();
         let mut options = options(MEMBERS - usize::from(accepts));
         if accepts {
             options.beginning = Beginning::OneDatabase;
@@ -64,6 +74,9 @@ impl Servers {
                 &options.configuration,
                 &["r1", "r2", "kept_b"],
             ));
+        }
+        if is_away() {
+            group.keep_locks_on(HOME);
         }
         must(group.servers[1].configure("wal_level = logical\n"));
         Servers::save(group)
@@ -128,6 +141,14 @@ impl Servers {
             copy(&server.data.with_extension("first"), &server.data);
             must(server.start(PATIENCE));
         });
+    }
+
+    /// Waits after a start until all members are online, and the locks are back on their home.
+    pub fn await_members(&self) {
+        (1..=MEMBERS).for_each(|member| self.0.await_online(member));
+        if is_away() {
+            self.0.await_locks_on(HOME);
+        }
     }
 
     pub fn stop(&self) {

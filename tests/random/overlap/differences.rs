@@ -1,9 +1,11 @@
 //! A statement that fares otherwise in the group than on one server, and when it may.
 
-use super::oracle::Turn;
+use super::oracle::{DEADLOCK, Turn};
 use super::script::{Name, Script};
-use super::stage::{Status, Statuses};
+use super::stage::{Stage, Status, Statuses};
+use super::transactions::{self, Transaction};
 use super::waits::Wait;
+use crate::away;
 use std::fmt;
 
 const QUEUE: &str = "the queue of a table lock";
@@ -11,7 +13,60 @@ const NEW_INDEX: &str = "a GRANT and a new index";
 const COLUMN_GRANT: &str = "a GRANT on a column";
 /// What such a GRANT has in its text.
 const COLUMN: &str = "(v) ON";
-const DEADLOCK: &str = "40P01";
+const SERIALIZATION: &str = "40001";
+
+/// How the statements of a kind begin.
+type Commands = &'static [&'static str];
+
+const GRANTS: Commands = &["GRANT ", "REVOKE "];
+const DEFINITIONS: Commands = &[
+    "CREATE ",
+    "ALTER ",
+    "DROP ",
+    "REASSIGN ",
+    "GRANT ",
+    "REVOKE ",
+];
+const OTHER_SCHEMA_CHANGES: Commands = &["COMMENT ", "TRUNCATE ", "REFRESH "];
+const REBUILDS: Commands = &["REINDEX ", "CLUSTER "];
+const BUILDS: Commands = &[
+    "CREATE INDEX ",
+    "CREATE UNIQUE INDEX ",
+    "REINDEX ",
+    "CLUSTER ",
+    "VACUUM FULL ",
+    "TRUNCATE ",
+];
+const REMOVALS: Commands = &[
+    "DROP ROLE ",
+    "DROP TABLE ",
+    "DROP DATABASE ",
+    RENAME_TABLE,
+    RENAME_ROLE,
+    "ALTER DATABASE d1 RENAME ",
+];
+const RENAME_TABLE: &str = "ALTER TABLE n1 RENAME ";
+const RENAME_ROLE: &str = "ALTER ROLE r1 RENAME ";
+const DATABASE_CHANGES: Commands = &[
+    "ALTER DATABASE ",
+    "DROP DATABASE ",
+    "COMMENT ON DATABASE ",
+    "GRANT CREATE ON DATABASE ",
+    "REVOKE TEMP ON DATABASE ",
+];
+/// Writes of the table with an exclusion constraint.
+const BOOKINGS: Commands = &[
+    "INSERT INTO booking ",
+    "UPDATE booking ",
+    "DELETE FROM booking ",
+];
+/// Writes of the table whose key has a composite type.
+const CODED: Commands = &["INSERT INTO coded ", "UPDATE coded "];
+/// Writes of the unique column that may be deferrable.
+const UNIQUE_VALUES: Commands = &["INSERT INTO t (id, u) ", "UPDATE t SET u "];
+const ADVISORY: Commands = &["SELECT pg_advisory_", "SELECT pg_try_advisory_"];
+/// SELECT with a locking clause.
+const ROW_LOCKS: Commands = &["SELECT v FROM t WHERE ", "SELECT id FROM t ORDER BY "];
 
 pub struct Difference<'a> {
     script: &'a Script,
@@ -20,11 +75,19 @@ pub struct Difference<'a> {
     session: Name,
     expected: &'a Statuses,
     found: &'a Statuses,
+    transactions: Vec<Transaction<'a>>,
+    /// The sessions for which it waits in the group.
+    blockers: Vec<Name>,
 }
 
 impl<'a> Difference<'a> {
     /// Prefers the session of the last step, because the others' differences follow from its.
-    pub fn find(script: &'a Script, turns: &'a [Turn], found: &'a Statuses) -> Option<Self> {
+    pub fn find(
+        script: &'a Script,
+        turns: &'a [Turn],
+        found: &'a Statuses,
+        stage: &Stage,
+    ) -> Option<Self> {
         let Turn {
             step,
             statuses: expected,
@@ -40,6 +103,8 @@ impl<'a> Difference<'a> {
             session,
             expected,
             found,
+            transactions: transactions::of(turns),
+            blockers: stage.blockers(session),
         })
     }
 
@@ -87,43 +152,38 @@ impl<'a> Difference<'a> {
             self.found[&self.session].kind(),
         );
         let waits_more = ["waits", DEADLOCK].contains(&found);
-        let waits_less = ["waits", "55P03", DEADLOCK].contains(&expected) && found != "40001";
-        let (own, others) = (self.transaction(self.session), self.others());
-        let is = |words: &[&str]| mentions(&[self.statement()], words);
+        let waits_less = ["waits", "55P03", DEADLOCK].contains(&expected) && found != SERIALIZATION;
+        let (own, rivals) = (&self.own().statements[..], &self.rivals()[..]);
+        let is = |commands: &[&str]| has_any(&[self.statement()], commands);
         let meet =
-            |a: &[&str], b: &[&str]| is(a) && mentions(&others, b) || is(b) && mentions(&others, a);
-        let all = [&own[..], &others].concat();
-        let grants = &["GRANT", "REVOKE"][..];
-        let uses_role = &["GRANT", "REVOKE", "OWNE", "ALTER", "CREATE", "DROP"][..];
-        let schema_changes = &[uses_role, &["COMMENT", "TRUNCATE", "REFRESH"]].concat()[..];
-        let maintenance = &["REINDEX", "CLUSTER"][..];
-        let removals = ["DROP ROLE", "DROP TABLE", "DROP DATABASE", "RENAME TO"];
+            |a: &[&str], b: &[&str]| is(a) && has_any(rivals, b) || is(b) && has_any(rivals, a);
+        let all = &[own, rivals].concat()[..];
+        let schema_changes = &[DEFINITIONS, OTHER_SCHEMA_CHANGES].concat()[..];
+        let changes = &[schema_changes, REBUILDS].concat()[..];
+        let has_setup = |word| self.script.setup.iter().any(|sql| sql.contains(word));
         let reasons = [
             (
                 "two GRANTs",
-                meet(grants, grants) && waits_more
-                    || is(grants) && (expected, found) == ("XX000", "succeeds"),
+                meet(GRANTS, GRANTS) && waits_more
+                    || is(GRANTS) && (expected, found) == ("XX000", "succeeds"),
             ),
             (
                 "two changes of one database",
-                meet(&["ALTER DATABASE"], &["DATABASE"])
+                meet(&["ALTER DATABASE "], DATABASE_CHANGES)
                     && ["XX000", DEADLOCK].contains(&expected)
                     && found == "succeeds",
             ),
             (
                 "DROP ROLE",
-                waits_more && meet(&["DROP ROLE"], &["GRANT r"]),
+                waits_more && meet(&["DROP ROLE "], &["GRANT r"]),
             ),
-            (
-                NEW_INDEX,
-                waits_more && meet(grants, &["INDEX ", "CLUSTER", "VACUUM FULL", "TRUNCATE"]),
-            ),
+            (NEW_INDEX, waits_more && meet(GRANTS, BUILDS)),
             (
                 COLUMN_GRANT,
                 self.has_run(COLUMN)
                     && meet(
-                        grants,
-                        &[schema_changes, maintenance, &["VACUUM", "ANALYZE", "LOCK"]].concat(),
+                        GRANTS,
+                        &[changes, &["VACUUM ", "ANALYZE ", "LOCK "]].concat(),
                     )
                     && (waits_more
                         || found == "55P03"
@@ -132,82 +192,89 @@ impl<'a> Difference<'a> {
             (
                 "a wait behind a session of the same member",
                 expected != "waits"
-                    && found != "40001"
-                    && is(&[" FOR ", "advisory", "INTO child"])
+                    && found != SERIALIZATION
+                    && is(&[ROW_LOCKS, ADVISORY, &["INSERT INTO child "]].concat())
                     && self.has_wait_within_member(),
             ),
             (
                 "a schema change keeps its locks",
                 waits_more
-                    && mentions(&others, schema_changes)
-                    && mentions(&others, &["ROLLBACK TO", "RENAME TO n"]),
+                    && has_any(rivals, schema_changes)
+                    && (has_any(rivals, &["ROLLBACK TO "]) || self.has_run(RENAME_TABLE)),
             ),
             (
                 "ALTER ROLE ... RENAME",
-                waits_more && meet(&["RENAME TO r"], uses_role),
+                waits_more && meet(&[RENAME_ROLE], DEFINITIONS),
             ),
             (
                 "a schema change names what is dropped or renamed",
-                found == "40001" && mentions(&own, schema_changes) && mentions(&all, &removals),
+                found == SERIALIZATION && has_any(own, schema_changes) && has_any(all, REMOVALS),
             ),
             (
                 "two COMMENTs on a database",
-                found == "40001"
-                    && [&own, &others]
+                found == SERIALIZATION
+                    && [own, rivals]
                         .iter()
-                        .all(|t| mentions(t, &["COMMENT ON DATABASE"])),
+                        .all(|t| has_any(t, &["COMMENT ON DATABASE "])),
             ),
             (
                 "exclusion constraints",
                 (waits_more || (expected, found) == (DEADLOCK, "succeeds"))
-                    && meet(&["booking"], &["booking"])
-                    || found == "40001"
-                        && [&own, &others].iter().all(|t| mentions(t, &["booking"]))
-                        && (mentions(&all, schema_changes) || mentions(&all, maintenance)),
+                    && meet(BOOKINGS, BOOKINGS)
+                    || found == SERIALIZATION
+                        && [own, rivals].iter().all(|t| has_any(t, BOOKINGS))
+                        && has_any(all, changes),
             ),
             (
                 "a unique index on a type without a hash function",
-                waits_more && self.has_run("money") && meet(&["coded"], &["coded"]),
+                waits_more && self.has_run("money") && meet(CODED, CODED),
             ),
             (
                 "a duplicate in a deferrable key",
-                self.script.to_string().contains("DEFERRABLE")
+                has_setup("UNIQUE DEFERRABLE")
                     && [expected, found].contains(&"23505")
                     && (waits_less || waits_more || found == "55P03")
-                    && mentions(&own, &["(id, u)", "SET u"]),
+                    && has_any(own, UNIQUE_VALUES),
             ),
             (
                 "an update that keeps a deferrable value",
-                self.script.to_string().contains("UNIQUE DEFERRABLE")
+                has_setup("UNIQUE DEFERRABLE")
                     && waits_less
                     && found == "succeeds"
-                    && is(&["SET id"])
-                    && mentions(&others, &["(id, u)", "SET u"]),
+                    && is(&["UPDATE t SET id "])
+                    && has_any(rivals, UNIQUE_VALUES),
             ),
             (
                 "a duplicate of a row that is being updated",
-                waits_less && found == "23505" && mentions(&others, &["SET v"]),
+                waits_less
+                    && found == "23505"
+                    && rivals
+                        .iter()
+                        .any(|sql| away::is_write(sql) && sql.contains(" SET v ")),
             ),
             (
                 "a composite type in an index",
-                waits_more && meet(&["ALTER TYPE"], &["coded"]),
+                waits_more && meet(&["ALTER TYPE code "], CODED),
             ),
             (
                 QUEUE,
                 (waits_less || waits_more || found == "55P03") && has_queue(self.turns)
                     || found == "55P03"
-                        && is(&["MODE NOWAIT"])
+                        && is(&["LOCK "])
+                        && self.statement().ends_with(" NOWAIT")
                         && !self.last().for_tables.is_empty(),
             ),
             (
                 "the queue of an advisory lock",
-                (waits_less || waits_more) && is(&["advisory"]) && self.had_advisory_queue(),
+                (waits_less || waits_more) && is(ADVISORY) && self.had_advisory_queue(),
             ),
             (
                 "PREPARE refuses a schema change",
-                is(&["PREPARE TRANSACTION"])
-                    && found == "0A000"
-                    && (mentions(&own, schema_changes) || mentions(&own, maintenance)),
+                is(&["PREPARE TRANSACTION "])
+                    && self.found[&self.session]
+                        .to_string()
+                        .starts_with("fails with 0A000 (cannot PREPARE a transaction that has")
+                    && has_any(own, changes),
             ),
             (
                 "PREPARE keeps no lock of a reader",
@@ -232,8 +299,7 @@ impl<'a> Difference<'a> {
     fn had_advisory_queue(&self) -> bool {
         let before = self.turns.iter().rev().nth(1);
         let waits_for_one = |(name, status): &(&Name, &Status)| {
-            let statement = self.transaction(**name).pop().unwrap_or_default();
-            **status == Status::Waits && statement.contains("advisory")
+            **status == Status::Waits && has_any(&[self.statement_of(**name)], ADVISORY)
         };
         before.is_some_and(|turn| turn.statuses.iter().filter(waits_for_one).count() > 1)
     }
@@ -241,7 +307,9 @@ impl<'a> Difference<'a> {
     fn passes_prepared_reader(&self) -> bool {
         let has_locked_nothing = |turn: &Turn| {
             let status = turn.statuses.get(&turn.step.session);
-            turn.step.sql().is_some_and(|sql| sql.contains(" FOR "))
+            turn.step
+                .sql()
+                .is_some_and(|sql| has_any(&[sql], ROW_LOCKS))
                 && status.is_some_and(|status| status.to_string() == "returns []")
         };
         self.last().for_tables.contains(&self.session)
@@ -259,44 +327,36 @@ impl<'a> Difference<'a> {
     }
 
     fn statement(&self) -> &str {
-        self.transaction(self.session).pop().unwrap_or_default()
+        self.statement_of(self.session)
     }
 
-    /// The statements of a session's latest transaction.
-    fn transaction(&self, session: Name) -> Vec<&str> {
-        self.transactions(session).pop().unwrap_or_default()
+    fn statement_of(&self, session: Name) -> &str {
+        let statements = &self.latest(session).statements;
+        statements.last().expect("a transaction has a statement")
     }
 
-    /// The same of all other sessions, and those of transactions that were prepared.
-    fn others(&self) -> Vec<&str> {
-        let names = || self.script.sessions.keys().copied();
-        let latest = names()
-            .filter(|n| *n != self.session)
-            .map(|n| self.transaction(n));
-        let all = names().flat_map(|name| self.transactions(name));
-        latest
-            .chain(all.filter(|t| mentions(t, &["PREPARE TRANSACTION"])))
-            .flatten()
-            .collect()
+    fn latest(&self, session: Name) -> &Transaction<'a> {
+        let latest = self.transactions.iter().rfind(|t| t.session == session);
+        latest.expect("a session with a status has run a statement")
     }
 
-    fn transactions(&self, session: Name) -> Vec<Vec<&str>> {
-        let is_end =
-            |sql: &&str| ["COMMIT", "ROLLBACK"].contains(sql) || sql.starts_with("PREPARE");
-        let own = self
-            .turns
-            .iter()
-            .filter(|turn| turn.step.session == session);
-        let mut all: Vec<Vec<&str>> = Vec::new();
-        for sql in own.filter_map(|turn| turn.step.sql()) {
-            match all.last_mut() {
-                Some(open) if open[0].starts_with("BEGIN") && !open.iter().any(is_end) => {
-                    open.push(sql)
-                }
-                _ => all.push(vec![sql]),
-            }
-        }
-        all
+    fn own(&self) -> &Transaction<'a> {
+        self.latest(self.session)
+    }
+
+    /// The statements of the other transactions that can have caused the difference. A wait comes
+    /// from those that the group names, a 40001 from any concurrent one, and all else from one that
+    /// was open at the last step. Prepared ones always count.
+    fn rivals(&self) -> Vec<&str> {
+        let (own, now) = (self.own(), self.turns.len() - 1);
+        let is_rival = |t: &&Transaction| match self.found[&self.session].kind() {
+            _ if t.first == own.first => false,
+            "waits" => t.is_prepared() || t.lasts_until(now) && self.blockers.contains(&t.session),
+            SERIALIZATION => t.lasts_until(own.first),
+            _ => t.lasts_until(now),
+        };
+        let rivals = self.transactions.iter().filter(is_rival);
+        rivals.flat_map(|t| t.statements.clone()).collect()
     }
 }
 
@@ -318,10 +378,10 @@ pub fn waits_elsewhere(turns: &[Turn], session: Name, wait: &Wait) -> Option<&'s
     }
 }
 
-fn mentions(statements: &[&str], words: &[&str]) -> bool {
-    statements
-        .iter()
-        .any(|sql| words.iter().any(|word| sql.contains(word)))
+/// Whether one of the statements is such a command. A step may have several, separated by `;`.
+fn has_any(statements: &[&str], commands: &[&str]) -> bool {
+    let mut each = statements.iter().flat_map(|sql| sql.split("; "));
+    each.any(|sql| commands.iter().any(|command| sql.starts_with(command)))
 }
 
 impl fmt::Display for Difference<'_> {

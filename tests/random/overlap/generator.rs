@@ -2,6 +2,7 @@
 
 use super::script::{Action, Name, Place, Script, Step};
 use super::site::{DATABASES, MEMBERS};
+use crate::away;
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler, SEPARATOR};
 use crate::rng::Rng;
@@ -78,9 +79,12 @@ struct Generator {
 
 impl Generator {
     /// Two sessions on different members. A third one may share a member, or have another database.
+    /// Away from the locks, only the third one may be on the home.
     fn places(&mut self, may_part: bool) -> Vec<Place> {
         let first = self.rng.below(MEMBERS as u64) as usize;
         let stride = self.rng.pick(&[1, 2]);
+        // Three strides from member 1 lead back to it, which is the home.
+        let first = if away::is_on() { stride } else { first };
         let place = |n: usize, is_apart: bool| Place {
             member: (first + n * stride) % MEMBERS + 1,
             database: DATABASES[usize::from(is_apart)].to_owned(),

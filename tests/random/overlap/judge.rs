@@ -1,16 +1,20 @@
-//! Tells faults from chance by replaying, and shrinks their scripts.
+//! Runs scripts, tells faults from the chance of the reference, and shrinks their scripts.
 
 use super::oracle::Record;
-use super::runner::{Failure, Verdict};
+use super::runner::{Failure, Terms, Verdict};
 use super::script::Script;
 use super::servers::Servers;
 use super::stage::Pace;
+use crate::away::Writes;
+use crate::comment;
 use crate::members::Checked;
 use crate::scripts::bisect;
 use std::time::Instant;
 
 /// How often the reference must repeat itself before a difference counts.
 const REPEATS: usize = 4;
+/// How many runs of a script may be void, because a member had an outage.
+const MAX_OUTAGES: usize = 2;
 
 pub struct Trial {
     pub record: Record,
@@ -20,20 +24,33 @@ pub struct Trial {
 }
 
 #[derive(Default)]
-pub struct Judge(Option<Servers>);
+pub struct Judge {
+    servers: Option<Servers>,
+    /// Those of sessions that are not on the home, in all runs.
+    pub writes: Writes,
+}
 
 impl Judge {
     pub fn servers(&mut self) -> &mut Servers {
-        self.0.get_or_insert_with(Servers::start)
+        self.servers.get_or_insert_with(Servers::start)
     }
 
     /// Fails if the reference can't run the script.
-    pub fn run(&mut self, script: &Script, pace: Pace) -> Checked<Trial> {
-        let record = self.servers().record(script, pace)?;
-        let verdict = self.servers().follow(script, &record, pace);
+    pub fn run(&mut self, script: &Script, terms: Terms) -> Checked<Trial> {
+        let servers = self.servers.get_or_insert_with(Servers::start);
+        let record = servers.record(script)?;
+        let mut verdict = servers.follow(script, &record, terms, &mut self.writes);
+        for _ in 0..MAX_OUTAGES {
+            if verdict.as_ref().is_ok_and(|v| !terms.accepts(v))
+                && let Some(line) = servers.outage.take()
+            {
+                comment(&format!("a run is void after an outage: {line}"));
+                verdict = servers.follow(script, &record, terms, &mut self.writes);
+            }
+        }
         let has_broken_group = verdict.is_err();
         if has_broken_group {
-            self.0 = None;
+            self.servers = None;
         }
         let verdict =
             verdict.unwrap_or_else(|fault| Verdict::Differs(Failure { fault, turns: None }));
@@ -50,11 +67,7 @@ impl Judge {
             Some(count) => again.turns.get(..count) == record.turns.get(..count),
             None => again.turns == record.turns && again.state == record.state,
         };
-        let repeats = |_| {
-            self.servers()
-                .record(script, Pace::BRISK)
-                .is_ok_and(is_same)
-        };
+        let repeats = |_| self.servers().record(script).is_ok_and(is_same);
         (0..REPEATS).all(repeats)
     }
 
@@ -65,6 +78,10 @@ impl Judge {
         mut failure: Failure,
         deadline: Instant,
     ) -> (Script, Failure) {
+        let terms = Terms {
+            stored: None,
+            pace: Pace::BRISK,
+        };
         let mut tried = vec![script.clone()];
         let mut attempt = |script: &mut Script, change: &dyn Fn(&mut Script)| {
             let mut new = script.clone();
@@ -73,7 +90,7 @@ impl Judge {
                 .retain(|name, _| new.steps.iter().any(|step| step.session == *name));
             if Instant::now() < deadline && !new.steps.is_empty() && !tried.contains(&new) {
                 tried.push(new.clone());
-                if let Ok(trial) = self.run(&new, Pace::BRISK)
+                if let Ok(trial) = self.run(&new, terms)
                     && let Verdict::Differs(found) = trial.verdict
                     && found.kind() == failure.kind()
                 {

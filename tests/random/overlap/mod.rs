@@ -1,6 +1,7 @@
 //! Sessions of different members that overlap must wait, fail and end as on one server.
 
 mod differences;
+mod ending;
 mod generator;
 mod judge;
 mod oracle;
@@ -9,11 +10,15 @@ mod script;
 mod servers;
 mod site;
 mod stage;
+mod transactions;
 mod waits;
 
-use crate::{Tap, comment, number, scripts};
-use judge::Judge;
-use runner::{Failure, Verdict};
+use crate::stored::Stored;
+use crate::{Tap, away, comment, number, scripts};
+use ending::Ending;
+use judge::{Judge, Trial};
+use oracle::Turn;
+use runner::{Failure, Terms, Verdict};
 use script::Script;
 use stage::{Pace, Status};
 use std::collections::BTreeMap;
@@ -32,6 +37,7 @@ pub fn test(tap: &mut Tap) {
                 tap,
                 &name,
                 Script::parse(&text),
+                None,
                 number("SHRINK").unwrap_or(0),
             );
             test.findings.clear();
@@ -40,17 +46,25 @@ pub fn test(tap: &mut Tap) {
     }
     let without = std::env::var("WITHOUT").unwrap_or_default();
     let without: Vec<&str> = without.split_terminator(',').collect();
+    let mut stored = Stored::read("overlap/endings.txt", SEEDS);
     for seed in crate::seeds(SEEDS) {
         let script = generator::generate(&test.judge.servers().stock.0, seed, &without);
-        test.run(
+        let line = test.run(
             tap,
             &format!("seed {seed}"),
             script,
+            stored.get(seed).as_deref(),
             number("SHRINK").unwrap_or(SHRINK),
         );
+        if let Some(line) = line {
+            stored.update(seed, line);
+        }
         if !test.findings.is_empty() && std::env::var_os("KEEP_GOING").is_none() {
             return;
         }
+    }
+    if away::is_on() {
+        tap.away("overlap", test.judge.writes);
     }
     for (kind, names) in &test.findings {
         comment(&format!("{kind} ({})", names.join(", ")));
@@ -68,66 +82,77 @@ pub fn test(tap: &mut Tap) {
 #[derive(Default)]
 struct Test {
     judge: Judge,
-    /// The scripts of each kind of failure. Only the first one is confirmed and shrunk.
+    /// The scripts of each kind of failure. Only the first one is shrunk.
     findings: BTreeMap<String, Vec<String>>,
     passed: u64,
     compared: u64,
 }
 
 impl Test {
-    /// Runs a script and reports it. A failure is shrunk for at most `seconds`.
-    fn run(&mut self, tap: &mut Tap, name: &str, mut script: Script, seconds: u64) {
+    /// Runs a script and reports it. A failure is shrunk for at most `seconds`. If the script
+    /// passes, this returns its line for `endings.txt`.
+    fn run(
+        &mut self,
+        tap: &mut Tap,
+        name: &str,
+        mut script: Script,
+        stored: Option<&str>,
+        seconds: u64,
+    ) -> Option<String> {
         let title = format!("overlap, {name}");
-        let trial = self.judge.run(&script, Pace::BRISK);
-        let mut trial = trial.or_else(|_| self.judge.run(&script, Pace::CAREFUL));
-        let mut suspect = None;
-        let note = loop {
-            let this = match trial {
-                Ok(this) => this,
-                Err(fault) => {
-                    return tap.fail(&title, &format!("the reference: {fault}\n{script}"));
-                }
-            };
-            let turns = &this.record.turns;
-            let failure = match this.verdict {
-                Verdict::Same => {
-                    self.compared += 1;
-                    let waits = turns
-                        .iter()
-                        .filter(|t| t.statuses.get(&t.step.session) == Some(&Status::Waits));
-                    break format!("{} steps, {} wait", turns.len(), waits.count());
-                }
-                Verdict::Excused(reason) => break format!("ends early: {reason}"),
-                Verdict::Differs(failure) => failure,
-            };
-            let kind = failure.kind().to_owned();
-            if let Some(names) = self.findings.get_mut(&kind) {
-                names.push(name.to_owned());
-                return tap.fail(&title, &format!("like {}: {}", names[0], failure.fault));
+        let pace = Pace::CAREFUL;
+        let Trial {
+            record,
+            verdict,
+            has_broken_group,
+        } = match self.judge.run(&script, Terms { stored, pace }) {
+            Ok(trial) => trial,
+            Err(fault) => {
+                tap.fail(&title, &format!("the reference: {fault}\n{script}"));
+                return None;
             }
-            if !this.has_broken_group && suspect.is_none() {
-                suspect = Some(failure);
-                trial = self.judge.run(&script, Pace::CAREFUL);
-                continue;
-            }
-            if !this.has_broken_group && !self.judge.is_steady(&script, &this.record, &failure) {
-                break "ends early: one server varies".to_owned();
-            }
-            tap.fail(&title, &failure.fault);
-            self.findings.insert(kind, vec![name.to_owned()]);
-            if let Some(count) = failure.turns {
-                script.steps = turns[..count].iter().map(|t| t.step.clone()).collect();
-            }
-            return self.report(name, script, failure, seconds);
         };
-        self.passed += 1;
-        tap.pass(&format!("{title} # {note}"));
-        if let Some(suspect) = suspect {
-            comment(&format!("not confirmed: {}", suspect.fault));
+        let turns = &record.turns;
+        let ending = match verdict {
+            Verdict::Agrees(ending) => ending,
+            Verdict::Differs(failure)
+                if has_broken_group || self.judge.is_steady(&script, &record, &failure) =>
+            {
+                if let Some(count) = failure.turns {
+                    script.steps = turns[..count].iter().map(|t| t.step.clone()).collect();
+                }
+                self.fail(tap, name, script, failure, seconds);
+                return None;
+            }
+            Verdict::Differs(failure) => {
+                comment(&failure.fault);
+                Ending::Early {
+                    step: failure.turns.unwrap_or(turns.len()),
+                    rule: "one server varies",
+                }
+            }
+        };
+        if let Some(line) = stored.filter(|line| !ending.fits(line)) {
+            tap.fail(&title, &format!("{ending}\nendings.txt has: {line}"));
+            scripts::save("overlap", name, &script);
+            return None;
         }
+        self.passed += 1;
+        self.compared += u64::from(ending == Ending::Complete);
+        let waits = |t: &&Turn| t.statuses.get(&t.step.session) == Some(&Status::Waits);
+        let (steps, waits) = (turns.len(), turns.iter().filter(waits).count());
+        tap.pass(&format!("{title} # {steps} steps, {waits} wait; {ending}"));
+        Some(ending.line(&record))
     }
 
-    fn report(&mut self, name: &str, script: Script, failure: Failure, seconds: u64) {
+    fn fail(&mut self, tap: &mut Tap, name: &str, script: Script, failure: Failure, seconds: u64) {
+        let title = format!("overlap, {name}");
+        let names = self.findings.entry(failure.kind().to_owned()).or_default();
+        names.push(name.to_owned());
+        if names.len() > 1 {
+            return tap.fail(&title, &format!("like {}: {}", names[0], failure.fault));
+        }
+        tap.fail(&title, &failure.fault);
         scripts::save("overlap", name, &explained(&script, &failure));
         if seconds > 0 {
             let deadline = Instant::now() + Duration::from_secs(seconds);

@@ -5,6 +5,8 @@ use super::site::Site;
 use super::stage::{Pace, Stage, Status, Statuses};
 use crate::members::Checked;
 
+pub const DEADLOCK: &str = "40P01";
+
 /// A step that ran, and where the sessions stood after it.
 pub struct Turn {
     pub step: Step,
@@ -15,6 +17,22 @@ pub struct Turn {
     pub for_tables: Vec<Name>,
     /// While there are such sessions: a prepared transaction has a table that it has not written.
     pub has_prepared_reader: bool,
+}
+
+impl Turn {
+    /// Why the scheduler may decide what comes of this step, or of a later one.
+    pub fn race(&self) -> Option<&'static str> {
+        let waits = |name: &&Name| self.statuses[name] == Status::Waits;
+        if self.is_race {
+            Some("one server wakes several sessions at once")
+        } else if self.statuses.values().any(|s| s.kind() == DEADLOCK) {
+            Some("timers choose the victim of a deadlock")
+        } else if self.for_tables.iter().filter(waits).count() > 1 {
+            Some("members race for a table that several sessions wait for")
+        } else {
+            None
+        }
+    }
 }
 
 impl PartialEq for Turn {
@@ -28,8 +46,8 @@ pub struct Record {
     pub state: Vec<String>,
 }
 
-pub fn record(site: &Site, script: &Script, pace: Pace) -> Checked<Record> {
-    let turns = site.set_up(script).and_then(|()| play(site, script, pace));
+pub fn record(site: &Site, script: &Script) -> Checked<Record> {
+    let turns = site.set_up(script).and_then(|()| play(site, script));
     site.end_sessions()?;
     let state = site.state(1, script);
     site.clean(script)?;
@@ -41,7 +59,7 @@ pub fn record(site: &Site, script: &Script, pace: Pace) -> Checked<Record> {
 
 /// The statements of a session that waits are put off, and all sessions commit at the end. So any
 /// part of a script is a script.
-fn play(site: &Site, script: &Script, pace: Pace) -> Checked<Vec<Turn>> {
+fn play(site: &Site, script: &Script) -> Checked<Vec<Turn>> {
     let names = Vec::from_iter(script.sessions.keys().copied());
     let mut left = script.steps.clone();
     for &session in &names {
@@ -51,7 +69,7 @@ fn play(site: &Site, script: &Script, pace: Pace) -> Checked<Vec<Turn>> {
             action: Action::Run(sql.to_owned()),
         }));
     }
-    let mut stage = Stage::new(site, &script.sessions, pace)?;
+    let mut stage = Stage::new(site, &script.sessions)?;
     let mut turns = Vec::new();
     while let Some(&Step { session, .. }) = left.first() {
         let before = stage.busy();
@@ -70,7 +88,7 @@ fn play(site: &Site, script: &Script, pace: Pace) -> Checked<Vec<Turn>> {
         stage.begin(step.session, &step.action)?;
         let must_end = matches!(step.action, Action::Cancel | Action::Impatient(_));
         let may_wait = |name| !must_end || name != step.session;
-        let statuses = stage.settle(&names, may_wait)?;
+        let statuses = stage.settle(&names, may_wait, Pace::CAREFUL)?;
         let after = stage.busy();
         if after
             .keys()
@@ -86,7 +104,7 @@ fn play(site: &Site, script: &Script, pace: Pace) -> Checked<Vec<Turn>> {
             Some(wait) => ["relation", "object"]
                 .iter()
                 .any(|kind| wait.event.contains(kind)),
-            None => ["55P03", "40P01"].contains(&statuses[name].kind()),
+            None => ["55P03", DEADLOCK].contains(&statuses[name].kind()),
         };
         let for_tables = Vec::from_iter(statuses.keys().copied().filter(is_for_table));
         turns.push(Turn {

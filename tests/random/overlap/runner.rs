@@ -1,12 +1,14 @@
 //! Lets the group follow the record of the reference, beside a bystander on each member.
 
 use super::differences::{self, Difference};
+use super::ending::Ending;
 use super::oracle::{Record, Turn};
 use super::script::{Action, Name, Place, Script};
 use super::site::{DATABASES, MEMBERS, Site};
-use super::stage::{Pace, Stage, Status};
+use super::stage::{Pace, Stage, Status, Statuses};
+use crate::away::{self, Writes};
 use crate::members::{Checked, Fault, checks};
-use crate::show;
+use crate::{HOME, show};
 
 const BYSTANDERS: [Name; MEMBERS] = ['1', '2', '3'];
 
@@ -23,16 +25,35 @@ impl Failure {
 }
 
 pub enum Verdict {
-    Same,
-    /// The comparison ended early, for this reason.
-    Excused(&'static str),
+    Agrees(Ending),
     Differs(Failure),
 }
 
+/// The terms of a run.
+#[derive(Clone, Copy)]
+pub struct Terms<'a> {
+    /// The seed's line in `endings.txt`.
+    pub stored: Option<&'a str>,
+    /// The patience before the run fails.
+    pub pace: Pace,
+}
+
+impl Terms<'_> {
+    pub fn accepts(&self, verdict: &Verdict) -> bool {
+        matches!(verdict, Verdict::Agrees(end) if self.stored.is_none_or(|line| end.fits(line)))
+    }
+}
+
 /// An error is a fault whatever the reference does, and leaves the group unusable.
-pub fn follow(site: &Site, script: &Script, record: &Record, pace: Pace) -> Checked<Verdict> {
+pub fn follow(
+    site: &Site,
+    script: &Script,
+    record: &Record,
+    terms: Terms,
+    writes: &mut Writes,
+) -> Checked<Verdict> {
     site.set_up(script)?;
-    let verdict = play(site, script, &record.turns, pace)?;
+    let verdict = play(site, script, &record.turns, terms, writes)?;
     site.end_sessions()?;
     let states = (1..=MEMBERS).map(|member| site.state(member, script));
     let states = states.collect::<Checked<Vec<_>>>()?;
@@ -53,8 +74,10 @@ pub fn follow(site: &Site, script: &Script, record: &Record, pace: Pace) -> Chec
         )?;
     }
     let expected = match verdict {
-        Verdict::Same if record.turns.iter().any(|t| t.is_race) => ("member 1", &*states[0]),
-        Verdict::Same => ("one server", &*record.state),
+        Verdict::Agrees(Ending::Complete) if record.turns.iter().any(|t| t.is_race) => {
+            ("member 1", &*states[0])
+        }
+        Verdict::Agrees(Ending::Complete) => ("one server", &*record.state),
         // Sessions were ended in the midst of their statements.
         _ => return Ok(verdict),
     };
@@ -66,7 +89,13 @@ pub fn follow(site: &Site, script: &Script, record: &Record, pace: Pace) -> Chec
     }))
 }
 
-fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Verdict> {
+fn play(
+    site: &Site,
+    script: &Script,
+    turns: &[Turn],
+    terms: Terms,
+    writes: &mut Writes,
+) -> Checked<Verdict> {
     let names = Vec::from_iter(script.sessions.keys().copied());
     let mut sessions = script.sessions.clone();
     let place = |member| Place {
@@ -74,15 +103,9 @@ fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Ver
         database: DATABASES[0].to_owned(),
     };
     sessions.extend(BYSTANDERS.into_iter().zip((1..).map(place)));
-    let mut stage = Stage::new(site, &sessions, pace)?;
+    let mut stage = Stage::new(site, &sessions)?;
     for (count, turn) in (1..).zip(turns) {
         let (step, expected) = (&turn.step, &turn.statuses);
-        let differs = |fault| {
-            Ok(Verdict::Differs(Failure {
-                fault,
-                turns: Some(count),
-            }))
-        };
         let action = match &step.action {
             // On a slow machine, a timeout could also end a wait that would have passed.
             Action::Impatient(sql) if expected[&step.session].kind() != "55P03" => {
@@ -90,8 +113,23 @@ fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Ver
             }
             action => action,
         };
+        let member = sessions[&step.session].member;
+        let is_write = member != HOME && step.sql().is_some_and(away::is_write);
+        let trips = is_write.then(|| site.row_trips(member)).transpose()?;
         stage.begin(step.session, action)?;
-        let found = stage.settle(&names, |name| expected.get(&name) == Some(&Status::Waits))?;
+        let may_wait = |name| expected.get(&name) == Some(&Status::Waits);
+        let mut found = stage.settle(&names, may_wait, Pace::BRISK)?;
+        let mut verdict = compare(script, &turns[..count], &found, &stage);
+        // A slow machine must not fail a run, so what has not ended gets more time.
+        if verdict.as_ref().is_some_and(|v| !terms.accepts(v)) {
+            found.extend(stage.settle(&names, may_wait, terms.pace)?);
+            verdict = compare(script, &turns[..count], &found, &stage);
+        }
+        if let Some(before) = trips
+            && found[&step.session].has_written()
+        {
+            writes.count(before, site.row_trips(member)?);
+        }
         show(&step.to_string());
         found
             .iter()
@@ -102,25 +140,38 @@ fn play(site: &Site, script: &Script, turns: &[Turn], pace: Pace) -> Checked<Ver
         {
             show(&format!("-- {:?}", stage.waits));
         }
-        if let Some(fault) = disturbed_bystander(&mut stage)? {
-            return differs(fault);
+        if let Some(fault) = disturbed_bystander(&mut stage, terms.pace)? {
+            let turns = Some(count);
+            return Ok(Verdict::Differs(Failure { fault, turns }));
         }
-        if let Some(difference) = Difference::find(script, &turns[..count], &found) {
-            return match difference.excuse() {
-                Some(reason) => Ok(Verdict::Excused(reason)),
-                None => differs(difference.to_string()),
-            };
-        }
-        let elsewhere = |(name, wait)| differences::waits_elsewhere(&turns[..count], name, &wait);
-        if let Some(reason) = stage.busy().into_iter().find_map(elsewhere) {
-            return Ok(Verdict::Excused(reason));
+        if let Some(verdict) = verdict {
+            return Ok(verdict);
         }
     }
-    Ok(Verdict::Same)
+    Ok(Verdict::Agrees(Ending::Complete))
+}
+
+/// Judges the last of the turns. `None` if the comparison goes on.
+fn compare(script: &Script, turns: &[Turn], found: &Statuses, stage: &Stage) -> Option<Verdict> {
+    let step = turns.len();
+    let early = |rule| Verdict::Agrees(Ending::Early { step, rule });
+    let Some(difference) = Difference::find(script, turns, found, stage) else {
+        let elsewhere = |(name, wait)| differences::waits_elsewhere(turns, name, &wait);
+        return stage.busy().into_iter().find_map(elsewhere).map(early);
+    };
+    let failure = || Failure {
+        fault: difference.to_string(),
+        turns: Some(step),
+    };
+    Some(
+        difference
+            .excuse()
+            .map_or_else(|| Verdict::Differs(failure()), early),
+    )
 }
 
 /// Each one needs a fresh snapshot, a value of a sequence, a row lock and a commit.
-fn disturbed_bystander(stage: &mut Stage<'_>) -> Checked<Option<Fault>> {
+fn disturbed_bystander(stage: &mut Stage<'_>, pace: Pace) -> Checked<Option<Fault>> {
     for name in BYSTANDERS {
         let sql = format!(
             "INSERT INTO harness.bystander VALUES ({name})
@@ -128,7 +179,7 @@ fn disturbed_bystander(stage: &mut Stage<'_>) -> Checked<Option<Fault>> {
         );
         stage.begin(name, &Action::Run(sql))?;
     }
-    let statuses = stage.settle(&BYSTANDERS, |_| false)?;
+    let statuses = stage.settle(&BYSTANDERS, |_| false, pace)?;
     let disturbed = statuses
         .iter()
         .filter(|(_, status)| status.kind() != "succeeds");

@@ -1,10 +1,11 @@
 //! The group and the reference. They serve one script after the other, until a fault breaks them.
 
 use super::oracle::{self, Record};
-use super::runner::{self, Verdict};
+use super::runner::{self, Terms, Verdict};
 use super::script::Script;
 use super::site::{DATABASES, MEMBERS, Site};
-use super::stage::Pace;
+use crate::HOME;
+use crate::away::{self, Writes};
 use crate::members::{Checked, checks};
 use crate::stock::{Stock, stock};
 use crate::support::{self, TestGroup};
@@ -14,6 +15,8 @@ use crate::support::{self, TestGroup};
 const CONFIGURATION: &str = "fsync = off\nautovacuum = off\nvacuum_truncate = off
     max_prepared_transactions = 5\ndeadlock_timeout = 10ms\nmax_wal_size = 128MB\n";
 const RUNS_PER_VACUUM: usize = 50;
+/// What a log says if a member has failed for a while, as on an overloaded machine.
+const OUTAGES: [&str; 2] = ["has lost its locks", ": no_quorum"];
 
 /// The reference lies in the group's folder, so it is dropped first.
 pub struct Servers {
@@ -22,6 +25,8 @@ pub struct Servers {
     pub stock: Stock,
     group: TestGroup,
     runs: usize,
+    /// The line of a log that shows an outage during the last run.
+    pub outage: Option<String>,
 }
 
 impl Servers {
@@ -29,6 +34,9 @@ impl Servers {
         let mut options = support::options(MEMBERS);
         options.configuration += CONFIGURATION;
         let group = support::group_with("overlap", options, "");
+        if away::is_on() {
+            group.keep_locks_on(HOME);
+        }
         let stock = stock(
             &group,
             CONFIGURATION,
@@ -41,23 +49,38 @@ impl Servers {
             stock,
             group,
             runs: 0,
+            outage: None,
         }
     }
 
-    pub fn record(&self, script: &Script, pace: Pace) -> Checked<Record> {
-        oracle::record(&self.reference, script, pace)
+    pub fn record(&self, script: &Script) -> Checked<Record> {
+        oracle::record(&self.reference, script)
     }
 
     /// After an error, these servers are of no more use.
-    pub fn follow(&mut self, script: &Script, record: &Record, pace: Pace) -> Checked<Verdict> {
+    pub fn follow(
+        &mut self,
+        script: &Script,
+        record: &Record,
+        terms: Terms,
+        writes: &mut Writes,
+    ) -> Checked<Verdict> {
         self.runs += 1;
         if self.runs.is_multiple_of(RUNS_PER_VACUUM) {
             self.members.vacuum()?;
             self.reference.vacuum()?;
         }
-        let verdict = runner::follow(&self.members, script, record, pace);
+        if away::is_on() {
+            self.group.await_locks_on(HOME);
+        }
+        let verdict = runner::follow(&self.members, script, record, terms, writes);
         checks::healthy(&self.group)?;
+        self.outage = None;
         for server in &self.group.servers {
+            let log = std::fs::read_to_string(&server.log).expect("the log of this run");
+            if let Some(line) = log.lines().find(|l| OUTAGES.iter().any(|o| l.contains(o))) {
+                self.outage = Some(line.to_owned());
+            }
             std::fs::write(&server.log, "").expect("the log of this run");
         }
         verdict

@@ -5,6 +5,7 @@ use super::waits::{self, Waits};
 use crate::background::{Answer, Session};
 use crate::members::Checked;
 use crate::support::{self, PATIENCE};
+use crate::{away, trips};
 use postgres_r::local_group::Server;
 use postgres_r::local_group::server::wait_for;
 use std::collections::BTreeMap;
@@ -75,6 +76,12 @@ impl Site {
             .iter()
             .map(|node| awaited(&node.watcher, waits::QUERY));
         Ok(Waits::parse(&each.collect::<Checked<Vec<_>>>()?.concat()))
+    }
+
+    /// The round trips for rows that the sessions of a member have taken.
+    pub fn row_trips(&self, member: usize) -> Checked<i64> {
+        let sql = away::row_trips("round_trips");
+        Ok(trips(&rows(&self.node(member).watcher, &sql)?))
     }
 
     pub fn cancel(&self, member: usize, pid: i32) -> Checked {

@@ -13,33 +13,31 @@ use std::time::{Duration, Instant};
 const MIN_PAUSE: Duration = Duration::from_millis(8);
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// The patience of a run. No time makes a statement count as waiting, but a wait that the
-/// servers show may be about to end, because a release is on its way.
+/// A wait that is expected must last so long.
+const EXPECTED_WAIT: Duration = Duration::from_millis(15);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(80);
+
+/// The patience with a statement that should end. No time makes it count as waiting, but a wait
+/// that the servers show may be about to end, because a release is on its way.
 #[derive(Clone, Copy)]
 pub struct Pace {
-    /// A wait must last so long if it is expected,
-    expected: Duration,
-    /// and so long if it is not.
+    /// A wait that is not expected must last so long.
     unexpected: Duration,
     /// After this, a statement that neither ends nor waits for anybody hangs.
     hang: Duration,
-    lock_timeout: Duration,
 }
 
 impl Pace {
     /// Finds suspects.
     pub const BRISK: Pace = Pace {
-        expected: Duration::from_millis(15),
         unexpected: Duration::from_millis(250),
         hang: Duration::from_secs(10),
-        lock_timeout: Duration::from_millis(80),
     };
-    /// Confirms them.
+    /// Confirms them. It outlasts the five seconds after which a group repeats a search for a
+    /// deadlock.
     pub const CAREFUL: Pace = Pace {
-        expected: Duration::from_millis(200),
-        unexpected: Duration::from_secs(3),
+        unexpected: Duration::from_secs(12),
         hang: crate::support::PATIENCE,
-        lock_timeout: Duration::from_secs(1),
     };
 }
 
@@ -61,6 +59,15 @@ impl Status {
             Status::Waits => "waits",
             Status::Deadlocked => "stays in a deadlock",
             Status::Hangs => "hangs",
+        }
+    }
+
+    /// Whether a write has changed rows. Those that may find none have RETURNING.
+    pub fn has_written(&self) -> bool {
+        match self {
+            Status::Answered(Answer::Done) => true,
+            Status::Answered(Answer::Rows(rows)) => !rows.is_empty(),
+            _ => false,
         }
     }
 
@@ -121,14 +128,13 @@ impl Actor {
 
 pub struct Stage<'a> {
     site: &'a Site,
-    pace: Pace,
     actors: BTreeMap<Name, Actor>,
     /// As last seen.
     pub waits: Waits,
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(site: &'a Site, sessions: &BTreeMap<Name, Place>, pace: Pace) -> Checked<Self> {
+    pub fn new(site: &'a Site, sessions: &BTreeMap<Name, Place>) -> Checked<Self> {
         let mut actors = BTreeMap::new();
         for (name, place) in sessions {
             let actor = Actor {
@@ -141,7 +147,6 @@ impl<'a> Stage<'a> {
         }
         Ok(Stage {
             site,
-            pace,
             actors,
             waits: Waits::default(),
         })
@@ -157,6 +162,17 @@ impl<'a> Stage<'a> {
             .collect()
     }
 
+    /// The sessions to which the chains of waits from this one lead.
+    pub fn blockers(&self, session: Name) -> Vec<Name> {
+        let pid = self.actors[&session].session.pid;
+        let blocks = |(_, actor): &(&Name, &Actor)| self.waits.leads(pid, actor.session.pid);
+        self.actors
+            .iter()
+            .filter(blocks)
+            .map(|(name, _)| *name)
+            .collect()
+    }
+
     pub fn begin(&mut self, session: Name, action: &Action) -> Checked {
         let actor = self
             .actors
@@ -165,7 +181,7 @@ impl<'a> Stage<'a> {
         match action {
             Action::Run(sql) => actor.send(sql, true),
             Action::Impatient(sql) => {
-                let timeout = self.pace.lock_timeout.as_millis();
+                let timeout = LOCK_TIMEOUT.as_millis();
                 actor.send(&format!("SET lock_timeout = {timeout}"), false);
                 actor.send(sql, true);
                 actor.send("RESET lock_timeout", false);
@@ -176,11 +192,12 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Returns when each of the `watched` sessions has answered, or waits.
+    /// Returns when each of the `watched` sessions has answered, or waits. No answer comes twice.
     pub fn settle(
         &mut self,
         watched: &[Name],
         may_wait: impl Fn(Name) -> bool,
+        pace: Pace,
     ) -> Checked<Statuses> {
         let begun = Instant::now();
         let (mut ends, mut since) = (BTreeMap::new(), begun);
@@ -189,15 +206,15 @@ impl<'a> Stage<'a> {
             let lasted = since.elapsed();
             let now = self.look(watched, pause)?;
             let is_settled = |(name, end): (&Name, &End)| match end {
-                End::Rest if may_wait(*name) => lasted >= self.pace.expected,
-                End::Rest | End::Cycle => lasted >= self.pace.unexpected,
+                End::Rest if may_wait(*name) => lasted >= EXPECTED_WAIT,
+                End::Rest | End::Cycle => lasted >= pace.unexpected,
                 End::Work => false,
             };
             let is_stuck = |(name, end): (&Name, &End)| !may_wait(*name) && is_settled((name, end));
             let is_over = now.iter().all(is_settled) || now.iter().any(is_stuck);
             if now != ends {
                 (ends, since) = (now, Instant::now());
-            } else if is_over || begun.elapsed() > self.pace.hang {
+            } else if is_over || begun.elapsed() > pace.hang {
                 break;
             }
         }

@@ -60,6 +60,19 @@ impl Waits {
         self.follow(pid & PID_MASK, &idle, &[])
     }
 
+    /// Whether a chain of waits leads from one process to another.
+    pub fn leads(&self, from: i32, to: i32) -> bool {
+        let (mut reached, mut left) = (BTreeSet::new(), vec![from & PID_MASK]);
+        while let Some(pid) = left.pop() {
+            left.extend(
+                self.blockers(pid)
+                    .into_iter()
+                    .filter(|pid| reached.insert(*pid)),
+            );
+        }
+        reached.contains(&(to & PID_MASK))
+    }
+
     fn follow(&self, pid: i32, idle: &[i32], path: &[i32]) -> End {
         if pid == PREPARED || idle.contains(&pid) {
             return End::Rest;

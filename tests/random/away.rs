@@ -1,0 +1,57 @@
+//! Runs statements away from their locks, and checks that they were. `tests/matrix` shares this.
+
+/// With fewer writes, their share says nothing.
+const MIN_WRITES: u64 = 20;
+
+/// Whether a suite keeps the lead and all homes on one member, and its statements on the others.
+pub fn is_on() -> bool {
+    std::env::var_os("PGR_ON_LEADER").is_none()
+}
+
+/// The query for a column of `pg_stat_replication_round_trips`. It counts only requests for rows,
+/// because the home takes none of those.
+pub fn row_trips(column: &str) -> String {
+    format!("SELECT {column} FROM pg_stat_get_replication_round_trips() WHERE purpose = 'rows'")
+}
+
+/// Whether this is a statement that changes rows.
+pub fn is_write(sql: &str) -> bool {
+    let commands = ["INSERT ", "UPDATE ", "DELETE ", "MERGE "];
+    commands.iter().any(|command| sql.starts_with(command))
+}
+
+/// The writes of a run, and how many of them took a round trip for their locks.
+#[derive(Clone, Copy, Default)]
+pub struct Writes {
+    all: u64,
+    with_trips: u64,
+}
+
+impl Writes {
+    /// Counts a write by the results of [`row_trips`] before and after it.
+    pub fn count(&mut self, before: i64, after: i64) {
+        self.all += 1;
+        self.with_trips += u64::from(after > before);
+    }
+
+    pub fn add(&mut self, other: Writes) {
+        self.all += other.all;
+        self.with_trips += other.with_trips;
+    }
+
+    /// The directive of a TAP line, or an error unless two writes of three took a round trip.
+    ///
+    /// On the home none does. Elsewhere a write takes none if it has its locks already or needs
+    /// none. And on an overloaded machine, the home may move for some seconds.
+    pub fn check(self) -> Result<String, String> {
+        let Writes { all, with_trips } = self;
+        let summary = format!("{with_trips} of {all} writes took a round trip for their locks");
+        if all < MIN_WRITES {
+            Ok(format!("SKIP too few writes: {summary}"))
+        } else if with_trips * 3 >= all * 2 {
+            Ok(summary)
+        } else {
+            Err(format!("only {summary}"))
+        }
+    }
+}
