@@ -1,9 +1,19 @@
 //! A cell of the matrix: statements on a table, run in the group and on one server.
 
+use crate::away;
 use postgres::{Client, SimpleQueryMessage};
 
 /// In place of an SQLSTATE if there was no answer.
 pub const LOST: &str = "lost";
+
+/// The member that has the lead and all locks, unless `PGR_ON_LEADER` is set. It is not member 1,
+/// which alone has the rows of unlogged tables.
+pub const HOME: usize = 3;
+
+/// The members take turns with the cells, except for the home.
+pub fn member(turn: usize) -> usize {
+    turn % if away::is_on() { HOME - 1 } else { 3 } + 1
+}
 
 /// What is run on what.
 #[derive(Clone)]

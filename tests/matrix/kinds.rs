@@ -1,6 +1,6 @@
 //! Kinds of tables and the statements that run on them: `tables.sql`, `statements.sql`.
 
-use crate::cell::Cell;
+use crate::cell::{self, Cell};
 use crate::script::{self, Section, Statement};
 use std::fmt::Write as _;
 
@@ -139,13 +139,13 @@ impl Kinds {
                     text(&s.sql).replace("STDIN", &format!("'{file}'"))
                 };
                 // Rows of an unlogged table are not in a copy of its server.
-                let home = if kind.local { 0 } else { n + case.number };
+                let turn = if kind.local { 0 } else { n + case.number };
                 cells.push(Cell {
                     statement: case.name.clone(),
                     table: kind.name.clone(),
                     line: case.name.clone(),
                     lane: kind.lane(n),
-                    member: home % 3 + 1,
+                    member: cell::member(turn),
                     before: kind.role.iter().map(|r| format!("SET ROLE {r}")).collect(),
                     run: case.run.iter().map(statement).collect(),
                     compared: !kind.apart,

@@ -1,6 +1,8 @@
 //! Every type by index and operation, every statement by kind of table: each cell ends as it does
 //! on one server and the same on all members, or is refused. Speaks TAP. See `README.md`.
 
+#[path = "../random/away.rs"]
+mod away;
 mod cell;
 mod compare;
 mod expect;
@@ -13,6 +15,7 @@ mod script;
 mod support;
 mod types;
 
+use away::Writes;
 use cell::{Cell, Outcome};
 use compare::{Compare, connect_alone};
 use expect::Expectations;
@@ -92,7 +95,12 @@ fn main() {
         }
     }
     local_tables(&kinds, &mut lanes, &mut report);
-    drop(lanes);
+    let mut writes = Writes::default();
+    lanes.into_iter().for_each(|lane| writes.add(lane.writes));
+    if away::is_on() && !some {
+        let checked = writes.check().map(|summary| println!("# {summary}"));
+        report.note("away from the locks", checked);
+    }
     // Before the group goes, so that its logs are shown.
     group.assert_identical();
     if !some {
@@ -137,13 +145,19 @@ fn make(types: &[Type], kinds: &Kinds) -> TestGroup {
         "max_prepared_transactions = 5\nautovacuum = off\nmax_locks_per_transaction = 1000\nstatement_timeout = 90s\n",
     );
     options.configuration.push_str(support::COMPARES_CHANGES);
-    support::group_with("matrix", options, &init)
+    let group = support::group_with("matrix", options, &init);
+    if away::is_on() {
+        group.keep_locks_on(cell::HOME);
+    }
+    group
 }
 
 /// A third of the lanes of the matrix, with a session on each member and one that is on none.
 struct Lane {
     sessions: Vec<postgres::Client>,
     alone: postgres::Client,
+    /// Cells that have changed rows.
+    writes: Writes,
 }
 
 impl Lane {
@@ -151,6 +165,7 @@ impl Lane {
         let mut lane = Lane {
             sessions: (1..=3).map(|n| group.client(n)).collect(),
             alone: connect_alone(group),
+            writes: Writes::default(),
         };
         for kind in kinds.kinds.iter().filter(|k| k.temporary) {
             for client in lane.sessions.iter_mut().chain([&mut lane.alone]) {
@@ -198,6 +213,8 @@ impl Lane {
     /// Panics if the session did not live: what follows would say nothing.
     fn run<'a>(&mut self, cell: &'a Cell, expectations: &Expectations) -> Ran<'a> {
         let session = &mut self.sessions[cell.member - 1];
+        let is_write = cell.run.iter().any(|sql| away::is_write(sql));
+        let trips = is_write.then(|| row_trips(session));
         let group = cell.run(session);
         assert!(
             group.code() != cell::LOST,
@@ -206,6 +223,9 @@ impl Lane {
             cell.statement,
             cell.table
         );
+        if let (Some(before), Outcome::Done(_)) = (trips, &group) {
+            self.writes.count(before, row_trips(session));
+        }
 
         let alone = if expectations.refused(cell).is_none() {
             cell.for_one_server().run(&mut self.alone)
@@ -219,6 +239,11 @@ impl Lane {
         };
         Ran { cell, group, alone }
     }
+}
+
+fn row_trips(session: &mut postgres::Client) -> i64 {
+    let row = session.query_one(&away::row_trips("session_round_trips"), &[]);
+    row.unwrap_or_else(|e| panic!("{e:?}")).get(0)
 }
 
 /// Unlogged and temporary tables are of one member, whose sessions left in them what they do on one

@@ -1,6 +1,6 @@
 //! Types and what is done to their values: `types.txt`.
 
-use crate::cell::Cell;
+use crate::cell::{self, Cell};
 use postgres::Client;
 use postgres::error::SqlState;
 use std::fmt::Write as _;
@@ -362,7 +362,7 @@ impl Type {
                 table: self.title(table),
                 line: format!("type {}", self.name),
                 lane: number,
-                member: (number + turn) % 3 + 1,
+                member: cell::member(number + turn),
                 before: Vec::new(),
                 run: operation.sql.iter().map(text).collect(),
                 compared: true,
