@@ -6,6 +6,7 @@ mod background;
 mod concurrent;
 mod databases;
 mod differential;
+mod evaluation;
 mod members;
 mod overlap;
 #[path = "../sim/rng.rs"]
@@ -42,6 +43,9 @@ fn main() {
     }
     if is_wanted("differential") {
         differential::test(&mut tap);
+    }
+    if is_wanted("evaluation") {
+        evaluation::test(&mut tap);
     }
     if is_wanted("overlap") {
         overlap::test(&mut tap);

@@ -159,7 +159,7 @@ impl Filler {
 
 /// Splits the text after an opening brace into the alternatives, and the text after the closing
 /// brace.
-fn alternatives(text: &str) -> (Vec<&str>, &str) {
+pub fn alternatives(text: &str) -> (Vec<&str>, &str) {
     let (mut found, mut start, mut depth) = (Vec::new(), 0, 0);
     for (at, c) in text.char_indices() {
         match c {

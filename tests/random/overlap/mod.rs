@@ -11,7 +11,7 @@ mod servers;
 mod site;
 mod stage;
 mod transactions;
-mod waits;
+pub mod waits;
 
 use crate::stored::Stored;
 use crate::{Tap, away, comment, number, scripts};
