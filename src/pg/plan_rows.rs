@@ -142,7 +142,7 @@ impl Rows {
     /// Runs the copy, within a guess, until it has yielded `count` more rows or `room` bytes. Also
     /// returns whether it has come to its end; it must not run again then.
     ///
-    /// It fails if the search for more than the `needed` rows takes long.
+    /// A long search for more than the `needed` rows counts as its end, or fails.
     pub fn read(&self, count: usize, needed: usize, room: usize) -> Result<(Vec<Tuple>, bool)> {
         let (mut rows, mut is_drained) = (Vec::with_capacity(count), false);
         // SAFETY: a copy that was started, and room for so many rows.

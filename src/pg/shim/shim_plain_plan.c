@@ -371,6 +371,14 @@ passes_rows_on(PlanState *state)
 	return true;
 }
 
+/* The work of the copy is counted in the conditions of its scans and nested loops. */
+static void
+require_condition(List **qual)
+{
+	if (*qual == NIL)
+		*qual = list_make1(makeBoolConst(true, false));
+}
+
 static void
 scan_table(Plan *plan, PlanState *state, Scope *scope)
 {
@@ -378,9 +386,7 @@ scan_table(Plan *plan, PlanState *state, Scope *scope)
 
 	scope->is_plain &= table->rd_tableam == GetHeapamTableAmRoutine();
 	*scope->relations = lappend(*scope->relations, table);
-	/* The work of the copy is counted in its conditions. */
-	if (plan->qual == NIL)
-		plan->qual = list_make1(makeBoolConst(true, false));
+	require_condition(&plan->qual);
 }
 
 static void
@@ -519,6 +525,7 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 			COPY_CONDITION(((Join *) plan)->joinqual);
 			return true;
 		case T_NestLoop:
+			require_condition(&((Join *) plan)->joinqual);
 			COPY_CONDITION(((Join *) plan)->joinqual);
 			return true;
 		case T_ProjectSet:

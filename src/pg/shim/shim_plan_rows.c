@@ -37,8 +37,10 @@ struct PgrRows
 	List	   *relations;
 	/* It is at work, or an error has left it in the middle of that. */
 	bool		is_busy;
-	/* How many more rows its conditions may test. */
+	/* How many more rows its conditions may test; negative when that is exceeded. */
 	int64		tests_left;
+	/* It has a function that may return any number of rows which no condition tests. */
+	bool		has_sets;
 };
 
 /* A condition of the copy that counts its calls. */
@@ -49,14 +51,21 @@ typedef struct CountedQual
 	PgrRows    *rows;
 } CountedQual;
 
+/*
+ * A node returns only when it has a row.  So when the search takes too long,
+ * all rows pass, and the next one ends the copy.  If none comes, an error does.
+ */
 static Datum
 test_counted(ExprState *state, ExprContext *context, bool *is_null)
 {
 	CountedQual *qual = (CountedQual *) state;
 
-	if (qual->rows->tests_left-- <= 0)
+	if (--qual->rows->tests_left >= 0)
+		return ExecEvalExpr(qual->original, context, is_null);
+	if (qual->rows->tests_left < -SPARE_TESTS)
 		elog(ERROR, "the search for more candidates takes too long");
-	return ExecEvalExpr(qual->original, context, is_null);
+	*is_null = false;
+	return BoolGetDatum(true);
 }
 
 static ExprState *
@@ -75,10 +84,10 @@ counted(ExprState *original, PgrRows *rows)
 	return &qual->state;
 }
 
-/* A node returns only when it has a row, so only its conditions can end a long search. */
 static bool
-count_tests(PlanState *state, void *rows)
+count_tests(PlanState *state, PgrRows *rows)
 {
+	rows->has_sets |= IsA(state, ProjectSetState);
 	state->qual = counted(state->qual, rows);
 	if (IsA(state, NestLoopState) || IsA(state, MergeJoinState) || IsA(state, HashJoinState))
 		((JoinState *) state)->joinqual = counted(((JoinState *) state)->joinqual, rows);
@@ -182,9 +191,13 @@ rows_read(PgrRows *rows, HeapTuple *out, int count, int needed, Size room, bool 
 		TupleTableSlot *slot;
 
 		if (n == needed)
+		{
+			if (rows->has_sets)
+				break;
 			rows->tests_left = SPARE_TESTS + SPARE_TESTS_EACH * (int64) count;
+		}
 		slot = ExecProcNode(rows->copy);
-		*is_drained = TupIsNull(slot);
+		*is_drained = TupIsNull(slot) || rows->tests_left < 0;
 		if (*is_drained)
 			break;
 		slot_getallattrs(slot);

@@ -25,7 +25,7 @@ use crate::pg::group_locks::Place;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Plan, Query};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{guess, shmem, sys, transaction};
+use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
 use forecast::Forecast;
 use node::NodeGuess;
 use std::cell::RefCell;
@@ -227,6 +227,10 @@ fn with_copy<T>(body: impl FnOnce(Query, &mut Vec<(u32, u32)>) -> T) -> Option<T
 
 /// Called before nextval.
 pub fn before_nextval(rel: Handle) -> Result<()> {
+    // Only this session uses storage that its transaction has made.
+    if pg_sequence::is_new(rel) {
+        return Ok(());
+    }
     let oid = relation::oid(rel);
     with_nodes(|nodes| nodes.iter_mut().try_for_each(|node| node.before_value(oid)))?;
     draw_for_copy(oid)
