@@ -54,7 +54,7 @@ fn main() {
         {
             continue;
         }
-        placement::await_home(&group);
+        group.await_locks_on(HOME);
         let start = Instant::now();
         if let Some(balancer) = &balancer {
             balancer.begin_at(name.len());

@@ -153,7 +153,7 @@ fn run(suite: &Suite, group: &TestGroup, report: &mut Report) {
     let before = Work::of(group, member);
     let mut place_of_lines = Ok(());
     for scripts in &suite.groups {
-        placement::await_home(group);
+        group.await_locks_on(HOME);
         let before_line = Work::of(group, member);
         for (script, outcome) in scripts.iter().zip(pg_regress.run(scripts, DATABASE)) {
             let outcome = outcome.and_then(|outcome| {

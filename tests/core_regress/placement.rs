@@ -1,8 +1,7 @@
 //! Where the sessions of a suite run, and the proof that they did. `tests/core_isolation` shares
 //! this.
 
-use crate::support::{PATIENCE, TestGroup, watch};
-use postgres_r::local_group::server::wait_for;
+use crate::support::{TestGroup, watch};
 use std::fmt;
 
 /// The member that leads, and is the home of all locks and sequences.
@@ -18,23 +17,6 @@ pub fn member() -> usize {
         Some(_) => HOME,
         None => HOME + 1,
     }
-}
-
-/// Waits until [`HOME`] leads and has the locks, which it loses in a restart. The lead comes first,
-/// because the locks follow it.
-pub fn await_home(group: &TestGroup) {
-    let sql =
-        format!("SELECT is_leader FROM pg_stat_get_replication_health() WHERE member_id = {HOME}");
-    let mut client = watch(group.member(HOME).expect("member"), "postgres").expect("a session");
-    let leads = || {
-        (client
-            .query_one(&sql, &[])
-            .ok()?
-            .get::<_, Option<bool>>(0)?)
-        .then_some(())
-    };
-    wait_for(PATIENCE, leads).unwrap_or_else(|| panic!("member {HOME} does not lead"));
-    group.await_locks_on(HOME);
 }
 
 /// What the sessions of a member have done.

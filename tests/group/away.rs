@@ -28,10 +28,15 @@ impl TestGroup {
         self.await_locks_on(home);
     }
 
-    /// Waits until a member grants the locks that have no home of their own.
+    /// Waits until a member leads, and grants the locks that have no home of their own.
     pub fn await_locks_on(&self, home: usize) {
         let mut client = self.client(home);
+        let leads = format!(
+            "SELECT is_leader FROM pg_stat_get_replication_health() WHERE member_id = {home}"
+        );
         let is_home = || {
+            let row = client.query_one(&leads, &[]).ok()?;
+            row.get::<_, Option<bool>>(0)?.then_some(())?;
             let before = trips(&mut client, "session_round_trips", "objects").ok()?;
             let lock = "SELECT pg_try_advisory_xact_lock(2147483647, 2147483647)";
             client.batch_execute(lock).ok()?;

@@ -8,6 +8,7 @@ mod databases;
 mod differential;
 mod evaluation;
 mod members;
+mod outage;
 mod overlap;
 #[path = "../sim/rng.rs"]
 #[allow(dead_code)]

@@ -192,7 +192,7 @@ impl Counters {
             let sql = write.sql();
             let answer = match client.query(&sql, &[]) {
                 Ok(rows) => Some(rows.iter().map(|row| (row.get(0), row.get(1))).collect()),
-                Err(error) if is_unavailable(&error) => None,
+                Err(error) if is_unavailable(&error) || has_lost_locks(&error) => None,
                 Err(error) => return Err(format!("{sql}: {error:?}")),
             };
             let is_lost = answer.is_none();
@@ -253,4 +253,9 @@ fn is_unavailable(error: &Error) -> bool {
         Some(state) => UNAVAILABLE.iter().any(|u| state.code().starts_with(u)),
         None => true,
     }
+}
+
+/// The only 40001 that a client may get: its member was silent for so long that it lost its locks.
+fn has_lost_locks(error: &Error) -> bool {
+    (error.as_db_error()).is_some_and(|error| error.message().ends_with("due to lost locks"))
 }

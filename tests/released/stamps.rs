@@ -43,7 +43,13 @@ impl Log {
         let disk = FileDisk::open(server.data.join("pg_group/log"));
         let (mut log, mut entries) = (Log::default(), BTreeMap::new());
         for name in BTreeSet::from_iter(disk.list().expect("the group's log")) {
-            let bytes = disk.whole(&name).expect("read");
+            let bytes = match disk.whole(&name) {
+                // A member that runs has just removed this segment.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    return Log::read(server);
+                }
+                read => read.expect("a segment"),
+            };
             let scan = Header::decode(&bytes).map(|header| Scan::new(&header, bytes));
             for found in scan.into_iter().flatten() {
                 match found.record {

@@ -219,6 +219,8 @@ fn a_guess_works_wherever_a_statement_can_run() {
             // A second candidate would take years to find.
             &[
                 "SELECT id FROM t, LATERAL (SELECT generate_series(1, 1e15::int8 + id) AS n) s WHERE n::text = '1' LIMIT 1 FOR UPDATE OF t SKIP LOCKED",
+                "SET enable_mergejoin = off; SET enable_hashjoin = off",
+                "SELECT t.id FROM t a, LATERAL (SELECT generate_series(1, 1e15::int8 + a.id) AS n) s JOIN t ON t.id = n WHERE a.id = 1 LIMIT 1 FOR UPDATE OF t SKIP LOCKED",
             ],
         ],
     );
@@ -267,9 +269,16 @@ fn a_cancel_within_a_guess_ends_the_statement() {
     // The first row is found at once. The planner takes the search for the next one for short.
     let sql = "UPDATE t SET v = 1 FROM (SELECT generate_series(id, id * 1e15::int8) AS n FROM t WHERE id = 1) s
         WHERE n = 1 AND id = 1";
-    let mut client = session(&group, AWAY, "SET statement_timeout = '300ms'");
-    fails(&mut client, sql, "57014");
-    run(&mut client, "RESET statement_timeout; UPDATE t SET v = 2");
+    let (mut client, mut watcher) = (group.client(AWAY), group.client(AWAY));
+    let pid = number(&mut client, "SELECT pg_backend_pid()");
+    std::thread::scope(|scope| {
+        scope.spawn(|| fails(&mut client, sql, "57014"));
+        let has_begun =
+            format!("SELECT count(*) FROM pg_locks WHERE pid = {pid} AND relation = 't'::regclass");
+        await_any(&mut watcher, &has_begun);
+        run(&mut watcher, &format!("SELECT pg_cancel_backend({pid})"));
+    });
+    run(&mut client, "UPDATE t SET v = 2");
     assert_eq!(number(&mut group.client(1), "SELECT sum(v) FROM t"), 20);
 }
 

@@ -42,8 +42,9 @@ pub fn with_home(name: &str, init: &str) -> TestGroup {
 
 /// The round trips of some work. The best of three runs counts, because a sequence runs out now and
 /// then.
-fn fewest(client: &mut Client, work: impl Fn(&mut Client, usize)) -> i64 {
+fn fewest(group: &TestGroup, client: &mut Client, work: impl Fn(&mut Client, usize)) -> i64 {
     let count = |run| {
+        group.await_locks_on(1);
         let before = trips(client);
         work(client, run);
         trips(client) - before
@@ -59,7 +60,7 @@ fn assert_trips(group: &TestGroup, cases: &[(&str, i64)]) {
             let statements = sql.replace("$n", &n.to_string());
             statements.split("; ").for_each(|one| run(client, one));
         };
-        fewest(&mut client, work)
+        fewest(group, &mut client, work)
     };
     let found = cases.iter().zip(cases.iter().map(count));
     let wrong: Vec<_> = found.filter(|(case, trips)| case.1 != *trips).collect();
@@ -210,7 +211,7 @@ fn copy_asks_for_many_values_keys_and_parents_at_once() {
         rows.finish().expect("COPY");
     };
     // Two requests for values, one for locks, and the commit.
-    assert_eq!(fewest(&mut client, copy), 5);
+    assert_eq!(fewest(&group, &mut client, copy), 5);
     let ids = "SELECT (count(*), min(id), max(id)) FROM lines";
     assert_eq!(text(&mut client, ids), "(600,1,600)");
     group.assert_identical();
@@ -326,6 +327,17 @@ fn a_claim_passes_over_many_taken_jobs_at_once() {
         text(&mut session(&group, member, "BEGIN"), claim),
         "{303,304,305}"
     );
+}
+
+#[test]
+fn a_claim_does_not_search_far_for_spare_candidates() {
+    let init = "CREATE TABLE jobs (id int4 PRIMARY KEY, done bool);
+        INSERT INTO jobs SELECT g, g > 12 FROM generate_series(1, 50000) g";
+    let group = with_home("trips-sparse", init);
+    let mut worker = session(&group, AWAY, "BEGIN");
+    let claim =
+        "SELECT count(*) FROM (SELECT FROM jobs WHERE NOT done LIMIT 10 FOR UPDATE SKIP LOCKED) j";
+    assert_eq!((number(&mut worker, claim), trips(&mut worker)), (10, 1));
 }
 
 #[test]

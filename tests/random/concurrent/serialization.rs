@@ -28,10 +28,12 @@ impl Failure {
         let detail = self.error.detail().unwrap_or_default();
         let (commands, places) = (
             ["CREATE TABLE ", "DROP TABLE "],
-            ["table \"pg_", "table \"x", " relation "],
+            ["table \"pg_", "table \"x"],
         );
+        let is_oid = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
+        let has_no_name = detail.split(" relation ").skip(1).any(is_oid);
         commands.iter().any(|c| self.transaction.contains(c))
-            && places.iter().any(|place| detail.contains(place))
+            && (has_no_name || places.iter().any(|place| detail.contains(place)))
     }
 }
 

@@ -5,9 +5,11 @@ use super::site::Site;
 use super::stage::{self, Record};
 use super::{accepted, difference};
 use crate::members::{Checked, Fault, checks};
-use crate::scripts;
 use crate::stock::{Stock, stock};
 use crate::support::{self, TestGroup};
+use crate::{comment, outage, scripts};
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
 use std::time::Instant;
 
 /// Without statistics, all servers choose the same plans.
@@ -20,6 +22,8 @@ struct Servers {
     reference: Site,
     _stock: Stock,
     group: TestGroup,
+    /// How much of each member's log was checked.
+    checked: [u64; MEMBERS],
 }
 
 impl Servers {
@@ -35,19 +39,24 @@ impl Servers {
             reference: site(std::slice::from_ref(&stock.0)),
             _stock: stock,
             group,
+            checked: [0; MEMBERS],
         }
     }
 
-    /// Empties the members' logs, unless one tells of a crash or of a failed apply.
-    fn check_logs(&self) -> Checked {
-        for server in &self.group.servers {
-            let log = std::fs::read(&server.log).expect("the log of a member");
-            if checks::alarm(&String::from_utf8_lossy(&log)).is_some() {
-                return checks::healthy(&self.group);
-            }
-            std::fs::write(&server.log, "").expect("the log of a member");
+    /// Fails if the news in a log tell of a crash or of a failed apply. Otherwise returns the line
+    /// that shows an outage, if there is one.
+    fn check_logs(&mut self) -> Checked<Option<String>> {
+        let mut news = Vec::new();
+        for (server, checked) in self.group.servers.iter().zip(&mut self.checked) {
+            let mut log = File::open(&server.log).expect("the log of a member");
+            log.seek(SeekFrom::Start(*checked)).expect("its old end");
+            *checked += log.read_to_end(&mut news).expect("its news") as u64;
         }
-        Ok(())
+        let news = String::from_utf8_lossy(&news);
+        if checks::alarm(&news).is_some() {
+            checks::healthy(&self.group)?;
+        }
+        Ok(outage::find(&news).map(str::to_owned))
     }
 }
 
@@ -66,23 +75,28 @@ impl Judge {
         Ok(accepted::has_one_outcome(script, &record.turns).then_some(record))
     }
 
-    /// The group's record, if it is the expected one.
+    /// The group's record, if it is the expected one. A run is void if it differs while a member
+    /// has an outage.
     pub fn compare(&mut self, script: &Script, expected: &Record) -> Checked<Record> {
-        let (servers, mut found) = (self.servers(), Record::default());
-        let turns = Some(&expected.turns[..]);
-        let played = stage::play(&mut servers.members, script, turns, &mut found);
-        let mut faults = Vec::from_iter(
-            [servers.check_logs(), played]
-                .into_iter()
-                .flat_map(Result::err),
-        );
-        if !faults.is_empty() {
-            self.0 = None;
-        }
-        faults.extend(difference::find(expected, &found));
-        match faults.is_empty() {
-            true => Ok(found),
-            false => Err(faults.join("\n")),
+        let mut outages = 0;
+        loop {
+            let (servers, mut found) = (self.servers(), Record::default());
+            let turns = Some(&expected.turns[..]);
+            let played = stage::play(&mut servers.members, script, turns, &mut found);
+            let logs = servers.check_logs();
+            let line = logs.clone().ok().flatten();
+            let mut faults = Vec::from_iter(logs.err().into_iter().chain(played.err()));
+            if !faults.is_empty() {
+                self.0 = None;
+            }
+            faults.extend(difference::find(expected, &found));
+            match line.filter(|_| outages < outage::MAX_VOID_RUNS) {
+                _ if faults.is_empty() => return Ok(found),
+                Some(line) => comment(&format!("a run is void after an outage: {line}")),
+                None => return Err(faults.join("\n")),
+            }
+            outages += 1;
+            self.servers().group.await_locks_on(HOME);
         }
     }
 

@@ -13,8 +13,6 @@ use std::time::Instant;
 
 /// How often the reference must repeat itself before a difference counts.
 const REPEATS: usize = 4;
-/// How many runs of a script may be void, because a member had an outage.
-const MAX_OUTAGES: usize = 2;
 
 pub struct Trial {
     pub record: Record,
@@ -40,7 +38,7 @@ impl Judge {
         let servers = self.servers.get_or_insert_with(Servers::start);
         let record = servers.record(script)?;
         let mut verdict = servers.follow(script, &record, terms, &mut self.writes);
-        for _ in 0..MAX_OUTAGES {
+        for _ in 0..crate::outage::MAX_VOID_RUNS {
             if verdict.as_ref().is_ok_and(|v| !terms.accepts(v))
                 && let Some(line) = servers.outage.take()
             {
@@ -61,13 +59,14 @@ impl Judge {
         })
     }
 
-    /// Whether the reference always does the same, up to the failure.
+    /// Whether the reference always does the same, up to the failure. A run of it that fails shows
+    /// no variation.
     pub fn is_steady(&mut self, script: &Script, record: &Record, failure: &Failure) -> bool {
         let is_same = |again: Record| match failure.turns {
             Some(count) => again.turns.get(..count) == record.turns.get(..count),
             None => again.turns == record.turns && again.state == record.state,
         };
-        let repeats = |_| self.servers().record(script).is_ok_and(is_same);
+        let repeats = |_| self.servers().record(script).ok().is_none_or(is_same);
         (0..REPEATS).all(repeats)
     }
 

@@ -15,8 +15,6 @@ use crate::support::{self, TestGroup};
 const CONFIGURATION: &str = "fsync = off\nautovacuum = off\nvacuum_truncate = off
     max_prepared_transactions = 5\ndeadlock_timeout = 10ms\nmax_wal_size = 128MB\n";
 const RUNS_PER_VACUUM: usize = 50;
-/// What a log says if a member has failed for a while, as on an overloaded machine.
-const OUTAGES: [&str; 2] = ["has lost its locks", ": no_quorum"];
 
 /// The reference lies in the group's folder, so it is dropped first.
 pub struct Servers {
@@ -78,7 +76,7 @@ impl Servers {
         self.outage = None;
         for server in &self.group.servers {
             let log = std::fs::read_to_string(&server.log).expect("the log of this run");
-            if let Some(line) = log.lines().find(|l| OUTAGES.iter().any(|o| l.contains(o))) {
+            if let Some(line) = crate::outage::find(&log) {
                 self.outage = Some(line.to_owned());
             }
             std::fs::write(&server.log, "").expect("the log of this run");
