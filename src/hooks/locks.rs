@@ -113,14 +113,31 @@ unsafe extern "C" fn pgr_do_await_duplicate(
     &tid: &sys::ItemPointerData,
 ) -> bool {
     // SAFETY: the relation is open during this call.
-    let rel = unsafe { Handle::from_raw(rel) };
-    // With the last command, a row that the same statement has inserted is current, too.
-    let command = u32::MAX;
-    let place = Place { tid, command };
+    let (rel, place) = (unsafe { Handle::from_raw(rel) }, duplicate_at(tid));
     boundary(|| {
         ahead::before_old(rel, place, Use::Duplicate, Policy::Wait)?;
         rows::await_duplicate(rel, place)
     })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_await_conflict(
+    rel: sys::Relation,
+    &tid: &sys::ItemPointerData,
+    mode: sys::LockTupleMode,
+) -> bool {
+    // SAFETY: the relation is open during this call.
+    let (rel, place) = (unsafe { Handle::from_raw(rel) }, duplicate_at(tid));
+    boundary(|| {
+        ahead::before_old(rel, place, Use::lock(mode), Policy::Wait)?;
+        rows::await_conflict(rel, place, Use::lock(mode))
+    })
+}
+
+/// With the last command, a row that the same statement has inserted is current, too.
+fn duplicate_at(tid: sys::ItemPointerData) -> Place {
+    let command = u32::MAX;
+    Place { tid, command }
 }
 
 #[unsafe(no_mangle)]

@@ -231,6 +231,21 @@ pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
     Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
 }
 
+/// The same for a row that an upsert is going to lock next. One server looks for the conflict only
+/// when its writers have ended, so a row that one has deleted is no serialization failure.
+pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
+    let Some(relation) = awaited(rel)? else {
+        return Ok(false);
+    };
+    // If the lock is free, there is no writer, and the heap needs no further round trip.
+    let is_locked = before_old(rel, place, usage, Policy::Skip)?;
+    if is_locked && row_locks::of_old_row(rel, &relation, place, usage)?.is_some() {
+        return Ok(false);
+    }
+    done(false);
+    await_duplicate(rel, place)
+}
+
 fn begin_try() {
     with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
     group_locks::set_tries_row(true);

@@ -325,6 +325,33 @@ fn do_nothing_never_passes_a_delete_that_commits_meanwhile() {
 }
 
 #[test]
+fn an_upsert_with_one_snapshot_waits_for_the_writers_of_its_duplicate_first() {
+    let group = with_home("guesses-conflict", TABLE);
+    let level = "SET default_transaction_isolation = 'repeatable read'";
+    let upsert = |rows: &str| {
+        format!("INSERT INTO t VALUES {rows} ON CONFLICT (id) DO UPDATE SET v = t.v + 1")
+    };
+    for (hold, rows, outcome) in [
+        ("DELETE FROM t WHERE id = 1", "(1)", "00000"),
+        ("DELETE FROM t WHERE id = 3", "(2), (3), (4)", "00000"),
+        ("UPDATE t SET id = 55 WHERE id = 5", "(5)", "00000"),
+        ("SELECT FROM t WHERE id = 6 FOR UPDATE", "(6)", "00000"),
+        ("UPDATE t SET v = 9 WHERE id = 7", "(7)", "40001"),
+    ] {
+        let mut holder = session(&group, 3, &format!("BEGIN; {hold}"));
+        let waiting = Waiting::begin(&group, session(&group, AWAY, level), &upsert(rows));
+        run(&mut holder, "COMMIT");
+        waiting.ends_with(outcome);
+    }
+    let mut client = session(&group, AWAY, &format!("{level}; COMMIT; BEGIN"));
+    let values = "SELECT array_agg(v ORDER BY id) FROM t WHERE id < 8";
+    assert_eq!(text(&mut client, values), "{0,1,0,1,0,1,9}");
+    run(&mut client, &upsert("(1)"));
+    run(&mut client, &upsert("(2), (3), (4), (99)"));
+    assert_eq!(trips(&mut client), 2);
+}
+
+#[test]
 fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
     let init = "CREATE TABLE k (id int4 PRIMARY KEY, name text UNIQUE);
         CREATE FUNCTION shift() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.name = upper(NEW.name); RETURN NEW; END';

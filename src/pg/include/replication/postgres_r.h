@@ -841,6 +841,7 @@ extern void pgr_do_lock_old_row(Relation rel, const ItemPointerData *tid, Comman
 extern void pgr_do_lock_catalog_row(Oid catalog, const ItemPointerData *tid);
 extern bool pgr_do_lock_new_row(Relation rel, HeapTuple tup);
 extern bool pgr_do_await_duplicate(Relation rel, const ItemPointerData *tid);
+extern bool pgr_do_await_conflict(Relation rel, const ItemPointerData *tid, LockTupleMode mode);
 extern void pgr_do_row_done(bool is_locked);
 extern void pgr_do_add_locks(LockData *data);
 extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
@@ -1002,6 +1003,13 @@ pgr_await_duplicate(Relation rel, const ItemPointerData *tid)
 {
 	return pgr_replicated() && pgr_do_await_duplicate(rel, tid);
 }
+
+/*
+ * The same for DO UPDATE, which is going to lock the row in this mode.  At READ
+ * COMMITTED the executor looks again by itself.  "mode" may not be evaluated.
+ */
+#define pgr_await_conflict(rel, tid, mode) \
+	(IsolationUsesXactSnapshot() && pgr_replicated() && pgr_do_await_conflict(rel, tid, mode))
 
 /* Adds the locks that only the group knows of, for pg_locks. */
 static inline void
