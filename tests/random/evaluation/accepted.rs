@@ -5,7 +5,7 @@
 //! script. Nothing that the group does is ever excused.
 
 use super::client::Reply;
-use super::script::{Role, Script, Stop};
+use super::script::{AWAY, Role, Script, Stop};
 use super::stage::{Status, Turn};
 
 /// The key of the rival's `unrelated_insert`.
@@ -17,7 +17,41 @@ pub fn has_one_outcome(script: &Script, turns: &[Turn]) -> bool {
     let meets_row_ahead = script.stop == Stop::Within && turns.iter().any(passes_at_gate);
     // Either session may be the victim of a deadlock.
     let has_deadlock = turns.iter().any(|turn| reports(turn, "40P01"));
-    !(meets_row_ahead || has_deadlock || may_duplicate_updated_row(script, turns))
+    !(meets_row_ahead
+        || has_deadlock
+        || may_duplicate_updated_row(script, turns)
+        || waits_unasked(script, turns)
+        || meets_waiting_neighbour(script, turns))
+}
+
+/// A session that waits behind one of its own member has the group's lock already, so NOWAIT and
+/// SKIP LOCKED find that taken (`docs/differences.md`).
+fn meets_waiting_neighbour(script: &Script, turns: &[Turn]) -> bool {
+    let never_waits = |text: &str| text.contains("SKIP LOCKED") || text.contains("NOWAIT");
+    let in_routine = script.setup.iter().any(|object| never_waits(object));
+    let passes = |pair: &[Turn], (role, other): (Role, Role)| {
+        let may_pass = |text| never_waits(text) || role == Role::Subject && in_routine;
+        pair[0].shows(other, &Status::Waits) && pair[1].step.text_of(role).is_some_and(may_pass)
+    };
+    let roles = [(Role::Subject, Role::Rival), (Role::Rival, Role::Subject)];
+    script.rival_member == Some(AWAY)
+        && (turns.windows(2)).any(|pair| roles.iter().any(|roles| passes(pair, *roles)))
+}
+
+/// On one server, FOR KEY SHARE waits in spite of SKIP LOCKED or NOWAIT if an open transaction has
+/// updated the row and then locked or deleted the new version (`heap_lock_updated_tuple`).
+fn waits_unasked(script: &Script, turns: &[Turn]) -> bool {
+    let never_waits = |text: &str| {
+        ["KEY SHARE SKIP LOCKED", "KEY SHARE NOWAIT"]
+            .iter()
+            .any(|clause| text.contains(clause))
+    };
+    [Role::Subject, Role::Rival].into_iter().any(|role| {
+        let mut texts = turns.iter().filter_map(|turn| turn.step.text_of(role));
+        let in_routine = role == Role::Subject && script.setup.iter().any(|s| never_waits(s));
+        (in_routine || texts.any(never_waits))
+            && turns.iter().any(|turn| turn.shows(role, &Status::Waits))
+    })
 }
 
 /// Whether the rival has got a row that a running statement may have locked ahead of its use.
