@@ -52,7 +52,8 @@ fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
         let port = group.member(leader).expect("member").port;
         let runs = format!("SELECT count(*) FROM runs WHERE port = {port}");
         await_any(&mut client, &runs);
-        run(&mut client, "DELETE FROM runs");
+        // The lock waits for a last commit of the former leader that is still under way.
+        run(&mut client, "BEGIN; LOCK runs; DELETE FROM runs; COMMIT");
         await_any(&mut client, &format!("({runs}) / 10"));
         let of_others = format!("SELECT count(*) FROM runs WHERE port <> {port}");
         assert_eq!(number(&mut client, &of_others), 0);
