@@ -170,6 +170,22 @@ fn every_section_with_a_recipe_has_a_test() {
 }
 
 #[test]
+fn only_a_plain_search_asks_for_its_rows_at_once() {
+    let init = "CREATE TABLE orders (id int4 PRIMARY KEY, created date DEFAULT '2020-01-01', note text);
+        INSERT INTO orders SELECT generate_series(1, 5);
+        CREATE FUNCTION my_stable_function(int4) RETURNS text STABLE LANGUAGE plpgsql AS 'BEGIN RETURN ''late''; END'";
+    let group = group("manual-trips", 3, init);
+    group.keep_locks_on(1);
+    let trips = |sql| {
+        let before = group.row_trips(2);
+        group.execute(2, sql);
+        group.row_trips(2) - before
+    };
+    let statements = recipe("round-trips: One request for many rows");
+    assert_eq!(Vec::from_iter(statements.lines().map(trips)), [1, 5]);
+}
+
+#[test]
 fn a_running_group_is_watched_and_changed() {
     let group = group("manual", 3, &init());
     let [first, second, third] = [0, 1, 2].map(|i| &group.servers[i]);
