@@ -36,9 +36,12 @@ fn iterate(client: &mut Client, from: i32, to: i32, fails: &str) {
 
 #[test]
 fn a_loop_of_100000_exception_blocks_takes_no_memory_for_what_it_rolled_back() {
-    let group = group(
+    // The members' comparison of changed rows sends a changeset every minute.
+    let mut options = crate::support::options(3);
+    options.configuration += "replication_check_interval = 0\n";
+    let group = crate::support::group_with(
         "exceptions",
-        3,
+        options,
         "CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE TABLE u (id int4 PRIMARY KEY, v int4 NOT NULL);
          INSERT INTO u SELECT i, 0 FROM generate_series(1, 200000) i;",
     );
