@@ -34,10 +34,11 @@ impl Stream {
         }
     }
 
-    /// Waits until so many more short ones had their turn, refused or not.
+    /// Waits until so many short ones that begin from now on had their turn, refused or not.
     fn await_turns(&self, more: u64) {
         let turns = || self.committed.load(Relaxed) + self.refused.load(Relaxed);
-        let wanted = turns() + more;
+        // The next one to be counted may have been decided already.
+        let wanted = turns() + 1 + more;
         wait_for(PATIENCE, || (turns() >= wanted).then_some(())).expect("the stream goes on");
     }
 
