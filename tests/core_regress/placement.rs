@@ -1,7 +1,7 @@
 //! Where the sessions of a suite run, and the proof that they did. `tests/core_isolation` shares
 //! this.
 
-use crate::support::{TestGroup, watch};
+use crate::support::{TestGroup, away, watch};
 use std::fmt;
 
 /// The member that leads, and is the home of all locks and sequences.
@@ -13,10 +13,7 @@ const COMMITS_PER_TRIP_MAX: i64 = 10;
 
 /// The member on which the sessions run.
 pub fn member() -> usize {
-    match std::env::var_os("PGR_ON_LEADER") {
-        Some(_) => HOME,
-        None => HOME + 1,
-    }
+    if away::is_on() { HOME + 1 } else { HOME }
 }
 
 /// What the sessions of a member have done.
@@ -32,15 +29,13 @@ pub struct Work {
 impl Work {
     /// The counts since the member started.
     pub fn of(group: &TestGroup, member: usize) -> Work {
-        let sql = "SELECT commits::int8, round_trips::int8
-            FROM pg_stat_get_replication_group(), pg_stat_get_replication_round_trips()
-            WHERE purpose = 'rows'";
+        let sql = "SELECT commits::int8 FROM pg_stat_get_replication_group()";
         let row = watch(group.member(member).expect("member"), "postgres")
             .and_then(|mut client| client.query_one(sql, &[]))
             .unwrap_or_else(|e| panic!("member {member}: {sql}: {e:?}"));
         Work {
             commits: row.get(0),
-            trips: row.get(1),
+            trips: group.row_trips(member),
         }
     }
 

@@ -4,12 +4,27 @@ use super::{PATIENCE, TestGroup, watch};
 use postgres::Client;
 use postgres_r::local_group::server::wait_for;
 
-/// A column of `pg_stat_replication_round_trips`, for one purpose.
-fn trips(client: &mut Client, column: &str, purpose: &str) -> Result<i64, postgres::Error> {
-    let sql = format!(
+/// Whether a suite keeps the lead and all homes on one member, and its statements on the others.
+#[allow(dead_code, reason = "only the suites that can run in both places ask")]
+pub fn is_on() -> bool {
+    std::env::var_os("PGR_ON_LEADER").is_none()
+}
+
+/// The query for a column of `pg_stat_replication_round_trips`. It counts only requests for rows,
+/// because the home takes none of those.
+pub fn row_trips(column: &str) -> String {
+    query(column, "rows")
+}
+
+fn query(column: &str, purpose: &str) -> String {
+    format!(
         "SELECT {column} FROM pg_stat_get_replication_round_trips() WHERE purpose = '{purpose}'"
-    );
-    Ok(client.query_one(&sql, &[])?.get(0))
+    )
+}
+
+fn object_trips(client: &mut Client) -> Option<i64> {
+    let row = client.query_one(&query("session_round_trips", "objects"), &[]);
+    Some(row.ok()?.get(0))
 }
 
 impl TestGroup {
@@ -37,10 +52,10 @@ impl TestGroup {
         let is_home = || {
             let row = client.query_one(&leads, &[]).ok()?;
             row.get::<_, Option<bool>>(0)?.then_some(())?;
-            let before = trips(&mut client, "session_round_trips", "objects").ok()?;
+            let before = object_trips(&mut client)?;
             let lock = "SELECT pg_try_advisory_xact_lock(2147483647, 2147483647)";
             client.batch_execute(lock).ok()?;
-            (trips(&mut client, "session_round_trips", "objects").ok()? == before).then_some(())
+            (object_trips(&mut client)? == before).then_some(())
         };
         wait_for(PATIENCE, is_home).unwrap_or_else(|| panic!("member {home} gets no locks"));
     }
@@ -49,7 +64,8 @@ impl TestGroup {
     /// A member that is the home of everything takes none.
     pub fn row_trips(&self, member: usize) -> i64 {
         watch(self.member(member).expect("member"), "postgres")
-            .and_then(|mut client| trips(&mut client, "round_trips", "rows"))
+            .and_then(|mut client| client.query_one(&row_trips("round_trips"), &[]))
             .unwrap_or_else(|e| panic!("round trips of member {member}: {e:?}"))
+            .get(0)
     }
 }

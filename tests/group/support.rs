@@ -1,7 +1,7 @@
 //! A group of servers for one test, removed when the test ends.
 
 #[path = "away.rs"]
-mod away;
+pub mod away;
 #[path = "ports.rs"]
 mod ports;
 

@@ -1,18 +1,9 @@
 //! Runs statements away from their locks, and checks that they were. `tests/matrix` shares this.
 
+pub use crate::support::away::{is_on, row_trips};
+
 /// With fewer writes, their share says nothing.
 const MIN_WRITES: u64 = 20;
-
-/// Whether a suite keeps the lead and all homes on one member, and its statements on the others.
-pub fn is_on() -> bool {
-    std::env::var_os("PGR_ON_LEADER").is_none()
-}
-
-/// The query for a column of `pg_stat_replication_round_trips`. It counts only requests for rows,
-/// because the home takes none of those.
-pub fn row_trips(column: &str) -> String {
-    format!("SELECT {column} FROM pg_stat_get_replication_round_trips() WHERE purpose = 'rows'")
-}
 
 /// Whether this is a statement that changes rows.
 pub fn is_write(sql: &str) -> bool {

@@ -18,8 +18,6 @@ pub const EPILOGUE: [&str; 2] = [
     "SELECT current_setting('harness.last'), random(); SELECT lastval(); SELECT currval('s')",
     "SELECT nextval('s'), nextval(to_regclass('t_id_seq')), nextval(to_regclass('u_id_seq'))",
 ];
-const TRIPS: &str = "SELECT coalesce(sum(session_round_trips), 0)
-    FROM pg_stat_get_replication_round_trips() WHERE purpose IN ('rows', 'objects', 'sequences')";
 
 #[derive(Clone, PartialEq)]
 pub enum Status {
@@ -48,7 +46,7 @@ pub struct Record {
     pub turns: Vec<Turn>,
     /// For each server. Empty if the script has not come to its end.
     pub tables: Vec<Vec<String>>,
-    /// The round trips of the subject's steps, for locks and sequence values.
+    /// The round trips of the subject's steps, for the locks of rows.
     pub trips: u64,
 }
 
@@ -120,7 +118,8 @@ impl Stage<'_> {
         if self.expected.is_none() {
             return Ok(0);
         }
-        let count = self.actor(Role::Subject).client.rows(TRIPS)?.concat();
+        let sql = crate::away::row_trips("session_round_trips");
+        let count = self.actor(Role::Subject).client.rows(&sql)?.concat();
         Ok(count.parse().expect("a count"))
     }
 
