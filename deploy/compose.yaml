@@ -1,4 +1,4 @@
-# Three members, and a balancer at 127.0.0.1:5432. See docs/containers.md.
+# Three members, and a balancer at 127.0.0.1:5432 and 5433. See docs/containers.md.
 x-member: &member
   image: postgres-r
   restart: unless-stopped
@@ -36,6 +36,7 @@ services:
     restart: unless-stopped
     ports:
       - 127.0.0.1:${BALANCER_PORT:-5432}:5432
+      - 127.0.0.1:${BALANCER_HOST_PORT:-5433}:5433
 
 volumes:
   member1:

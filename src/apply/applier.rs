@@ -27,6 +27,8 @@ pub struct Applier<'t> {
     pub(super) memory: &'t Context,
     /// Something was written that the snapshot doesn't show yet.
     pub(super) written: bool,
+    /// The `xmin` of the next rows, if their origin has inserted them frozen.
+    pub(super) frozen_xmin: Option<u32>,
     /// Changes of sequences that wait for the transaction's turn.
     pub(super) sequences: Vec<(Oid, SequenceChange)>,
     /// The schema change that this transaction makes.
@@ -68,6 +70,7 @@ impl<'t> Applier<'t> {
             snapshot,
             memory,
             written: false,
+            frozen_xmin: None,
             sequences: Vec::new(),
             schema: SchemaChange::default(),
             in_order: false,

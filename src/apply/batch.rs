@@ -5,11 +5,14 @@
 //! snapshot is still a prefix of the order. This is done only if one transaction has the same
 //! effect as several: for changes of rows, in tables without triggers that fire, and with at most
 //! one replication origin. If anything goes wrong, each changeset is applied by itself. So it is
-//! while the group has failover slots, whose consumers may go on after any GID on any member. And
-//! a transaction with a group id needs an XID of its own, by which its rows are known.
+//! while the group has failover slots, whose consumers may go on after any GID on any member, and
+//! while anybody may ask this member when each transaction has committed.
+//!
+//! A transaction with a group id needs an XID of its own, by which its rows are known. So each gets
+//! a subtransaction then.
 
 use super::changeset::{self, EntryApplier};
-use super::helper::{Helper, cause};
+use super::helper::Helper;
 use super::mailbox::{self, Request};
 use super::{current, visible};
 use crate::changeset::compress::Opened;
@@ -19,8 +22,9 @@ use crate::changeset::header::FLAG_GROUP_XID;
 use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
-use crate::pg::{crash_mark, elog, shmem, sys, transaction};
-use crate::process::failover;
+use crate::pg::{commit_gid, crash_mark, elog, shmem, sys, transaction};
+use crate::process::{failover, xact_log};
+use crate::xact_log::log::TOGETHER_MAX;
 use std::ffi::CStr;
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all
@@ -34,10 +38,14 @@ impl Helper {
     /// Applies this changeset, together with as many of the next ones as possible.
     pub(super) fn apply_next(&mut self, first: Request) -> Result<()> {
         let gid = first.gid;
-        if gid <= self.alone_until || !first.outline.has_only_rows() || has_failover_slots() {
+        if gid <= self.alone_until
+            || !first.outline.has_only_rows()
+            || mailbox::is_empty()
+            || !may_merge()
+        {
             return self.apply(first);
         }
-        let (Ok(name), Some(_)) = (replorigin_name(&first), without_group_xid(&first)) else {
+        let Ok(name) = replorigin_name(&first) else {
             return self.apply(first);
         };
         let mut dependent = 0;
@@ -64,7 +72,7 @@ impl Helper {
     /// Returns whether all changesets are committed. If not, none is.
     fn apply_together(&mut self, run: &[(&Request, Changeset)]) -> Result<bool> {
         let ((first, _), (last, _)) = (&run[0], &run[run.len() - 1]);
-        current::set_first(Some(first.gid));
+        current::set_first(Some(first));
         let done = self.try_together(run);
         current::set(None);
         current::set_first(None);
@@ -88,20 +96,28 @@ impl Helper {
         // A snapshot that is held during this wait would keep those before from pruning.
         visible::wait_for(first.depends_on.max(self.crashes.last_suspect()), || Ok(()))?;
         // All transactions after the announcement of a slot depend on it.
-        if has_failover_slots() {
-            return Err(PgError::new("55000", "the group has a failover slot"));
+        if !may_merge() {
+            return Err(PgError::new("55000", "there is a replication slot"));
         }
         crash_mark::applies(first.gid, run[run.len() - 1].0.gid);
         let mut shown = shmem::order().shown();
         // Reading ahead takes locks, and only a cause makes their holders give way.
-        current::set(Some(cause(first)));
+        current::apply(first);
         let mut applier = self.begin(first)?;
         applier.read_ahead_for(run.iter().map(|(request, _)| *request))?;
-        transaction::xid()?;
+        let mut xid = transaction::xid()?;
+        let needs_xids = run.iter().any(|(_, changeset)| has_group_xid(changeset));
+        let mut counted = Vec::new();
         let mut origin_session: Option<OriginSession> = None;
         let mut entry_applier = EntryApplier::default();
         for ((request, changeset), opened) in run.iter().zip(&opened) {
-            current::set(Some(cause(request)));
+            if needs_xids && request.gid != first.gid {
+                entry_applier.write_rows(&mut applier)?;
+                xid = transaction::switch_xid()?;
+                applier.catch_up()?;
+            }
+            counted.extend(has_group_xid(changeset).then_some((request.gid, xid)));
+            current::apply(request);
             // `depends_on` is only the highest dependency. If that one is in this batch, others may
             // lie before the batch. So wait for everything before it.
             let depends_on = request.depends_on.min(Gid(first.gid.0 - 1));
@@ -122,17 +138,18 @@ impl Helper {
         }
         entry_applier.finish(&mut applier)?;
         applier.finish()?;
+        transaction::end_xids()?;
+        xact_log::expect_together(run[run.len() - 1].0.gid, counted);
         transaction::commit()
     }
 }
 
-fn without_group_xid(request: &Request) -> Option<Changeset<'_>> {
-    let changeset = changeset::reopen(request).ok();
-    changeset.filter(|changeset| changeset.header().flags & FLAG_GROUP_XID == 0)
+fn has_group_xid(changeset: &Changeset<'_>) -> bool {
+    changeset.header().flags & FLAG_GROUP_XID != 0
 }
 
-fn has_failover_slots() -> bool {
-    !failover::shared().is_empty()
+fn may_merge() -> bool {
+    failover::shared().is_empty() && commit_gid::may_merge()
 }
 
 fn replorigin_name(request: &Request) -> std::result::Result<Option<&CStr>, DecodeError> {
@@ -146,11 +163,15 @@ fn together(given: &[Request]) -> Vec<(&Request, Changeset<'_>)> {
         return Vec::new();
     }
     let mut run = Vec::with_capacity(given.len());
-    let mut bytes = 0;
+    let (mut bytes, mut needs_xids) = (0, false);
     for request in given {
-        let Some(changeset) = without_group_xid(request) else {
+        let Ok(changeset) = changeset::reopen(request) else {
             break;
         };
+        needs_xids |= has_group_xid(&changeset);
+        if needs_xids && run.len() >= TOGETHER_MAX {
+            break;
+        }
         run.push((request, changeset));
         bytes += changeset.entries_bytes();
         if bytes >= ENTRIES_BYTES_MAX {

@@ -172,7 +172,7 @@ fn kind_of(slot: &ProcSlot) -> Option<Kind> {
         Part::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
         Part::Session | Part::Parallel => Some(Kind::Session),
         Part::Autovacuum => Some(Kind::Autovacuum),
-        Part::Deputy | Part::Builder => None,
+        Part::Deputy | Part::Builder | Part::Keeper => None,
     }
 }
 
@@ -180,7 +180,7 @@ fn kind_of(slot: &ProcSlot) -> Option<Kind> {
 /// prevent that. Its decision would come later, so this member would stand still for good.
 fn check_prepared(is_in_way: bool, now: Instant) -> Result<()> {
     let next = shmem::order().shown().next();
-    let is_stuck = is_in_way && current::positions().is_some_and(|(first, _)| first == next);
+    let is_stuck = is_in_way && current::positions().is_some_and(|(first, _)| first.gid == next);
     let since = STUCK
         .take()
         .filter(|(gid, _)| *gid == next)

@@ -12,7 +12,7 @@ use super::rows::NewRow;
 use super::tables::BATCH_ROWS;
 use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
-    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
+    CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
 };
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
@@ -228,6 +228,12 @@ impl<'c> EntryApplier<'c> {
                 notify::set_sender(i32::decoded(content).unwrap_or_default());
                 Ok(())
             }
+            Entry::Message { prefix, content } if prefix == FROZEN => {
+                let xmin = Codec::decoded(content);
+                applier.frozen_xmin =
+                    xmin.ok_or_else(|| internal("a message about frozen rows is damaged"))?;
+                Ok(())
+            }
             Entry::Message { prefix, content } if prefix == INDEX_OIDS => {
                 // No index may be open that gets another OID.
                 applier.tables.replace_files()?;
@@ -297,11 +303,16 @@ impl<'c> EntryApplier<'c> {
         Ok(())
     }
 
-    /// Applies everything that still waits.
-    pub fn finish(&mut self, applier: &mut Applier<'_>) -> Result<()> {
+    /// Writes the rows that still wait. Their index entries may go on waiting.
+    pub fn write_rows(&mut self, applier: &mut Applier<'_>) -> Result<()> {
         self.insert(applier)?;
         self.update(applier)?;
-        applier.finish_run(&mut self.run)?;
+        applier.finish_run(&mut self.run)
+    }
+
+    /// Applies everything that still waits.
+    pub fn finish(&mut self, applier: &mut Applier<'_>) -> Result<()> {
+        self.write_rows(applier)?;
         applier.tables.sorted.insert()
     }
 }

@@ -1,7 +1,7 @@
 //! Which transaction this helper is applying, and whether it has its place in the commit order.
 
-use super::mailbox;
-use crate::ids::Gid;
+use super::mailbox::{self, Request};
+use crate::pg::commit_gid::Commit;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::victim::Cause;
 use std::cell::Cell;
@@ -10,8 +10,10 @@ const GIVES_WAY: &str = "a transaction without a place in the order gives way";
 
 thread_local! {
     static CURRENT: Cell<Option<Cause>> = const { Cell::new(None) };
-    /// The first GID of a batch that is committed together; `None` outside of a batch.
-    static FIRST: Cell<Option<Gid>> = const { Cell::new(None) };
+    /// The last changeset that the current transaction has begun to apply.
+    static LAST: Cell<Option<Commit>> = const { Cell::new(None) };
+    /// The first one of a batch that is committed together; `None` outside of a batch.
+    static FIRST: Cell<Option<Commit>> = const { Cell::new(None) };
     static STAGE: Cell<Stage> = const { Cell::new(Stage::Placed) };
 }
 
@@ -36,15 +38,34 @@ pub fn set(cause: Option<Cause>) {
     CURRENT.set(cause);
 }
 
-/// The first and the last GID that the next commit of this helper covers.
-pub fn positions() -> Option<(Gid, Gid)> {
-    let last = CURRENT.get()?.gid;
+/// The place of a changeset in the order of commits.
+pub(super) fn commit_of(request: &Request) -> Commit {
+    Commit {
+        gid: request.gid,
+        time: request.time,
+    }
+}
+
+/// Notes that this helper applies a changeset which has its place in the order.
+pub(super) fn apply(request: &Request) {
+    LAST.set(Some(commit_of(request)));
+    set(Some(Cause {
+        gid: request.gid,
+        origin: request.origin,
+        relation: 0,
+        is_firm: true,
+    }));
+}
+
+/// The first and the last changeset that the next commit of this helper covers.
+pub fn positions() -> Option<(Commit, Commit)> {
+    let last = CURRENT.get().and(LAST.get())?;
     Some((FIRST.get().unwrap_or(last), last))
 }
 
-/// Begins a batch that is committed together, with its first GID. `None` ends the batch.
-pub fn set_first(first: Option<Gid>) {
-    FIRST.set(first);
+/// Begins a batch that is committed together, with its first changeset. `None` ends the batch.
+pub(super) fn set_first(first: Option<&Request>) {
+    FIRST.set(first.map(commit_of));
 }
 
 /// Whether the current changeset is part of a batch that is committed together.
@@ -79,8 +100,13 @@ pub fn gives_way() -> PgError {
 }
 
 /// Whether this is that error.
+pub fn has_given_way(error: &PgError) -> bool {
+    error.message() == GIVES_WAY
+}
+
+/// Whether it is, and the transaction still has no place in the order.
 pub fn is_giving_way(error: &PgError) -> bool {
-    !is_placed() && error.message() == GIVES_WAY
+    !is_placed() && has_given_way(error)
 }
 
 /// Whether the current transaction has its place in the order.

@@ -95,6 +95,7 @@ fn run(job: &Job, after: Gid) -> Result<()> {
 
 /// Does the work, durably. Called outside of transactions; after an error one may be open.
 pub(super) fn perform(work: Work) -> Result<()> {
+    postponed::settings(work.relation())?.adopt()?;
     maintenance::begin(Upkeep::Concurrent)?;
     // VACUUM marks only rows as visible to all whose commit is on disk.
     flush_all_wal()?;
@@ -121,7 +122,11 @@ pub(super) fn perform(work: Work) -> Result<()> {
     if matches!(work, Work::Build { .. } | Work::Rebuild { .. }) {
         flush_all_wal()?;
     }
-    Ok(())
+    // An attempt that has failed is tidied up, and then made again.
+    match work {
+        Work::Tidy { .. } => Ok(()),
+        _ => postponed::forget_settings(work.relation()),
+    }
 }
 
 /// Has the copy of an index dropped that the process leaves behind. No user would look for it here.

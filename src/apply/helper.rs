@@ -19,7 +19,6 @@ use crate::member::prepared;
 use crate::pg::guard::{self, Result, internal};
 use crate::pg::heap::Context;
 use crate::pg::replorigin::OriginSession;
-use crate::pg::victim::Cause;
 use crate::pg::{self, backend, crash_mark, elog, guc, latch, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::phase::Phase;
@@ -43,6 +42,7 @@ pub fn main(number: u32) -> Result<()> {
     };
     backend::start_helper(database)?;
     channel::attach(true);
+    slot().streams.store(0, Ordering::SeqCst);
     lost_xids::pass()?;
     visible::attach(number);
     if number == 0 {
@@ -190,10 +190,9 @@ impl Helper {
         let before = Gid(request.gid.0 - 1).min(self.crashes.last_suspect());
         wait_for(request.depends_on.max(before), || Ok(()))?;
         crash_mark::applies(request.gid, request.gid);
-        let cause = cause(&request);
         let done = loop {
             let kept = !self.tables.is_empty();
-            current::set(Some(cause));
+            current::apply(&request);
             set_aside::take_failed();
             let done = self.attempt(&request);
             current::set(None);
@@ -266,7 +265,7 @@ impl Helper {
             }
         };
         // Backends that use the index must give way, as they do for a changeset.
-        current::set(Some(cause(request)));
+        current::apply(request);
         let done = self
             .begin(request)
             .map(drop)
@@ -324,14 +323,14 @@ impl Helper {
     /// Rolls back the current transaction, and closes all tables.
     pub(super) fn roll_back(&mut self) -> Result<()> {
         let settled = self.tables.settle_files();
-        transaction::abort()?;
+        backend::abort_all()?;
         self.tables.forget()?;
         settled
     }
 
     /// Commits an empty transaction that has the GID of a changeset.
     fn pass_turn(&mut self, request: &Request) -> Result<()> {
-        current::set(Some(cause(request)));
+        current::apply(request);
         let applier = self.begin(request)?;
         transaction::xid()?;
         applier.finish()?;
@@ -383,30 +382,19 @@ fn failed(request: &Request, sqlstate: &str, message: &str) -> Result<()> {
     send(ToCoordinator::HelperFailed { gid, sqlstate })
 }
 
-/// The transaction to which others must give way.
-pub(super) fn cause(request: &Request) -> Cause {
-    Cause {
-        gid: request.gid,
-        origin: request.origin,
-        relation: 0,
-        is_firm: true,
-    }
-}
-
 /// The last step of a helper before its commit record: waits for the commit turn.
 pub fn pre_commit() -> Result<bool> {
     let Some((first, last)) = current::positions() else {
         return Ok(true);
     };
+    let gid = first.gid;
     latch::fail_point(c"replication-apply")?;
     let logged = &shmem::order().logged;
-    commit_order::wait_for_turn(logged, first).until(|| {
-        if logged.passed() >= first {
-            return Err(internal(format!(
-                "transaction {first} is committed already"
-            )));
+    commit_order::wait_for_turn(logged, gid).until(|| {
+        if logged.passed() >= gid {
+            return Err(internal(format!("transaction {gid} is committed already")));
         }
-        Ok(commit_order::has_turn(logged, first))
+        Ok(commit_order::has_turn(logged, gid))
     })?;
     notify::queue_ordered(&mut 0)?;
     notify::set_sender(0);

@@ -1,11 +1,13 @@
 //! Maintenance that this member does after the others: because it was away or sick, or because it
 //! concerns a catalog. The process of `rebuild.rs` does it.
 
+use crate::codec::Codec;
 use crate::datadir::postponed::Postponed;
 use crate::locks::job::Work;
 use crate::member::index_builder;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, shmem};
+use crate::pg::settings::Settings;
+use crate::pg::{backend, relation, shmem};
 use std::io;
 use std::path::Path;
 
@@ -29,6 +31,27 @@ pub(super) fn add(work: Work) -> Result<()> {
     index_builder::begin(backend::database())
 }
 
+/// Keeps the settings of a session until the work on a relation is done that it has asked for.
+pub(super) fn keep_settings(relation: u32, settings: &Settings) -> Result<()> {
+    let is_index = relation::persistence_and_kind(relation)?.1 == b'i';
+    with(backend::database(), |queue| {
+        queue.set_settings(relation, &settings.encoded(), is_index)
+    })
+}
+
+/// Those settings. There are none if no session has asked for the work.
+pub(super) fn settings(relation: u32) -> Result<Settings> {
+    let stored = with(backend::database(), |queue| queue.settings(relation))?;
+    Ok(stored
+        .and_then(|bytes| Settings::decoded(&bytes))
+        .unwrap_or_default())
+}
+
+/// Forgets them.
+pub(super) fn forget_settings(relation: u32) -> Result<()> {
+    with(backend::database(), |queue| queue.forget_settings(relation))
+}
+
 /// All work there.
 pub(super) fn list() -> Result<Vec<Work>> {
     with(backend::database(), Postponed::list)
@@ -50,6 +73,11 @@ pub(super) fn forget(database: u32) -> Result<()> {
 pub(super) fn inherit(database: u32, template: u32) -> Result<()> {
     for work in with(template, Postponed::list)? {
         with(database, |queue| queue.add(work))?;
+        if let Some(settings) = with(template, |queue| queue.settings(work.relation()))? {
+            with(database, |queue| {
+                queue.set_settings(work.relation(), &settings, true)
+            })?;
+        }
     }
     Ok(())
 }

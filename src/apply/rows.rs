@@ -60,6 +60,11 @@ impl Applier<'_> {
     fn insert_rows<'a>(&mut self, oid: u32, rows: impl Iterator<Item = NewRow<'a>>) -> Result<()> {
         let mut rows = rows.fuse();
         let has_triggers = self.tables.get(oid)?.has_triggers;
+        // This member may have failed to repeat the CLUSTER that gave the origin its new file.
+        let frozen_xmin = match self.frozen_xmin {
+            Some(xmin) if heap::has_new_file(self.tables.get(oid)?.handle)? => Some(xmin),
+            _ => None,
+        };
         let together = if has_triggers { 1 } else { BATCH_ROWS };
         loop {
             let (mut batch, mut indexes, mut bytes) = (PerRow::new(), PerRow::new(), 0);
@@ -95,14 +100,17 @@ impl Applier<'_> {
             let single = (n == 1)
                 .then(|| heap::slot_tuple(table.slots[0]))
                 .transpose()?;
-            if let Some(tuple) = single {
+            if let Some(xmin) = frozen_xmin {
+                heap::insert_frozen(table.handle, &mut table.slots[..n], cid, xmin)?;
+            } else if let Some(tuple) = single {
                 heap::insert(table.handle, tuple, cid)?;
                 heap::slot_store(table.slots[0], tuple)?;
             } else {
                 heap::insert_many(table.handle, &mut table.slots[..n], cid)?;
             }
             insert_index_entries(self.tables.with_sorted(oid), &indexes, Indexes::All, None)?;
-            if let Some(tuple) = single.filter(|_| has_triggers) {
+            if has_triggers {
+                let tuple = heap::slot_tuple(self.tables.get(oid)?.slots[0])?;
                 self.fire(oid, When::After, Event::Insert(tuple))?;
             }
             row_hashes::inserted(oid, n);

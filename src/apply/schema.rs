@@ -11,9 +11,9 @@ mod temporary_schema;
 mod unlogged;
 
 use super::applier::Applier;
-use super::current;
 use super::new_version::Update;
 use super::set_aside::{self, Failed};
+use super::{current, postponed};
 use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
 use crate::changeset::schema::SchemaStep;
@@ -240,6 +240,7 @@ impl Applier<'_> {
             if oid == sys::AttributeRelationId && change.dropped.insert(relation) {
                 change.local.before_drop(relation)?;
                 schema::forget_relation(relation)?;
+                postponed::forget_settings(relation)?;
             } else if oid == sys::AuthIdRelationId {
                 change
                     .local
@@ -253,6 +254,19 @@ impl Applier<'_> {
             Ok(found || may_differ(catalog) || is_of_large_object)
         })?;
         check_found(oid, found)
+    }
+
+    /// Sets an index aside, to be built in the background with the origin's settings. Returns false
+    /// if it holds the identity of rows.
+    fn build_later(&self, index: u32) -> Result<bool> {
+        if rebuild::set_aside(index)?.is_none() {
+            return Ok(false);
+        }
+        if !self.schema.settings.is_empty() {
+            postponed::keep_settings(index, &self.schema.settings)?;
+        }
+        set_aside::leave_work();
+        Ok(true)
     }
 
     /// Does a step of a schema change.
@@ -326,8 +340,7 @@ impl Applier<'_> {
                             && holds_up
                             && rebuild::pages(table)? > INDEX_BUILD_PAGES_MAX
                     {
-                        if rebuild::set_aside(index.0)?.is_some() {
-                            set_aside::leave_work();
+                        if self.build_later(index.0)? {
                             return Ok(());
                         }
                         if is_unbuilt {
@@ -337,7 +350,7 @@ impl Applier<'_> {
                     }
                     let settings = &self.schema.settings;
                     set_aside::watch(Failed::Build(index.0), || {
-                        schema::with_settings(table, settings, || {
+                        settings.within(|| {
                             let info = heap::as_owner(table, || Info::of(handle))?;
                             schema::build_index(table, handle, info, again)
                         })
@@ -355,7 +368,7 @@ impl Applier<'_> {
                 with_open(table.0, sys::AccessExclusiveLock, schema::clear_missing)
             }
             SchemaStep::Setting { assignment } => {
-                self.schema.settings.push(assignment.to_owned());
+                self.schema.settings.add(assignment);
                 Ok(())
             }
             SchemaStep::Invalidate { relation } => schema::invalidate(relation.0),

@@ -4,7 +4,7 @@
 //! holds up everybody who comes later. Only a schema change waits, as it does at its origin.
 
 use super::changeset::damaged;
-use crate::capture::message::{MAINTENANCE, is_reserved};
+use crate::capture::message::{FROZEN, MAINTENANCE, is_reserved};
 use crate::capture::relation::{is_catalog, is_truncated};
 use crate::capture::subscription;
 use crate::changeset::entry::{Entries, Entry};
@@ -53,7 +53,8 @@ impl Needs {
                     needs.has_lasting_effects |= subscription::is_catalog(oid.0);
                 }
                 Entry::Message { prefix, .. } => {
-                    needs.has_lasting_effects |= is_reserved(prefix) && prefix != MAINTENANCE;
+                    needs.has_lasting_effects |=
+                        is_reserved(prefix) && ![FROZEN, MAINTENANCE].contains(&prefix);
                 }
                 Entry::Sequence { .. } => needs.changes_sequences = true,
                 _ => {}

@@ -22,13 +22,14 @@ use super::changeset::{self, apply_entries, change_sequences, damaged, open_frag
 use super::current::{self, Stage, gives_way};
 use super::helper::Helper;
 use super::mailbox::{self, Request, next, send};
+use super::set_aside::{self, Failed};
 use super::stream_needs::{Needs, StreamLock};
-use super::{rebuild, set_aside, two_phase, visible};
+use super::{rebuild, two_phase, visible};
 use crate::changeset::compress::Opened;
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{Counted, fragment_head};
-use crate::ids::{Gid, MemberId};
-use crate::pg::guard::Result;
+use crate::ids::{Gid, MemberId, Oid};
+use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
 use crate::pg::{deputy, locks, sys, transaction};
@@ -36,6 +37,7 @@ use crate::process::channel::{set_phase, slot};
 use crate::process::phase::Phase;
 use crate::process::wait::Wait;
 use crate::shmem::imsg::message::{ToCoordinator, ToHelper};
+use crate::worker::inquiry;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -75,18 +77,27 @@ impl Helper {
     /// commits it at its turn.
     pub(super) fn apply_stream(&mut self, first: u64, origin: MemberId) -> Result<()> {
         let mut turn = None;
+        set_aside::take_failed();
         current::set_stage(Stage::StreamingState);
+        slot().streams.store(1, Ordering::SeqCst);
         let done = self.try_stream(first, origin, &mut turn);
         current::set_stage(Stage::Placed);
         current::set(None);
         if let (Ok(true), Some(request)) = (&done, &turn) {
+            slot().streams.store(0, Ordering::SeqCst);
             if set_aside::take_work() {
                 rebuild::go_on()?;
             }
             return self.committed(std::iter::once(request));
         }
+        let objection = done.err().and_then(|error| failed_build(&error));
         self.roll_back()?;
+        slot().streams.store(0, Ordering::SeqCst);
         set_aside::take_work();
+        if let Some((index, objection)) = objection.filter(|_| turn.is_none()) {
+            // The origin waits for the end of this stream, and then finds the answer.
+            inquiry::object(Oid(index), objection);
+        }
         match turn {
             Some(request) => self.apply(request),
             None => send(ToCoordinator::StreamEnded { first }),
@@ -172,12 +183,7 @@ impl Helper {
         };
         // From here on the transaction has its place in the order, and higher GIDs give way to it.
         current::set_stage(Stage::Placed);
-        current::set(Some(Cause {
-            gid: request.gid,
-            origin: request.origin,
-            relation: 0,
-            is_firm: true,
-        }));
+        current::apply(request);
         slot().gid.store(request.gid.0, Ordering::SeqCst);
         set_phase(Phase::Certified);
         visible::wait_for(request.depends_on, || Ok(()))?;
@@ -204,6 +210,16 @@ impl Helper {
         self.conclude(request, &changeset)?;
         Ok(true)
     }
+}
+
+/// The index that could not be built, with the SQLSTATE and the message, if that is the error.
+fn failed_build(error: &PgError) -> Option<(u32, (String, String))> {
+    let Some(Failed::Build(index)) = set_aside::take_failed() else {
+        return None;
+    };
+    let is_interrupted =
+        current::has_given_way(error) || ["40", "57"].contains(&&error.sqlstate()[..2]);
+    (!is_interrupted).then(|| (index, (error.sqlstate(), error.message())))
 }
 
 impl Fragment {

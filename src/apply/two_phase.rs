@@ -96,7 +96,8 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             await_turn(request.gid)?;
             xact_log::before_finish(found.xid, true)?;
             fresh::announce_invalidations(request.gid)?;
-            commit_order::enter(request.gid, request.gid);
+            let commit = current::commit_of(request);
+            commit_order::enter(commit, commit);
             two_phase::finish(&name, true).inspect_err(|_| commit_order::withdraw(request.gid))?;
             current::set(None);
             transaction::commit().map(|()| true)

@@ -11,7 +11,7 @@ use super::{
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
-use crate::pg::{extensions, replorigin, sys};
+use crate::pg::{extensions, replorigin, shmem, sys};
 
 /// The change of a row.
 #[derive(Clone, Copy)]
@@ -44,7 +44,10 @@ pub(super) fn is_sent(
     let is_announced = scope == Scope::Schema || subscription::is_captured(catalog);
     let is_deleted = matches!(change, Change::Delete(_));
     let (Change::Insert(tuple) | Change::Update(_, tuple) | Change::Delete(tuple)) = change;
-    // An origin that a function creates tracks what this server has received.
+    // With earlier defaults, an origin that a function creates or drops is this server's own.
+    if catalog == replorigin::CATALOG && !is_announced && shmem::board().has_current_edition() {
+        return schema::enter().map(|()| true);
+    }
     if catalog == replorigin::CATALOG
         || subscription::is_catalog(catalog) && replorigin::is_subscriber()
     {

@@ -7,8 +7,8 @@ use super::row_keys::{KeyOf, evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use super::{
-    catalog_locks, entries, roles, row_hashes, row_locks, schema, serializable, subscription,
-    table_lock, trigger,
+    catalog_locks, entries, frozen, roles, row_hashes, row_locks, schema, serializable,
+    subscription, table_lock, trigger,
 };
 use crate::changeset::LockMode;
 use crate::changeset::entry::IndexEntries;
@@ -165,6 +165,7 @@ fn insert_rows(
     };
     let evaluator = Evaluator::new(rel, relation.definitions.as_ref())?;
     for i in rows {
+        frozen::before_row(stored(i))?;
         let evaluator = evaluator.as_ref();
         with_scratch(|s| insert_row(rel, &relation, evaluator, stored(i), || original(i), s))?;
     }

@@ -5,6 +5,7 @@ use super::{schema, transaction};
 use crate::codec::{Codec, variants};
 use crate::locks::job::Work;
 use crate::pg::guard::Result;
+use crate::pg::settings::Settings;
 
 /// The content of a message with the prefix [`MAINTENANCE`].
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub enum Message {
     Statistic { is_extended: bool, tuple: Vec<u8> },
     /// Work for each member that has not done the job with this id.
     Due { id: u64, work: Work },
+    /// The settings of a session, for the work on this table or index that it delegates next.
+    Context { relation: u32, settings: Settings },
 }
 
 variants!(Message {
@@ -34,6 +37,7 @@ variants!(Message {
     3 => Size { table, relation, rows, pages },
     4 => Statistic { is_extended, tuple },
     5 => Due { id, work },
+    6 => Context { relation, settings },
 });
 
 /// Appends a message to the changeset of the current transaction.
@@ -42,6 +46,9 @@ pub fn append(message: &Message) -> Result<()> {
     if matches!(message, Message::Reindex { .. } | Message::Rewrite { .. }) {
         transaction::changes_schema();
         schema::add_settings()?;
+    }
+    if let Message::Reindex { index, .. } = message {
+        schema::builds_ahead(*index);
     }
     transaction::append(|builder| builder.message(MAINTENANCE, &message.encoded()))
 }

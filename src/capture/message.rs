@@ -28,6 +28,8 @@ pub const MAINTENANCE: &CStr = c"postgres_r maintenance";
 pub const EXPORTS: &CStr = c"postgres_r exports";
 /// Prefix of the message with the group PID of a session that notifies. No session can send one.
 pub const NOTIFIER: &CStr = c"postgres_r notifier";
+/// Prefix of messages about frozen rows (`frozen.rs`). No session can send one.
+pub const FROZEN: &CStr = c"postgres_r frozen rows";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
@@ -41,6 +43,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         MAINTENANCE,
         EXPORTS,
         NOTIFIER,
+        FROZEN,
         pins::PREFIX,
         xact_log::message::PREFIX,
     ]

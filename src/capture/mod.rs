@@ -15,6 +15,8 @@ pub mod entries;
 #[cfg(feature = "server")]
 pub mod evaluate;
 #[cfg(feature = "server")]
+pub mod frozen;
+#[cfg(feature = "server")]
 pub mod invalidation;
 #[cfg(feature = "server")]
 pub mod large_object;

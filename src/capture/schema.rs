@@ -10,16 +10,22 @@ use super::transaction::{self, KeyUse, keeps};
 use super::{invalidation, server_objects, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
+use crate::coordinator::message::feature;
 use crate::ids::{Gid, Oid};
 use crate::limits::INDEX_AHEAD_PAGES;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, group_locks, library, locks, rebuild, replorigin, shmem, sys, tuple};
+use crate::pg::settings::Settings;
+use crate::pg::{
+    backend, group_locks, guess, library, locks, rebuild, replorigin, shmem, sys, tuple,
+};
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_LOCK_ONLY;
-use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE};
+use crate::writeset::table_mode::{
+    ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE,
+};
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
@@ -41,6 +47,10 @@ struct State {
     named: HashSet<u32>,
     /// Libraries of new functions, for [`take_libraries`].
     libraries: Vec<CString>,
+    /// Settings that it has named since the last rollback.
+    settings: Settings,
+    /// For [`take_built_ahead`].
+    built_ahead: Vec<(u32, Gid)>,
 }
 
 thread_local! {
@@ -55,7 +65,10 @@ fn with<T>(f: impl FnOnce(&mut State) -> T) -> T {
 
 /// Called when a subtransaction was rolled back.
 pub fn subtransaction_aborted() {
-    with(|state| state.named.clear());
+    with(|state| {
+        state.named.clear();
+        state.settings = Settings::default();
+    });
     invalidation::forget();
 }
 
@@ -126,9 +139,10 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
                 },
             )
         };
-        if mode == SHARE_UPDATE_EXCLUSIVE && shmem::board().has_new_defaults() {
-            // It conflicts with itself, but not with an update of the object's row, which has the
-            // same key.
+        if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode) && shmem::board().has_new_defaults()
+        {
+            // These conflict with each other, but neither with those who refer to the object, nor
+            // with an update of its row, which has the same key.
             key(hash, LockMode::KeyShare)?;
             key(!hash, LockMode::Update)?;
         } else {
@@ -318,12 +332,17 @@ pub fn file_kept(file: u32) -> Result<()> {
     step(SchemaStep::KeepFile { file })
 }
 
-/// Captures that an index is about to be built. Returns whether that takes other members some time.
+/// Captures that an index is about to be built. Returns whether other members should begin at once,
+/// because it takes them some time or may fail there.
 pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
     if !sends(relation::oid(index))? {
         return Ok(false);
     }
-    if schema::is_computed(index) {
+    let pages = rebuild::pages(table)?;
+    let runs_foreign_code = schema::has_own_method(index)
+        || pages > 0 && (schema::is_computed(index) || !guess::is_inert(index)?);
+    // Other members may have rows in a local unlogged table.
+    if pages > 0 || runs_foreign_code || schema::is_computed(index) {
         add_settings()?;
     }
     step(SchemaStep::BuildIndex {
@@ -331,12 +350,36 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         index: Oid(relation::oid(index)),
         again,
     })?;
-    Ok(rebuild::pages(table)? > INDEX_AHEAD_PAGES)
+    let is_ahead =
+        pages > INDEX_AHEAD_PAGES || runs_foreign_code && shmem::board().has_new_defaults();
+    if is_ahead {
+        builds_ahead(relation::oid(index));
+    }
+    Ok(is_ahead)
 }
 
-/// Adds the settings that functions of an index may read.
+/// Notes that other members build an index before the transaction commits.
+pub(super) fn builds_ahead(index: u32) {
+    with(|state| state.built_ahead.push((index, transaction::now())));
+}
+
+/// Those indexes, each with the GID that this member showed before the others heard of it.
+pub fn take_built_ahead() -> Vec<(u32, Gid)> {
+    STATE.with(|state| {
+        let mut state = state.borrow_mut();
+        state
+            .as_mut()
+            .map_or_else(Vec::new, |state| std::mem::take(&mut state.built_ahead))
+    })
+}
+
+/// Adds the settings of the session that the changeset does not have yet.
 pub(super) fn add_settings() -> Result<()> {
-    (schema::settings()?.iter()).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))
+    let settings = Settings::of_session(shmem::group().all_have(feature::ALL_SETTINGS))?;
+    let sent = with(|state| std::mem::take(&mut state.settings));
+    (settings.since(&sent)).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))?;
+    with(|state| state.settings = settings);
+    Ok(())
 }
 
 /// Tells all members that this one has built a new index, or why it could not. It had committed

@@ -521,6 +521,11 @@ impl Pending {
         append_to(&mut self.builder, |b| b.key(key))
     }
 
+    /// Adds a key.
+    pub fn add_key(&mut self, key: Key) -> Result<()> {
+        append_to(&mut self.builder, |b| b.key(key))
+    }
+
     /// Adds the keys of everything that a SERIALIZABLE transaction has read.
     pub fn add_reads(&mut self) -> Result<()> {
         for key in serializable::take() {

@@ -33,6 +33,9 @@ pub const FLAG_STRICT: u16 = 256;
 pub const FLAG_PLAIN: u16 = 512;
 /// The changeset changes the log of group ids (`xact_log/message.rs`).
 pub const FLAG_GROUP_XID: u16 = 1024;
+/// The commit gets a later time than every earlier one with this flag. Without it, it gets
+/// [`Header::commit_ts`].
+pub const FLAG_RISING_TIME: u16 = 2048;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -43,7 +46,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_PINS
     | FLAG_STRICT
     | FLAG_PLAIN
-    | FLAG_GROUP_XID;
+    | FLAG_GROUP_XID
+    | FLAG_RISING_TIME;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 
@@ -85,7 +89,8 @@ pub struct Header {
     pub xid: u64,
     /// Last committed GID of the origin at the time of the multicast.
     pub snapshot_gid: Gid,
-    /// Time at which the commit began on the origin, as a `TimestampTz`.
+    /// Time at which the commit began, as a `TimestampTz`. The origin corrects its clock by those
+    /// of the other members.
     pub commit_ts: i64,
     /// The replicated database.
     pub database: Oid,

@@ -6,18 +6,20 @@
 //! nobody can connect to the database. What belongs to the whole server, such as roles, is taken
 //! over by its name. Then the server joins the group as any other copy does.
 
+use super::provider;
 use super::start_stop::{self, Claim};
 use crate::coordinator::message::feature;
 use crate::datadir::database_list::List;
 use crate::datadir::group_file::State;
 use crate::group_state::{GroupState, MemberRole};
-use crate::ids::{Gid, GroupId, Oid};
+use crate::ids::{Gid, GroupId, MemberId, Oid};
 use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys, xact_log};
+use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys, transaction, xact_log};
 use crate::process::databases;
 use crate::process::wait::{Topic, Wait};
+use crate::xact_log::id::Number;
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 use stream::{Stream, connect};
@@ -58,6 +60,8 @@ struct Begun {
     snapshot: String,
     /// `last_value` and `is_called` of each sequence.
     sequences: HashMap<u32, (i64, bool)>,
+    /// The last group id, and the open ones with their members.
+    group_xids: Option<(Number, Vec<(Number, MemberId)>)>,
     invitation: String,
 }
 
@@ -94,6 +98,25 @@ fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
         let message = "members of an earlier release can't work with a database that another server has accepted";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
+    if xact_log::exists() && features < feature::FROZEN_ROWS.into() {
+        let message =
+            "a server that has had group ids can't accept a database from an earlier release";
+        return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
+    }
+    let group_xids = |text: &str| {
+        let words = text.strip_prefix(provider::GROUP_XIDS)?.split_whitespace();
+        let numbers: Vec<u64> = words
+            .map(str::parse)
+            .collect::<std::result::Result<_, _>>()
+            .ok()?;
+        let (last, open) = numbers.split_first()?;
+        let open = open.as_chunks().0.iter();
+        Some((
+            *last,
+            open.map(|[number, member]| (*number, MemberId(*member as u16)))
+                .collect(),
+        ))
+    };
     let sequence = |text: &str| {
         let mut words = text.split(' ');
         let oid = words.next()?.parse().ok()?;
@@ -109,6 +132,7 @@ fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
         },
         snapshot: snapshot.clone(),
         sequences: sequences.split(',').filter_map(sequence).collect(),
+        group_xids: sequences.split(',').find_map(group_xids),
         invitation: invitation.clone(),
     })
 }
@@ -125,12 +149,6 @@ fn check_alike(remote: &Remote, name: &str) -> Result<()> {
     if Some(of_provider(CATALOG_VERSION)?) != query::first(CATALOG_VERSION)? {
         let message = "this server and the members of the group have different catalogs";
         return Err(PgError::new("0A000", message).hint("Install the same release everywhere."));
-    }
-    // It would go on counting from its own last id.
-    if xact_log::exists() {
-        let message = "this server has used \"replication_group_xids\" in another group";
-        return Err(PgError::new("0A000", message)
-            .hint("Add the member with pgr join, or from a base backup."));
     }
     let first = of_provider(FIRST_SUPERUSER)?;
     if Some(&first) != query::first(FIRST_SUPERUSER)?.as_ref() {
@@ -200,6 +218,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
     copy::close_database()?;
     catalogs::replace(&stream)?;
     fill_sequences(&begun)?;
+    adopt_group_xids(&begun)?;
     drop(stream);
     start_stop::next_transaction()?;
     copy_rows(&begun, remote).inspect_err(|_| {
@@ -243,6 +262,15 @@ fn copy_rows(begun: &Begun, remote: Remote) -> Result<()> {
     // Check that the provider's transaction survived. A replicated TRUNCATE or rewrite aborts it,
     // which invalidates the copy.
     remote.rows::<1>("SELECT 1").map(drop)
+}
+
+/// Lets this server count group ids as the provider does, whatever it has counted before.
+fn adopt_group_xids(begun: &Begun) -> Result<()> {
+    if begun.group_xids.is_some() || xact_log::exists() {
+        let (last, open) = begun.group_xids.clone().unwrap_or_default();
+        xact_log::LOG.adopt(last, &open, transaction::xid()? as u32);
+    }
+    Ok(())
 }
 
 /// Writes the first tuples of all sequences. Those that are not replicated begin anew.

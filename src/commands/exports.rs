@@ -19,6 +19,7 @@ use crate::worker::{barrier, fresh};
 use crate::writeset::table_mode::ROW_EXCLUSIVE;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long an exporter waits until its member has come to the message.
@@ -70,7 +71,7 @@ fn is_unused() -> Result<bool> {
     if !snapshots::is_bare_query() {
         return Ok(false);
     }
-    if !transaction::has_one_snapshot() {
+    if !transaction::has_one_snapshot() && snapshots::only_exports() {
         return Ok(true);
     }
     // Whoever has read a table keeps a weak lock on it, unless a subtransaction was rolled back.
@@ -121,6 +122,8 @@ fn take_everywhere() -> Result<Option<Taken>> {
         return Ok(None);
     };
     OWN.with(|own| own.borrow_mut().push(export));
+    export.member.store(shmem::group().me().0.into(), SeqCst);
+    export.set_holder(shmem::my_slot());
     let taken = take_in_order(export)?;
     if taken.is_none() {
         end_last();
@@ -176,6 +179,7 @@ pub fn end() {
     while end_last() {}
     SHARED.set(Gid::ZERO);
     snapshots::set_fixed(false);
+    snapshots::set_remote(false);
 }
 
 /// This server's file of the snapshot with a name. If there is no such file, PostgreSQL says so.
@@ -204,6 +208,7 @@ pub fn file(text: &str) -> Result<String> {
         .until(|| Ok(kept().is_none_or(|file| !file.is_empty())))?;
     fresh::await_invalidations()?;
     transaction::accept_invalidations()?;
+    snapshots::set_remote(true);
     kept().filter(|file| !file.is_empty()).ok_or_else(|| {
         PgError::new("42704", format!("snapshot \"{text}\" does not exist")).detail(format!(
             "Its transaction on member {member} of the replication group has ended, or this member has missed the export."

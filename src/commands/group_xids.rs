@@ -2,17 +2,23 @@
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
-use crate::pg::{copy, shmem, snapshots};
+use crate::pg::{copy, shmem, snapshots, transaction};
 use crate::process::membership;
 use crate::process::xact_log::number_of;
 use crate::shmem::imsg::message::ToCoordinator;
 use crate::worker::{barrier, group_xid};
 use crate::xact_log::entry::State;
 use crate::xact_log::id::{self, Number};
+use std::cell::Cell;
 use std::ffi::CStr;
 
 /// `FrozenTransactionId`.
 const FROZEN: u32 = 2;
+
+thread_local! {
+    /// The local id of the last transaction that has called `age()`, and the number of age 0 in it.
+    static AGE_BASE: Cell<(u32, Number)> = const { Cell::new((0, 0)) };
+}
 
 /// The column `xmin` of a row that is not frozen. `is_own`: the current transaction has written it.
 pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
@@ -25,7 +31,17 @@ pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
 
 /// `pg_current_snapshot()`: `xmin`, `xmax`, and the ids that are running.
 pub fn snapshot() -> Result<Vec<u64>> {
-    let snapshot = LOG.snapshot(&copy::active_snapshot())?;
+    let mut snapshot = LOG.snapshot(&copy::active_snapshot())?;
+    // A ROLLBACK does not wait for its message.
+    let rolled_back = group_xid::rolled_back();
+    snapshot
+        .running
+        .retain(|number| Some(*number) != rolled_back);
+    snapshot.xmin = snapshot.running.first().copied().unwrap_or(snapshot.xmax);
+    // As on one server, the transaction's own id counts only for xmin.
+    snapshot
+        .running
+        .retain(|number| Some(*number) != group_xid::opened());
     let numbers = [snapshot.xmin, snapshot.xmax].into_iter();
     Ok(numbers.chain(snapshot.running).map(id::xid8).collect())
 }
@@ -72,7 +88,12 @@ pub fn committing_xid(shown: u32) -> Result<u32> {
 /// `age()`. Monitors pass it `relfrozenxid`, so an XID that this member can have counts as such.
 pub fn age(shown: u32, own_age: i32) -> Result<i32> {
     let last = LOG.head()?.last;
-    let now = group_xid::opened().unwrap_or(last + 1);
+    let transaction = transaction::local_id();
+    let now = match AGE_BASE.get() {
+        (of, now) if of == transaction => now,
+        _ => group_xid::opened().unwrap_or(last + 1),
+    };
+    AGE_BASE.set((transaction, now));
     let number = id::of_xid(shown, last).filter(|_| !xact_log::is_live(shown));
     let age = |number: Number| now.cast_signed() - number.cast_signed();
     Ok(number.map_or(own_age, |n| age(n).try_into().unwrap_or(i32::MAX)))

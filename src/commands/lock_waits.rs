@@ -9,20 +9,27 @@ use crate::locks::request::Question;
 use crate::locks::survey::{Activity, Edge, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
-use crate::pg::{activity, guc, shmem, sys};
+use crate::pg::{activity, elog, guc, shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{databases, membership, pids};
 use crate::shmem::SlotNo;
 use crate::worker::locks::ask;
 use crate::worker::roles;
+use std::cell::Cell;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Longest wait for the end of a session of another member.
+/// Without a timeout, a session waits so long for the end of one of another member. Its next
+/// statement would otherwise often come sooner than that end.
 const END_PATIENCE: Duration = Duration::from_secs(2);
+
+thread_local! {
+    /// The PID for which a signal has just gone through the group.
+    static SIGNALLED: Cell<Option<i32>> = const { Cell::new(None) };
+}
 
 /// The PID by which functions of this member know a session.
 fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
@@ -35,7 +42,7 @@ fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
 }
 
 /// `None` if the group doesn't lock across members. The coordinator can't ask itself.
-fn survey(scope: Scope) -> Result<Option<Findings>> {
+pub(super) fn survey(scope: Scope) -> Result<Option<Findings>> {
     let may_ask =
         shmem::try_shared().is_some() && group_locks::is_session() && shmem::board().is_on();
     Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
@@ -260,13 +267,38 @@ pub fn signal(wanted: i32, terminates: bool) -> Result<bool> {
         pid,
         terminates,
     })?;
-    // The survey follows the signal. PostgreSQL can't wait for the end of a process that is not
-    // here.
-    Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION)
-        .polling()
-        .at_most(END_PATIENCE)
-        .until(|| Ok(find(wanted)?.is_none() || !terminates))?;
+    if terminates {
+        SIGNALLED.set(Some(wanted));
+    } else {
+        // The survey follows the signal, so that has arrived afterwards.
+        find(wanted)?;
+    }
     Ok(true)
+}
+
+/// Whether [`signal`] has just ended the session with this PID.
+pub fn has_terminated(pid: i32) -> bool {
+    SIGNALLED.take() == Some(pid)
+}
+
+/// Waits for the end of that session. Returns the result of `pg_terminate_backend()`.
+pub fn await_end(pid: i32, timeout_ms: u32) -> Result<bool> {
+    let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
+    let has_ended = Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION)
+        .polling()
+        .at_most(timeout.unwrap_or(END_PATIENCE))
+        .until(|| Ok(find(pid)?.is_none()))?;
+    if has_ended || timeout.is_none() {
+        return Ok(true);
+    }
+    let unit = if timeout_ms == 1 {
+        "millisecond"
+    } else {
+        "milliseconds"
+    };
+    let message = format!("backend with PID {pid} did not terminate within {timeout_ms} {unit}");
+    elog::log(sys::WARNING, &message);
+    Ok(false)
 }
 
 /// The errors of signalfuncs.c.

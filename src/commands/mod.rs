@@ -12,6 +12,7 @@ pub mod remove_member;
 pub mod set_gcs;
 pub mod set_leader;
 pub mod set_locks;
+pub mod slot_consumers;
 pub mod start_stop;
 pub mod stat;
 pub mod visit;

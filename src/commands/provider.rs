@@ -6,12 +6,15 @@
 //! piece by piece.
 
 use super::stat::{Rows, null, some};
+use crate::codec::Codec;
+use crate::coordinator::message::feature;
 use crate::coordinator::row_check::Content;
 use crate::ids::Gid;
 use crate::member::{backup, row_check, site};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
 use crate::pg::scan::TableScan;
+use crate::pg::xact_log::LOG;
 use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log};
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};
@@ -27,6 +30,11 @@ const PIECE_BYTES: usize = 4 << 20;
 
 /// Position after the last piece.
 pub const END: u64 = u64::MAX;
+/// Added to a position to ask for the `xmin` of each row, too.
+pub const WITH_XMINS: u64 = 1 << 62;
+/// Begins the item about group ids, which follows those about sequences. It has the last number,
+/// and each open one with its member.
+pub const GROUP_XIDS: &str = "xids";
 
 /// Relations with a content of their own.
 const RELATIONS: &str = "SELECT string_agg(oid::text, ' ') FROM pg_class
@@ -44,7 +52,7 @@ fn check_superuser() -> Result<()> {
 #[derive(Default)]
 struct Begun {
     snapshot: String,
-    /// OID, `last_value` and `is_called` of each sequence.
+    /// OID, `last_value` and `is_called` of each sequence; then [`GROUP_XIDS`].
     sequences: String,
 }
 
@@ -130,10 +138,9 @@ fn begin() -> Result<Begun> {
         return Err(PgError::new("0A000", message)
             .hint("Add the member with pgr join, or from a base backup."));
     }
-    if xact_log::exists() {
-        let message = "cannot copy one database of a replication group that has used \"replication_group_xids\"";
-        return Err(PgError::new("0A000", message)
-            .hint("Add the member with pgr join, or from a base backup."));
+    if xact_log::exists() && !shmem::group().all_have(feature::FROZEN_ROWS) {
+        let message = "cannot copy one database of a replication group that has used \"replication_group_xids\" yet";
+        return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
     // The copy would lack them when they are committed.
     if query::first("SELECT min(gid) FROM pg_prepared_xacts WHERE database = current_database()")?
@@ -158,6 +165,18 @@ fn begin() -> Result<Begun> {
             relation::close(rel, 0)?;
         }
     }
+    if xact_log::exists() {
+        let head = LOG.head()?;
+        let open = LOG.open_among(head.first_open.max(head.floor)..head.last + 1)?;
+        let open = open
+            .iter()
+            .map(|(number, member)| format!(" {number} {member}"));
+        sequences.push(format!(
+            "{GROUP_XIDS} {}{}",
+            head.last,
+            String::from_iter(open)
+        ));
+    }
     Ok(Begun {
         snapshot: copy::export_snapshot()?,
         sequences: sequences.join(","),
@@ -165,9 +184,13 @@ fn begin() -> Result<Begun> {
 }
 
 /// SQL function `pg_replication_copy_rows`. Returns the position of the piece's end, and the rows
-/// after `after`, as the snapshot shows them.
+/// after `after`, as the snapshot shows them. With [`WITH_XMINS`], a list of these precedes them.
 pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
     check_superuser()?;
+    let (mut xmins, after) = (
+        (after & WITH_XMINS != 0).then(Vec::new),
+        after & !WITH_XMINS,
+    );
     let mode = sys::AccessShareLock as i32;
     let Some(rel) = relation::open(relation, mode)? else {
         return Err(guard::internal(format!(
@@ -193,7 +216,11 @@ pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
         }
         memory.reset();
         memory.within(|| {
-            let row = tuple::row(copy::whole(heap::slot_tuple(slot)?, rel)?);
+            let stored = heap::slot_tuple(slot)?;
+            if let Some(xmins) = &mut xmins {
+                xmins.push(xact_log::shown_xmin(stored)?);
+            }
+            let row = tuple::row(copy::whole(stored, rel)?);
             packed::push(&mut packed, &row.bytes());
             Ok::<_, PgError>(())
         })?;
@@ -207,6 +234,7 @@ pub fn rows(relation: u32, after: u64) -> Result<sys::Datum> {
     relation::close(rel, mode)?;
     drop(ManuallyDrop::into_inner(memory));
     let mut piece = position.to_le_bytes().to_vec();
+    xmins.as_ref().inspect(|xmins| xmins.put(&mut piece));
     piece.extend(packed::compress(&packed));
     copy::bytea(&piece)
 }

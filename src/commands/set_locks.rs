@@ -56,7 +56,7 @@ pub fn switch(is_on: bool) -> Result<()> {
 
 /// Gives a group that locks across members the defaults of this release.
 pub fn update() -> Result<()> {
-    order(Question::Update {}, || shmem::board().is_updated())
+    order(Question::Update {}, || shmem::board().has_current_edition())
 }
 
 fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {

@@ -289,6 +289,7 @@ impl Coordinator {
                 return self.verdict(ticket, outcome, out);
             }
         };
+        let time = self.replicated.commit_time(header);
         if header.flags & FLAG_SCHEMA != 0 && changeset.keys().any(concerns_logins) {
             out.push(Effect::LoginsChange(gid));
         }
@@ -336,13 +337,14 @@ impl Coordinator {
                 changeset: bytes,
                 outline,
                 depends_on,
+                time,
                 origin,
                 fragments,
             };
             self.in_flight.pass(gid, passed);
             // A worker that was adopted has its verdict from the earlier coordinator, and no
             // `ticket` here.
-            return self.verdict(ticket, Outcome::Pass { gid }, out);
+            return self.verdict(ticket, Outcome::Pass { gid, time }, out);
         }
         if detached {
             self.verdict(ticket, Outcome::BarrierReached { gid }, out);
@@ -353,6 +355,7 @@ impl Coordinator {
         let work = Work {
             database,
             depends_on,
+            time,
             origin,
             outline,
             removes_files: changeset.may_remove_files(),

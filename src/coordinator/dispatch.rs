@@ -45,6 +45,8 @@ pub struct Work {
     pub database: u32,
     /// Highest lower GID with a conflicting key.
     pub depends_on: Gid,
+    /// Time of its commit.
+    pub time: i64,
     /// Member on which the transaction ran.
     pub origin: MemberId,
     /// What the changeset has.
@@ -430,6 +432,7 @@ impl Dispatch {
         let message = ToHelper::Apply(ApplyRequest {
             gid,
             depends_on: work.depends_on,
+            time: work.time,
             origin: work.origin,
             outline: work.outline,
             changeset: changeset.clone(),

@@ -422,6 +422,8 @@ pub enum Outcome {
     Pass {
         /// GID of the transaction.
         gid: Gid,
+        /// Time of its commit.
+        time: i64,
     },
     /// The transaction conflicts with one that was ordered before it (40001).
     Conflict {

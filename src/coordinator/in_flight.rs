@@ -99,6 +99,8 @@ pub struct Passed {
     pub outline: Outline,
     /// Highest lower GID with a conflicting key.
     pub depends_on: Gid,
+    /// Time of its commit.
+    pub time: i64,
     /// This member.
     pub origin: MemberId,
     /// Places of its fragments in the log.

@@ -152,8 +152,16 @@ pub mod feature {
     pub const NOTIFIERS: u8 = LSN_READINGS;
     /// Transaction ids of the whole group.
     pub const GROUP_XIDS: u8 = 24;
+    /// Commit times that rise with the order.
+    pub const RISING_TIMES: u8 = 25;
+    /// Rows that are inserted frozen, also by ACCEPT REPLICATION with their group ids.
+    pub const FROZEN_ROWS: u8 = RISING_TIMES;
+    /// Deputies that get all settings of their session; settings that only superusers can make.
+    pub const ALL_SETTINGS: u8 = RISING_TIMES;
+    /// Members that tell each other which processes use slots.
+    pub const SLOT_CONSUMERS: u8 = RISING_TIMES;
     /// Newest feature of this release.
-    pub const ALL: u8 = GROUP_XIDS;
+    pub const ALL: u8 = RISING_TIMES;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

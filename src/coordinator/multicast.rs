@@ -164,6 +164,7 @@ impl Coordinator {
                     changeset,
                     outline,
                     depends_on,
+                    time,
                     origin,
                     fragments,
                     ..
@@ -177,6 +178,7 @@ impl Coordinator {
                 let work = Work {
                     database,
                     depends_on,
+                    time,
                     origin,
                     outline,
                     removes_files,

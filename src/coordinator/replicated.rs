@@ -9,7 +9,7 @@ use crate::certifier::pins::{Pins, Refusal, Step};
 use crate::certifier::{self, Certifier, Verdict};
 use crate::changeset::Key;
 use crate::changeset::fragment::{FragmentHead, FragmentList, FragmentsOf};
-use crate::changeset::header::Header;
+use crate::changeset::header::{FLAG_RISING_TIME, Header};
 use crate::codec::Codec;
 use crate::gcs::{Delivery, View};
 use crate::ids::{Gid, MemberId, MessageId};
@@ -23,6 +23,8 @@ const VERSION: u32 = 1;
 const BETWEEN: u32 = 2;
 /// Added to either version if keys are pinned. The pins follow the version.
 const WITH_PINS: u32 = 0x100;
+/// Added once a commit time has had to rise. The last one follows the pins.
+const WITH_TIME: u32 = 0x200;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub struct Replicated {
     pub directory: Directory,
     /// The keys of prepared transactions.
     pub pins: Pins,
+    /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
+    last_time: i64,
 }
 
 /// State of a member in the total order.
@@ -79,6 +83,7 @@ impl Replicated {
             bounds: parameters.open,
             directory: Directory::default(),
             pins: Pins::default(),
+            last_time: 0,
         }
     }
 
@@ -266,6 +271,15 @@ impl Replicated {
         Ok(verdict)
     }
 
+    /// Gives a changeset that has passed the time of its commit.
+    pub fn commit_time(&mut self, header: &Header) -> i64 {
+        if header.flags & FLAG_RISING_TIME == 0 {
+            return header.commit_ts;
+        }
+        self.last_time = header.commit_ts.max(self.last_time.saturating_add(1));
+        self.last_time
+    }
+
     /// Records that the member's reservation has served its purpose, because a changeset that used
     /// it has its verdict.
     pub fn reservation_used(&mut self, member: MemberId) {
@@ -326,11 +340,14 @@ impl Replicated {
     fn encode_as(&self, version: u32, places: &[u64]) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&MAGIC.to_le_bytes());
-        if self.pins.is_empty() {
-            version.put(&mut out);
-        } else {
-            (version | WITH_PINS).put(&mut out);
+        let (has_pins, has_time) = (!self.pins.is_empty(), self.last_time != 0);
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        (version | flag(has_pins, WITH_PINS) | flag(has_time, WITH_TIME)).put(&mut out);
+        if has_pins {
             self.pins.put(&mut out);
+        }
+        if has_time {
+            self.last_time.put(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -382,7 +399,11 @@ impl Replicated {
             Some(_) => Pins::get(from).ok_or_else(damaged)?,
             None => Pins::default(),
         };
-        match version.map(|version| version & !WITH_PINS) {
+        let last_time = match version.filter(|version| version & WITH_TIME != 0) {
+            Some(_) => i64::get(from).ok_or_else(damaged)?,
+            None => 0,
+        };
+        match version.map(|version| version & !(WITH_PINS | WITH_TIME)) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
                 let mut word = || u64::get(from).ok_or_else(damaged);
@@ -399,7 +420,11 @@ impl Replicated {
         if let Some((checkpoint, since)) = places {
             (replicated.checkpoint, replicated.since_checkpoint) = (checkpoint, since);
         }
-        Ok(Replicated { pins, ..replicated })
+        Ok(Replicated {
+            pins,
+            last_time,
+            ..replicated
+        })
     }
 
     fn decode_body(
@@ -456,6 +481,7 @@ impl Replicated {
                     bounds: parameters.open,
                     directory,
                     pins: Pins::default(),
+                    last_time: 0,
                 })
                 .map_err(|error| format!("checkpoint: {error}")),
         )

@@ -295,6 +295,8 @@ impl Supervisor {
         reports
             .pacer
             .set(monitor.pace(at.lag_bound, at.stats.passed, &voters, at.now));
+        let bounds = monitor.time_bounds(self.members.len(), at.now);
+        reports.time_bounds.set(bounds);
         let lowest = monitor
             .max_prepared()
             .map_or(0, |max| max.saturating_add(1));

@@ -6,6 +6,7 @@
 //! A frame is [`FIRST_BYTE`] and the fields of [`Frame`] in their order, little endian. Later
 //! releases may append more.
 
+mod clocks;
 mod fitness;
 mod lag;
 mod pace;
@@ -18,6 +19,7 @@ use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::side::Side;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
+use crate::shmem::clock::Bounds;
 use bytes::{Buf, BufMut, Bytes};
 use fitness::{Fitness, Form};
 use lag::History;
@@ -59,6 +61,8 @@ pub struct Vitals {
     pub collations: ByLibrary<u16>,
     /// Its `max_prepared_transactions`. Earlier releases and witnesses tell none.
     pub max_prepared: Option<u32>,
+    /// What its clock shows, as a `TimestampTz`. It is read after the time of the tick.
+    pub clock: Option<i64>,
 }
 
 impl Vitals {
@@ -100,9 +104,8 @@ impl Frame {
         out.put_u16_le(self.wish.map_or(0, |member| member.0));
         out.put_u64_le(micros(Some(self.sent)));
         out.put_u64_le(micros(self.echo));
-        v.max_prepared
-            .into_iter()
-            .for_each(|max| out.put_u32_le(max));
+        out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
+        v.clock.into_iter().for_each(|time| out.put_i64_le(time));
         out.into()
     }
 
@@ -112,6 +115,7 @@ impl Frame {
         let mut frame = Frame {
             vitals: Vitals {
                 max_prepared: None,
+                clock: None,
                 state: GroupState::from_u32(bytes.try_get_u8().ok()?.into())?,
                 role: MemberRole::from_u8(bytes.try_get_u8().ok()?)?,
                 priority: bytes.try_get_u16_le().ok()?,
@@ -126,7 +130,8 @@ impl Frame {
             sent: time(bytes.try_get_u64_le().ok()?)?,
             echo: time(bytes.try_get_u64_le().ok()?),
         };
-        frame.vitals.max_prepared = bytes.try_get_u32_le().ok();
+        frame.vitals.max_prepared = bytes.try_get_u32_le().ok().filter(|max| *max != u32::MAX);
+        frame.vitals.clock = bytes.try_get_i64_le().ok();
         Some(frame)
     }
 }
@@ -179,6 +184,19 @@ impl Monitor {
             .min()
     }
 
+    /// What time it can be, in a group of so many `members`.
+    #[must_use]
+    pub fn time_bounds(&self, members: usize, now: Time) -> Bounds {
+        let readings = self.heard.values().filter_map(|peer| {
+            Some(clocks::Reading {
+                shown: peer.frame.vitals.clock?,
+                at: peer.at,
+                delay_max: peer.round_trip,
+            })
+        });
+        clocks::agreed(readings, members, now)
+    }
+
     /// Begins an incarnation.
     #[must_use]
     pub fn new(me: MemberId) -> Monitor {
@@ -205,7 +223,7 @@ impl Monitor {
         let leader = leadership.leader.filter(|_| self.led != Some(leadership))?;
         self.own.elections += u64::from(self.led.replace(leadership).is_some());
         self.is_chosen &= leader == self.me;
-        self.writers = Writers::default();
+        self.writers.begin_term(self.own.elections > 0);
         Some(leader)
     }
 

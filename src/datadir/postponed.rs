@@ -2,6 +2,8 @@
 //!
 //! The files are empty, and their names have the work in hexadecimal. So work that is asked for
 //! twice is done once. A base backup has them, because it has the tables that need the work.
+//!
+//! A file `settings-OID` has the settings of the session that has asked for work on a relation.
 
 use crate::codec::Codec;
 use crate::locks::job::Work;
@@ -51,12 +53,41 @@ impl Postponed {
         fs::create_dir_all(&self.0)?;
         File::create(&path)?;
         if matches!(work, Work::Rebuild { .. }) {
-            self.0
-                .ancestors()
-                .take(3)
-                .try_for_each(|folder| File::open(folder)?.sync_all())?;
+            self.flush_folders()?;
         }
         Ok(())
+    }
+
+    fn flush_folders(&self) -> io::Result<()> {
+        let mut folders = self.0.ancestors().take(3);
+        folders.try_for_each(|folder| File::open(folder)?.sync_all())
+    }
+
+    fn settings_path(&self, relation: u32) -> PathBuf {
+        self.0.join(format!("settings-{relation}"))
+    }
+
+    /// Stores the settings for work on a relation. Only an index can be wrong without them, so only
+    /// those are flushed.
+    pub fn set_settings(&self, relation: u32, settings: &[u8], is_index: bool) -> io::Result<()> {
+        let path = self.settings_path(relation);
+        fs::create_dir_all(&self.0)?;
+        fs::write(&path, settings)?;
+        if is_index {
+            File::open(path)?.sync_all()?;
+            self.flush_folders()?;
+        }
+        Ok(())
+    }
+
+    /// Those settings, if there are any.
+    pub fn settings(&self, relation: u32) -> io::Result<Option<Vec<u8>>> {
+        unless_missing(fs::read(self.settings_path(relation)))
+    }
+
+    /// Forgets them.
+    pub fn forget_settings(&self, relation: u32) -> io::Result<()> {
+        unless_missing(fs::remove_file(self.settings_path(relation))).map(drop)
     }
 
     /// All work, in the order of its kinds.
@@ -101,6 +132,8 @@ mod tests {
         [Work::Horizons {}, rebuild, rebuild]
             .into_iter()
             .try_for_each(|work| queue.add(work))?;
+        queue.set_settings(8, b"some", true)?;
+        assert_eq!(queue.settings(8)?.as_deref(), Some(&b"some"[..]));
         assert_eq!(Postponed::of(dir, 6).list()?, []);
         queue.begin(rebuild)?;
         assert_eq!(queue.list()?, [rebuild, Work::Horizons {}]);

@@ -8,7 +8,8 @@ use crate::group_state::{GroupState, HAS_FAILED, MemberRole};
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
-use crate::process::{databases, disks, launchers, membership};
+use crate::process::wait::{Topic, Wait};
+use crate::process::{databases, disks, membership};
 use crate::utility::classify;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
@@ -84,7 +85,9 @@ pub fn gate() -> Result<()> {
     if !databases::is_replicated(mine) {
         return inherited::check_entry(mine);
     }
-    launchers::await_open(|| check_open().is_ok())?;
+    if crate::pg::databases::is_extension_worker() {
+        await_open()?;
+    }
     if let Err(closed) = check_open() {
         // SAFETY: a variable that the postmaster has set.
         let is_upgrade = unsafe { sys::IsBinaryUpgrade };
@@ -110,6 +113,14 @@ pub fn gate() -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Waits until the database is open, unless it never will be. Many workers are started only once.
+fn await_open() -> Result<()> {
+    let stays_closed = || guc::gcs().is_none() || shmem::group().state() == GroupState::Witness;
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_START).woken_by(Topic::Group);
+    crate::pg::databases::mortal(|| wait.until(|| Ok(check_open().is_ok() || stays_closed())))
+        .map(drop)
 }
 
 /// Whether users keep rows in the database of this process.

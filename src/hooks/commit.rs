@@ -17,6 +17,14 @@ pub static mut pgr_commit_gid: sys::xl_xact_repl_gid = sys::xl_xact_repl_gid {
     gid: 0,
 };
 
+/// The time of that GID.
+#[unsafe(no_mangle)]
+pub static mut pgr_last_commit_time: i64 = 0;
+
+/// The time of the first GID, if the record commits several; otherwise 0.
+#[unsafe(no_mangle)]
+pub static mut pgr_first_commit_time: i64 = 0;
+
 /// The transaction is being rolled back here, and a helper commits it. Reset after the rollback.
 #[unsafe(no_mangle)]
 pub static mut pgr_replayed: bool = false;

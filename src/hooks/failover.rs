@@ -25,6 +25,11 @@ unsafe extern "C" fn pgr_do_slot_is_shared(name: *const c_char) -> bool {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_flush_commits() {
+    boundary(lsns::flush_commits);
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_reads_lsn(lsn: u64) -> u64 {
     boundary(|| lsns::reads(lsn))
 }

@@ -33,6 +33,11 @@ extern "C" fn pgr_do_lock(
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> bool {
+    boundary(|| objects::meets_only_streams(tag, mode))
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_do_unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     boundary_nofail(|| objects::unlocked(tag, mode));
 }

@@ -18,6 +18,7 @@ mod maintenance;
 mod notify;
 mod pids;
 mod read;
+mod recovery;
 mod retry;
 mod schema;
 mod sequence;

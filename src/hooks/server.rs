@@ -126,13 +126,13 @@ unsafe extern "C" fn pgr_assign_gcs(value: *const c_char, _extra: *mut c_void) {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pgr_check_read_after(
+unsafe extern "C" fn pgr_check_gid(
     value: *mut *mut c_char,
     _extra: *mut *mut c_void,
     _source: u32,
 ) -> bool {
     // SAFETY: PostgreSQL's settings code passes a C string.
-    unsafe { is_valid(value, guc::check_read_after) }
+    unsafe { is_valid(value, guc::check_gid) }
 }
 
 #[unsafe(no_mangle)]

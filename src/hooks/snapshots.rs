@@ -9,6 +9,10 @@ use std::ffi::{CStr, c_char};
 #[unsafe(no_mangle)]
 pub static mut pgr_snapshot_is_fixed: bool = false;
 
+/// The transaction has imported the snapshot of another member.
+#[unsafe(no_mangle)]
+pub static mut pgr_has_remote_snapshot: bool = false;
+
 #[unsafe(no_mangle)]
 extern "C" fn pgr_export_snapshot() -> *const c_char {
     boundary(|| palloc_name(&exports::export()?))

@@ -58,6 +58,7 @@ extern "C" fn on_xact(event: sys::XactEvent, _arg: *mut c_void) {
             }
             captured::discard();
             schema::transaction_ended();
+            crate::capture::frozen::transaction_ended();
             collations::transaction_ended();
             unlogged::forget(0);
             // SAFETY: a variable of this process.
@@ -89,6 +90,7 @@ extern "C" fn on_subxact(
         sys::SUBXACT_EVENT_ABORT_SUB => {
             captured::subtransaction_aborted(ended);
             schema::subtransaction_aborted();
+            crate::capture::frozen::subtransaction_aborted();
             scope::subtransaction_aborted(ended);
             unlogged::forget(ended);
             serializable::subtransaction_aborted();

@@ -1,12 +1,16 @@
-//! Looks at what queries do with transaction ids, by `planner_hook`.
+//! Looks at what queries do with transaction ids and with `ctid`, by `planner_hook`.
 
 use crate::pg::guard::boundary;
 use crate::pg::sys;
-use crate::worker::xids;
+use crate::worker::{ctids, xids};
 
 /// The session has had its warning.
 #[unsafe(no_mangle)]
 pub static mut pgr_knows_of_xids: bool = false;
+
+/// Likewise for ranges of `ctid`.
+#[unsafe(no_mangle)]
+pub static mut pgr_knows_of_ctids: bool = false;
 
 /// Sets the hook. Runs in the postmaster before any library can set it.
 pub fn install() {
@@ -19,4 +23,13 @@ extern "C" fn pgr_plans_xids(uses: sys::PgrXidUses) {
     let is_warned = boundary(|| xids::warn(uses));
     // SAFETY: a variable of this process.
     unsafe { pgr_knows_of_xids = is_warned };
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_plans_ctid_search(table: u32, is_range: bool) {
+    // SAFETY: a variable of this process.
+    unsafe {
+        let warns = is_range && !pgr_knows_of_ctids;
+        pgr_knows_of_ctids |= boundary(|| ctids::check_search(table, warns));
+    }
 }

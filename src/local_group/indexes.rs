@@ -48,6 +48,26 @@ pub(super) fn compare(
     Ok((searched, differences))
 }
 
+/// Indexes that a member has set aside. It has all rows of their tables, and the others use them.
+const SET_ASIDE: &str = "SELECT format('%I.%I', nspname, relname)
+    FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE NOT (indisvalid OR indisready OR indcheckxmin) AND indislive AND relkind = 'i'
+      AND relpersistence <> 't' AND relname !~ '_cc(new|old)[0-9]*$' ORDER BY 1";
+
+/// Describes the indexes of a database that are valid in the group, but not on this member.
+pub fn invalid(
+    member: impl std::fmt::Display,
+    database: &mut Connection,
+) -> libpq::Result<Vec<String>> {
+    let describe = |row: &Row| {
+        format!(
+            "index {} is not valid on member {member}, which tries to build it again",
+            row.text(0)
+        )
+    };
+    Ok(database.query(SET_ASIDE)?.iter().map(describe).collect())
+}
+
 fn search(snapshot: &mut Connection, sql: &str) -> libpq::Result<Vec<Row>> {
     let settings = "SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
     snapshot.query_and_undo(&format!("{settings}; {sql}"))

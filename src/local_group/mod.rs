@@ -7,7 +7,7 @@
 pub mod account;
 mod catalogs;
 pub mod group;
-mod indexes;
+pub mod indexes;
 pub mod libpq;
 pub mod network;
 mod owner;

@@ -59,24 +59,33 @@ pub fn local_tables(database: &mut Connection) -> Result<Vec<String>> {
         .collect())
 }
 
-/// Describes the databases and tables that a member does not replicate. It looks for tables only in
-/// databases that let this user in, and in no others if there are very many.
+/// Describes the databases and tables that a member does not replicate.
 pub fn all_local(member: &mut Connection) -> Result<Vec<String>> {
-    let mut local = Vec::new();
+    let all = databases(member)?;
+    let local = all.iter().filter(|database| database.is_local());
+    let local = local.map(|database| format!("database {}", super::group::quote(&database.name)));
+    Ok(local.chain(in_all(member, local_tables)?).collect())
+}
+
+/// What `look` finds in the replicated databases of a member. It enters only those that let this
+/// user in, and no others if there are very many.
+pub fn in_all(
+    member: &mut Connection,
+    look: impl Fn(&mut Connection) -> Result<Vec<String>>,
+) -> Result<Vec<String>> {
+    let mut found = Vec::new();
     let all = databases(member)?;
     let enters = all.len() <= ENTERED_MAX;
-    for database in all {
-        if database.is_local() {
-            local.push(format!("database {}", super::group::quote(&database.name)));
-        } else if database.is_current {
-            local.extend(local_tables(member)?);
+    for database in all.into_iter().filter(|database| !database.is_local()) {
+        if database.is_current {
+            found.extend(look(member)?);
         } else if enters
             && database.takes_connections
             && let Ok(mut other) =
                 Connection::open_at_once(&member.same_server().with("dbname", database.name))
         {
-            local.extend(local_tables(&mut other)?);
+            found.extend(look(&mut other)?);
         }
     }
-    Ok(local)
+    Ok(found)
 }

@@ -161,7 +161,14 @@ pub fn compare_members(members: Members, timeout: Duration) -> Result<Report> {
             && rest.iter().all(|g| *g == Some(*first))
         {
             let (sequences, mut differences) = compare_sequences(&numbers, &mut clients)?;
-            // Sequences are read without a snapshot, so one may be ahead for a moment.
+            for (client, member) in clients.iter_mut().zip(&numbers) {
+                let invalid = indexes::invalid(member, client);
+                differences.extend(
+                    invalid.map_err(|e| LocalGroupError::of(*member, "listing indexes", e))?,
+                );
+            }
+            // Sequences are read without a snapshot, so one may be ahead for a moment. A member may
+            // be about to finish an index.
             if differences.is_empty() || late {
                 let (indexes, found) = indexes::compare(&numbers, &mut clients)?;
                 differences.extend(found);

@@ -1,6 +1,6 @@
 //! What sessions read without a lock, for each statement and each weak lock.
 
-use super::directory::EDITION;
+use super::directory::{EDITION, FIRST_EDITION};
 use super::key::{Key, Lock, Mode, Space};
 use crate::ids::Gid;
 use crate::limits::READ_LEASE;
@@ -92,13 +92,20 @@ impl Board {
         self.is_on.load(SeqCst)
     }
 
-    /// Whether it has got the defaults of this release, whatever its locks are now.
+    /// Whether it has the defaults of this release, whatever its locks are now.
     #[must_use]
-    pub fn is_updated(&self) -> bool {
+    pub fn has_current_edition(&self) -> bool {
         self.edition.load(SeqCst) >= EDITION
     }
 
-    /// Whether both are so. Then every lock that can stop a helper is the group's.
+    /// Likewise for those of the [`FIRST_EDITION`].
+    #[must_use]
+    pub fn is_updated(&self) -> bool {
+        self.edition.load(SeqCst) >= FIRST_EDITION
+    }
+
+    /// Whether it has these, and locks across members. Then every lock that can stop a helper is
+    /// the group's.
     #[must_use]
     pub fn has_new_defaults(&self) -> bool {
         self.is_on() && self.is_updated()

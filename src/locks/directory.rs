@@ -7,7 +7,9 @@ use crate::limits::LOCK_HOMES_MAX;
 use std::collections::BTreeMap;
 
 /// The edition of the defaults that a new group has.
-pub const EDITION: u8 = 1;
+pub const EDITION: u8 = 2;
+/// The edition of release 0.4.0, from which on helpers wait for no session.
+pub const FIRST_EDITION: u8 = 1;
 
 /// A member's right to hold locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -233,10 +235,25 @@ impl Directory {
         })
     }
 
-    /// Whether the group locks across members, and has the defaults of this release.
+    /// Whether the group locks across members, and has at least the [`FIRST_EDITION`].
     #[must_use]
     pub fn has_new_defaults(&self) -> bool {
+        self.is_on && self.edition >= FIRST_EDITION
+    }
+
+    /// Whether singletons run on the [senior](Directory::senior) member, and not on the leader.
+    #[must_use]
+    pub fn has_senior_singletons(&self) -> bool {
         self.is_on && self.edition >= EDITION
+    }
+
+    /// The member with the oldest read lease. That changes only when it stops, fails, lags or is
+    /// drained.
+    #[must_use]
+    pub fn senior(&self) -> Option<(MemberId, Incarnation)> {
+        let lessees = self.tenures.iter().filter(|(_, tenure)| tenure.lease != 0);
+        let (member, tenure) = lessees.min_by_key(|(_, tenure)| tenure.lease)?;
+        Some((*member, tenure.incarnation))
     }
 
     /// The member whose sessions have the shorter lease for advisory locks. No other one knows

@@ -28,6 +28,17 @@ variants!(Work {
 });
 
 impl Work {
+    /// Its index, or else its table; 0 for neither.
+    #[must_use]
+    pub const fn relation(self) -> u32 {
+        match self {
+            Work::Build { index, .. } | Work::Rebuild { index, .. } | Work::Tidy { index, .. } => {
+                index
+            }
+            Work::Vacuum { .. } | Work::Horizons {} => self.table(),
+        }
+    }
+
     /// Its table; 0 for none.
     #[must_use]
     pub const fn table(self) -> u32 {

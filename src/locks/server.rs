@@ -4,7 +4,7 @@ use super::board::{Board, Seat};
 use super::key::Lock;
 use super::survey::Activity;
 use super::table::Table;
-use crate::ids::Gid;
+use crate::ids::{Gid, MemberId};
 use std::time::Duration;
 
 /// A transaction of this member.
@@ -14,6 +14,17 @@ pub struct Transaction {
     pub slot: u32,
     /// Its local id.
     pub id: u32,
+}
+
+/// A snapshot that a session has exported, and that keepers hold on the other members.
+#[derive(Clone, Copy, Debug)]
+pub struct Exported {
+    /// The member of that session.
+    pub member: MemberId,
+    /// Tells the export from the others of that member.
+    pub number: u32,
+    /// The slot of the session, or on another member that of its keeper.
+    pub slot: u32,
 }
 
 /// The server around a manager. No method waits for long.
@@ -51,4 +62,8 @@ pub trait Server {
     fn activity(&self) -> Vec<(u32, Activity)>;
     /// The encoded meaning of an LSN, if this role has read it here.
     fn reading(&self, role: u32, lsn: u64) -> Option<Vec<u8>>;
+    /// The slots whose sessions use a replication slot, with the name of that.
+    fn consumers(&self) -> Vec<(u32, Vec<u8>)>;
+    /// The snapshots that processes of this member hold for other transactions to import.
+    fn exports(&self) -> Vec<Exported>;
 }

@@ -30,6 +30,8 @@ pub enum Scope {
         /// The LSN.
         lsn: u64,
     },
+    /// The names of the replication slots that sessions use.
+    Consumers {},
 }
 
 variants!(Scope {
@@ -39,6 +41,7 @@ variants!(Scope {
     3 => Activity {},
     4 => Job { owner },
     5 => Lsn { role, lsn },
+    6 => Consumers {},
 });
 
 /// The role of a session.
@@ -132,7 +135,7 @@ pub struct Findings {
     /// The processes of sessions.
     pub pids: Vec<(Owner, i32)>,
     /// What was asked about them: an encoded [`Login`], [`Activity`], result of a job or reading
-    /// of an LSN.
+    /// of an LSN; or the name of a slot.
     pub details: Vec<(Owner, Vec<u8>)>,
 }
 

@@ -83,7 +83,7 @@ pub fn main() -> Result<()> {
 extern "C" fn on_exit(_code: c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
         shmem::reports().coordinator_slot.store(0, Ordering::SeqCst);
-        subscription::run(false);
+        subscription::stop();
         helpers::stop_all();
         let state = shmem::group().state();
         if matches!(
@@ -219,7 +219,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
             text.unwrap_or_default()
         ))
     });
-    subscription::run(false);
+    subscription::stop();
     helpers::stop_all();
     transport::keep(&[]);
     if starting::stage() == Stage::Forming {

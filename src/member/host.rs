@@ -269,7 +269,9 @@ impl Host for PgHost {
                 reason: refusal.to_bits(),
             },
             Outcome::Fenced => ToWorker::Fenced { ticket },
-            Outcome::Pass { gid } => return self.outbox.pass(SlotNo(worker), ticket, gid),
+            Outcome::Pass { gid, time } => {
+                return self.outbox.pass(SlotNo(worker), ticket, gid, time);
+            }
             Outcome::Conflict {
                 relation,
                 gid,
@@ -336,6 +338,7 @@ impl Host for PgHost {
         // This must precede the start of replication for the database, so that its subscription
         // workers can continue.
         let begins = subscription::run(self.leads && state == GroupState::Online);
+        self.place_singletons(state == GroupState::Online);
         if state == GroupState::Online {
             if shmem::group().database.load(Ordering::SeqCst) == 0 {
                 shmem::group()
@@ -395,13 +398,14 @@ impl Host for PgHost {
     fn leads(&mut self, leads: bool) {
         self.leads = leads;
         let open = shmem::group().is_online();
+        self.place_singletons(open);
         if subscription::run(leads && open) {
             subscription::wake_launcher();
         }
     }
 
     fn failed(&mut self, reason: &str) {
-        subscription::run(false);
+        subscription::stop();
         shmem::group().failure.set(reason);
         announce(GroupState::Failed);
         elog::log(
@@ -411,7 +415,7 @@ impl Host for PgHost {
     }
 
     fn witness(&mut self, reason: &str) {
-        subscription::run(false);
+        subscription::stop();
         shmem::group().failure.set(reason);
         announce(GroupState::Failed);
         for helper in self.helpers.stop() {
@@ -556,6 +560,7 @@ impl Host for PgHost {
     fn directory(&mut self, directory: Directory, last_gid: Gid) {
         let is_open = shmem::group().is_online();
         self.locks.follow(directory, last_gid, is_open);
+        self.place_singletons(is_open);
     }
 
     fn logins_change(&mut self, gid: Gid) {

@@ -11,15 +11,17 @@ use crate::locks::frame::Ticket;
 use crate::locks::key::Lock;
 use crate::locks::manager::{Manager, Output};
 use crate::locks::request::Answer;
-use crate::locks::server::{Server, Transaction};
+use crate::locks::server::{Exported, Server, Transaction};
 use crate::locks::survey::{Activity, Login};
 use crate::locks::table::Table;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
+use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
-use crate::process::databases;
 use crate::process::wait::{self, Topic};
+use crate::process::{databases, failover};
+use crate::shmem::exports::Export;
 use crate::shmem::imsg::message::ToWorker;
 use crate::shmem::part::Part;
 use crate::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
@@ -172,7 +174,28 @@ impl Server for Postgres {
     }
 
     fn reading(&self, role: u32, lsn: u64) -> Option<Vec<u8>> {
-        crate::process::failover::reading(role, lsn).map(|reading| reading.encoded())
+        failover::reading(role, lsn).map(|reading| reading.encoded())
+    }
+
+    fn consumers(&self) -> Vec<(u32, Vec<u8>)> {
+        let processes = self.processes();
+        let used = slots::all().into_iter().filter(failover::is_used);
+        let consumer = |used: LocalSlot| {
+            let (slot, _) = processes.iter().find(|(_, pid)| *pid == used.active_pid)?;
+            Some((*slot, used.name.as_bytes().to_vec()))
+        };
+        used.filter_map(consumer).collect()
+    }
+
+    fn exports(&self) -> Vec<Exported> {
+        let exported = |export: &Export| {
+            Some(Exported {
+                member: MemberId(export.member.load(Ordering::SeqCst) as u16),
+                number: export.id() as u32,
+                slot: export.holder()?.0,
+            })
+        };
+        shmem::chores().exports.all().filter_map(exported).collect()
     }
 
     fn activity(&self) -> Vec<(u32, Activity)> {

@@ -85,13 +85,13 @@ impl Outbox {
 
     /// Tells a worker that its transaction has passed. The worker has nothing to do until its turn,
     /// so the process with the previous turn wakes it.
-    pub fn pass(&mut self, to: SlotNo, ticket: u64, gid: Gid) {
+    pub fn pass(&mut self, to: SlotNo, ticket: u64, gid: Gid, time: i64) {
         let slot = self.shared.slot(to);
         // From here on, a helper with a lower GID makes this transaction give way if it blocks the
         // helper.
         slot.passed_gid.store(gid.0, Ordering::SeqCst);
         slot.passed_ticket.store(ticket, Ordering::SeqCst);
-        if !self.push(to, ToWorker::Pass { ticket, gid }) {
+        if !self.push(to, ToWorker::Pass { ticket, gid, time }) {
             return;
         }
         if shmem::order().logged.wait(gid, to.0) != Wait::Registered {

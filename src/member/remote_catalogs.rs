@@ -57,9 +57,15 @@ fn localized(catalog: Handle, tuple: Tuple, known: &[ServerObject]) -> Result<Tu
     row.form()
 }
 
-/// Each member records dependencies on tablespaces by itself.
-fn is_on_tablespace(dependency: &Row) -> bool {
-    dependency.letter(sys::Anum_pg_shdepend_deptype) == ON_TABLESPACE
+/// Each member records some dependencies by itself: those on tablespaces, and those of objects that
+/// may have another OID here.
+fn is_own(dependency: &Row) -> bool {
+    dependency.letter(sys::Anum_pg_shdepend_deptype) == ON_TABLESPACE || is_own_object(dependency)
+}
+
+fn is_own_object(dependency: &Row) -> bool {
+    let class = dependency.number(sys::Anum_pg_shdepend_classid);
+    [sys::AuthMemRelationId, sys::ParameterAclRelationId].contains(&class)
 }
 
 /// Whether this server has no use for a row of `pg_shdepend`, as for a role that it lacks.
@@ -68,7 +74,7 @@ fn is_void(dependency: &Row) -> bool {
         sys::Anum_pg_shdepend_refclassid,
         sys::Anum_pg_shdepend_refobjid,
     );
-    is_on_tablespace(dependency) || on.oid == 0 || schema::is_pinned(on)
+    is_own(dependency) || on.oid == 0 || schema::is_pinned(on)
 }
 
 /// Inserts a row. `file` is the file of a relation; its number is 0 if it has none.
@@ -95,7 +101,7 @@ pub fn update(
     let values = merged.form()?;
     // Either version of a dependency may be void here.
     if relation::oid(catalog) == SHARED_DEPENDENCIES {
-        if !is_on_tablespace(&Row::of(catalog, identity)?) {
+        if !is_own(&Row::of(catalog, identity)?) {
             delete(catalog, identity, known)?;
             insert(catalog, values, file, known)?;
         }
@@ -118,6 +124,10 @@ pub fn update(
 
 /// Deletes the row with this identity. Returns false if there is no such row.
 pub fn delete(catalog: Handle, identity: Tuple, known: &[ServerObject]) -> Result<bool> {
+    if relation::oid(catalog) == SHARED_DEPENDENCIES && is_own_object(&Row::of(catalog, identity)?)
+    {
+        return Ok(true);
+    }
     let found = schema::delete(catalog, localized(catalog, identity, known)?)?;
     if !relation::form(catalog).relisshared
         && let Some((object, column)) = subject(&Row::of(catalog, identity)?)

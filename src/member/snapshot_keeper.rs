@@ -12,8 +12,10 @@ use crate::pg::{self, backend, elog, rebuild, shmem, snapshots, sys, transaction
 use crate::process::wait::{self, Standing, Topic, Wait};
 use crate::process::{channel, databases, view};
 use crate::shmem::exports::{Export, Message};
+use crate::shmem::part::Part;
 use crate::shmem::ranges::Ranges;
 use crate::worker::detached::{self, Sent};
+use crate::worker::locks::session;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -84,12 +86,14 @@ pub fn main() -> Result<()> {
         backend::fix_setting(name, value)?;
     }
     channel::attach(false);
+    session::take_part_as(Part::Keeper);
     transaction::before_exit(ended)?;
     let snapshot = transaction::begin()?;
     if !row_check::release(&export.question, gid) {
         return Ok(());
     }
     OWN.set(Some(export));
+    export.set_holder(shmem::my_slot());
     let file = snapshots::export(snapshot, export.source())?;
     export.file.set(&file);
     wait::notify(Topic::Chores);

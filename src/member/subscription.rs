@@ -14,10 +14,13 @@ use std::sync::atomic::Ordering;
 pub fn run(runs: bool) -> bool {
     let word = &shmem::reports().runs_subscriptions;
     let ran = word.swap(runs.into(), Ordering::SeqCst) == 1;
-    if ran && !runs {
-        singleton::dismiss_all();
-    }
     runs && !ran
+}
+
+/// Notes that this member runs neither the subscriptions nor singletons.
+pub fn stop() {
+    run(false);
+    singleton::run(false);
 }
 
 /// Makes the launcher check which workers are missing.
@@ -30,7 +33,9 @@ pub fn wake_launcher() {
 /// Whether this server runs the subscriptions of this database now.
 #[must_use]
 pub fn are_run_here(database: u32) -> bool {
-    singleton::may_run(database) && !(databases::has_group() && inherited::has(database))
+    let runs = shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1;
+    (runs || !databases::is_replicated(database))
+        && !(databases::has_group() && inherited::has(database))
 }
 
 /// Gives up the subscriptions, because this server leaves a group that continues with them. This

@@ -375,3 +375,10 @@ pub fn without_cancel(work: impl FnOnce() -> Result<()>) -> Result<()> {
     unsafe { sys::QueryCancelHoldoffCount = before };
     done
 }
+
+/// Whether this process is neither autovacuum nor a background worker of the library.
+#[must_use]
+pub fn works_for_users() -> bool {
+    // SAFETY: reads variables of this process.
+    unsafe { sys::pgr_shim_works_for_users() }
+}

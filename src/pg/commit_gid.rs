@@ -1,14 +1,26 @@
-//! The GID that the commit record of this process carries.
+//! The GID and the time that the commit record of this process carries.
 
 use super::sys;
 use crate::ids::Gid;
+use std::ffi::CStr;
 
-/// Sets the GID for the next commit record.
-pub fn set(group_id: u64, gid: Gid) {
-    // SAFETY: a variable of this process, read by the commit code of this process.
+/// A transaction's place in the order of commits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Commit {
+    /// Its GID.
+    pub gid: Gid,
+    /// Its time, as a `TimestampTz`.
+    pub time: i64,
+}
+
+/// Lets the next commit record commit the transactions from `first` to `last`.
+pub fn set(group_id: u64, first: Commit, last: Commit) {
+    // SAFETY: variables of this process, read by the commit code of this process.
     unsafe {
+        sys::pgr_first_commit_time = if first == last { 0 } else { first.time };
+        sys::pgr_last_commit_time = last.time;
         sys::pgr_commit_gid.group_id = group_id;
-        sys::pgr_commit_gid.gid = gid.0;
+        sys::pgr_commit_gid.gid = last.gid.0;
     }
 }
 
@@ -23,4 +35,25 @@ pub fn get() -> Gid {
 pub fn clear() {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_commit_gid.gid = 0 };
+}
+
+/// Whether a record may commit several GIDs, because nobody will ask when each has committed.
+#[must_use]
+pub fn may_merge() -> bool {
+    // SAFETY: reads settings and flags in shared memory.
+    unsafe { sys::pgr_shim_may_merge_commits() }
+}
+
+/// A `TimestampTz` as the log shows it.
+#[must_use]
+pub fn time_text(time: i64) -> String {
+    // SAFETY: a C string in a static buffer, which is copied at once.
+    let text = unsafe { CStr::from_ptr(sys::pgr_shim_time_text(time)) };
+    text.to_string_lossy().into_owned()
+}
+
+/// Lets WAL senders look for new commits.
+pub fn wake_senders() {
+    // SAFETY: wakes processes; raises nothing.
+    unsafe { sys::pgr_shim_wake_wal_senders() }
 }

@@ -291,3 +291,23 @@ pub fn has_met_sessions() -> bool {
     // SAFETY: a variable of this process.
     unsafe { sys::pgr_met_backends }
 }
+
+/// Whether this process is a background worker of an extension.
+#[must_use]
+pub fn is_extension_worker() -> bool {
+    // SAFETY: reads variables of this process.
+    unsafe { sys::pgr_shim_is_extension_worker() }
+}
+
+/// The name of this background worker.
+#[must_use]
+pub fn worker_name() -> &'static CStr {
+    // SAFETY: a C string that lasts as long as the process.
+    unsafe { CStr::from_ptr(sys::pgr_shim_worker_name()) }
+}
+
+/// Keeps a background worker of the library out of the statistics of its database's sessions.
+pub fn hide_own_worker() {
+    // SAFETY: a background worker that has connected.
+    unsafe { sys::pgr_shim_hide_database() }
+}

@@ -9,7 +9,7 @@ use std::ffi::CStr;
 
 const _: () = assert!(DEPUTIES_MAX == sys::PGR_DEPUTIES_MAX as usize);
 
-/// The settings of a session that its deputies have, too.
+/// The settings of a session that come with each job. Release 0.4.0 sends no others.
 pub const SETTINGS: [&CStr; 3] = [
     c"lock_timeout",
     c"deadlock_timeout",

@@ -86,7 +86,7 @@ fn parse_gid(text: &str) -> Option<Option<Gid>> {
 
 /// Whether `value` is valid for `replication_read_after`. If not, the user is told why.
 #[must_use]
-pub fn check_read_after(value: &str) -> bool {
+pub fn check_gid(value: &str) -> bool {
     let is_valid = parse_gid(value).is_some();
     if !is_valid {
         let detail = c"It must be a GID, as replication_last_gid shows it, or an empty string.";
@@ -467,9 +467,16 @@ pub fn maintains_member_only() -> bool {
     unsafe { sys::replication_maintenance }.cast_unsigned() == sys::PGR_MAINTENANCE_MEMBER
 }
 
-/// `replication_group_xids`.
+/// `recovery_target_gid`.
 #[must_use]
-pub fn has_group_xids() -> bool {
+pub fn recovery_target_gid() -> Option<Gid> {
+    // SAFETY: as in `gcs`.
+    parse_gid(&unsafe { text(sys::recovery_target_gid) }).flatten()
+}
+
+/// `replication_group_xids`; `None` if nobody has set it.
+#[must_use]
+pub fn has_group_xids() -> Option<bool> {
     // SAFETY: as in `drains`.
-    unsafe { sys::replication_group_xids }
+    unsafe { sys::pgr_shim_is_group_xids_set().then_some(sys::replication_group_xids) }
 }

@@ -203,6 +203,22 @@ pub fn insert(rel: Handle, tuple: Tuple, cid: u32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_heap_insert(rel.raw(), tuple.0, cid, e) })
 }
 
+/// Whether a rollback would remove the file of a relation.
+pub fn has_new_file(rel: Handle) -> Result<bool> {
+    // SAFETY: an open relation.
+    guard::call(false, |out, e| unsafe {
+        sys::pgr_shim_has_new_file(rel.raw(), out, e)
+    })
+}
+
+/// Like [`insert_many`], for rows that every snapshot sees, and that show this `xmin`. No rollback
+/// removes them from a file that stays.
+pub fn insert_frozen(rel: Handle, slots: &mut [Slot], cid: u32, xmin: u32) -> Result<()> {
+    let (first, count) = (slots.as_mut_ptr().cast(), slots.len() as c_int);
+    // SAFETY: the slots are alive, and their number is right.
+    guard::call0(|e| unsafe { sys::pgr_shim_insert_frozen(rel.raw(), first, count, cid, xmin, e) })
+}
+
 /// Inserts many rows. Their positions are then in the slots.
 pub fn insert_many(rel: Handle, slots: &mut [Slot], cid: u32) -> Result<()> {
     // SAFETY: the slots are alive, and their number is right.

@@ -43,6 +43,7 @@ pub mod scan;
 pub mod schema;
 pub mod search;
 pub mod sequence;
+pub mod settings;
 pub mod shmem;
 pub mod slots;
 pub mod snapshots;

@@ -3,8 +3,8 @@
 use super::guard::{self, Result};
 use super::index::Info;
 use super::relation::{self, Handle, Tuple};
-use super::{list, sys};
-use std::ffi::{CStr, CString, c_char, c_int};
+use super::sys;
+use std::ffi::{CStr, CString, c_char};
 
 /// An object of the schema: the OID of its catalog, and its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -182,37 +182,11 @@ pub fn is_computed(index: Handle) -> bool {
     unsafe { sys::pgr_shim_is_computed(index.raw()) }
 }
 
-/// Settings of this session that functions of an index may read, as `name=value`.
-pub fn settings() -> Result<Vec<CString>> {
-    let mut list = std::ptr::null_mut();
-    // SAFETY: writes to a live local.
-    guard::call0(|e| unsafe { sys::pgr_shim_settings(&raw mut list, e) })?;
-    // SAFETY: the shim returns a list of C strings, which has `length` cells.
-    Ok(unsafe { list::texts(list) })
-}
-
-/// Runs `f` with these settings, as far as the table's owner may set them. An error of `f` must be
-/// returned to PostgreSQL, whose abort restores the others.
-pub fn with_settings<T>(
-    table: Handle,
-    assignments: &[CString],
-    f: impl FnOnce() -> Result<T>,
-) -> Result<T> {
-    let pointers: Vec<*const c_char> = assignments.iter().map(|a| a.as_ptr()).collect();
-    // SAFETY: an open table, and an array of C strings with its length.
-    let level = guard::call(0, |out, e| unsafe {
-        sys::pgr_shim_begin_settings(
-            table.raw(),
-            pointers.as_ptr(),
-            pointers.len() as c_int,
-            out,
-            e,
-        )
-    })?;
-    let result = f()?;
-    // SAFETY: a level that was begun here.
-    guard::call0(|e| unsafe { sys::pgr_shim_end_settings(level, e) })?;
-    Ok(result)
+/// Whether the access method of an open index comes from an extension.
+#[must_use]
+pub fn has_own_method(index: Handle) -> bool {
+    // SAFETY: reads the descriptor of an open index.
+    unsafe { sys::pgr_shim_has_own_method(index.raw()) }
 }
 
 /// Writes the tuple of a sequence into its new file.

@@ -48,6 +48,31 @@ pub fn is_bare_query() -> bool {
     unsafe { sys::pgr_shim_is_bare_query() }
 }
 
+/// Whether that query does nothing but export its snapshot.
+#[must_use]
+pub fn only_exports() -> bool {
+    // SAFETY: the first call finds that there is a query.
+    is_bare_query() && unsafe { sys::pgr_shim_only_exports() }
+}
+
+/// Whether the transaction has imported the snapshot of another member.
+#[must_use]
+pub fn is_remote() -> bool {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_has_remote_snapshot }
+}
+
+/// Sets [`is_remote`]. Prepared statements are then planned again, so that they are checked.
+pub fn set_remote(is_remote: bool) {
+    // SAFETY: a variable of this process; marks plans, and raises nothing.
+    unsafe {
+        sys::pgr_has_remote_snapshot = is_remote;
+        if is_remote {
+            sys::pgr_shim_forget_plans();
+        }
+    }
+}
+
 /// Whether the transaction has imported its snapshot, or its client may know something of it.
 #[must_use]
 pub fn is_fixed() -> bool {

@@ -191,3 +191,16 @@ pub fn current_command() -> u32 {
     // SAFETY: reads a variable of this process.
     unsafe { sys::pgr_shim_current_command() }
 }
+
+/// Gives what the transaction writes from now on another XID, and returns that. That ends the
+/// current command.
+pub fn switch_xid() -> Result<u64> {
+    // SAFETY: in a transaction whose only subtransactions are those of this function.
+    guard::call(0, |out, e| unsafe { sys::pgr_shim_switch_xid(out, e) })
+}
+
+/// Must be called before such a transaction commits.
+pub fn end_xids() -> Result<()> {
+    // SAFETY: as above.
+    guard::call0(|e| unsafe { sys::pgr_shim_end_xids(e) })
+}

@@ -60,6 +60,18 @@ pub fn row<'a>(tuple: Tuple) -> Row<'a> {
     }
 }
 
+/// What a frozen tuple has in its field `xmin`. `None` for any other.
+#[must_use]
+pub fn frozen_xmin(tuple: Tuple) -> Option<u32> {
+    const FROZEN: u32 = sys::HEAP_XMIN_COMMITTED | sys::HEAP_XMIN_INVALID;
+    // SAFETY: t_data points at the header of a tuple of the heap.
+    unsafe {
+        let header = (*tuple.0).t_data;
+        (u32::from((*header).t_infomask) & FROZEN == FROZEN)
+            .then(|| (*header).t_choice.t_heap.t_xmin)
+    }
+}
+
 /// Memory for one heap tuple at a time.
 pub struct TupleBuffer {
     /// An array of `u64`, so that it is aligned like memory from palloc.

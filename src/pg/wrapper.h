@@ -76,6 +76,7 @@
 #include "replication/postgres_r_pids.h"
 #include "replication/postgres_r_snapshots.h"
 #include "replication/postgres_r_timeline.h"
+#include "replication/postgres_r_times.h"
 #include "replication/postgres_r_xids.h"
 #include "storage/itemptr.h"
 #include "storage/lock.h"

@@ -2,6 +2,7 @@
 
 use super::guard::{self, PgError, Result};
 use super::heap::Snapshot;
+use super::relation::Tuple;
 use super::{sys, transaction};
 use crate::shmem::SlotNo;
 use crate::xact_log::log::{Log, Store, View};
@@ -103,4 +104,12 @@ pub fn own_xids() -> Result<Vec<u64>> {
 pub fn leader_slot() -> SlotNo {
     // SAFETY: reads variables of this process.
     SlotNo(unsafe { sys::pgr_shim_leader_slot() }.cast_unsigned())
+}
+
+/// What sessions with group ids see as the `xmin` of a committed row.
+pub fn shown_xmin(tuple: Tuple) -> Result<u32> {
+    // SAFETY: a tuple of the heap.
+    guard::call(0, |out, e| unsafe {
+        sys::pgr_shim_shown_xmin(tuple.0, out, e)
+    })
 }

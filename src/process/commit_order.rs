@@ -5,6 +5,7 @@ use super::channel::set_phase;
 use super::phase::Phase;
 use super::wait::Wait;
 use crate::ids::Gid;
+use crate::pg::commit_gid::Commit;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
 use crate::shmem::SlotNo;
 use crate::shmem::turn::{self, Turn};
@@ -40,11 +41,11 @@ pub fn wait_for_turn(turn: &Turn, gid: Gid) -> Wait {
 
 /// Begins the commit of all GIDs from `first` to `last`, when it is their turn to write the commit
 /// record. From here on nothing may fail.
-pub fn enter(first: Gid, last: Gid) {
+pub fn enter(first: Commit, last: Commit) {
     set_phase(Phase::Committing);
     let group_id = shmem::group().id().0;
-    FIRST.set(first);
-    commit_gid::set(group_id, last);
+    FIRST.set(first.gid);
+    commit_gid::set(group_id, first, last);
 }
 
 /// Takes [`enter`] back after an error, unless the commit record is written.
@@ -91,6 +92,7 @@ pub fn visible() {
     shmem::order().dependents.passed(last, wake);
     let wants = shmem::shared().slots().iter().map(|s| &s.wants_gid);
     shmem::order().readers.passed(last, wants, wake);
+    commit_gid::wake_senders();
     commit_gid::clear();
     backend::forget_cancel();
 }

@@ -3,9 +3,8 @@
 //! Such a launcher never starts one again that has ended, and it learns of CREATE EXTENSION only
 //! from its own server. But the postmaster starts a launcher again, which then starts all anew.
 
-use super::wait::{Topic, Wait};
 use crate::pg::guard::Result;
-use crate::pg::{self, shmem, sys};
+use crate::pg::{self, shmem};
 use crate::writeset::hash::Digest;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -37,15 +36,6 @@ pub fn note_own() {
 /// Such a worker ends by itself. If it waited first, nobody could drop or copy the database.
 pub fn is_idle() -> Result<bool> {
     Ok(pg::databases::worker_launcher().is_some() && !pg::databases::has_own_extension()?)
-}
-
-/// Lets a singleton with a launcher wait until its database is open. A refusal would be for good.
-pub fn await_open(is_open: impl Fn() -> bool) -> Result<()> {
-    if pg::databases::worker_launcher().is_none() || !pg::databases::is_singleton()? {
-        return Ok(());
-    }
-    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).woken_by(Topic::Group);
-    pg::databases::mortal(|| wait.until(|| Ok(is_open())).map(drop))
 }
 
 /// Restarts the launcher of this singleton, if it has one.

@@ -1,11 +1,12 @@
 //! Background workers that run on one member at a time (`replication_singleton_workers`).
 //!
 //! Every member starts them. Once they have connected to a replicated database, they wait until
-//! their member leads. When it no longer does, they are told to end, and the postmaster starts them
-//! again, or their launcher does (`launchers.rs`). Until they have ended, they can't commit.
+//! their member is the senior one (`locks/directory.rs`); with earlier defaults, until it leads.
+//! When that ends, they are told to end, and the postmaster starts them again, or their launcher
+//! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
 
 use super::channel::{self, slot};
-use super::wait::{Topic, Wait};
+use super::wait::{self, Topic, Wait};
 use super::{databases, launchers};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, group_locks, shmem, sys, transaction};
@@ -25,11 +26,28 @@ thread_local! {
 /// Whether the workers of a database may run on this member.
 #[must_use]
 pub fn may_run(database: u32) -> bool {
-    !databases::is_replicated(database) || shmem::reports().runs_subscriptions.load(SeqCst) == 1
+    !databases::is_replicated(database) || shmem::reports().runs_singletons.load(SeqCst) == 1
 }
 
-/// Called when a background worker has connected. Returns when it may run.
-pub fn enter() -> Result<()> {
+/// Sets whether this member runs them. Only the coordinator calls this.
+pub fn run(runs: bool) {
+    let ran = shmem::reports().runs_singletons.swap(runs.into(), SeqCst) == 1;
+    if runs && !ran {
+        wait::notify(Topic::Lead);
+    } else if ran && !runs {
+        dismiss_all();
+    }
+}
+
+/// Whether this process is one.
+#[must_use]
+pub fn is_one() -> bool {
+    IS_ONE.get()
+}
+
+/// Called when a background worker has connected. Returns when it may run, and `take_over` has kept
+/// its predecessor from committing.
+pub fn enter(take_over: fn() -> Result<()>) -> Result<()> {
     if !pg::databases::is_singleton()? {
         return Ok(());
     }
@@ -46,12 +64,12 @@ pub fn enter() -> Result<()> {
         }
         elog::log(
             sys::LOG,
-            "this background worker waits until its member leads the replication group",
+            "this background worker waits, because another member of the replication group runs it",
         );
     }
     let mut coordinated = Instant::now();
     let look = || {
-        // Either the coordinator sees the mark, or this process sees that it has lost the lead.
+        // Either the coordinator sees the mark, or this process sees that its turn is over.
         if may_run(database) {
             slot().singleton.store(mark, SeqCst);
             IS_ONE.set(true);
@@ -70,7 +88,14 @@ pub fn enter() -> Result<()> {
         Ok(false)
     };
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).woken_by(Topic::Lead);
-    pg::databases::mortal(|| wait.until(look).and_then(|_| guard::check_interrupts()))
+    pg::databases::mortal(|| {
+        wait.until(look)?;
+        if databases::is_replicated(database) {
+            // Without the mark it counts as dismissed, and so it is started again.
+            take_over().inspect_err(|_| slot().singleton.store(0, SeqCst))?;
+        }
+        guard::check_interrupts()
+    })
 }
 
 extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
@@ -98,8 +123,8 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
-/// Tells the workers to end, because this member no longer leads.
-pub fn dismiss_all() {
+/// Tells the workers to end, because this member no longer runs them.
+fn dismiss_all() {
     for slot in shmem::shared().slots() {
         let mark = slot.singleton.load(SeqCst);
         if mark != 0

@@ -10,24 +10,41 @@ use crate::xact_log::log::Turn;
 use crate::xact_log::message::Message;
 use std::cell::Cell;
 
+/// What a commit does to the log.
+enum Change {
+    /// The message of a changeset from this member.
+    One(MemberId, Message),
+    /// These GIDs are counted, each with the full XID of its rows.
+    Together(Vec<(Gid, u64)>),
+}
+
 thread_local! {
-    /// The last changeset with a message that this process was to commit, and its origin.
-    static EXPECTED: Cell<Option<(Gid, MemberId, Message)>> = const { Cell::new(None) };
+    /// The last GID that this process was to commit, and what that does.
+    static EXPECTED: Cell<Option<(Gid, Change)>> = const { Cell::new(None) };
 }
 
 /// Has a message carried out if this process commits the GID.
 pub fn expect(gid: Gid, origin: MemberId, message: Option<Message>) {
-    EXPECTED.set(message.map(|message| (gid, origin, message)));
+    EXPECTED.set(message.map(|message| (gid, Change::One(origin, message))));
+}
+
+/// Has transactions counted if this process commits them together, up to `last`. Each is given by
+/// its GID and the full XID of its rows.
+pub fn expect_together(last: Gid, counted: Vec<(Gid, u64)>) {
+    EXPECTED.set((!counted.is_empty()).then_some((last, Change::Together(counted))));
 }
 
 /// Called at the commit turn, before the commit record.
 pub fn before_commit() -> Result<()> {
-    let is_due = |(gid, ..): &(Gid, _, _)| *gid == commit_gid::get();
-    let Some((gid, origin, message)) = EXPECTED.take().filter(is_due) else {
+    let Some((gid, change)) = EXPECTED.take().filter(|(gid, _)| *gid == commit_gid::get()) else {
         return Ok(());
     };
     let (group, xid) = (shmem::group().id(), transaction::xid()? as u32);
     let turn = Turn { group, gid, xid };
+    let (origin, message) = match change {
+        Change::One(origin, message) => (origin, message),
+        Change::Together(counted) => return LOG.count_together(group, xid, &counted),
+    };
     match message {
         Message::Count {} => assign(LOG.count(turn, State::Committed(xid))?),
         Message::Open {} => LOG.count(turn, State::Open(origin)).map(drop),

@@ -1,6 +1,8 @@
 //! The clock as a number of µs, which fits into shared memory.
 
+use super::sync::{AtomicU64, Ordering::Relaxed};
 use nix::time::ClockId;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The monotonic clock. It is the same for all processes.
@@ -22,4 +24,45 @@ pub fn since_boot() -> Duration {
 #[must_use]
 pub fn now() -> Duration {
     Duration::from_micros(now_us())
+}
+
+/// By how much the group's time, a `TimestampTz`, is at least and at most ahead of [`now_us`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bounds {
+    /// `i64::MIN` if nothing is known.
+    pub low: i64,
+    /// `i64::MAX` if nothing is known.
+    pub high: i64,
+}
+
+impl Bounds {
+    /// The time of the group that is nearest to this member's `own`, which it has read between
+    /// these two results of [`now_us`].
+    #[must_use]
+    pub fn correct(self, own: i64, between: RangeInclusive<u64>) -> i64 {
+        own.max(self.low.saturating_add_unsigned(*between.start()))
+            .min(self.high.saturating_add_unsigned(*between.end()))
+    }
+}
+
+/// [`Bounds`] in shared memory. All bytes 0 mean that nothing is known.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct SharedBounds([AtomicU64; 2]);
+
+impl SharedBounds {
+    /// Replaces them. A reader may get one old bound and one new one.
+    pub fn set(&self, bounds: Bounds) {
+        self.0[0].store((bounds.low ^ i64::MIN).cast_unsigned(), Relaxed);
+        self.0[1].store((bounds.high ^ i64::MAX).cast_unsigned(), Relaxed);
+    }
+
+    /// Reads them.
+    #[must_use]
+    pub fn get(&self) -> Bounds {
+        Bounds {
+            low: self.0[0].load(Relaxed).cast_signed() ^ i64::MIN,
+            high: self.0[1].load(Relaxed).cast_signed() ^ i64::MAX,
+        }
+    }
 }

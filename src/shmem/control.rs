@@ -204,6 +204,10 @@ pub struct Reports {
     /// 1 while this member runs the subscriptions of its database: it is the leader, and online
     /// (sequentially consistent).
     pub runs_subscriptions: AtomicU32,
+    /// Likewise while it runs the background workers that run on one member only.
+    pub runs_singletons: AtomicU32,
+    /// What time it can be, by the clocks of the other members.
+    pub time_bounds: super::clock::SharedBounds,
     /// Slot + 1 of the coordinator, 0 while none runs (release).
     pub coordinator_slot: AtomicU32,
     /// What is wrong with the engine while the member goes on; empty if nothing is.

@@ -1,6 +1,7 @@
 //! Exported snapshots that all members have (`commands/exports.rs`): their names, the messages
 //! about them, and the processes of this server that hold them.
 
+use super::SlotNo;
 use super::members::Text;
 use super::row_check::Question;
 use super::sync::{Array, AtomicU32, AtomicU64, Ordering::SeqCst};
@@ -102,6 +103,8 @@ pub struct Export {
     /// Number of the database.
     pub database: AtomicU32,
     source: AtomicU32,
+    /// Slot + 1 of the exporter or the keeper, once that has the snapshot.
+    holder: AtomicU32,
     /// The id, when the group has said that the export has ended. Written by helpers.
     pub ended: AtomicU64,
     /// The keeper's file; empty until it has one.
@@ -131,8 +134,19 @@ impl Export {
         self.source.store(word, SeqCst);
     }
 
+    /// The process that has the snapshot.
+    pub fn holder(&self) -> Option<SlotNo> {
+        self.holder.load(SeqCst).checked_sub(1).map(SlotNo)
+    }
+
+    /// Sets that.
+    pub fn set_holder(&self, slot: SlotNo) {
+        self.holder.store(slot.0 + 1, SeqCst);
+    }
+
     /// Gives the place back.
     pub fn free(&self) {
+        self.holder.store(0, SeqCst);
         self.gid.store(0, SeqCst);
         self.file.set("");
         self.id.store(0, SeqCst);
@@ -153,6 +167,11 @@ impl Exports {
     /// The place with a number.
     pub fn at(&self, number: usize) -> &Export {
         &self.0[number]
+    }
+
+    /// All places.
+    pub fn all(&self) -> impl Iterator<Item = &Export> {
+        self.0.iter()
     }
 
     /// The export with an id.

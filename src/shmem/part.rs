@@ -16,6 +16,8 @@ pub enum Part {
     Deputy,
     /// The process that catches up on maintenance. It gives way to everybody at once.
     Builder,
+    /// It holds an exported snapshot, for which a concurrent build of an index may wait.
+    Keeper,
 }
 
 /// The kind of maintenance that a process runs.
@@ -38,6 +40,7 @@ impl ProcSlot {
             Part::Autovacuum,
             Part::Deputy,
             Part::Builder,
+            Part::Keeper,
         ];
         let word =
             (self.pid.load(Ordering::SeqCst) != 0).then(|| self.part.load(Ordering::SeqCst))?;

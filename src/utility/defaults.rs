@@ -8,7 +8,7 @@ use crate::member::databases::Change;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
-use crate::pg::{backend, shmem};
+use crate::pg::{backend, elog, shmem};
 use crate::process::{databases, failover};
 use crate::worker::errors;
 use std::ffi::CStr;
@@ -44,7 +44,16 @@ pub fn update() -> Result<()> {
     }
     start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
     set_locks::switch(true)?;
-    set_locks::update()
+    let had_group_xids = shmem::board().has_current_edition();
+    set_locks::update()?;
+    if had_group_xids {
+        return Ok(());
+    }
+    elog::warn(
+        c"transaction IDs are now the same on all members of the replication group",
+        c"New IDs are higher than all that were stored before. A stored ID stays that of its member, and a row keeps another xmin on each member until it is updated.",
+        c"Let readers of stored IDs catch up on the member that they have used. To keep the IDs of members in a database, turn \"replication_group_xids\" off there.",
+    )
 }
 
 fn not_yet(what: &str) -> PgError {

@@ -18,6 +18,7 @@ use crate::changeset::header::{
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::directory::Claim;
+use crate::pg::commit_gid::Commit;
 use crate::pg::guard::{self, Result};
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, locks, notify, shmem, sys, transaction};
@@ -87,6 +88,7 @@ pub fn pre_commit() -> Result<bool> {
 /// A transaction that has passed. The process serves no interrupts while this exists.
 pub(super) struct Certified {
     pub gid: Gid,
+    time: i64,
     pub sent: Sent,
     local_effects: bool,
     _held: backend::HeldInterrupts,
@@ -106,6 +108,7 @@ pub(super) fn certify(
     }
     pending.add_reads()?;
     group_xid::add_to(&mut pending)?;
+    super::singleton::add_to(&mut pending)?;
     let replorigin = replorigin::current()?;
     if let Some(replorigin) = &replorigin {
         pending.add_replorigin(replorigin.entry(), replorigin.is_exclusive())?;
@@ -115,6 +118,7 @@ pub(super) fn certify(
         barrier::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
+    group_locks::deputies::check_builds()?;
     let claim = match claimed {
         Some(claim) => claim,
         None => last_locks(&coarse)?,
@@ -127,7 +131,7 @@ pub(super) fn certify(
         | flag(local_effects, FLAG_LOCAL_EFFECTS)
         | flag(about_xid.is_some(), FLAG_GROUP_XID);
     let sent = multicast(pending, flags, replorigin.as_ref(), claim)?;
-    let gid = wait_verdict(&sent)?;
+    let Commit { gid, time } = wait_verdict(&sent)?;
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
     trips::note(Purpose::Commit, 1, sent.since);
@@ -147,6 +151,7 @@ pub(super) fn certify(
     }
     Ok(Certified {
         gid,
+        time,
         sent,
         local_effects,
         _held,
@@ -282,12 +287,12 @@ fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     Ok(())
 }
 
-fn wait_verdict(sent: &Sent) -> Result<Gid> {
+fn wait_verdict(sent: &Sent) -> Result<Commit> {
     let verdict = outgoing::await_verdict(sent.incarnation, sent.since, || {
         channel::find(|message| match message {
-            ToWorker::Pass { ticket, gid } if ticket == sent.ticket => {
+            ToWorker::Pass { ticket, gid, time } if ticket == sent.ticket => {
                 fragments::judged();
-                Some(Ok(gid))
+                Some(Ok(Commit { gid, time }))
             }
             _ => errors::of_verdict(message, sent.ticket)
                 .inspect(|_| note_failure(message))
@@ -340,7 +345,13 @@ impl Certified {
     /// Waits for the commit turn, or if it `prepares`, until all earlier transactions are visible.
     /// Returns false if a helper does the rest instead.
     pub(super) fn wait_turn(&self, prepares: bool) -> bool {
-        wait_turn(self.gid, &self.sent, self.local_effects, prepares)
+        let (gid, time) = (self.gid, self.time);
+        wait_turn(
+            Commit { gid, time },
+            &self.sent,
+            self.local_effects,
+            prepares,
+        )
     }
 
     /// Leaves the rest to a helper.
@@ -349,7 +360,8 @@ impl Certified {
     }
 }
 
-fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool {
+fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -> bool {
+    let gid = commit.gid;
     let turn = if prepares {
         &shmem::order().visible
     } else {
@@ -370,7 +382,7 @@ fn wait_turn(gid: Gid, sent: &Sent, local_effects: bool, prepares: bool) -> bool
             }
             match notify::queue_ordered(&mut queued) {
                 Ok(()) => {
-                    commit_order::enter(gid, gid);
+                    commit_order::enter(commit, commit);
                     return Some(true);
                 }
                 Err(error) if !is_reported => {

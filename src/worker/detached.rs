@@ -163,13 +163,14 @@ pub fn send_schema(step: SchemaStep<'_>) -> Result<Sent> {
 
 /// Sends a helper's answer to a question of another member. The session that asks waits a limited
 /// time, so an answer that can't be sent is only logged.
-pub fn answer(step: SchemaStep<'_>) {
+pub fn answer(step: SchemaStep<'_>) -> Option<Sent> {
     // These are about earlier answers.
     while channel::receive().is_some() {}
-    if let Err(error) = send_schema(step) {
+    let log = |error: &_| {
         elog::log(
             sys::LOG,
             &format!("could not answer another member: {error}"),
-        );
-    }
+        )
+    };
+    send_schema(step).inspect_err(log).ok()
 }

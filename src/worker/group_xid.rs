@@ -24,13 +24,24 @@ thread_local! {
     static HOLD: Cell<Hold> = const { Cell::new(Hold::Nothing) };
     /// Whether the group has ordered the end of that number.
     static IS_DECIDED: Cell<bool> = const { Cell::new(false) };
+    /// The last number that the session has rolled back before it sent a changeset.
+    static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
+    /// Whether the group may commit the transaction, whatever this process does.
+    static IS_SENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The setting `replication_group_xids`, or else the default of the group.
+#[must_use]
+pub fn is_wanted() -> bool {
+    guc::has_group_xids()
+        .unwrap_or_else(|| shmem::try_shared().is_some() && shmem::board().has_current_edition())
 }
 
 /// Whether this session sees group ids, and gives one to its transactions.
 #[must_use]
 pub fn is_on() -> bool {
-    guc::has_group_xids()
-        && shmem::try_shared().is_some()
+    shmem::try_shared().is_some()
+        && is_wanted()
         && !backend::is_helper()
         && membership::enabled()
         && membership::is_member()
@@ -49,6 +60,12 @@ pub fn opened() -> Option<Number> {
         Hold::Exactly(number) => Some(number),
         _ => None,
     }
+}
+
+/// The last number that the session has given up, and that can't commit.
+#[must_use]
+pub fn rolled_back() -> Option<Number> {
+    ROLLED_BACK.get()
 }
 
 /// The number of the transaction. The first call takes a round trip.
@@ -107,6 +124,7 @@ pub fn message() -> Option<Message> {
 
 /// Adds the number that the transaction has opened to its changeset.
 pub fn add_to(pending: &mut Pending) -> Result<()> {
+    IS_SENT.set(true);
     opened().map_or(Ok(()), |number| {
         pending.add_message(PREFIX, &Message::Own { number }.encoded(), key(number))
     })
@@ -141,6 +159,7 @@ pub fn commit_empty() -> Result<()> {
         return Ok(());
     };
     let _held = backend::HeldInterrupts::new();
+    IS_SENT.set(true);
     let (commits, numbers, since) = (true, vec![number], Instant::now());
     let gid = send(&Message::End { commits, numbers })?.verdict()?;
     let gid = gid.ok_or_else(errors::closed)?;
@@ -157,6 +176,9 @@ pub fn ended() {
     if let Some(number) = opened().filter(|_| !IS_DECIDED.get() && channel::is_attached()) {
         let (commits, numbers) = (false, vec![number]);
         let _ = send(&Message::End { commits, numbers });
+    }
+    if !IS_SENT.take() && opened().is_some() {
+        ROLLED_BACK.set(opened());
     }
     IS_DECIDED.set(false);
     if HOLD.get() != Hold::Nothing {

@@ -175,6 +175,18 @@ pub fn sqlstate(objection: &Answer, known: &[&'static str]) -> &'static str {
 
 /// Sends this member's consent, or the SQLSTATE and the message of its objection.
 pub fn reply(task: Oid, since: Gid, objection: Option<(String, String)>) {
+    send_reply(task, since, objection);
+}
+
+/// Says why this member can't build an index, and waits until that is ordered.
+pub fn object(index: Oid, objection: (String, String)) {
+    if let Some(sent) = send_reply(index, shmem::order().shown(), Some(objection)) {
+        // If it is lost, the index is set aside here.
+        drop(sent.verdict());
+    }
+}
+
+fn send_reply(task: Oid, since: Gid, objection: Option<(String, String)>) -> Option<Sent> {
     let (sqlstate, message) = objection.map_or_else(Default::default, |(code, message)| {
         (guard::pack_sqlstate(&code), message)
     });
@@ -188,7 +200,7 @@ pub fn reply(task: Oid, since: Gid, objection: Option<(String, String)>) {
         since,
         sqlstate,
         message,
-    });
+    })
 }
 
 /// What a [`SchemaStep::Answer`] is about.

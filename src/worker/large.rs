@@ -43,11 +43,10 @@ pub fn send_ahead() -> Result<()> {
     fragments::send()
 }
 
-/// Tells other members at once what a rollback has undone of a schema change. Their helpers hold
-/// its locks, and the session may now stay idle.
+/// Tells other members at once what a rollback has undone of the fragments. Their helpers hold its
+/// locks, and the session may now stay idle.
 pub fn subtransaction_aborted() {
-    if captured::has_changed_schema()
-        && fragments::try_send()
+    if fragments::try_send()
         && let Some(correction) = captured::take_correction()
     {
         fragments::put(correction);

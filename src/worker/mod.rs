@@ -16,6 +16,8 @@ pub mod commit;
 #[cfg(feature = "server")]
 pub mod consistency;
 #[cfg(feature = "server")]
+pub mod ctids;
+#[cfg(feature = "server")]
 pub mod detached;
 #[cfg(feature = "server")]
 pub mod errors;
@@ -51,6 +53,8 @@ pub mod retry;
 pub mod roles;
 #[cfg(feature = "server")]
 pub mod sequence;
+#[cfg(feature = "server")]
+pub mod singleton;
 #[cfg(feature = "server")]
 pub mod trips;
 #[cfg(feature = "server")]

@@ -1,7 +1,7 @@
 //! What all that a process sends to its group needs: a group, a header, blocks and patience.
 
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::changeset::header::{FLAG_FURTHER, FLAG_STRICT, Header};
+use crate::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
 use crate::changeset::sink::Sink;
 use crate::coordinator::message::feature;
 use crate::group_state::GroupState;
@@ -14,7 +14,7 @@ use crate::process::phase::Phase;
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Standing, Wait};
 use crate::process::{disks, membership};
-use crate::shmem::{Chain, ChainWriter, Class};
+use crate::shmem::{Chain, ChainWriter, Class, clock};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -50,6 +50,9 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
     if shmem::group().all_have(feature::STRICT_PINS) {
         flags |= FLAG_STRICT;
     }
+    if shmem::group().all_have(feature::RISING_TIMES) {
+        flags |= FLAG_RISING_TIME;
+    }
     Header {
         flags,
         group: shmem::group().id(),
@@ -58,9 +61,16 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
         isolation: transaction::isolation(),
         xid,
         snapshot_gid: shmem::order().shown(),
-        commit_ts: backend::now(),
+        commit_ts: group_time(),
         database: Oid(membership::database()),
     }
+}
+
+/// This member's time, unless the other members know that its clock is wrong.
+fn group_time() -> i64 {
+    let (before, own, after) = (clock::now_us(), backend::now(), clock::now_us());
+    let bounds = shmem::reports().time_bounds.get();
+    bounds.correct(own, before..=after)
 }
 
 /// Returns the changeset as one chain of blocks.

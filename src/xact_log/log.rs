@@ -4,6 +4,7 @@
 use super::entry::{self, BACK_MAX, Entry, State};
 use super::id::Number;
 use crate::ids::{Gid, GroupId, MemberId};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Where the parts begin among the words.
@@ -13,6 +14,9 @@ const ENTRIES: u64 = 1 << 60;
 const NUMBERS: u64 = 1 << 61;
 /// Entries that are read at once.
 const CHUNK: u64 = 512;
+/// Most GIDs that one commit may cover if it counts any. With more subtransactions, all snapshots
+/// would have to look into `pg_subtrans`.
+pub const TOGETHER_MAX: usize = 64;
 
 /// A sparse array of words that survives crashes: what is written last may be lost, in its order.
 pub trait Store {
@@ -78,6 +82,10 @@ pub struct Log<S>(pub S);
 
 const fn place(number: Number) -> u64 {
     ENTRIES + number * entry::WORDS as u64
+}
+
+fn back(number: Number, first_open: Number) -> u32 {
+    number.saturating_sub(first_open).min(BACK_MAX.into()) as u32
 }
 
 fn has_ended<E>(state: State, view: &impl View<E>) -> Result<bool, E> {
@@ -172,26 +180,111 @@ impl<S: Store> Log<S> {
         Ok(found)
     }
 
+    /// The number of a GID that has had its turn before a crash.
+    fn counted_before(
+        &self,
+        head: Head,
+        group: GroupId,
+        gid: Gid,
+    ) -> Result<Option<Number>, S::Error> {
+        if head.last == 0 {
+            return Ok(None);
+        }
+        let last_gid = self.entry(head.last)?.mark ^ mark(group, Gid::ZERO);
+        let ahead = u64::from(last_gid.wrapping_sub(gid.0 as u32));
+        if ahead >= TOGETHER_MAX as u64 {
+            return Ok(None);
+        }
+        self.counted_at(group, gid, head.last.saturating_sub(ahead + 1))
+    }
+
     /// Counts the next number, or the same one if this GID has had its turn before a crash.
     pub fn count(&self, turn: Turn, state: State) -> Result<Number, S::Error> {
-        let (head, mark) = (self.head()?, mark(turn.group, turn.gid));
-        let is_again = head.last != 0 && self.entry(head.last)?.mark == mark;
-        let number = head.last + u64::from(!is_again);
-        // Entries only ever close, so it is enough if this catches up bit by bit.
-        let mut first_open = head.first_open.max(head.floor).min(number);
-        let most = number.min(first_open + CHUNK);
-        while first_open < most && !self.entry(first_open)?.state.is_undecided() {
-            first_open += 1;
-        }
-        let entry = Entry {
-            opener: turn.xid,
-            mark,
-            back: (number - first_open).min(BACK_MAX.into()) as u32,
-            state,
+        self.count_all(turn, [turn.gid].into_iter(), state)
+    }
+
+    /// Likewise for transactions that `xid` commits together. Each is given by its GID and the full
+    /// XID of its rows.
+    pub fn count_together(
+        &self,
+        group: GroupId,
+        xid: u32,
+        all: &[(Gid, u64)],
+    ) -> Result<(), S::Error> {
+        let turn = Turn {
+            group,
+            gid: all[0].0,
+            xid,
         };
-        self.0.write(place(number), &entry.to_words());
-        self.0.write(HEAD, &[number, first_open]);
-        Ok(number)
+        let gids = all.iter().map(|(gid, _)| *gid);
+        let mut number = self.count_all(turn, gids, State::Committed(xid))?;
+        for run in all.chunk_by(|a, b| a.1 + 1 == b.1) {
+            let next = number + run.len() as u64;
+            self.0
+                .write(NUMBERS + run[0].1, &Vec::from_iter(number..next));
+            number = next;
+        }
+        Ok(())
+    }
+
+    /// Counts `gids`, of which that of the turn is the first. Returns its number.
+    fn count_all(
+        &self,
+        turn: Turn,
+        gids: impl Iterator<Item = Gid>,
+        state: State,
+    ) -> Result<Number, S::Error> {
+        let head = self.head()?;
+        let again = self.counted_before(head, turn.group, turn.gid)?;
+        let first = again.unwrap_or(head.last + 1);
+        // Entries only ever close, so it is enough if this catches up bit by bit.
+        let from = head.first_open.max(head.floor).min(first);
+        let mut first_open = first.min(from + CHUNK);
+        if from < first_open && self.entry(from)?.state.is_undecided() {
+            first_open = from;
+        }
+        self.scan((from + 1).min(first_open)..first_open, |number, entry| {
+            if entry.state.is_undecided() {
+                first_open = first_open.min(number);
+            }
+            Ok(())
+        })?;
+        let entries = (first..).zip(gids).flat_map(|(number, gid)| {
+            let entry = Entry {
+                opener: turn.xid,
+                mark: mark(turn.group, gid),
+                back: back(number, first_open),
+                state,
+            };
+            entry.to_words()
+        });
+        let words: SmallVec<[u64; entry::WORDS]> = entries.collect();
+        self.0.write(place(first), &words);
+        let last = first + (words.len() / entry::WORDS) as u64 - 1;
+        self.0.write(HEAD, &[last, first_open]);
+        Ok(first)
+    }
+
+    /// Goes on from the log of another member, which has counted up to `last` and has these numbers
+    /// open. All others are unknown here. `xid` must commit.
+    pub fn adopt(&self, last: Number, open: &[(Number, MemberId)], xid: u32) {
+        let floor = open.first().map_or(last + 1, |(number, _)| *number);
+        let entry = |number: Number| {
+            let found = open.binary_search_by_key(&number, |(number, _)| *number);
+            let entry = Entry {
+                opener: xid,
+                mark: 0,
+                back: back(number, floor),
+                state: found.map_or(State::Unknown, |at| State::Open(open[at].1)),
+            };
+            entry.to_words()
+        };
+        for first in (floor.min(last)..=last).step_by(CHUNK as usize) {
+            let numbers = first..=last.min(first + CHUNK - 1);
+            self.0
+                .write(place(first), &Vec::from_iter(numbers.flat_map(entry)));
+        }
+        self.0.write(HEAD, &[last, floor, floor]);
     }
 
     /// Gives a number its next state.

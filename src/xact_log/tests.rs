@@ -262,3 +262,51 @@ fn an_orphan_is_one_that_is_gone_or_whose_member_stays_away() {
     assert_eq!(look(Sighting::Away), [3]);
     assert!(Hold::Above(2).covers(3) && !Hold::Above(2).covers(2));
 }
+
+#[test]
+fn transactions_that_commit_together_keep_their_numbers_however_they_come_again() {
+    let log = Log::<Words>::default();
+    sure(log.count(turn(1, 10), State::Open(MemberId(1))));
+    // GID 4 has no group id, and XID 14 is that of a stranger.
+    let batch = [(Gid(2), 11), (Gid(3), 12), (Gid(5), 15), (Gid(6), 16)];
+    sure(log.count_together(GROUP, 11, &batch));
+    let numbers = |xids: &[u64]| {
+        Vec::from_iter(
+            xids.iter()
+                .map(|xid| sure(log.number_of(*xid)).unwrap_or(0)),
+        )
+    };
+    assert_eq!(numbers(&[11, 12, 13, 14, 15, 16]), [2, 3, 0, 0, 4, 5]);
+
+    // The commit record is lost in a crash.
+    assert_eq!(sure(log.count(turn(2, 20), State::Committed(20))), 2);
+    sure(log.count_together(GROUP, 21, &[(Gid(3), 21), (Gid(5), 22)]));
+    let mut ended = Ended([(10, true), (11, false), (20, true)].into());
+    assert_eq!(sure(log.snapshot(&ended)).xmax, 3);
+    assert_eq!(sure(log.count(turn(6, 23), State::Committed(23))), 5);
+    assert_eq!(numbers(&[21, 22]), [3, 4]);
+    ended.0.extend([(21, true), (23, true)]);
+    let shown = sure(log.snapshot(&ended));
+    assert_eq!((shown.xmax, shown.running), (6, vec![1]));
+}
+
+#[test]
+fn a_log_goes_on_from_another_one_whatever_it_had_before() {
+    for (own, open) in [(0, vec![]), (2000, vec![]), (2000, vec![7, 1100])] {
+        let log = Log::<Words>::default();
+        for gid in 1..=own {
+            sure(log.count(turn(gid, 5), State::Open(MemberId(9))));
+        }
+        log.adopt(
+            1200,
+            &Vec::from_iter(open.iter().map(|number| (*number, MemberId(2)))),
+            30,
+        );
+        let ended = Ended([(5, true), (30, true), (31, true)].into());
+        assert_eq!(sure(log.snapshot(&ended)).running, open);
+        assert_eq!(sure(log.count(turn(9000, 31), State::Committed(31))), 1201);
+        let shown = sure(log.snapshot(&ended));
+        assert_eq!((shown.xmax, shown.running), (1202, open));
+        assert_eq!(sure(log.state(8)), State::Unknown);
+    }
+}

@@ -1,4 +1,4 @@
-//! Software that relies on transaction ids, in a database with `replication_group_xids`.
+//! Software that relies on transaction ids.
 
 use crate::Deployment;
 use crate::haproxy::HaProxy;
@@ -6,8 +6,6 @@ use crate::support::{PATIENCE, Stop, TestGroup, group};
 use postgres::{Client, NoTls};
 use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-
-const SHARE_IDS: &str = "ALTER DATABASE app SET replication_group_xids = on";
 
 /// A session on the next member.
 fn connect(balancer: &HaProxy) -> Result<Client, postgres::Error> {
@@ -60,7 +58,6 @@ fn an_outbox_reader_misses_nothing_while_members_are_killed() {
     let tables = "CREATE TABLE outbox (id serial, tx xid8 DEFAULT pg_current_xact_id());
         CREATE TABLE consumed (id int4 PRIMARY KEY, tx xid8)";
     let group = &group("outbox", 3, tables);
-    group.execute(1, SHARE_IDS);
     let (balancer, stop) = (&HaProxy::before(group), &AtomicBool::new(false));
     let consume = || connect(balancer)?.batch_execute(CONSUME);
     let repeat = |work: &dyn Fn() -> Result<(), postgres::Error>| {
@@ -89,7 +86,6 @@ fn sqlalchemy_loses_no_update_with_xmin_as_version_while_members_are_killed() {
     let Some(site) = Deployment::of("sqlalchemy", "sqlalchemy_versions.py") else {
         return;
     };
-    site.group.execute(1, SHARE_IDS);
     let tables = "CREATE TABLE stop (); CREATE TABLE account (id int4 PRIMARY KEY, balance int8);
         INSERT INTO account VALUES (1, 0)";
     site.group.execute(2, tables);

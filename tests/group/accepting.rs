@@ -248,14 +248,54 @@ fn what_can_not_be_accepted_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_group_that_has_used_group_ids_refuses_to_be_accepted() {
-    let group = group_with("accepting-xids", filled_first(2), "CREATE TABLE t ()");
-    let sql = "SET replication_group_xids = on; INSERT INTO t DEFAULT VALUES";
-    group.execute(1, sql);
+fn a_server_that_accepts_a_default_group_has_its_ids_and_its_memberships() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 600);
+        CREATE ROLE team; CREATE ROLE lead; CREATE ROLE temp; GRANT team TO lead WITH ADMIN OPTION; GRANT team TO temp GRANTED BY lead;
+        GRANT SET ON PARAMETER log_statement TO lead";
+    let group = group_with("accepting-xids", filled_first(2), init);
+    group.execute(1, "VACUUM FREEZE t");
+    group.execute(
+        2,
+        "DELETE FROM t WHERE id % 2 = 0 AND id < 9; INSERT INTO t VALUES (2), (4)",
+    );
+    let mut open = group.client(2);
+    open.batch_execute("BEGIN; INSERT INTO t VALUES (6); SELECT pg_current_xact_id()")
+        .expect("an id");
+    group.execute(1, "INSERT INTO t VALUES (8)");
     let server = other_server(&group);
-    let mut client = server.connect("app").expect("a session");
-    let refusal = client.batch_execute("ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app");
-    server.stop(StopMode::Immediate).expect("stop");
-    let refusal = format!("{:?}", refusal.expect_err("it could not count on"));
-    assert!(refusal.contains("replication_group_xids"), "{refusal}");
+    let accept = "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app";
+    server
+        .execute("app", accept, accept)
+        .unwrap_or_else(|e| panic!("{e}"));
+    let first = group.member(1).expect("member");
+    let is_alike = |sql: &str| {
+        server
+            .execute("app", "a fresh read", "SELECT")
+            .expect("a statement");
+        assert_eq!(
+            value(&server, "app", sql),
+            value(first, "app", sql),
+            "{sql}"
+        );
+    };
+    let versions = "SELECT md5(string_agg(id || ' ' || xmin, ' ' ORDER BY id)) FROM t";
+    is_alike(versions);
+    is_alike("SELECT pg_current_snapshot()::text");
+    open.batch_execute("COMMIT").expect("commit");
+    server
+        .execute("app", "a write", "INSERT INTO t VALUES (0)")
+        .expect("a row");
+    server.kill().expect("a crash");
+    server.start(PATIENCE).expect("start");
+    postgres_r::local_group::status::wait_online(&server, PATIENCE).expect("online");
+    is_alike(versions);
+    is_alike("SELECT pg_current_snapshot()::text");
+
+    group.execute(
+        1,
+        "REVOKE team FROM temp GRANTED BY lead; REVOKE SET ON PARAMETER log_statement FROM lead",
+    );
+    let dropped = server.execute("app", "dropping a role", "DROP ROLE lead");
+    server.stop(StopMode::Fast).expect("stop");
+    dropped.unwrap_or_else(|e| panic!("{e}"));
 }

@@ -45,6 +45,13 @@ impl Restored {
     /// Starts it with this signal file and these settings, on a port that no test gives to a
     /// member.
     pub fn start(of: &Server, backup: &str, signal: &str, settings: &str) -> Restored {
+        let server = Restored::prepare(of, backup, signal, settings);
+        server.0.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        server
+    }
+
+    /// The same, without the start.
+    pub fn prepare(of: &Server, backup: &str, signal: &str, settings: &str) -> Restored {
         let server = Restored(Server {
             data: of.data.with_file_name("restored"),
             log: of.log.with_file_name("restored.log"),
@@ -60,7 +67,6 @@ impl Restored {
             format!("port = {port}\nreplication_gcs = ''\narchive_mode = off\n{settings}\n");
         server.0.configure(&lines).expect("configure");
         std::fs::write(data.join(signal), "").expect("write");
-        server.0.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
         server
     }
 }

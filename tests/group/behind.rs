@@ -6,6 +6,7 @@ use postgres_r::local_group::group::query_one;
 use std::time::Duration;
 
 const TABLES: &str = "
+CREATE EXTENSION pg_walinspect;
 CREATE TABLE t (id int4 PRIMARY KEY, n int4, k int4 UNIQUE);
 CREATE TABLE keyless (v int4); ALTER TABLE keyless REPLICA IDENTITY FULL;
 CREATE TABLE watched (id int4 PRIMARY KEY, n int4);
@@ -30,21 +31,20 @@ fn behind(group: &TestGroup, work: impl FnOnce()) -> (i64, i64) {
         )
         .unwrap_or_else(|e| panic!("{e}"))
     };
-    let written = || -> i64 {
-        query_one(
-            server,
-            "postgres",
-            "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8",
-        )
-        .unwrap_or_else(|e| panic!("{e}"))
+    let ask = |sql: &str| -> String {
+        query_one(server, &group.database, sql).unwrap_or_else(|e| panic!("{e}"))
     };
-    let before = (applied(), written());
+    let before = (applied(), ask("SELECT pg_current_wal_lsn()::text"));
     let signal = |signal| server.signal_all(signal).unwrap_or_else(|e| panic!("{e}"));
     signal(Signal::SIGSTOP);
     work();
     signal(Signal::SIGCONT);
     group.wait_in_step(PATIENCE).expect("in step");
-    (applied() - before.0, written() - before.1)
+    let ends = ask(&format!(
+        "SELECT count(*)::text FROM pg_get_wal_records_info('{}', pg_current_wal_lsn()) WHERE record_type IN ('COMMIT', 'ABORT')",
+        before.1
+    ));
+    (applied() - before.0, ends.parse().expect("a number"))
 }
 
 #[test]
@@ -123,7 +123,8 @@ fn changesets_go_together_only_with_those_of_their_replication_origin() {
 #[test]
 fn a_busy_row_gets_few_versions_in_one_transaction() {
     let group = group("behind-busy", 3, TABLES);
-    let mut client = group.client(1);
+    // Rows that were applied together then have one xmin.
+    let mut client = group.client_with(1, "replication_group_xids", "off");
     behind(&group, || {
         for i in 1000..1600 {
             let sql = format!("UPDATE t SET n = n + 1 WHERE id = 1; INSERT INTO t VALUES ({i})");

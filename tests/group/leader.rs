@@ -1,7 +1,6 @@
 //! The leader is visible, can be moved, and hands over before it stops.
 
 use crate::support::{PATIENCE, TestGroup, group, group_with, options};
-use postgres::Client;
 use postgres::error::SqlState;
 use postgres_r::local_group::server::{StopMode, wait_for};
 use std::time::Duration;
@@ -88,34 +87,32 @@ fn a_leader_that_stops_has_seen_its_successor() {
     group.assert_identical();
 }
 
-#[test]
-fn the_leader_moves_to_a_lone_writer_unless_it_was_chosen() {
-    let group = group_with("leader-writer", options(3), TABLE);
+/// Whether a member comes to lead within this time, while it alone writes.
+fn draws_the_lead(group: &TestGroup, writer: usize, time: Duration) -> bool {
     let leader =
         "SELECT coalesce(min(member_id), 0)::int8 FROM pg_stat_replication_health WHERE is_leader";
-    let mut rows = 0;
-    // Returns the leader after one more commit of this client.
-    let mut write = |client: &mut Client| -> i64 {
-        rows += 1;
+    let mut client = group.client(writer);
+    let moved = wait_for(time, || {
         client
-            .execute("INSERT INTO t VALUES ($1)", &[&rows])
+            .batch_execute("INSERT INTO t SELECT count(*) FROM t")
             .expect("no error during a move");
-        client.query_one(leader, &[]).expect(leader).get(0)
-    };
-    for writer in [2, 3] {
-        let mut client = group.client(writer);
-        let moved = wait_for(PATIENCE, || {
-            (write(&mut client) == writer as i64).then_some(())
-        });
-        moved.expect("the leader moves");
-    }
-    for chosen in [3, 1] {
-        group.execute(2, &format!("ALTER DATABASE app SET LEADER NUMBER {chosen}"));
-        let mut client = group.client(2);
-        let moved = wait_for(Duration::from_secs(4), || {
-            (write(&mut client) != chosen).then_some(())
-        });
-        assert_eq!(moved, None, "member {chosen} was chosen");
-    }
+        let leader: i64 = client.query_one(leader, &[]).expect(leader).get(0);
+        (leader == writer as i64).then_some(())
+    });
+    moved.is_some()
+}
+
+#[test]
+fn the_leader_moves_to_a_lone_writer_and_then_rests() {
+    let group = group_with("leader-writer", options(3), TABLE);
+    assert!(draws_the_lead(&group, 2, PATIENCE));
+    assert!(!draws_the_lead(&group, 3, Duration::from_secs(4)));
     group.assert_identical();
+}
+
+#[test]
+fn a_leader_that_was_chosen_follows_no_writer() {
+    let group = group_with("leader-chosen-writer", options(3), TABLE);
+    group.execute(2, "ALTER DATABASE app SET LEADER NUMBER 1");
+    assert!(!draws_the_lead(&group, 2, Duration::from_secs(4)));
 }

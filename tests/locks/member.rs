@@ -171,6 +171,14 @@ impl Server for Machine {
         Vec::new()
     }
 
+    fn consumers(&self) -> Vec<(u32, Vec<u8>)> {
+        Vec::new()
+    }
+
+    fn exports(&self) -> Vec<postgres_r::locks::server::Exported> {
+        Vec::new()
+    }
+
     fn reading(&self, _role: u32, _lsn: u64) -> Option<Vec<u8>> {
         None
     }

@@ -273,7 +273,7 @@ impl Host for Shared {
         let mut s = self.0.borrow_mut();
         let xid = s.waiting.remove(&ticket).expect("one verdict a ticket");
         s.outcomes.push(outcome);
-        if let Outcome::Pass { gid } = outcome {
+        if let Outcome::Pass { gid, .. } = outcome {
             let origin = s.me;
             s.certified(
                 gid,

@@ -453,7 +453,7 @@ impl Server {
         let told = match (session.phase, outcome) {
             // One that was not kept is found out at the commit.
             (_, Outcome::Fragment { .. }) => return,
-            (Phase::Multicast, Outcome::Pass { gid }) => {
+            (Phase::Multicast, Outcome::Pass { gid, .. }) => {
                 session.phase = Phase::Passed(gid);
                 return self.wake_session(ctx, slot, 2);
             }

@@ -123,7 +123,7 @@ impl Server {
                 outcome,
             } => {
                 let session = &mut running.sessions[worker as usize];
-                if let Outcome::Pass { gid } = outcome
+                if let Outcome::Pass { gid, .. } = outcome
                     && session.ticket == ticket
                 {
                     session.published = Some(gid);

@@ -2,14 +2,15 @@
 
 use super::with_open;
 use crate::apply::applier::Applier;
-use crate::apply::{current, postponed, set_aside};
+use crate::apply::set_aside::{self, Failed};
+use crate::apply::{current, postponed};
 use crate::capture::maintenance::Message;
 use crate::codec::Codec;
 use crate::ids::MemberId;
 use crate::locks::job::Work;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{Result, internal};
-use crate::pg::schema::{self, Object};
+use crate::pg::schema::Object;
 use crate::pg::{catalog, deputy, elog, local, rebuild, relation, shmem, statistics, sys};
 use crate::worker::abort_request;
 
@@ -50,14 +51,18 @@ impl Applier<'_> {
                 Ok(())
             }
             Message::Due { work, .. } => self.catch_up_on(work),
+            Message::Context { .. } if origin == Some(shmem::group().me()) => Ok(()),
+            Message::Context { relation, settings } => {
+                postponed::keep_settings(relation, &settings)
+            }
         })?;
         self.show()
     }
 
     /// An index that can't be built again may have wrong entries, so it is set aside.
     fn reindex(&self, table: u32, index: u32) -> Result<()> {
-        if !self.write_anew(table, 0, index)? && rebuild::set_aside(index)?.is_some() {
-            set_aside::leave_work();
+        if !self.write_anew(table, 0, index)? {
+            self.build_later(index)?;
         }
         Ok(())
     }
@@ -69,7 +74,7 @@ impl Applier<'_> {
             return Ok(false);
         };
         let name = relation::name(rel);
-        let failure = schema::with_settings(rel, &self.schema.settings, || {
+        let failure = self.schema.settings.within(|| {
             relation::close(rel, 0)?;
             deputy::write_anew(rewritten, index)
         })?;
@@ -79,6 +84,10 @@ impl Applier<'_> {
                 .try_for_each(local::unpin)
                 .map(|()| true),
             Some(error) if abort_request::is_made() || current::is_giving_way(&error) => Err(error),
+            // The origin has not committed yet, so its statement can still fail.
+            Some(error) if rewritten == 0 && !current::is_placed() => {
+                set_aside::watch(Failed::Build(index), || Err(error))
+            }
             Some(error) => {
                 elog::log(
                     sys::WARNING,
@@ -92,7 +101,7 @@ impl Applier<'_> {
     }
 
     /// Handles work that the other members have done without this one.
-    fn catch_up_on(&self, work: Work) -> Result<()> {
+    fn catch_up_on(&mut self, work: Work) -> Result<()> {
         let (Work::Build { table, index } | Work::Rebuild { table, index }) = work else {
             return postponed::add(work);
         };
@@ -111,7 +120,10 @@ impl Applier<'_> {
         ) {
             (true, _) if shmem::group().is_open() => postponed::add(work),
             // Nobody waits for a member that is closed, and its clients never see the old entries.
-            (true, _) => self.reindex(table, index),
+            (true, _) => {
+                self.schema.settings = postponed::settings(index)?;
+                self.reindex(table, index)
+            }
             // It takes entries, but may lack some.
             (false, true) => rebuild::set_aside(index).map(drop),
             (false, false) => Ok(()),

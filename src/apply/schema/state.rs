@@ -6,10 +6,10 @@ use crate::member::remote_catalogs::ServerObject;
 use crate::pg::catalog::Row;
 use crate::pg::guard::Result;
 use crate::pg::schema::{File, Object};
+use crate::pg::settings::Settings;
 use crate::pg::sys;
 use crate::row::layout::Attrs;
 use std::collections::HashSet;
-use std::ffi::CString;
 
 /// The schema change of the transaction that is being applied.
 #[derive(Default)]
@@ -26,8 +26,8 @@ pub(in crate::apply) struct SchemaChange {
     pub(super) server_objects: Vec<ServerObject>,
     /// Relations that are being dropped.
     pub(super) dropped: HashSet<u32>,
-    /// Settings for building indexes, as `name=value`.
-    pub(super) settings: Vec<CString>,
+    /// The origin's settings, for building indexes.
+    pub(super) settings: Settings,
 }
 
 impl SchemaChange {

@@ -2,10 +2,11 @@
 
 use super::connect::connect_by;
 use super::json::Json;
+use super::members;
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use postgres_r::local_group::libpq::Connection;
 use postgres_r::local_group::status::{GroupState, group_state};
-use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server, scope};
+use postgres_r::local_group::{LocalGroup, LocalGroupError, Result, Server, indexes, scope};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
@@ -14,7 +15,9 @@ pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
     let mut member = connect_by(connection, Connection::open_at_once)?;
     let report = Report::ask(&mut member);
     let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
-    let (problems, local) = (report.problems(), not_replicated(&mut member, &report));
+    let (mut problems, local) = (report.problems(), not_replicated(&mut member, &report));
+    problems.extend(invalid_indexes(&mut member, &report));
+    problems.extend(invalid_on_others(&member, &report));
     if json {
         let member = |m: &Member| {
             let fields = [
@@ -62,6 +65,37 @@ fn not_replicated(member: &mut Connection, report: &Report) -> Vec<String> {
     scope::all_local(member).unwrap_or_else(|e| vec![format!("unknown: {e}")])
 }
 
+/// The indexes that a member which is online can't use, although the group has them.
+fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
+    if report.state != "online" {
+        return Vec::new();
+    }
+    let look = |database: &mut Connection| indexes::invalid(report.member_id, database);
+    scope::in_all(member, look).unwrap_or_default()
+}
+
+/// Likewise for the other members, as far as they are found as `pgr verify` finds them.
+fn invalid_on_others(member: &Connection, report: &Report) -> Vec<String> {
+    let is_asked = |m: &&Member| {
+        m.id != report.member_id && m.is_connected && m.state.as_deref() == Some("online")
+    };
+    let ask = |other: &Member| {
+        let server = members::look(&member.same_server(), other).ok()?;
+        let mut connection = Connection::open_at_once(&server).ok()?;
+        scope::in_all(&mut connection, |database| {
+            indexes::invalid(other.id, database)
+        })
+        .ok()
+    };
+    report
+        .members
+        .iter()
+        .filter(is_asked)
+        .filter_map(ask)
+        .flatten()
+        .collect()
+}
+
 fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
     [
         ("role", Json::string(&*m.role)),
@@ -79,6 +113,7 @@ struct Local<'a> {
     server: &'a Server,
     said: std::result::Result<(Report, GroupState), String>,
     local: Vec<String>,
+    invalid: Vec<String>,
 }
 
 impl Local<'_> {
@@ -102,11 +137,12 @@ impl Local<'_> {
     ];
 
     fn ask(server: &Server) -> Local<'_> {
-        let mut local = Vec::new();
+        let (mut local, mut invalid) = (Vec::new(), Vec::new());
         let mut ask = || {
             let mut member = server.open("postgres").map_err(|e| e.to_string())?;
             let report = Report::ask(&mut member)?;
             local = not_replicated(&mut member, &report);
+            invalid = invalid_indexes(&mut member, &report);
             Ok((report, group_state(server).map_err(|e| e.cause)?))
         };
         let said = match server.pid() {
@@ -117,6 +153,7 @@ impl Local<'_> {
             server,
             said,
             local,
+            invalid,
         }
     }
 
@@ -182,6 +219,7 @@ impl Local<'_> {
             fields.push(("database", Json::string(&*g.database)));
             fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
             fields.push(("not_replicated", strings(&self.local)));
+            fields.push(("invalid_indexes", strings(&self.invalid)));
             fields.push(("failure", Json::string(g.failure.as_deref())));
             fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
             fields.extend(report.own().into_iter().flat_map(health_fields));
@@ -195,6 +233,7 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     let members: Vec<Local<'_>> = group.servers.iter().map(Local::ask).collect();
     let (mut problems, mut unreached) = (BTreeSet::new(), Vec::new());
     for member in &members {
+        problems.extend(member.invalid.iter().cloned());
         match &member.said {
             Ok((report, _)) => problems.extend(report.problems()),
             Err(_) => unreached.push(member.server.number.to_string()),

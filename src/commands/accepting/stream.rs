@@ -1,5 +1,6 @@
 //! Reads what the provider sends.
 
+use crate::codec::Codec;
 use crate::commands::provider;
 use crate::pg::copy::Remote;
 use crate::pg::guard::{PgError, Result};
@@ -30,15 +31,34 @@ impl Stream {
         memory: &Context,
         mut take: impl FnMut(Rows<'_>) -> Result<()>,
     ) -> Result<()> {
-        let mut after = 0;
+        self.each_with_xmins(relation, false, memory, |rows, _| take(rows))
+    }
+
+    /// Likewise with the `xmin` of each row if that is `wanted`, and otherwise with an empty list.
+    pub(super) fn each_with_xmins(
+        &self,
+        relation: u32,
+        wanted: bool,
+        memory: &Context,
+        mut take: impl FnMut(Rows<'_>, &[u32]) -> Result<()>,
+    ) -> Result<()> {
+        let (mut after, flag) = (0, if wanted { provider::WITH_XMINS } else { 0 });
         while after != provider::END {
             memory.reset();
             after = memory.within(|| {
-                let sql = format!("SELECT pg_replication_copy_rows({relation}, {after})");
+                let sql = format!(
+                    "SELECT pg_replication_copy_rows({relation}, {})",
+                    after | flag
+                );
                 let piece = self.0.bytes(&sql)?;
-                let (position, rows) = piece.split_first_chunk().ok_or_else(damaged)?;
+                let (position, mut rows) = piece.split_first_chunk().ok_or_else(damaged)?;
+                let xmins = if wanted {
+                    Vec::get(&mut rows).ok_or_else(damaged)?
+                } else {
+                    Vec::new()
+                };
                 let rows = packed::decompress(rows).map_err(|_| damaged())?;
-                take(Rows(&rows))?;
+                take(Rows(&rows), &xmins)?;
                 Ok::<_, PgError>(u64::from_le_bytes(*position))
             })?;
         }

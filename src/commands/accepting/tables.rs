@@ -5,7 +5,7 @@ use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result, internal};
 use crate::pg::heap::{self, Context, Slot};
 use crate::pg::tuple::{TupleBuffer, check, has_varwidth};
-use crate::pg::{copy, guc, query, rebuild, relation, shmem, sys, transaction};
+use crate::pg::{copy, guc, query, rebuild, relation, shmem, sys, transaction, xact_log};
 use crate::process::wait::{self, Topic, Wait};
 use crate::row::layout::{Attrs, Span};
 use crate::row::packed::Rows;
@@ -127,7 +127,9 @@ fn fill(stream: &Stream, table: u32, memory: &Context) -> Result<()> {
             buffers: (0..BATCH_ROWS).map(|_| TupleBuffer::new()).collect(),
             spans: Vec::new(),
         };
-        stream.each(table, memory, |rows| batch.insert(rows))?;
+        stream.each_with_xmins(table, xact_log::exists(), memory, |rows, xmins| {
+            batch.insert(rows, xmins)
+        })?;
         batch.slots.into_iter().try_for_each(heap::slot_drop)?;
     }
     relation::close(rel, 0)?;
@@ -144,7 +146,8 @@ struct Batch {
 }
 
 impl Batch {
-    fn insert(&mut self, mut rows: Rows<'_>) -> Result<()> {
+    /// With `xmins`, the rows are frozen, so that they show the same as on the provider.
+    fn insert(&mut self, mut rows: Rows<'_>, mut xmins: &[u32]) -> Result<()> {
         let oid = relation::oid(self.table);
         loop {
             guard::check_interrupts()?;
@@ -164,7 +167,19 @@ impl Batch {
                 return Ok(());
             }
             let cid = transaction::command_id()?;
-            heap::insert_many(self.table, &mut self.slots[..n], cid)?;
+            let mut slots = &mut self.slots[..n];
+            if xmins.is_empty() {
+                heap::insert_many(self.table, slots, cid)?;
+            } else {
+                for same in xmins
+                    .split_off(..n)
+                    .ok_or_else(damaged)?
+                    .chunk_by(PartialEq::eq)
+                {
+                    let theirs = slots.split_off_mut(..same.len()).ok_or_else(damaged)?;
+                    heap::insert_frozen(self.table, theirs, cid, same[0])?;
+                }
+            }
             (self.slots[..n].iter()).try_for_each(|slot| heap::slot_clear(*slot))?;
         }
     }

@@ -21,6 +21,7 @@ fn queue(dispatch: &mut Dispatch, gid: u64, database: u32) {
     let work = Work {
         database,
         depends_on: Gid::ZERO,
+        time: 0,
         origin: MemberId(2),
         outline: Outline::default(),
         removes_files: false,

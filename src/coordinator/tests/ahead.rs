@@ -145,7 +145,17 @@ fn a_worker_hears_of_each_fragment_and_commits_with_all() {
     assert_eq!(open.len(), 1);
     commit(&mut b, changeset);
     b.deliver_own();
-    assert_eq!(b.verdicts(), [(7, 1, Outcome::Pass { gid: Gid(1) })]);
+    assert_eq!(
+        b.verdicts(),
+        [(
+            7,
+            1,
+            Outcome::Pass {
+                gid: Gid(1),
+                time: 0
+            }
+        )]
+    );
     assert!(b.core.stats().open_transactions.is_empty());
 }
 

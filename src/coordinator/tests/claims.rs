@@ -82,7 +82,10 @@ fn a_changeset_behind_the_end_of_its_tenure_fails() {
     assert_eq!(verdict(&mut b, claim(TENURES[0], true), 0), Outcome::Fenced);
     assert_eq!(
         verdict(&mut b, claim(0, false), 0),
-        Outcome::Pass { gid: Gid(1) }
+        Outcome::Pass {
+            gid: Gid(1),
+            time: 0
+        }
     );
 }
 
@@ -102,7 +105,14 @@ fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
         from_other(&mut b, payload);
         // A changeset with the same key passes only if theirs has not.
         let mine = verdict(&mut b, claim(TENURES[0], false), 0);
-        assert_eq!(mine == Outcome::Pass { gid: Gid(1) }, !passes, "{stamp:?}");
+        assert_eq!(
+            mine == Outcome::Pass {
+                gid: Gid(1),
+                time: 0
+            },
+            !passes,
+            "{stamp:?}"
+        );
     }
 }
 
@@ -125,7 +135,11 @@ fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
         b.committed(1);
         let outcome = verdict(&mut b, claim(TENURES[0], mine), flags | KEY_CHECK_FROM_LOCK);
         assert_eq!(
-            outcome == Outcome::Pass { gid: Gid(2) },
+            outcome
+                == Outcome::Pass {
+                    gid: Gid(2),
+                    time: 0
+                },
             passes,
             "{theirs} {mine} {flags}: {outcome:?}"
         );

@@ -108,7 +108,17 @@ fn what_was_delivered_before_does_not_answer_for_a_reservation() {
     b.write(8, 1, 100);
     b.reserve(7);
     b.deliver_own();
-    assert_eq!(b.verdicts(), [(8, 1, Outcome::Pass { gid: Gid(1) })]);
+    assert_eq!(
+        b.verdicts(),
+        [(
+            8,
+            1,
+            Outcome::Pass {
+                gid: Gid(1),
+                time: 0
+            }
+        )]
+    );
     b.deliver_own();
     assert_eq!(b.verdicts(), [(7, 1, reached(1))]);
 }
@@ -251,7 +261,17 @@ fn who_was_refused_goes_on_when_the_reservation_of_another_member_is_over() {
     assert_eq!(b.verdicts(), [(8, 1, reached(0))], "nobody has that one");
     b.write_flagged(9, 2, 100, 0);
     b.deliver_own();
-    assert_eq!(b.verdicts(), [(9, 2, Outcome::Pass { gid: Gid(1) })]);
+    assert_eq!(
+        b.verdicts(),
+        [(
+            9,
+            2,
+            Outcome::Pass {
+                gid: Gid(1),
+                time: 0
+            }
+        )]
+    );
     // The waiting session must see all transactions that were ordered before the end of the
     // reservation.
     let payload = message::release(Report::default(), OTHER, 1);

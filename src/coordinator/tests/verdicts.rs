@@ -8,7 +8,10 @@ use crate::coordinator::{Event, Outcome};
 use crate::gcs::Refused;
 use crate::ids::{Gid, Incarnation};
 
-const PASS_1: Outcome = Outcome::Pass { gid: Gid(1) };
+const PASS_1: Outcome = Outcome::Pass {
+    gid: Gid(1),
+    time: 0,
+};
 
 #[test]
 fn a_delivered_write_passes_and_leaves_no_trace_once_committed() {
@@ -215,4 +218,32 @@ fn after_the_verdict_a_helper_takes_over() {
         ticket: 1,
     });
     assert_eq!(b.applies(), [(1, 1, 0)]);
+}
+
+#[test]
+fn commit_times_rise_also_over_a_checkpoint() {
+    use crate::changeset::decode::Changeset;
+    use crate::changeset::header::{FLAG_RISING_TIME, Header};
+    use crate::coordinator::replicated::Replicated;
+    let (config, bytes) = (
+        config(0),
+        changeset(GROUP, ME, Incarnation(1), Gid::ZERO, 0, &[]),
+    );
+    let plain = *Changeset::parse(&bytes).expect("a changeset").header();
+    let header = |flags, commit_ts| Header {
+        flags,
+        commit_ts,
+        ..plain
+    };
+    let mut state = Replicated::genesis(&config.parameters);
+    let earlier_release = state.encode();
+    assert_eq!(state.commit_time(&header(0, 900)), 900);
+    assert_eq!(state.encode(), earlier_release);
+    assert_eq!(
+        [50, 40, 70].map(|time| state.commit_time(&header(FLAG_RISING_TIME, time))),
+        [50, 51, 70]
+    );
+    let mut restored =
+        Replicated::decode(&state.encode(), &config.parameters).expect("a checkpoint");
+    assert_eq!(restored.commit_time(&header(FLAG_RISING_TIME, 60)), 71);
 }

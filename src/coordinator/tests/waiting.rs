@@ -79,7 +79,17 @@ fn a_session_waits_for_a_message_that_was_sent_after_it_came() {
     assert_eq!(b.sent.len(), 2, "one barrier is on its way at a time");
     b.deliver_own();
     b.deliver_other(0, 200);
-    assert_eq!(b.verdicts(), [(7, 1, Outcome::Pass { gid: Gid(1) })]);
+    assert_eq!(
+        b.verdicts(),
+        [(
+            7,
+            1,
+            Outcome::Pass {
+                gid: Gid(1),
+                time: 0
+            }
+        )]
+    );
     b.effects.clear();
     b.deliver_own();
     assert_eq!(b.verdicts(), [(1, 1, reached(2))]);
@@ -100,7 +110,14 @@ fn a_changeset_is_as_good_a_barrier() {
     b.write(7, 1, 100);
     assert_eq!(b.sent.len(), 1);
     b.deliver_own();
-    let pass = (7, 1, Outcome::Pass { gid: Gid(1) });
+    let pass = (
+        7,
+        1,
+        Outcome::Pass {
+            gid: Gid(1),
+            time: 0,
+        },
+    );
     assert_eq!(b.verdicts(), [pass, (1, 1, reached(1))]);
 }
 

@@ -117,6 +117,21 @@ fn a_wish_ends_with_its_term() {
     assert_eq!(monitor.successors(&[TWO, THREE], false, ms(3)), []);
 }
 
+#[test]
+fn after_an_election_the_lead_follows_no_writer_for_a_minute() {
+    let mut monitor = Monitor::new(ONE);
+    for (term, leader) in [(1, TWO), (2, ONE)] {
+        let leader = Some(leader);
+        monitor.led_by(Leadership { term, leader });
+    }
+    let rest = writers::REST.as_secs();
+    assert_eq!(after_writes(&mut monitor, online(1), 0..rest, [0, 50]), []);
+    assert_eq!(
+        after_writes(&mut monitor, online(1), rest..rest + 2, [0, 50]),
+        [TWO]
+    );
+}
+
 /// Runs for some seconds, in each of which members 1 and 2 commit so often. Returns the successors.
 fn after_writes(
     monitor: &mut Monitor,

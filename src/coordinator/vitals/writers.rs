@@ -11,6 +11,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// each.
 const PERIODS: u32 = 2;
 const COMMITS_MIN: u64 = 4;
+/// After an election, the lead follows no writer for so long. Each move pauses all commits.
+pub(super) const REST: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Writers {
@@ -18,9 +20,20 @@ pub(super) struct Writers {
     commits: BTreeMap<MemberId, u64>,
     /// The member that has made nearly all commits of the last periods, and their number.
     run: Option<(MemberId, u32)>,
+    rests_until: Time,
 }
 
 impl Writers {
+    /// Called when there is a new leader. `has_moved`: there was one before.
+    pub fn begin_term(&mut self, has_moved: bool) {
+        let rest = if has_moved { PERIOD + REST } else { Time::ZERO };
+        *self = Writers {
+            since: self.since,
+            rests_until: self.since + rest,
+            ..Writers::default()
+        };
+    }
+
     pub fn count(&mut self, origin: MemberId) {
         *self.commits.entry(origin).or_default() += 1;
     }
@@ -40,7 +53,7 @@ impl Writers {
     }
 
     pub fn main(&self) -> Option<MemberId> {
-        self.run
-            .and_then(|(id, periods)| (periods >= PERIODS).then_some(id))
+        let (id, periods) = self.run?;
+        (periods >= PERIODS && self.since >= self.rests_until).then_some(id)
     }
 }

@@ -20,6 +20,8 @@ const CONFIRMATIONS_MAX: u32 = 8;
 const SUSPECTS_MAX: usize = 16;
 /// A view tries so many locks of a session to find the one for which it waits on its own member.
 const STRONG_LOCKS_MAX: usize = 64;
+/// No process has a slot with this bit.
+const FIRST_STAND_IN: u32 = 1 << 31;
 
 /// A question for a lock: its session, and its number.
 type Question = (Owner, u64);
@@ -119,6 +121,7 @@ impl<S: Server> Manager<S> {
                 (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
                 self.bars.edges(&self.server, &mut findings.edges);
                 findings.edges.extend(self.edges_to_deputies());
+                findings.edges.extend(self.edges_to_exporters());
                 self.edges_behind_bars(&mut findings.edges);
             }
             Scope::Job { owner } => findings.details.extend(
@@ -152,6 +155,12 @@ impl<S: Server> Manager<S> {
                 let reading = self.server.reading(role, lsn);
                 (findings.details).extend(reading.map(|reading| (self.owner(0), reading)));
             }
+            Scope::Consumers {} => {
+                let consumers = self.server.consumers().into_iter();
+                findings.details = consumers
+                    .map(|(slot, name)| (self.owner(slot), name))
+                    .collect();
+            }
             Scope::Activity {} => {
                 let sessions = self.server.activity().into_iter();
                 let detail =
@@ -160,6 +169,19 @@ impl<S: Server> Manager<S> {
             }
         }
         findings
+    }
+
+    /// A keeper waits for the end of its exporter, whose slot it does not know. So its edge leads to
+    /// a stand-in for the export, and the exporter's member adds the edge from there.
+    fn edges_to_exporters(&self) -> impl Iterator<Item = Edge> {
+        self.server.exports().into_iter().map(|export| {
+            let (member, slot) = (export.member, FIRST_STAND_IN | export.number);
+            let (stand_in, process) = (Owner { member, slot }, self.owner(export.slot));
+            match member == self.me {
+                true => Edge::local(stand_in, 0, process),
+                false => Edge::local(process, 0, stand_in),
+            }
+        })
     }
 
     /// The weak locks of this member's sessions for which strong ones wait. `own` has this member's

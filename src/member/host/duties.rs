@@ -4,18 +4,20 @@ use super::{PgHost, own_dir};
 use crate::coordinator::supervisor::{Duty, Situation};
 use crate::coordinator::vitals::Vitals;
 use crate::coordinator::{Event, Stats};
-use crate::ids::{Gid, MemberId};
+use crate::ids::{Gid, Incarnation, MemberId};
 use crate::member::collations;
 use crate::pg::victim::{self, Cause, Local};
-use crate::pg::{elog, guc, shmem, sys, two_phase};
-use crate::process::{disks, lag_bound};
+use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
+use crate::process::{disks, lag_bound, singleton};
 use crate::runtime::rejoin;
 use crate::shmem::{SlotNo, clock};
 use std::sync::atomic::Ordering;
 
 impl PgHost {
     pub(super) fn supervise(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
+        let now = clock::now();
         let vitals = Vitals {
+            clock: Some(backend::now()),
             state: disks::shown_state(),
             priority: guc::leader_priority(),
             committed: shmem::order().shown(),
@@ -25,7 +27,7 @@ impl PgHost {
             ..Vitals::default()
         };
         let situation = Situation {
-            now: clock::now(),
+            now,
             stats,
             connected,
             vitals,
@@ -41,6 +43,17 @@ impl PgHost {
             self.fulfil(duty);
         }
         collations::set_differing(self.supervisor.monitor.differing_collations());
+    }
+
+    /// Starts or ends the background workers that run on one member only.
+    pub(super) fn place_singletons(&self, is_online: bool) {
+        let directory = self.locks.manager.directory();
+        let incarnation = Incarnation(shmem::group().incarnation.load(Ordering::SeqCst));
+        let is_here = match directory.has_senior_singletons() {
+            true => directory.senior() == Some((shmem::group().me(), incarnation)),
+            false => self.leads,
+        };
+        singleton::run(is_online && is_here);
     }
 
     /// Ends the work of a helper on a transaction that won't commit. It may be building an index.

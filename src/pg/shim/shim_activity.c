@@ -9,6 +9,9 @@
 #include "common/ip.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "replication/logicalworker.h"
+#include "replication/postgres_r.h"
+#include "replication/walsender.h"
 #include "storage/proc.h"
 #include "utils/acl.h"
 #include "utils/backend_status.h"
@@ -153,4 +156,49 @@ pgr_shim_add_activity(FunctionCallInfo fcinfo, const char **columns, Oid databas
 					  Oid role, ErrorData **edata)
 {
 	PGR_GUARD(edata, add((ReturnSetInfo *) fcinfo->resultinfo, columns, database, pid, role));
+}
+
+/* Is this process a background worker of an extension? */
+bool
+pgr_shim_is_extension_worker(void)
+{
+	return MyBgworkerEntry != NULL && !pgr_owns_worker(MyBgworkerEntry) && !IsLogicalWorker();
+}
+
+/* Is it neither autovacuum nor a background worker of the library? */
+bool
+pgr_shim_works_for_users(void)
+{
+	return !AmAutoVacuumWorkerProcess() && (MyBgworkerEntry == NULL || !pgr_owns_worker(MyBgworkerEntry));
+}
+
+/* The name of this background worker. */
+const char *
+pgr_shim_worker_name(void)
+{
+	return MyBgworkerEntry->bgw_name;
+}
+
+/*
+ * If this is a process of the library, statistics no longer show it in its
+ * database.  Tools end or await all processes there before they drop it.
+ */
+void
+pgr_shim_hide_database(void)
+{
+	volatile PgBackendStatus *status = MyBEEntry;
+
+	if (!pgr_owns_worker(MyBgworkerEntry))
+		return;
+	PGSTAT_BEGIN_WRITE_ACTIVITY(status);
+	status->st_databaseid = InvalidOid;
+	PGSTAT_END_WRITE_ACTIVITY(status);
+}
+
+/* Raises nothing. */
+void
+pgr_shim_wake_wal_senders(void)
+{
+	if (max_wal_senders > 0)
+		WalSndWakeup(true, true);
 }

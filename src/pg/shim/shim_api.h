@@ -628,9 +628,11 @@ extern bool pgr_shim_changed_environment(void);
 
 /* shim_settings.c */
 extern bool pgr_shim_is_computed(Relation index);
-extern int	pgr_shim_settings(List **out, ErrorData **edata);
-extern int	pgr_shim_begin_settings(Relation table, const char *const *assignments, int n,
-									int *level, ErrorData **edata);
+extern bool pgr_shim_is_group_xids_set(void);
+extern bool pgr_shim_has_own_method(Relation index);
+extern int	pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata);
+extern int	pgr_shim_begin_settings(const char *const *assignments, int n, int *level, ErrorData **edata);
+extern int	pgr_shim_keep_settings(const char *const *assignments, int n, ErrorData **edata);
 extern int	pgr_shim_end_settings(int level, ErrorData **edata);
 extern bool pgr_shim_allows_alter_system(void);
 extern bool pgr_shim_is_above_files(const char *name);
@@ -857,6 +859,11 @@ extern void pgr_shim_dies_on_sigterm(bool dies);
 
 extern int	pgr_shim_activity(uint32 slot, const char **columns, Oid *out, ErrorData **edata);
 extern void pgr_shim_forget_activity(void);
+extern bool pgr_shim_is_extension_worker(void);
+extern bool pgr_shim_works_for_users(void);
+extern const char *pgr_shim_worker_name(void);
+extern void pgr_shim_hide_database(void);
+extern void pgr_shim_wake_wal_senders(void);
 extern int	pgr_shim_add_activity(FunctionCallInfo fcinfo, const char **columns, Oid database, int pid,
 								  Oid role, ErrorData **edata);
 
@@ -938,6 +945,7 @@ extern int	pgr_shim_take_snapshot(Snapshot *out, ErrorData **edata);
 extern int	pgr_shim_export_as(Snapshot snapshot, int isolation, bool is_read_only,
 							   const char **out, ErrorData **edata);
 extern bool pgr_shim_is_bare_query(void);
+extern bool pgr_shim_only_exports(void);
 extern int	pgr_shim_adopt_snapshot(Snapshot snapshot, ErrorData **edata);
 extern int	pgr_shim_shows_more(Snapshot snapshot, bool *out, ErrorData **edata);
 extern XLogRecPtr pgr_shim_end_of_records(void);
@@ -958,6 +966,30 @@ typedef struct PgrXidUses
 
 extern void pgr_shim_watch_xids(void);
 
+/* shim_ctid.c */
+extern void pgr_shim_forget_plans(void);
+
+/* shim_recovery.c */
+typedef struct PgrRecoveryTarget
+{
+	bool		is_gid;
+	bool		is_time;
+	bool		is_inclusive;
+	TimestampTz time;
+} PgrRecoveryTarget;
+
+/* The record of a commit or an abort. */
+typedef struct PgrEndRecord
+{
+	uint64		gid;			/* the last that it commits, or 0 */
+	TimestampTz time;
+	TimestampTz first_time;		/* of the first GID that it commits */
+	bool		is_beside_order;
+} PgrEndRecord;
+
+extern bool pgr_shim_may_merge_commits(void);
+extern const char *pgr_shim_time_text(TimestampTz time);
+
 /* shim_xact_log.c */
 extern Size pgr_shim_xact_log_size(void);
 extern int	pgr_shim_xact_log_init(ErrorData **edata);
@@ -972,6 +1004,12 @@ extern uint64 pgr_shim_full_xid(TransactionId xid);
 extern bool pgr_shim_is_live_xid(TransactionId xid);
 extern int	pgr_shim_subxids(TransactionId **xids);
 extern int	pgr_shim_leader_slot(void);
+extern int	pgr_shim_shown_xmin(HeapTuple tuple, TransactionId *out, ErrorData **edata);
+extern int	pgr_shim_insert_frozen(Relation rel, TupleTableSlot **slots, int n, CommandId cid,
+								   TransactionId xmin, ErrorData **edata);
+extern int	pgr_shim_has_new_file(Relation rel, bool *out, ErrorData **edata);
+extern int	pgr_shim_switch_xid(uint64 *out, ErrorData **edata);
+extern int	pgr_shim_end_xids(ErrorData **edata);
 extern bool pgr_shim_had_ended(TransactionId xid, Snapshot snapshot);
 extern int	pgr_shim_did_commit(TransactionId xid, bool *out, ErrorData **edata);
 

@@ -6,9 +6,11 @@
 
 #include "access/heapam.h"
 #include "access/parallel.h"
+#include "catalog/storage.h"
 #include "replication/postgres_r_xids.h"
 #include "storage/bufmgr.h"
 #include "storage/lwlock.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 
 /* Rust.  Both return the XID itself if it has no group ID. */
@@ -25,15 +27,129 @@ static struct
 }			freezing[MaxHeapTuplesPerPage];
 static int	nfreezing;
 
+/* Set while rows are inserted frozen with the xmin that they have on another member. */
+static TransactionId given_xmin = InvalidTransactionId;
+
+static bool
+has_shown_xmin(HeapTupleHeader tuple)
+{
+	return !TransactionIdIsNormal(HeapTupleHeaderGetRawXmin(tuple)) || HeapTupleHeaderXminFrozen(tuple);
+}
+
 TransactionId
-pgr_shown_xmin(TupleTableSlot *slot, TransactionId xid)
+pgr_do_shown_xmin(HeapTupleHeader tuple)
+{
+	TransactionId xid = HeapTupleHeaderGetRawXmin(tuple);
+
+	return has_shown_xmin(tuple) ? xid : pgr_group_xmin(xid, TransactionIdIsCurrentTransactionId(xid));
+}
+
+TransactionId
+pgr_shown_slot_xmin(TupleTableSlot *slot, TransactionId xid)
 {
 	bool		is_in_heap = TTS_IS_BUFFERTUPLE(slot) || TTS_IS_HEAPTUPLE(slot);
 
-	if (!is_in_heap || !TransactionIdIsNormal(xid) ||
-		HeapTupleHeaderXminFrozen(((HeapTupleTableSlot *) slot)->tuple->t_data))
-		return xid;
-	return pgr_group_xmin(xid, TransactionIdIsCurrentTransactionId(xid));
+	return is_in_heap ? pgr_do_shown_xmin(((HeapTupleTableSlot *) slot)->tuple->t_data) : xid;
+}
+
+/* What sessions with group IDs see of a committed row. */
+int
+pgr_shim_shown_xmin(HeapTuple tuple, TransactionId *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = pgr_do_shown_xmin(tuple->t_data));
+}
+
+TransactionId
+pgr_frozen_xmin(Relation rel, TransactionId xid)
+{
+	if (TransactionIdIsValid(given_xmin))
+		return given_xmin;
+	return RelationIsPermanent(rel) && pgr_has_group_xids() ? (TransactionId) pgr_current_xid() : xid;
+}
+
+static void
+insert_frozen(Relation rel, TupleTableSlot **slots, int n, CommandId cid, TransactionId xmin)
+{
+	given_xmin = xmin;
+	PG_TRY();
+	{
+		heap_multi_insert(rel, slots, n, cid, HEAP_INSERT_FROZEN, NULL);
+	}
+	PG_FINALLY();
+	{
+		given_xmin = InvalidTransactionId;
+	}
+	PG_END_TRY();
+}
+
+/* No rollback removes these rows, unless it removes their file. */
+int
+pgr_shim_insert_frozen(Relation rel, TupleTableSlot **slots, int n, CommandId cid, TransactionId xmin,
+					   ErrorData **edata)
+{
+	PGR_GUARD(edata, insert_frozen(rel, slots, n, cid, xmin));
+}
+
+static bool
+has_new_file(Relation rel)
+{
+	RelFileLocator *files;
+	int			count = smgrGetPendingDeletes(false, &files);
+	bool		found = false;
+
+	for (int i = 0; i < count; i++)
+		found |= RelFileLocatorEquals(files[i], rel->rd_locator);
+	if (files != NULL)
+		pfree(files);
+	return found;
+}
+
+/* Would a rollback of the current transaction remove the file of this relation? */
+int
+pgr_shim_has_new_file(Relation rel, bool *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = has_new_file(rel));
+}
+
+static FullTransactionId
+switch_xid(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+
+	if (IsSubTransaction())
+		ReleaseCurrentSubTransaction();
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	return GetCurrentFullTransactionId();
+}
+
+/*
+ * What is written from now on gets another XID, in a subtransaction that serves
+ * nothing else.  Locks, pins and memory go on to belong to the top transaction.
+ */
+int
+pgr_shim_switch_xid(uint64 *out, ErrorData **edata)
+{
+	PGR_GUARD(edata, *out = U64FromFullTransactionId(switch_xid()));
+}
+
+static void
+end_xids(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	if (IsSubTransaction())
+		ReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+}
+
+/* Returns to the top transaction, which can then commit. */
+int
+pgr_shim_end_xids(ErrorData **edata)
+{
+	PGR_GUARD(edata, end_xids());
 }
 
 /* What a row has in its field xmin after a plan. */

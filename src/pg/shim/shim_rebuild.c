@@ -12,6 +12,7 @@
 #include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/indexing.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "commands/defrem.h"
@@ -25,6 +26,7 @@
 #include "storage/lmgr.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -336,6 +338,19 @@ pgr_shim_rebuild(Oid indexid, ErrorData **edata)
 	GUARD(rebuild(indexid));
 }
 
+/* The defaults of the database hold for the process, but not a role among them. */
+static void
+connect_as_superuser(Oid database)
+{
+	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
+											  BGWORKER_BYPASS_ALLOWCONN | BGWORKER_BYPASS_ROLELOGINCHECK);
+	StartTransactionCommand();
+	SetConfigOption("session_authorization", GetUserNameFromId(BOOTSTRAP_SUPERUSERID, false),
+					PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
+	CommitTransactionCommand();
+}
+
 /*
  * This may wait for the lock of DROP DATABASE, which in turn waits until every
  * process has answered a signal.
@@ -343,7 +358,5 @@ pgr_shim_rebuild(Oid indexid, ErrorData **edata)
 int
 pgr_shim_rebuilder_connect(Oid database, ErrorData **edata)
 {
-	GUARD(BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
-													BGWORKER_BYPASS_ALLOWCONN |
-													BGWORKER_BYPASS_ROLELOGINCHECK));
+	GUARD(connect_as_superuser(database));
 }

@@ -115,9 +115,10 @@ pgr_shim_origin_create(const char *name, ErrorData **edata)
 
 /*
  * Stops the worker of a subscription that uses this origin.  What it has sent
- * to the group fails, or is committed before this transaction.
+ * to the group fails, or is committed before this transaction.  Returns false
+ * if the origin is not that of a subscription.
  */
-static void
+static bool
 stop_worker(const char *origin)
 {
 	Oid			subscription = InvalidOid;
@@ -125,10 +126,42 @@ stop_worker(const char *origin)
 	char		name[NAMEDATALEN];
 
 	if (sscanf(origin, "pg_%u_%u", &subscription, &table) < 1)
-		return;
+		return false;
 	ReplicationOriginNameForLogicalRep(subscription, table, name, sizeof(name));
-	if (strcmp(origin, name) == 0)
-		logicalrep_worker_stop(subscription, table);
+	if (strcmp(origin, name) != 0)
+		return false;
+	logicalrep_worker_stop(subscription, table);
+	return true;
+}
+
+static int
+try_drop(const char *name, ErrorData **edata)
+{
+	PGR_GUARD(edata, replorigin_drop_by_name(name, true, true));
+}
+
+/* A session may keep its origin for as long as it likes, and a helper must not wait. */
+static void
+drop_unless_used(const char *name)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *failure = NULL;
+
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(context);
+	if (try_drop(name, &failure))
+		RollbackAndReleaseCurrentSubTransaction();
+	else
+		ReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	if (failure == NULL)
+		return;
+	if (failure->sqlerrcode != ERRCODE_OBJECT_IN_USE)
+		ReThrowError(failure);
+	ereport(WARNING, errmsg("replication origin \"%s\" was dropped on another member, and stays here because a session uses it",
+							name));
 }
 
 static void
@@ -136,8 +169,10 @@ source_drop(const char *name)
 {
 	if (replorigin_by_name(name, true) == InvalidRepOriginId)
 		return;
-	stop_worker(name);
-	replorigin_drop_by_name(name, true, false);
+	if (stop_worker(name))
+		replorigin_drop_by_name(name, true, false);
+	else
+		drop_unless_used(name);
 }
 
 int

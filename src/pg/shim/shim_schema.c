@@ -303,7 +303,8 @@ find_locked(Relation catalog, HeapTuple identity)
 			return NULL;
 		if (IsInplaceUpdateRelation(catalog))
 			LockTuple(catalog, &row->t_self, InplaceUpdateTupleLock);
-		result = heap_lock_tuple(catalog, row, GetCurrentCommandId(true), LockTupleExclusive,
+		/* As on the origin, FOR KEY SHARE keeps out only a change of a key or a deletion */
+		result = heap_lock_tuple(catalog, row, GetCurrentCommandId(true), LockTupleNoKeyExclusive,
 								 LockWaitBlock, false, &buffer, &failure);
 		/* It may have been changed in place since it was found */
 		if (result == TM_Ok)
@@ -441,6 +442,37 @@ inserted(Relation catalog, HeapTuple tuple)
 }
 
 /*
+ * Memberships and privileges on parameters may have other OIDs here than on the
+ * origin.  So this server keeps their rows of pg_shdepend by itself.
+ */
+static void
+renew_role_dependencies(Relation catalog, HeapTuple tuple, bool exists)
+{
+	Oid			class = RelationGetRelid(catalog);
+	Oid			object = *(Oid *) GETSTRUCT(tuple);
+	Oid		   *roles = NULL;
+	int			count = 0;
+
+	if (class != AuthMemRelationId && class != ParameterAclRelationId)
+		return;
+	deleteSharedDependencyRecordsFor(class, object, 0);
+	CommandCounterIncrement();
+	if (exists && class == AuthMemRelationId)
+	{
+		roles = palloc_object(Oid);
+		roles[count++] = ((Form_pg_auth_members) GETSTRUCT(tuple))->grantor;
+	}
+	else if (exists)
+	{
+		bool		is_null;
+		Datum		acl = heap_getattr(tuple, Anum_pg_parameter_acl_paracl, RelationGetDescr(catalog), &is_null);
+
+		count = is_null ? 0 : aclmembers(DatumGetAclP(acl), &roles);
+	}
+	updateAclDependencies(class, object, 0, InvalidOid, 0, NULL, count, roles);
+}
+
+/*
  * A new role, or membership of one, has the OID of the origin, unless this server
  * has something else with it.
  */
@@ -476,12 +508,7 @@ replace_named(Relation catalog, HeapTuple tuple, HeapTuple old)
 		CatalogTupleUpdate(catalog, &tid, tuple);
 		return true;
 	}
-	if (RelationGetRelid(catalog) == AuthMemRelationId)
-		deleteSharedDependencyRecordsFor(AuthMemRelationId,
-										 ((Form_pg_auth_members) GETSTRUCT(old))->oid, 0);
-	else if (RelationGetRelid(catalog) == ParameterAclRelationId)
-		deleteSharedDependencyRecordsFor(ParameterAclRelationId,
-										 ((Form_pg_parameter_acl) GETSTRUCT(old))->oid, 0);
+	renew_role_dependencies(catalog, old, false);
 	CatalogTupleDelete(catalog, &tid);
 	CommandCounterIncrement();
 	return false;
@@ -504,6 +531,7 @@ catalog_insert(Relation catalog, HeapTuple tuple, PgrFile file)
 	}
 	CatalogTupleInsert(catalog, tuple);
 	inserted(catalog, tuple);
+	renew_role_dependencies(catalog, tuple, true);
 	pgr_wake_subscription(catalog, tuple);
 }
 
@@ -577,6 +605,7 @@ catalog_update(Relation catalog, HeapTuple identity, HeapTuple values,
 		depend_on_tablespace((Form_pg_class) GETSTRUCT(new));
 	if (RelationGetRelid(catalog) == EventTriggerRelationId)
 		set_login_flag(new);
+	renew_role_dependencies(catalog, new, true);
 	pgr_wake_subscription(catalog, new);
 	return true;
 }
@@ -609,6 +638,7 @@ catalog_delete(Relation catalog, HeapTuple identity)
 		pgstat_drop_subscription(((Form_pg_subscription) GETSTRUCT(old))->oid);
 	CatalogTupleDelete(catalog, &old->t_self);
 	unlock_inplace(catalog, &old->t_self);
+	renew_role_dependencies(catalog, old, false);
 	return true;
 }
 

@@ -1,11 +1,13 @@
 /*
- * Settings that functions of an index may read while it is built.
+ * The settings of a session, for the work that other members do for it.
  *
  * Functions that can raise return 0, or 1 with the error in *edata.
  */
 #include "shim.h"
 
 #include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_index.h"
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
@@ -16,12 +18,26 @@
 
 #define GUARD(statement) PGR_GUARD(edata, statement)
 
-/* Settings of PostgreSQL that change what functions and types make of a value. */
-static const char *const read_by_functions[] = {
-	"DateStyle", "IntervalStyle", "TimeZone", "bytea_output",
-	"default_text_search_config", "default_toast_compression", "extra_float_digits",
-	"lc_monetary", "lc_numeric", "lc_time", "timezone_abbreviations", "xmlbinary",
-	"xmloption",
+/* Begins an assignment that only a superuser may make. */
+#define PRIVILEGED '!'
+
+/* These stay with their member, because they concern its machine, its log or its connections. */
+static const enum config_group own_groups[] = {
+	UNGROUPED, CONN_AUTH_SETTINGS, CONN_AUTH_TCP, CONN_AUTH_AUTH, RESOURCES_IO, WAL_SETTINGS,
+	REPLICATION_SENDING, REPLICATION_GROUP, LOGGING_WHEN, LOGGING_WHAT, PROCESS_TITLE,
+	STATS_MONITORING, STATS_CUMULATIVE, CLIENT_CONN_PRELOAD, CLIENT_CONN_OTHER,
+	ERROR_HANDLING_OPTIONS, DEVELOPER_OPTIONS,
+};
+
+/* So do these, and those by which the process that does the work runs its own transactions. */
+static const char *const own_settings[] = {
+	"client_encoding", "client_min_messages", "deadlock_timeout", "default_tablespace",
+	"default_transaction_deferrable", "default_transaction_isolation",
+	"default_transaction_read_only", "file_copy_method", "idle_in_transaction_session_timeout",
+	"idle_session_timeout", "lc_messages", "lock_timeout", "max_stack_depth", "search_path",
+	"session_replication_role", "statement_timeout", "temp_buffers", "temp_tablespaces",
+	"transaction_deferrable", "transaction_isolation", "transaction_read_only",
+	"transaction_timeout",
 };
 
 /* Does the index have expressions or a predicate? */
@@ -32,75 +48,119 @@ pgr_shim_is_computed(Relation index)
 		!heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL);
 }
 
-static bool
-is_read(const struct config_generic *setting)
+/* Does the access method of the index come from an extension? */
+bool
+pgr_shim_has_own_method(Relation index)
 {
-	/* Settings that users define have a dot in their names. */
-	if (strchr(setting->name, '.') != NULL)
-		return setting->source > PGC_S_ARGV && (setting->flags & GUC_CUSTOM_PLACEHOLDER) != 0;
-	for (int i = 0; i < lengthof(read_by_functions); i++)
-		if (pg_strcasecmp(setting->name, read_by_functions[i]) == 0)
-			return true;
-	return false;
+	return index->rd_rel->relam >= FirstUnpinnedObjectId;
+}
+
+static bool
+travels(const struct config_generic *setting)
+{
+	if ((setting->context != PGC_USERSET && setting->context != PGC_SUSET) ||
+		(setting->flags & GUC_SUPERUSER_ONLY) != 0)
+		return false;
+	for (int i = 0; i < lengthof(own_groups); i++)
+		if (setting->group == own_groups[i])
+			return false;
+	for (int i = 0; i < lengthof(own_settings); i++)
+		if (pg_strcasecmp(setting->name, own_settings[i]) == 0)
+			return false;
+	return true;
 }
 
 static List *
-settings(void)
+settings(bool with_privileged)
 {
 	int			n;
 	struct config_generic **all = get_guc_variables(&n);
 	List	   *list = NIL;
 
 	for (int i = 0; i < n; i++)
-		if (is_read(all[i]))
-			list = lappend(list, psprintf("%s=%s", all[i]->name,
+	{
+		const char	mark[] = {all[i]->context == PGC_SUSET ? PRIVILEGED : '\0', '\0'};
+
+		if (travels(all[i]) && (with_privileged || mark[0] == '\0'))
+			list = lappend(list, psprintf("%s%s=%s", mark, all[i]->name,
 										  GetConfigOption(all[i]->name, false, false)));
+	}
+	pfree(all);
 	return list;
 }
 
 /* The settings of this session, each as "name=value". */
 int
-pgr_shim_settings(List **out, ErrorData **edata)
+pgr_shim_settings(bool with_privileged, List **out, ErrorData **edata)
 {
-	GUARD(*out = settings());
+	GUARD(*out = settings(with_privileged));
 }
 
-static int
-begin_settings(Relation table, const char *const *assignments, int n)
+/*
+ * Any user can set the parameter of a library that its session has not loaded,
+ * but this process may have.  So only a marked assignment is made with rights.
+ * A value that this server refuses is reported, and not used.
+ */
+static void
+assign(const char *const *assignments, int n, GucAction action)
 {
-	int			level = NewGUCNestLevel();
-
 	for (int i = 0; i < n; i++)
 	{
-		char	   *name = pstrdup(assignments[i]);
+		bool		is_privileged = assignments[i][0] == PRIVILEGED;
+		char	   *name = pstrdup(assignments[i] + is_privileged);
 		char	   *value = strchr(name, '=');
+		const char *current;
 
 		if (value == NULL)
 			elog(ERROR, "a setting has no value: %s", name);
 		*value++ = '\0';
-		/*
-		 * The table's owner may not set more here than in a session.  A value
-		 * that this server refuses is reported, and not used.
-		 */
-		(void) set_config_option_ext(name, value, PGC_USERSET, PGC_S_SESSION,
-									 table->rd_rel->relowner, GUC_ACTION_SAVE,
-									 true, WARNING, false);
+		current = GetConfigOption(name, true, false);
+		if (current == NULL || strcmp(current, value) != 0)
+			(void) set_config_option_ext(name, value, is_privileged ? PGC_SUSET : PGC_USERSET,
+										 PGC_S_SESSION,
+										 is_privileged ? BOOTSTRAP_SUPERUSERID : ROLE_PG_USE_RESERVED_CONNECTIONS,
+										 action, true, WARNING, false);
+		pfree(name);
 	}
-	return level;
 }
 
-/* Uses these settings for a table's indexes until pgr_shim_end_settings(*level). */
+/* Uses a session's settings until pgr_shim_end_settings(*level). */
 int
-pgr_shim_begin_settings(Relation table, const char *const *assignments, int n,
-						int *level, ErrorData **edata)
+pgr_shim_begin_settings(const char *const *assignments, int n, int *level, ErrorData **edata)
 {
-	GUARD(*level = begin_settings(table, assignments, n));
+	GUARD(*level = NewGUCNestLevel(); assign(assignments, n, GUC_ACTION_SAVE));
+}
+
+static void
+keep_settings(const char *const *assignments, int n)
+{
+	StartTransactionCommand();
+	ResetAllOptions();
+	assign(assignments, n, GUC_ACTION_SET);
+	CommitTransactionCommand();
+}
+
+/* Uses them until the next call.  Must be called outside of a transaction. */
+int
+pgr_shim_keep_settings(const char *const *assignments, int n, ErrorData **edata)
+{
+	GUARD(keep_settings(assignments, n));
 }
 
 int
 pgr_shim_end_settings(int level, ErrorData **edata)
 {
 	GUARD(AtEOXact_GUC(false, level));
+}
+
+bool
+pgr_shim_is_group_xids_set(void)
+{
+	static const struct config_generic *setting;
+
+	if (setting == NULL)
+		setting = find_option("replication_group_xids", false, false, ERROR);
+	return setting->source != PGC_S_DEFAULT;
 }
 
 bool

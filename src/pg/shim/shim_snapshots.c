@@ -9,6 +9,7 @@
 #include "replication/slot.h"
 #include "storage/procarray.h"
 #include "tcop/pquery.h"
+#include "utils/fmgroids.h"
 #include "utils/snapmgr.h"
 
 /* The last result of pgr_shim_take_snapshot(). */
@@ -60,6 +61,21 @@ pgr_shim_is_bare_query(void)
 	return MyBackendType == B_BACKEND && query != NULL &&
 		query->snapshot == GetActiveSnapshot() && query->plannedstmt->relationOids == NIL &&
 		(!IsolationUsesXactSnapshot() || (ThereAreNoReadyPortals() && !XactHasExportedSnapshots()));
+}
+
+/* Does that query do nothing but call pg_export_snapshot()? */
+bool
+pgr_shim_only_exports(void)
+{
+	PlannedStmt *statement = ActivePortal->queryDesc->plannedstmt;
+	Plan	   *plan = statement->planTree;
+	Expr	   *value;
+
+	if (!IsA(plan, Result) || plan->lefttree != NULL || ((Result *) plan)->resconstantqual != NULL ||
+		statement->subplans != NIL || list_length(plan->targetlist) != 1)
+		return false;
+	value = linitial_node(TargetEntry, plan->targetlist)->expr;
+	return IsA(value, FuncExpr) && ((FuncExpr *) value)->funcid == F_PG_EXPORT_SNAPSHOT;
 }
 
 static TransactionId *

@@ -9,12 +9,16 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "parser/parsetree.h"
+#include "replication/postgres_r_snapshots.h"
 #include "replication/postgres_r_xids.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
+#include "shim_queries.h"
+
 /* Rust */
 extern bool pgr_knows_of_xids;
+extern bool pgr_knows_of_ctids;
 extern void pgr_plans_xids(PgrXidUses uses);
 
 typedef struct Walk
@@ -84,8 +88,8 @@ is_table(const RangeTblEntry *entry)
 	return entry->rtekind == RTE_RELATION && entry->relkind != RELKIND_VIEW;
 }
 
-static bool
-is_shared(const RangeTblEntry *entry)
+bool
+pgr_is_shared_table(const RangeTblEntry *entry)
 {
 	return is_table(entry) && entry->relid >= FirstNormalObjectId &&
 		entry->relkind != RELKIND_FOREIGN_TABLE &&
@@ -107,19 +111,19 @@ visit(Node *node, Walk *walk)
 		if (var->varattno != MinTransactionIdAttributeNumber)
 			return false;
 		query = list_nth(walk->queries, var->varlevelsup);
-		walk->uses.reads_xmin |= is_shared(rt_fetch(var->varno, query->rtable));
+		walk->uses.reads_xmin |= pgr_is_shared_table(rt_fetch(var->varno, query->rtable));
 	}
 	else if (IsA(node, RangeTblEntry))
 	{
 		walk->uses.has_tables |= is_table((RangeTblEntry *) node);
-		walk->uses.has_shared_tables |= is_shared((RangeTblEntry *) node);
+		walk->uses.has_shared_tables |= pgr_is_shared_table((RangeTblEntry *) node);
 	}
 	else if (IsA(node, Query))
 	{
 		Query	   *query = (Query *) node;
 
 		if (query->resultRelation > 0)
-			walk->is_stored = is_shared(rt_fetch(query->resultRelation, query->rtable));
+			walk->is_stored = pgr_is_shared_table(rt_fetch(query->resultRelation, query->rtable));
 		walk->queries = lcons(query, walk->queries);
 		query_tree_walker(query, visit, walk, QTW_EXAMINE_RTES_BEFORE | QTW_IGNORE_JOINALIASES);
 		walk->queries = list_delete_first(walk->queries);
@@ -153,6 +157,9 @@ plan(Query *query, const char *text, int options, ParamListInfo parameters)
 		visit((Node *) query, &walk);
 		pgr_plans_xids(walk.uses);
 	}
+	if (pgr_has_remote_snapshot ||
+		(replication_xid_warning && !pgr_knows_of_ctids && pgr_replicated() && pgr_shim_runs_sql()))
+		pgr_find_ctid_searches(query);
 	return standard_planner(query, text, options, parameters);
 }
 

@@ -181,6 +181,8 @@ pub enum ToWorker {
         ticket: u64,
         /// The transaction's GID.
         gid: Gid,
+        /// Time of its commit.
+        time: i64,
     },
     /// The transaction failed certification, because of a transaction that was ordered before it.
     Conflict {
@@ -277,6 +279,8 @@ pub struct ApplyRequest<Content = Chain> {
     pub gid: Gid,
     /// GID that must be committed before the helper may begin.
     pub depends_on: Gid,
+    /// Time of its commit.
+    pub time: i64,
     /// Member on which the transaction ran.
     pub origin: MemberId,
     /// What the coordinator has found in it.
@@ -370,6 +374,7 @@ impl<Content> ToHelper<Content> {
             ToHelper::Apply(request) => ToHelper::Apply(ApplyRequest {
                 gid: request.gid,
                 depends_on: request.depends_on,
+                time: request.time,
                 origin: request.origin,
                 outline: request.outline,
                 changeset: place(&request.changeset)?,
@@ -412,6 +417,7 @@ fields!(Chain {
 fields!(ApplyRequest {
     gid,
     depends_on,
+    time,
     origin,
     outline,
     changeset
@@ -448,7 +454,7 @@ variants!(ToCoordinator {
 });
 
 variants!(ToWorker {
-    1 => Pass { ticket, gid },
+    1 => Pass { ticket, gid, time },
     2 => Conflict { ticket, relation, gid, origin },
     3 => Reserved { ticket, relation, member },
     4 => BelowFloor { ticket },
@@ -629,7 +635,11 @@ mod tests {
             ToCoordinator::StreamBlocked { first: ticket },
         ]);
         survives(&[
-            ToWorker::Pass { ticket, gid },
+            ToWorker::Pass {
+                ticket,
+                gid,
+                time: i64::MIN,
+            },
             ToWorker::Fenced { ticket },
             ToWorker::Refused {
                 ticket,
@@ -673,6 +683,7 @@ mod tests {
                 ToHelper::Apply(ApplyRequest {
                     gid,
                     depends_on: Gid(1),
+                    time: i64::MIN,
                     origin: MemberId(9),
                     outline: Outline::from_bits(u64::MAX - 2),
                     changeset,

@@ -7,9 +7,9 @@ use crate::changeset::sink::{Full, Sink};
 use crate::ids::{Gid, MemberId};
 use bytes::{Buf, BufMut, Bytes};
 
-/// Bytes before each changeset: its GID, the GID that it depends on, its origin, its outline and
-/// its length.
-pub const HEADER_BYTES: usize = 8 + 8 + 2 + 8 + 4;
+/// Bytes before each changeset: its GID, the GID that it depends on, its time, its origin, its
+/// outline and its length.
+pub const HEADER_BYTES: usize = 8 + 8 + 8 + 2 + 8 + 4;
 
 /// Appends a changeset to a run. After an error the run is of no use.
 pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), Full> {
@@ -17,6 +17,7 @@ pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), 
     let mut rest = &mut header[..];
     rest.put_u64_ne(request.gid.0);
     rest.put_u64_ne(request.depends_on.0);
+    rest.put_i64_ne(request.time);
     rest.put_u16_ne(request.origin.0);
     rest.put_u64_ne(request.outline.to_bits());
     rest.put_u32_ne(request.changeset.len() as u32);
@@ -31,12 +32,13 @@ pub fn append(run: &mut impl Sink, request: &ApplyRequest<Bytes>) -> Result<(), 
 pub fn take(run: &mut Bytes) -> Option<ApplyRequest<Bytes>> {
     run.has_remaining().then(|| {
         let (gid, depends_on) = (Gid(run.get_u64_ne()), Gid(run.get_u64_ne()));
-        let origin = MemberId(run.get_u16_ne());
+        let (time, origin) = (run.get_i64_ne(), MemberId(run.get_u16_ne()));
         let outline = Outline::from_bits(run.get_u64_ne());
         let length = run.get_u32_ne();
         ApplyRequest {
             gid,
             depends_on,
+            time,
             origin,
             outline,
             changeset: run.split_to(length as usize),
@@ -55,6 +57,7 @@ mod tests {
             let request = |(gid, depends_on, origin, bytes)| ApplyRequest {
                 gid: Gid(gid),
                 depends_on: Gid(depends_on),
+                time: !gid as i64,
                 origin: MemberId(origin),
                 outline: Outline::from_bits(gid ^ depends_on),
                 changeset: Bytes::from(bytes),

@@ -13,6 +13,7 @@ use crate::pg::{decoding, group_locks, shmem, transaction};
 use crate::process::failover;
 use crate::worker::locks::ask;
 use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
     /// The snapshot of the transaction shows at least this GID.
@@ -30,11 +31,25 @@ pub fn before_snapshot() {
     }
 }
 
+/// Flushes the commits of the group, which don't wait for WAL.
+pub fn flush_commits() -> Result<()> {
+    failover::is_member()
+        .then(failover::flush)
+        .transpose()
+        .map(drop)
+}
+
 /// Called with the LSN that a session is about to get. Returns one that lies after all commits that
 /// it can have seen: those of a group don't wait for WAL.
 pub fn reads(lsn: Lsn) -> Result<Lsn> {
-    if !failover::is_member() || failover::shared().is_empty() {
+    if !failover::is_member() {
         return Ok(lsn);
+    }
+    if failover::shared().is_empty() {
+        // The insert position lies after them already, and costs no flush.
+        let is_behind = lsn < shmem::server().logged_lsn.load(Relaxed);
+        is_behind.then(flush_commits).transpose()?;
+        return Ok(lsn.max(decoding::flushed()));
     }
     let passed = shmem::order().shown();
     failover::flush()?;

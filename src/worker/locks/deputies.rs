@@ -4,24 +4,33 @@ use super::ask::{self, Outcome};
 use super::session::{self, me, with};
 use crate::capture::maintenance::Message;
 use crate::capture::message::MAINTENANCE;
+use crate::capture::schema;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::codec::Codec;
-use crate::ids::MemberId;
+use crate::coordinator::message::feature;
+use crate::ids::{Gid, MemberId};
 use crate::locks::job::{Failure, Job, Work};
 use crate::locks::key::{Lock, Mode, Owner};
 use crate::locks::request::Question;
 use crate::locks::survey::Scope;
 use crate::pg::guard::{self, PgError, Result};
+use crate::pg::settings::Settings;
 use crate::pg::{deputy, relation, shmem};
 use crate::process::membership;
 use crate::process::view::others;
+use crate::shmem::answers::Subject;
 use crate::worker::errors::{locks_lost, unavailable};
-use crate::worker::{detached, inquiry};
+use crate::worker::{barrier, detached, inquiry};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
 /// Has the other members begin. The session must hold a strong lock on the table until the end.
 pub fn delegate(work: Work) -> Result<Job> {
+    if shmem::group().all_have(feature::ALL_SETTINGS) {
+        // In the order, it also reaches the members that do the work later.
+        let (relation, settings) = (work.relation(), Settings::of_session(true)?);
+        order(0, &Message::Context { relation, settings })?;
+    }
     let job = Job {
         id: RandomState::new().hash_one(shmem::order().shown().0),
         database: membership::number(),
@@ -71,20 +80,51 @@ pub fn absentee() -> Result<Option<MemberId>> {
 /// Tells the members that have not done the job with this id to do its work by themselves.
 pub fn conclude(id: u64, work: Work) -> Result<()> {
     let concerns_index = matches!(work, Work::Build { .. } | Work::Rebuild { .. });
-    let (flags, message) = (
-        if concerns_index { FLAG_SCHEMA } else { 0 },
-        Message::Due { id, work },
-    );
-    let gid = inquiry::ordered(&detached::send_to(
-        membership::number(),
+    let flags = if concerns_index { FLAG_SCHEMA } else { 0 };
+    let gid = order(flags, &Message::Due { id, work })?;
+    // Helpers need the lock of the table for it, so the release of that lock must cover it.
+    if concerns_index {
+        ask::await_grant(gid)?;
+    }
+    Ok(())
+}
+
+fn order(flags: u16, message: &Message) -> Result<Gid> {
+    let number = membership::number();
+    inquiry::ordered(&detached::send_to(
+        number,
         flags,
         MAINTENANCE,
         &message.encoded(),
         &[],
-    )?)?;
-    // Helpers need the lock of the table for it, so the release of that lock must cover it.
-    if concerns_index {
-        ask::await_grant(gid)?;
+    )?)
+}
+
+/// Fails if another member could not build an index of this transaction ahead of its commit. Those
+/// members have applied all fragments, or have given up.
+pub fn check_builds() -> Result<()> {
+    let built = schema::take_built_ahead();
+    if built.is_empty() || !shmem::board().has_new_defaults() {
+        return Ok(());
+    }
+    barrier::catch_up()?;
+    for (index, since) in built {
+        let mut answers = shmem::shared()
+            .answers()
+            .about(Subject::Index(membership::number(), index));
+        // The transaction may have dropped the index, or rolled it back.
+        if let Some(objection) =
+            answers.find(|answer| answer.sqlstate != 0 && answer.since >= since)
+            && relation::name_of(index).is_some()
+        {
+            let error = build_failed(
+                index,
+                objection.member,
+                objection.sqlstate,
+                &objection.message,
+            );
+            return Err(error.hint("Nothing was changed. Try again when the cause is gone."));
+        }
     }
     Ok(())
 }

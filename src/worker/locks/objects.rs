@@ -13,6 +13,7 @@ use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
+use crate::pg::victim::{self, Local};
 use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
@@ -20,9 +21,11 @@ use crate::process::phase::Phase;
 use crate::process::wait::Standing;
 use crate::shmem::clock::since_boot;
 use crate::shmem::part::Part;
+use crate::shmem::{ProcSlot, SlotNo};
 use crate::worker::errors::{locks_lost, unavailable};
 use std::cell::Cell;
 use std::ffi::c_int;
+use std::sync::atomic::Ordering::SeqCst;
 
 thread_local! {
     /// Set between the two calls of [`unlocks_all`].
@@ -84,6 +87,27 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     } else {
         strong(lock, patience)
     }
+}
+
+/// Whether a lock that the session would not wait for is taken, and only by helpers that stream.
+/// Those give way to whoever waits, and no session of one server would have the lock.
+pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
+    let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
+    let is_session = slot().part() == Some(Part::Session) && !is_maintenance();
+    if !is_session
+        || !shmem::board().has_new_defaults()
+        || !shmem::shared().slots().iter().any(streams)
+    {
+        return Ok(false);
+    }
+    let blockers = victim::blockers(tag, mode)?;
+    let is_stream =
+        |holder: &Local| streams(shmem::shared().slot(SlotNo(holder.process.cast_unsigned())));
+    Ok(
+        !blockers.prepared
+            && !blockers.running.is_empty()
+            && blockers.running.iter().all(is_stream),
+    )
 }
 
 fn is_maintenance() -> bool {

@@ -3,7 +3,7 @@
 use super::ask::{self, Outcome};
 use super::early;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use crate::capture::relation::{FIRST_NORMAL_OID, Relation, lookup as relation_of};
+use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{catalog_locks, prepare, transaction as captured};
@@ -66,6 +66,14 @@ fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
 /// Called before the heap marks an existing row. Returns false if it is to be skipped.
 pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Result<bool> {
     let Some(relation) = awaited(rel)? else {
+        let (oid, is_strong) = (
+            relation::oid(rel),
+            matches!(usage, Use::Lock(mode) if mode != LockMode::KeyShare),
+        );
+        // Writers of catalogs lock a row as if they deleted it, so they would wait for FOR KEY SHARE.
+        if is_strong && policy == Policy::Wait && is_catalog(oid) && waits_for_catalogs() {
+            lock_catalog_row(oid, place.tid, usage, true)?;
+        }
         return Ok(true);
     };
     early::before_row()?;

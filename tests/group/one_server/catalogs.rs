@@ -120,3 +120,46 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
     run(&mut writing.ends_with("00000"), "COMMIT");
     group.assert_identical();
 }
+
+#[test]
+fn changes_of_catalogs_that_pass_each_other_on_one_server_both_commit() {
+    let init = format!("{} CREATE TYPE state AS ENUM ('new')", super::TABLE);
+    let group = super::three("catalogs-pass", &init);
+    for (open, beside) in [
+        (
+            "ALTER TABLE t ADD s state",
+            "ALTER TYPE state ADD VALUE 'done'",
+        ),
+        (
+            "ALTER TYPE state ADD VALUE 'late'",
+            "ALTER TABLE t ADD s2 state",
+        ),
+        (
+            "CREATE TABLE u (s state)",
+            "ALTER TYPE state RENAME VALUE 'late' TO 'later'",
+        ),
+        (
+            "SELECT FROM pg_class WHERE relname = 't' FOR KEY SHARE",
+            "ALTER TABLE t ADD n int4",
+        ),
+    ] {
+        let mut first = super::session(&group, 2, &format!("BEGIN; {open}"));
+        group.execute(3, beside);
+        // Member 2 has applied it.
+        group.execute(2, "SELECT");
+        assert_eq!(
+            super::code(&first.batch_execute("COMMIT")),
+            "00000",
+            "{open}"
+        );
+    }
+    let mut first = super::session(
+        &group,
+        2,
+        "BEGIN; SELECT FROM pg_class WHERE relname = 't' FOR SHARE",
+    );
+    let waiting = super::Waiting::begin(&group, group.client(3), "ALTER TABLE t ADD later int4");
+    super::run(&mut first, "COMMIT");
+    waiting.ends_with("00000");
+    group.assert_identical();
+}

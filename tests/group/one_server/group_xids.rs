@@ -1,4 +1,4 @@
-//! With `replication_group_xids`, transaction ids and `xmin` mean the same on all members.
+//! Transaction ids and `xmin` mean the same on all members.
 
 use super::{TABLE, await_any, crash, fails, number, run, session, text, whole};
 use crate::support::{PATIENCE, TestGroup};
@@ -12,10 +12,7 @@ const SNAPSHOT: &str = "pg_current_snapshot()";
 
 fn shared(name: &str, configuration: &str) -> TestGroup {
     let configuration = format!("max_prepared_transactions = 4\n{configuration}");
-    let group = whole(name, 3, &configuration, "");
-    group.execute(1, "ALTER DATABASE app SET replication_group_xids = on");
-    group.execute(2, TABLE);
-    group
+    whole(name, 3, &configuration, TABLE)
 }
 
 /// The value of a query, which all running members must give alike.
@@ -100,6 +97,29 @@ fn each_kind_of_write_gives_a_row_one_new_version_on_all_members() {
     let times = "SELECT array_agg(id ORDER BY pg_xact_commit_timestamp(xmin)) FROM t WHERE id < 3";
     assert_eq!(alike(&group, times), "{2,1}");
 
+    let mut client = session(&group, 1, "BEGIN");
+    let before = text(&mut client, ages);
+    group.execute(2, "UPDATE t SET v = 1 WHERE id = 9");
+    assert_eq!(
+        text(&mut client, ages),
+        before,
+        "the transaction has one age"
+    );
+    run(&mut client, "COMMIT");
+
+    let history = "CREATE TABLE history (version xid, is_own bool);
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO history VALUES (OLD.xmin, OLD.xmin = pg_current_xact_id()::xid); RETURN NEW; END $$;
+        CREATE TRIGGER keep BEFORE UPDATE ON t FOR EACH ROW WHEN (OLD.id = 8) EXECUTE FUNCTION keep()";
+    group.execute(1, history);
+    let version = alike(&group, "SELECT xmin FROM t WHERE id = 8");
+    group.execute(
+        2,
+        "UPDATE t SET v = 1 WHERE id = 8; UPDATE t SET v = 2 WHERE id = 8",
+    );
+    let kept = "SELECT string_agg(version::text, ' ') FROM history WHERE NOT is_own";
+    assert_eq!(alike(&group, kept), version);
+
     group.execute(2, "CREATE MATERIALIZED VIEW m AS TABLE t");
     group.execute(2, "REFRESH MATERIALIZED VIEW m");
     alike(&group, "SELECT xmin FROM m LIMIT 1");
@@ -128,10 +148,13 @@ fn snapshots_and_outcomes_are_the_same_on_all_members() {
     let all_open = format!("{}:{xmax}:{}", ids[0], ids.join(","));
     assert_eq!(alike(&group, SNAPSHOT), all_open);
     assert_eq!(status(&group, &ids[1]), "in progress");
+    let without_own = format!("{}:{xmax}:{}", ids[0], ids[1..].join(","));
+    assert_eq!(text(commits, SNAPSHOT), without_own);
     let mut old = session(&group, 3, "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t");
 
     run(commits, "UPDATE t SET v = 1 WHERE id = 1; COMMIT");
     run(aborts, "UPDATE t SET v = 1 WHERE id = 2; ROLLBACK");
+    assert!(!text(aborts, SNAPSHOT).contains(&ids[1]));
     let outcome = text(aborts, &format!("pg_xact_status('{}')", ids[1]));
     assert_eq!(outcome, "aborted");
     run(idles, "COMMIT");

@@ -1,7 +1,7 @@
-//! A scheduler that its launcher starts only once runs on the leader, and moves with the lead.
+//! A scheduler that its launcher starts only once runs on one member, and moves only if it must.
 
 use super::{await_any, connect, crash, number, run, whole};
-use crate::support::bin_dir;
+use crate::support::{TestGroup, bin_dir};
 use postgres_r::local_group::server::StopMode;
 use std::path::Path;
 use std::process::Command;
@@ -20,7 +20,7 @@ fn install(folder: &Path) -> String {
     let extension = folder.join("extension");
     std::fs::create_dir(&extension).expect("a folder");
     std::fs::write(extension.join("jobs.control"), "default_version = '1'\n").expect("a file");
-    let script = "CREATE TABLE runs (port int4)";
+    let script = "CREATE TABLE runs (port int4, nth serial)";
     std::fs::write(extension.join("jobs--1.sql"), script).expect("a file");
     format!(
         "shared_preload_libraries = '{library}'\nextension_control_path = '$system:{}'\n\
@@ -29,35 +29,80 @@ fn install(folder: &Path) -> String {
     )
 }
 
+fn drain(group: &TestGroup, member: usize, value: &str) {
+    group.execute(
+        member,
+        &format!("ALTER SYSTEM SET replication_drain = {value}"),
+    );
+    group.execute(member, "SELECT pg_reload_conf()");
+}
+
 #[test]
 fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
-    let group = whole("launchers", 3, "", "");
+    let group = whole("launchers", 3, "track_commit_timestamp = on\n", "");
     let configuration = install(&group.dir);
     for server in &group.servers {
         server.configure(&configuration).expect("configure");
         server.stop(StopMode::Fast).expect("stop");
         group.start(server.number);
     }
-    let lead = |member: usize| {
-        group.execute(2, &format!("ALTER DATABASE app SET LEADER NUMBER {member}"));
-    };
-    lead(1);
     let mut client = connect(&group, 2, "postgres");
     run(&mut client, "CREATE EXTENSION jobs");
+    // The script of such an extension tells its own server's launcher.
+    let launcher = "pg_stat_activity WHERE backend_type = 'launcher'";
+    run(
+        &mut client,
+        &format!("SELECT pg_terminate_backend(pid) FROM {launcher}"),
+    );
     // Its scheduler comes while the database is closed.
     crash(&group, 3);
     group.start(3);
-    for leader in [1, 3, 1] {
-        lead(leader);
-        let port = group.member(leader).expect("member").port;
-        let runs = format!("SELECT count(*) FROM runs WHERE port = {port}");
-        await_any(&mut client, &runs);
-        // The lock waits for a last commit of the former leader that is still under way.
-        run(&mut client, "BEGIN; LOCK runs; DELETE FROM runs; COMMIT");
-        await_any(&mut client, &format!("({runs}) / 10"));
-        let of_others = format!("SELECT count(*) FROM runs WHERE port <> {port}");
-        assert_eq!(number(&mut client, &of_others), 0);
+    let mut places = Vec::new();
+    for turn in 0..3 {
+        let newest = "SELECT coalesce((SELECT port FROM runs ORDER BY nth DESC LIMIT 1), 0)";
+        let former = places.last().copied().unwrap_or(0);
+        await_any(
+            &mut client,
+            &format!("(({newest}) NOT IN (0, {former}))::int4"),
+        );
+        let port = number(&mut client, newest);
+        places.push(port);
+        let here = group
+            .servers
+            .iter()
+            .find(|server| i64::from(server.port) == port);
+        let (here, other) = (here.expect("a member"), [2, 3, 1][turn]);
+        let drained = Vec::from_iter(
+            group
+                .servers
+                .iter()
+                .filter(|server| server.port != here.port),
+        );
+        drained
+            .into_iter()
+            .for_each(|server| drain(&group, server.number, "off"));
+        group.await_online(other);
+        group.execute(2, &format!("ALTER DATABASE app SET LEADER NUMBER {other}"));
+        let count = number(&mut client, "SELECT count(*) FROM runs");
+        await_any(
+            &mut client,
+            &format!("(SELECT count(*) FROM runs) / ({count} + 10)"),
+        );
+        assert_eq!(
+            number(&mut client, newest),
+            port,
+            "the lead has moved, and it has not"
+        );
+        if turn < 2 {
+            drain(&group, here.number, "on");
+        }
     }
+    let turns = "SELECT count(*) FROM (SELECT port, lag(port) OVER (ORDER BY pg_xact_commit_timestamp(xmin)) FROM runs) r WHERE port <> lag";
+    assert_eq!(
+        number(&mut client, turns),
+        2,
+        "no run follows one of a successor"
+    );
     for server in &group.servers {
         server.stop(StopMode::Fast).expect("stop");
     }

@@ -206,9 +206,9 @@ fn a_member_on_which_it_fails_keeps_its_rows() {
     let after = on_each(&group, FILE);
     assert!(before[1] == after[1] && before[2] != after[2]);
     fails(&mut client, "REINDEX INDEX CONCURRENTLY by_f", "55000");
-    run(&mut client, "REINDEX INDEX by_f");
+    fails(&mut client, "REINDEX INDEX by_f", "55000");
     let is_valid = "SELECT indisvalid::int4 FROM pg_index WHERE indexrelid = 'by_f'::regclass";
-    assert_eq!(on_each(&group, is_valid), ["1", "0", "1"]);
+    assert_eq!(on_each(&group, is_valid), ["1"; 3]);
     run(
         &mut client,
         &[&function("RETURN i"), "REINDEX INDEX by_f"].concat(),

@@ -270,3 +270,41 @@ fn sessions_of_one_member_share_out_equal_rows_without_a_key() {
     assert_eq!(taken.iter().sum::<u64>(), 196);
     group.assert_identical();
 }
+
+#[test]
+fn rows_and_tables_are_free_as_soon_as_a_large_update_is_rolled_back() {
+    let table = "CREATE TABLE t (id int4 PRIMARY KEY, v int8); INSERT INTO t SELECT generate_series(1, 20000), 0";
+    let group = super::three("rows-rolled-back", table);
+    let mut writer = super::session(&group, 1, "SET replication_changeset_memory = '256kB'");
+    let mut other = group.client(2);
+    for (rollback, sql) in [
+        (
+            "ROLLBACK TO a",
+            "SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
+        ),
+        (
+            "ROLLBACK TO a",
+            "SELECT id FROM t WHERE id = 1 FOR UPDATE NOWAIT",
+        ),
+        (
+            "ROLLBACK",
+            "SELECT id FROM t WHERE id = 1 FOR UPDATE NOWAIT",
+        ),
+        ("ROLLBACK TO a", ""),
+    ] {
+        super::run(
+            &mut writer,
+            "ROLLBACK; BEGIN; SAVEPOINT a; UPDATE t SET v = 1",
+        );
+        let streams = "SELECT count(*) FROM pg_locks WHERE relation = 't'::regclass AND mode = 'RowExclusiveLock'
+            AND pid IN (SELECT pid FROM pg_stat_activity WHERE backend_type = 'replication helper')";
+        super::await_any(&mut other, streams);
+        super::run(&mut writer, rollback);
+        match sql {
+            "" => super::run(&mut other, "BEGIN; LOCK t NOWAIT; COMMIT"),
+            _ => assert_eq!(super::number(&mut other, sql), 1, "{rollback}; {sql}"),
+        }
+    }
+    super::run(&mut writer, "UPDATE t SET v = 2 WHERE id = 1; COMMIT");
+    group.assert_identical();
+}

@@ -270,3 +270,31 @@ fn a_new_slot_streams_exactly_what_its_snapshot_lacks_on_any_member() {
     }
     await_no_keepers(&group);
 }
+
+#[test]
+fn an_export_changes_no_running_statement_and_hides_no_deadlock() {
+    let total = "CREATE FUNCTION total() RETURNS int8 STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM t); END'";
+    let group = super::three("snapshots-statement", &format!("{} {total}", super::TABLE));
+    let mut gate = super::session(&group, 1, "SELECT pg_advisory_lock(1)");
+    let sql = "SELECT set_config('test.before', total()::text, false), pg_advisory_xact_lock(1), pg_export_snapshot(),
+        set_config('test.after', total()::text, false)";
+    let waiting = super::Waiting::begin(&group, group.client(2), sql);
+    super::run(&mut gate, "INSERT INTO t VALUES (11)");
+    drop(gate);
+    let counts = "current_setting('test.before') || ' ' || current_setting('test.after')";
+    assert_eq!(
+        super::text(&mut waiting.ends_with("00000"), counts),
+        "10 10"
+    );
+
+    // The build waits for the keeper on its member, which stands for the exporter.
+    let export = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL deadlock_timeout = '10ms'";
+    let mut exporter = super::session(&group, 3, export);
+    super::run(&mut exporter, "SELECT pg_export_snapshot()");
+    let builder = super::session(&group, 2, "SET deadlock_timeout = '1h'");
+    let build = super::Waiting::begin(&group, builder, "CREATE INDEX CONCURRENTLY ON t (v)");
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE query ~ '^CREATE' AND wait_event = 'virtualxid'";
+    super::await_any(&mut group.client(2), waits);
+    super::fails(&mut exporter, "ANALYZE t", "40P01");
+    build.ends_with("00000");
+}

@@ -183,14 +183,14 @@ fn working(group: &TestGroup) -> Vec<usize> {
 }
 
 #[test]
-fn a_named_background_worker_runs_on_the_leader_and_moves_with_the_lead() {
+fn a_named_background_worker_runs_on_one_member_until_that_fails() {
     let configuration = "shared_preload_libraries = 'worker_spi'\nworker_spi.total_workers = 1\nworker_spi.naptime = 1\n\
         replication_singleton_workers = 'other, worker_spi'\n";
     let group = whole("whole-workers", 3, configuration, "");
     let mut total = 0;
     let mut is_worked_on = |member: usize| {
         wait_for(PATIENCE, || (working(&group) == [member]).then_some(()))
-            .expect("only the leader has it");
+            .expect("only one member has it");
         let mut client = connect(&group, 3, "postgres");
         let has_table = "SELECT count(to_regclass('schema1.counted'))";
         wait_for(PATIENCE, || {
@@ -215,7 +215,7 @@ fn a_named_background_worker_runs_on_the_leader_and_moves_with_the_lead() {
             &mut group.client(1),
             &format!("ALTER DATABASE app SET LEADER NUMBER {leader}"),
         );
-        is_worked_on(leader);
+        is_worked_on(1);
     }
     crash(&group, 1);
     wait_for(PATIENCE, || (working(&group).len() == 1).then_some(()))

@@ -22,6 +22,7 @@ fn hints(group: &TestGroup, statements: &[&str]) -> Vec<String> {
             let _ = sender.send(notice.hint().unwrap_or_default().to_owned());
         }
     });
+    config.options("-c replication_group_xids=off");
     let mut client = config.connect(postgres::NoTls).expect("a session");
     for sql in statements {
         run(&mut client, sql);

@@ -35,15 +35,24 @@ fn each_member_stores_its_own_xid_for_an_incremental_view() {
         2,
         "CREATE TABLE pg_ivm_immv (id int4 PRIMARY KEY, lastivmupdate xid8); INSERT INTO pg_ivm_immv VALUES (1);",
     );
-    group.execute(1, "DO $$ BEGIN FOR i IN 1..1000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$");
+    // The code of pg_ivm sees the XIDs of its member.
+    let own = "SET replication_group_xids = off";
+    let skipping = "DO $$ BEGIN FOR i IN 1..1000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$";
+    let mut client = group.client(1);
+    run(&mut client, own);
+    run(&mut client, skipping);
     for (member, other) in [(1, 2), (2, 1), (1, 2)] {
-        let before = value(&group, other, "SELECT pg_current_snapshot()");
+        let before = value(
+            &group,
+            other,
+            &format!("{own}; SELECT pg_current_snapshot()"),
+        );
         group.execute(
             member,
-            "UPDATE pg_ivm_immv SET lastivmupdate = pg_current_xact_id()",
+            &format!("{own}; UPDATE pg_ivm_immv SET lastivmupdate = pg_current_xact_id()"),
         );
         let visible = format!(
-            "SELECT pg_visible_in_snapshot(lastivmupdate, s) FROM pg_ivm_immv, unnest(ARRAY['{before}', pg_current_snapshot()]) s"
+            "{own}; SELECT pg_visible_in_snapshot(lastivmupdate, s) FROM pg_ivm_immv, unnest(ARRAY['{before}', pg_current_snapshot()]) s"
         );
         assert_eq!(value(&group, other, &visible), "f t");
     }

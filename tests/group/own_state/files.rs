@@ -1,6 +1,7 @@
 //! Files, their XID horizons, and their locks.
 
 use super::{assert_sound, group, run, values};
+use crate::support::PATIENCE;
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v varchar(9), w text); CREATE INDEX t_v ON t (v);
     INSERT INTO t SELECT i, i FROM generate_series(1, 50) i;";
@@ -76,9 +77,13 @@ fn what_maintenance_has_left_on_one_member_survives_a_change_of_type() {
     assert_eq!(values(&group, missing), ["", "{a}"]);
     assert_eq!(values(&group, "SELECT DISTINCT a FROM t"), ["a", "a"]);
 
-    // Member 2 can't build the index. The new one takes over its empty file.
+    // Member 2 can't build the index, and with local locks nobody asks it. The new one takes over
+    // its empty file.
+    group.execute(1, "ALTER DATABASE app SET replication_locks = local");
     group.execute(2, "INSERT INTO broken DEFAULT VALUES");
     group.execute(1, "CREATE INDEX e_v ON e (v fragile)");
+    group.wait_in_step(PATIENCE).expect("in step");
+    group.execute(1, "ALTER DATABASE app SET replication_locks = group");
     group.execute(
         1,
         "ALTER TABLE e ALTER v TYPE varchar(20); INSERT INTO e VALUES ('z')",

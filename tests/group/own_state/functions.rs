@@ -63,7 +63,10 @@ fn what_a_function_does_to_catalogs_is_sent_or_refused() {
         assert_refused(&group, 1, sql, words);
     }
     let before = group.state(1).last_committed_gid;
-    group.execute(1, "SELECT pg_restore_relation_stats('schemaname', 'public', 'relname', 'a', 'relpages', 9), pg_replication_origin_create('mine')");
+    group.execute(
+        1,
+        "SELECT pg_restore_relation_stats('schemaname', 'public', 'relname', 'a', 'relpages', 9)",
+    );
     assert_eq!(group.state(1).last_committed_gid, before);
 
     // The entry for a large object stands for its rows in other catalogs.

@@ -150,10 +150,11 @@ extern void pgr_assign_gcs(const char *newval, void *extra);
 /* Was replication_gcs set when the server started? */
 extern PGDLLIMPORT bool pgr_takes_part;
 extern bool pgr_check_names(char **newval, void **extra, GucSource source);
-extern bool pgr_check_read_after(char **newval, void **extra, GucSource source);
+extern bool pgr_check_gid(char **newval, void **extra, GucSource source);
 extern void pgr_assign_read_after(const char *newval, void *extra);
 extern const char *pgr_show_last_gid(void);
 extern const char *pgr_show_locks(void);
+extern const char *pgr_show_group_xids(void);
 extern const char *pgr_show_consistency(void);
 
 /* The client does not know the latest value of replication_last_gid. */
@@ -847,6 +848,7 @@ extern void pgr_do_add_locks(LockData *data);
 extern void pgr_do_add_blockers(int pid, Datum **pids, int *count);
 extern void pgr_do_add_activity(FunctionCallInfo fcinfo, int pid);
 extern bool pgr_do_signal_member(int pid, bool terminates);
+extern bool pgr_do_meets_only_streams(const LOCKTAG *tag, LOCKMODE mode);
 extern bool pgr_do_forward_cancel(int pid, const uint8 *key, int length);
 
 /* Can sessions of other members take this lock, too? */
@@ -1033,6 +1035,16 @@ pgr_add_activity(FunctionCallInfo fcinfo, int pid)
 {
 	if (pgr_helper_slots() != 0)
 		pgr_do_add_activity(fcinfo, pid);
+}
+
+/*
+ * Is the lock taken, and only by helpers that apply transactions ahead of their
+ * commits?  The group has granted it, so their origins have let go of it.
+ */
+static inline bool
+pgr_meets_only_streams(const LOCKTAG *tag, LOCKMODE mode)
+{
+	return pgr_replicated() && pgr_do_meets_only_streams(tag, mode);
 }
 
 /* Signals a session of any member by its group PID.  Returns false if there is none. */

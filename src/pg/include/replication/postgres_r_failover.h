@@ -15,6 +15,7 @@
 #ifndef POSTGRES_R_FAILOVER_H
 #define POSTGRES_R_FAILOVER_H
 
+#include "access/xlog.h"
 #include "access/xlogreader.h"
 #include "replication/postgres_r.h"
 
@@ -126,6 +127,17 @@ static inline XLogRecPtr
 pgr_reads_lsn(XLogRecPtr lsn)
 {
 	return pgr_helper_slots() != 0 ? pgr_do_reads_lsn(lsn) : lsn;
+}
+
+extern void pgr_flush_commits(void);
+
+/* How far a WAL sender can go.  That includes all commits of the group that this member shows. */
+static inline XLogRecPtr
+pgr_reads_flush_lsn(void)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_flush_commits();
+	return GetFlushRecPtr(NULL);
 }
 
 /*

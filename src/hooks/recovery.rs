@@ -1,0 +1,100 @@
+//! Where archive recovery of a member's WAL stops; `postgres_r_times.h` has the contracts.
+
+use crate::ids::Gid;
+use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
+use crate::pg::{backend, commit_gid, elog, guc, shmem, sys};
+use crate::process::{databases, membership};
+use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
+
+thread_local! {
+    /// GID of the last commit record that recovery has applied.
+    static APPLIED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_is_beside_order() -> bool {
+    boundary_nofail(|| {
+        databases::has_group() && (membership::is_member() || !backend::works_for_users())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_passes_target(
+    target: &sys::PgrRecoveryTarget,
+    record: &sys::PgrEndRecord,
+    stops: bool,
+) -> bool {
+    boundary(|| match last_wanted(target) {
+        Some(wanted) => passes_gid(wanted, Gid(record.gid)),
+        None if target.is_time && stops => passes_time(target, record),
+        None => Ok(stops),
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_reaches_target(
+    target: &sys::PgrRecoveryTarget,
+    record: &sys::PgrEndRecord,
+) -> bool {
+    boundary_nofail(|| {
+        if record.gid == 0 {
+            return false;
+        }
+        APPLIED.set(Gid(record.gid));
+        last_wanted(target) == Some(APPLIED.get())
+    })
+}
+
+fn last_wanted(target: &sys::PgrRecoveryTarget) -> Option<Gid> {
+    let gid = target.is_gid.then(guc::recovery_target_gid)??;
+    Some(Gid(gid.0.saturating_sub(u64::from(!target.is_inclusive))))
+}
+
+/// The last GID that the data has.
+fn applied() -> Gid {
+    let stored = shmem::try_shared().map(|_| shmem::group().recovered_gid.load(Relaxed));
+    APPLIED.get().max(Gid(stored.unwrap_or(0)))
+}
+
+fn passes_gid(wanted: Gid, next: Gid) -> Result<bool> {
+    let applied = applied();
+    if next <= wanted {
+        return Ok(false);
+    }
+    if applied > wanted {
+        let message = format!("the backup is of GID {applied}, which is after the recovery target");
+        return Err(PgError::new("22023", message).hint("Restore an earlier backup."));
+    }
+    if applied < wanted && next != wanted.next() {
+        return Err(splits_commit(&format!("GIDs {} to {next}", applied.next())));
+    }
+    Ok(true)
+}
+
+/// Called for a record whose time is after the target.
+fn passes_time(target: &sys::PgrRecoveryTarget, record: &sys::PgrEndRecord) -> Result<bool> {
+    let is_first_wanted = match target.is_inclusive {
+        true => record.first_time <= target.time,
+        false => record.first_time < target.time,
+    };
+    if is_first_wanted {
+        let [first, last] = [record.first_time, record.time].map(commit_gid::time_text);
+        return Err(splits_commit(&format!("those from {first} to {last}")));
+    }
+    if record.gid == 0 && !record.is_beside_order && applied() != Gid::ZERO {
+        elog::warn(
+            c"recovery stops at a transaction that was not replicated",
+            c"If this server was behind its replication group then, the replicated databases lack transactions from before the target.",
+            c"Use \"recovery_target_gid\" to recover the replicated databases exactly.",
+        )?;
+    }
+    Ok(!record.is_beside_order)
+}
+
+fn splits_commit(transactions: &str) -> PgError {
+    let message = "the recovery target lies among transactions that this server committed together";
+    PgError::new("22023", message)
+        .detail(format!("They are {transactions}."))
+        .hint("Choose a target before or after them. With \"archive_mode\" or a replication slot, a member commits each transaction by itself.")
+}

@@ -1,0 +1,10 @@
+/* What the files share that look at a query before it is planned. */
+#ifndef PGR_SHIM_QUERIES_H
+#define PGR_SHIM_QUERIES_H
+
+#include "nodes/parsenodes.h"
+
+extern bool pgr_is_shared_table(const RangeTblEntry *entry);
+extern void pgr_find_ctid_searches(Query *query);
+
+#endif

@@ -1,0 +1,100 @@
+/*
+ * Passes the target of archive recovery, and what commit records say of the
+ * order of a group, to src/hooks/recovery.rs.
+ */
+#include "shim.h"
+
+#include "access/commit_ts.h"
+#include "access/xlog.h"
+#include "access/xlogrecovery.h"
+#include "replication/postgres_r_times.h"
+#include "replication/slot.h"
+#include "utils/timestamp.h"
+
+/* Rust */
+extern bool pgr_passes_target(const PgrRecoveryTarget *target, const PgrEndRecord *record, bool stops);
+extern bool pgr_reaches_target(const PgrRecoveryTarget *target, const PgrEndRecord *record);
+
+void
+pgr_set_recovery_target(void)
+{
+	if (recovery_target_gid[strspn(recovery_target_gid, " \t")] == '\0')
+		return;
+	if (recoveryTarget != RECOVERY_TARGET_UNSET)
+		ereport(FATAL,
+				errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				errmsg("multiple recovery targets specified"),
+				errdetail("If \"recovery_target_gid\" is set, no other recovery target may be."));
+	recoveryTarget = RECOVERY_TARGET_GID;
+}
+
+static PgrRecoveryTarget
+target(void)
+{
+	return (PgrRecoveryTarget) {
+		.is_gid = recoveryTarget == RECOVERY_TARGET_GID,
+		.is_time = recoveryTarget == RECOVERY_TARGET_TIME,
+		.is_inclusive = recoveryTargetInclusive,
+		.time = recoveryTargetTime,
+	};
+}
+
+/* The records of commits and of aborts begin alike. */
+static PgrEndRecord
+describe(XLogReaderState *record)
+{
+	const char *data = XLogRecGetData(record);
+	const char *end = data + XLogRecGetDataLen(record);
+	xl_xact_repl_gid place = {0};
+	PgrEndRecord out = {.time = ((const xl_xact_commit *) data)->xact_time};
+	uint32		xinfo = 0;
+
+	if (XLogRecGetInfo(record) & XLOG_XACT_HAS_INFO)
+		xinfo = ((const xl_xact_xinfo *) (data + MinSizeOfXactCommit))->xinfo;
+	out.is_beside_order = (xinfo & XACT_XINFO_BESIDE_ORDER) != 0;
+	if (ParseCommitReplGid(record, &place))
+		out.gid = place.gid;
+	out.first_time = out.time;
+	if (xinfo & XACT_XINFO_HAS_FIRST_TIME)
+		memcpy(&out.first_time, end - sizeof(place) - sizeof(TimestampTz), sizeof(TimestampTz));
+	return out;
+}
+
+bool
+pgr_stops_before(XLogReaderState *record, bool stops)
+{
+	PgrRecoveryTarget wanted = target();
+	PgrEndRecord found = describe(record);
+
+	return pgr_passes_target(&wanted, &found, stops);
+}
+
+bool
+pgr_stops_after(XLogReaderState *record)
+{
+	PgrRecoveryTarget wanted = target();
+	PgrEndRecord found = describe(record);
+
+	return pgr_reaches_target(&wanted, &found);
+}
+
+/*
+ * Is it certain that nobody will ask this server's WAL or pg_commit_ts when
+ * each transaction has committed?  A slot may belong to pg_receivewal.
+ */
+bool
+pgr_shim_may_merge_commits(void)
+{
+	if (XLogArchivingActive() || XLogLogicalInfoActive() || track_commit_timestamp)
+		return false;
+	for (int i = 0; i < max_replication_slots; i++)
+		if (ReplicationSlotCtl->replication_slots[i].in_use)
+			return false;
+	return true;
+}
+
+const char *
+pgr_shim_time_text(TimestampTz time)
+{
+	return timestamptz_to_str(time);
+}

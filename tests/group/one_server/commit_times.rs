@@ -1,0 +1,182 @@
+//! A commit has one time on all members, and a restore gives the same rows from each.
+
+use super::{number, on_each, run, text, whole};
+use crate::archive::{self, await_archived, base_backup, restored_value};
+use crate::support::{PATIENCE, TestGroup};
+use postgres_r::local_group::server::{StopMode, wait_for};
+use std::path::Path;
+use std::process::Command;
+
+const ITEMS: &str = "CREATE TABLE items (id int4 PRIMARY KEY)";
+const COUNT: &str = "SELECT count(*) FROM items";
+const TIMES: &str = "SELECT array_agg(pg_xact_commit_timestamp(xmin) ORDER BY id) FROM items";
+
+/// Inserts each row by itself. Returns the GID of the last one, and a time after it.
+fn insert(group: &TestGroup, member: usize, ids: std::ops::Range<i32>) -> (i64, String) {
+    let mut client = group.client(member);
+    for id in ids {
+        run(&mut client, &format!("INSERT INTO items VALUES ({id})"));
+    }
+    let gid = number(&mut client, "current_setting('replication_last_gid')");
+    (gid, text(&mut client, "clock_timestamp()"))
+}
+
+#[test]
+fn a_restore_has_the_same_rows_from_a_member_that_was_away() {
+    let group = whole("times-restore", 3, archive::SETTINGS, ITEMS);
+    group.execute(1, "CREATE EXTENSION injection_points");
+    let [present, away] = [1, 3].map(|member| group.member(member).expect("member"));
+    base_backup(present, "present", &[]).expect("a backup");
+    base_backup(away, "away", &[]).expect("a backup");
+    away.stop(StopMode::Fast).expect("stop");
+    let (gid, time) = insert(&group, 1, 0..40);
+    insert(&group, 2, 40..80);
+    group.start(3);
+    assert_eq!(on_each(&group, COUNT), ["80"; 3]);
+
+    // The member commits and aborts work of its own after the target, before it gets to a row.
+    let point = "replication-apply";
+    let mut own = super::watcher(&group, 3);
+    let mut lagged = String::new();
+    super::stop_at(&group, 3, point, || (_, lagged) = insert(&group, 1, 80..81));
+    run(&mut own, "CREATE TEMP TABLE own ()");
+    run(&mut own, "BEGIN; INSERT INTO own DEFAULT VALUES; ROLLBACK");
+    super::go_on(&group, 3, point);
+    insert(&group, 1, 81..82);
+    assert_eq!(on_each(&group, COUNT), ["82"; 3]);
+    for (server, backup) in [(present, "present"), (away, "away")] {
+        await_archived(server);
+        for (target, wanted) in [
+            (format!("recovery_target_time = '{time}'"), 40),
+            (format!("recovery_target_time = '{lagged}'"), 81),
+            (format!("recovery_target_gid = {gid}"), 40),
+            (
+                format!("recovery_target_gid = {gid}\nrecovery_target_inclusive = off"),
+                39,
+            ),
+        ] {
+            let settings = format!(
+                "{target}\nrecovery_target_timeline = current\nrecovery_target_action = promote"
+            );
+            let found = restored_value(server, backup, &settings, "app", COUNT);
+            assert_eq!(found, wanted, "{backup}: {target}");
+        }
+    }
+}
+
+#[test]
+fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() {
+    let group = whole("times-together", 3, "wal_keep_size = 1GB\n", ITEMS);
+    let server = group.member(3).expect("member");
+    base_backup(server, "backup", &["--no-slot"]).expect("a backup");
+    server.stop(StopMode::Fast).expect("stop");
+    let (first, _) = insert(&group, 1, 0..1);
+    let moments = Vec::from_iter((1..200).map(|id| insert(&group, 1, id..id + 1)));
+    group.start(3);
+    let versions = "SELECT count(DISTINCT xmin::text) || ' ' || md5(string_agg(xmin::text, '' ORDER BY id)) FROM items";
+    let [one, _, three] = on_each(&group, versions);
+    assert!(one.starts_with("200 ") && one == three, "{one}, {three}");
+    server.stop(StopMode::Fast).expect("stop");
+
+    let wal = server.data.join("pg_wal");
+    let files = std::fs::read_dir(&wal).expect("WAL").flatten();
+    let names = files.filter_map(|file| file.file_name().into_string().ok());
+    let own =
+        Vec::from_iter(names.filter(|name| name.len() == 24 && !name.starts_with("00000001")));
+    let logged = |name: &String| {
+        let mut dump = Command::new(server.bin.join("pg_waldump"));
+        let dump = dump
+            .args(["-r", "Transaction"])
+            .arg(wal.join(name))
+            .output();
+        String::from_utf8(dump.expect("pg_waldump").stdout).expect("text")
+    };
+    let logged = String::from_iter(own.iter().map(logged));
+    assert!(logged.contains(&format!("gid {}", first + 199)), "{logged}");
+    let has_record = |gid: i64| logged.contains(&format!("gid {gid}\n"));
+    let inner = moments.iter().find(|(gid, _)| !has_record(*gid));
+    let (gid, time) = inner.expect("a member that is behind commits transactions together");
+
+    for target in [format!("gid = {gid}"), format!("time = '{time}'")] {
+        let settings = format!(
+            "restore_command = 'cp {}/%f %p'\nrecovery_target_timeline = current\nhot_standby = off\nrecovery_target_{target}",
+            wal.display()
+        );
+        let restored = archive::Restored::prepare(server, "backup", "recovery.signal", &settings);
+        // With hot_standby off, it may count as started before it fails.
+        drop(restored.0.start(PATIENCE));
+        let refusal = || {
+            restored
+                .0
+                .log_tail(30)
+                .find("that this server committed together")
+        };
+        wait_for(PATIENCE, refusal).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
+        std::fs::remove_file(&restored.0.log).expect("its log");
+    }
+}
+
+#[test]
+fn times_rise_with_the_order_although_a_clock_is_wrong() {
+    let configuration =
+        "track_commit_timestamp = on\nwal_level = logical\nmax_prepared_transactions = 2\n";
+    let group = whole("times-clock", 3, configuration, ITEMS);
+    let (server, library) = (group.member(2).expect("member"), group.dir.join("clock.so"));
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/group/one_server/clock.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
+    assert!(
+        compiler
+            .args([&library, &source])
+            .status()
+            .expect("cc")
+            .success()
+    );
+    server.stop(StopMode::Fast).expect("stop");
+    let mut start = server.account.command("env", &server.data);
+    start.arg(format!("LD_PRELOAD={}", library.display()));
+    start
+        .arg(server.bin.join("pg_ctl"))
+        .args(["start", "-s", "-D"])
+        .arg(&server.data);
+    assert!(
+        start
+            .arg("-l")
+            .arg(&server.log)
+            .status()
+            .expect("pg_ctl")
+            .success()
+    );
+    group.await_online(2);
+    let knows_all = "SELECT count(round_trip_seconds) FROM pg_stat_replication_health";
+    group.await_value(server, knows_all, 2);
+
+    let slot = "SELECT FROM pg_create_logical_replication_slot('s', 'test_decoding', true)";
+    let mut decoders = [1, 3].map(|member| super::session(&group, member, slot));
+    let (_, before) = insert(&group, 1, 0..1);
+    let is_fast = format!("now() > '{before}'::timestamptz + '23h'");
+    assert_eq!(on_each(&group, &is_fast), ["false", "true", "false"]);
+    for (id, member) in (1..).zip([2, 1, 2, 3]) {
+        insert(&group, member, id..id + 1);
+    }
+    group.execute(
+        1,
+        "BEGIN; INSERT INTO items VALUES (5); PREPARE TRANSACTION 'p'",
+    );
+    group.execute(2, "COMMIT PREPARED 'p'");
+    let (_, after) = insert(&group, 3, 6..7);
+
+    let [times, rest @ ..] = on_each(&group, TIMES);
+    assert_eq!(rest, [times.as_str(); 2]);
+    let rise = format!(
+        "SELECT bool_and(time > earlier) AND max(time) < '{after}' FROM
+         (SELECT time, lag(time) OVER (ORDER BY nth) AS earlier FROM unnest('{times}'::timestamptz[]) WITH ORDINALITY u(time, nth)) t"
+    );
+    assert_eq!(text(&mut group.client(1), &rise), "true", "{times}");
+    let decoded = "SELECT array_agg(substring(data FROM 'at (.*)\\)')::timestamptz)
+        FROM pg_logical_slot_get_changes('s', NULL, NULL, 'include-timestamp', 'on', 'skip-empty-xacts', 'on')
+        WHERE data LIKE 'COMMIT%'";
+    for decoder in &mut decoders {
+        assert_eq!(text(decoder, decoded), times);
+    }
+}

@@ -1,0 +1,126 @@
+//! Work that other members do for a session has that session's settings, and no role of a database.
+
+use super::{await_any, code, on_each, run, session, text, three};
+use crate::support::{TestGroup, bin_dir};
+use postgres_r::local_group::server::StopMode;
+use std::process::Command;
+
+/// `seen` gives an index what its builder's settings are. `fussy` fails on the member with the port
+/// in `test.port`, unless that is 0.
+const OBJECTS: &str = "CREATE ROLE clerk; CREATE TABLE t (id int4 PRIMARY KEY) WITH (autovacuum_enabled = off);
+    INSERT INTO t SELECT generate_series(1, 3);
+    CREATE FUNCTION seen(int4) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+        RETURN concat_ws(' ', current_setting('TimeZone'), current_setting('maintenance_work_mem'), current_setting('temp_file_limit'),
+            current_setting('array_nulls'), current_setting('test.text', true)); END $$;
+    CREATE FUNCTION fussy(int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+        IF current_setting('port') = current_setting('test.port', true) THEN RAISE 'not here'; END IF; RETURN $1; END $$;";
+const SETTINGS: &str = "SET TimeZone = 'Pacific/Kiritimati'; SET maintenance_work_mem = '77MB'; SET temp_file_limit = '3GB';
+    SET array_nulls = off; SET test.text = '!a=b c'";
+const SEEN: &str = "Pacific/Kiritimati 77MB 3GB off !a=b c";
+
+/// Fails unless the index `i` has the entries of [`SETTINGS`] on all members.
+fn assert_built_with_settings(group: &TestGroup, what: &str) {
+    for member in 1..=3 {
+        let mut client = session(group, member, "SET enable_seqscan = off");
+        let valid = "SELECT count(*) FROM pg_index WHERE indexrelid = 'i'::regclass AND indisvalid";
+        await_any(&mut client, valid);
+        let entries = "SELECT string_agg(DISTINCT seen(id), ',') FROM t WHERE seen(id) > ''";
+        run(&mut client, "SET enable_bitmapscan = off");
+        assert_eq!(
+            text(&mut client, entries),
+            SEEN,
+            "{what}, on member {member}"
+        );
+    }
+}
+
+#[test]
+fn every_member_builds_an_index_with_the_settings_of_the_session() {
+    let group = three("contexts-settings", OBJECTS);
+    let create = "CREATE INDEX i ON t (seen(id)) INCLUDE (id)";
+    let concurrently = create.replace("INDEX", "INDEX CONCURRENTLY");
+    for (nth, (before, sql)) in [
+        ("", create),
+        ("DROP INDEX i", &concurrently),
+        ("REINDEX INDEX i", "REINDEX INDEX i"),
+        ("REINDEX INDEX i", "REINDEX INDEX CONCURRENTLY i"),
+        ("REINDEX INDEX i", "VACUUM FULL t"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        group.execute(1, before);
+        run(&mut session(&group, nth % 3 + 1, SETTINGS), sql);
+        assert_built_with_settings(&group, sql);
+    }
+
+    group.execute(1, "DROP INDEX i");
+    group
+        .member(3)
+        .expect("member")
+        .stop(StopMode::Fast)
+        .expect("stop");
+    run(&mut session(&group, 2, SETTINGS), &concurrently);
+    group.start(3);
+    assert_built_with_settings(&group, "a member that was away");
+
+    group.execute(1, "DELETE FROM t; ALTER DATABASE app SET role = clerk");
+    let mut client = session(&group, 2, "SET ROLE NONE");
+    run(&mut client, "VACUUM t");
+    assert_eq!(on_each(&group, "pg_relation_size('t')"), ["0"; 3]);
+    run(&mut client, "REINDEX INDEX CONCURRENTLY t_pkey");
+    run(&mut client, "ALTER DATABASE app RESET role");
+}
+
+/// Whether `pgr` succeeds for the group's folder, and what it prints.
+fn pgr(group: &TestGroup, arguments: &[&str]) -> (bool, String) {
+    let mut command = Command::new(bin_dir().join("pgr"));
+    let said = command
+        .args(arguments)
+        .arg("-D")
+        .arg(&group.dir)
+        .output()
+        .expect("pgr");
+    (
+        said.status.success(),
+        String::from_utf8_lossy(&said.stdout).into_owned(),
+    )
+}
+
+#[test]
+fn a_statement_fails_if_a_healthy_member_cannot_build_its_index() {
+    let group = three("contexts-failure", OBJECTS);
+    let third = group.member(3).expect("member");
+    let mut client = session(&group, 2, &format!("SET test.port = {}", third.port));
+    let create = "CREATE INDEX i ON t (fussy(id))";
+    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass('i')";
+    let mut fails = |sql| {
+        let outcome = client.batch_execute(sql);
+        assert_eq!(code(&outcome), "55000", "{sql}");
+        let error = format!("{outcome:?}");
+        assert!(error.contains("member 3 could not build index") && error.contains("not here"));
+    };
+    fails(create);
+    assert_eq!(on_each(&group, is_valid), [""; 3]);
+    group.execute(1, create);
+    fails("REINDEX INDEX i");
+    assert_eq!(on_each(&group, is_valid), ["true"; 3]);
+    run(&mut client, "BEGIN; DROP INDEX i; SAVEPOINT a");
+    run(&mut client, &format!("{create}; ROLLBACK TO a; COMMIT"));
+
+    // A member that is away can't object.
+    third.stop(StopMode::Fast).expect("stop");
+    run(&mut client, create);
+    group.start(3);
+    assert_eq!(on_each(&group, is_valid), ["true", "true", "false"]);
+    for command in [&["status"][..], &["verify", "--timeout", "1"]] {
+        let (is_sound, said) = pgr(&group, command);
+        assert!(
+            !is_sound && said.contains("public.i is not valid on member 3"),
+            "{said}"
+        );
+    }
+    group.execute(1, "REINDEX INDEX i");
+    assert_eq!(on_each(&group, is_valid), ["true"; 3]);
+    group.assert_identical();
+}
