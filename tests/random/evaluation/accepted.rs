@@ -65,13 +65,15 @@ fn passes_at_gate(turn: &Turn) -> bool {
         && !turn.shows(Role::Rival, &Status::Waits)
 }
 
-/// A duplicate of a row that another member is updating may fail at once, where one server waits
-/// first (`docs/differences.md`).
+/// A duplicate of a row that another member is updating may fail or do nothing at once, where one
+/// server waits first (`docs/differences.md`).
 fn may_duplicate_updated_row(script: &Script, turns: &[Turn]) -> bool {
     let texts = |role| turns.iter().filter_map(move |turn| turn.step.text_of(role));
     let updates = |text: &str| UPDATES.iter().any(|part| text.contains(part));
     let setup = script.setup.iter().map(String::as_str);
-    let subject_updates = texts(Role::Subject).chain(setup).any(updates);
+    let subject: Vec<&str> = texts(Role::Subject).chain(setup).collect();
+    let subject_updates = subject.iter().copied().any(updates);
+    let may_do_nothing = subject.iter().any(|text| text.contains("DO NOTHING"));
     let insert_of_rival_waits = |turn: &Turn| {
         let text = turn.step.text_of(Role::Rival);
         text.is_some_and(|text| text.starts_with("INSERT"))
@@ -81,7 +83,8 @@ fn may_duplicate_updated_row(script: &Script, turns: &[Turn]) -> bool {
         .iter()
         .skip_while(|turn| !turn.shows(Role::Subject, &Status::Waits));
     subject_updates && turns.iter().any(insert_of_rival_waits)
-        || texts(Role::Rival).any(updates) && from_wait.any(|turn| reports(turn, "23505"))
+        || texts(Role::Rival).any(updates)
+            && from_wait.any(|turn| may_do_nothing || reports(turn, "23505"))
 }
 
 /// Whether a session has got this error, or a handler tells of it.
