@@ -536,8 +536,8 @@ fn an_index_is_built_with_the_settings_of_the_session() {
 
 /// An index that only the origin can build does not stop the others.
 #[test]
-fn an_index_that_a_member_cannot_build_is_built_later() {
-    let group = group(
+fn with_local_locks_an_index_that_a_member_cannot_build_is_built_later() {
+    let group = group_with_local_locks(
         "schema-unbuilt",
         2,
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, i FROM generate_series(1, 10) i; SET replication_unlogged_tables = local; CREATE UNLOGGED TABLE factor (n int4);

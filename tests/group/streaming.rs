@@ -54,9 +54,11 @@ pub fn at_work(group: &TestGroup, mode: &str) -> Vec<AtWork> {
 impl AtWork {
     /// Its transaction has committed, and so many rows are from it.
     pub fn await_rows(&self, group: &TestGroup, rows: i64) {
-        let xid = &self.xid;
-        let sql = format!("SELECT count(*) FROM big WHERE id > 0 AND xmin::text = '{xid}'");
-        group.await_value(group.member(self.number).expect("member"), &sql, rows);
+        group.wait_in_step(PATIENCE).expect("in step");
+        let mut client = group.client_with(self.number, "replication_group_xids", "off");
+        let sql = "SELECT count(*) FROM big WHERE id > 0 AND xmin::text = $1";
+        let found: i64 = client.query_one(sql, &[&self.xid]).expect(sql).get(0);
+        assert_eq!(found, rows, "on member {}", self.number);
     }
 }
 
@@ -203,8 +205,7 @@ fn what_is_left_after_a_rollback_at_the_origin_is_applied_before_it_commits() {
     client.batch_execute("COMMIT").expect("commit");
     check(&group, 30_000);
     for (number, xid) in anew {
-        let sql = format!("SELECT count(*) FROM big WHERE id > 0 AND xmin::text = '{xid}'");
-        group.await_value(group.member(number).expect("member"), &sql, 30_000);
+        AtWork { number, xid }.await_rows(&group, 30_000);
     }
 
     // Nothing follows but the COMMIT; and what was taken back had truncated.
@@ -236,8 +237,7 @@ fn a_loop_that_catches_errors_sends_nothing_in_vain() {
     check(&group, 20_000);
     for (number, xid) in (2..=3).zip(begun) {
         let xid = xid.expect("a helper at work");
-        let sql = format!("SELECT count(*) FROM big WHERE id > 0 AND xmin::text = '{xid}'");
-        group.await_value(group.member(number).expect("member"), &sql, 20_000);
+        AtWork { number, xid }.await_rows(&group, 20_000);
     }
 }
 

@@ -169,7 +169,7 @@ fn the_member_that_does_nearly_all_writes_leads_unless_another_was_chosen() {
             leader: Some(leader),
         });
     }
-    assert_eq!(after_writes(m, online(1), 60..63, [0, 100]), [TWO]);
+    assert_eq!(after_writes(m, online(1), 60..123, [0, 100]), [TWO]);
 }
 
 proptest! {

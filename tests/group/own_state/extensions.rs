@@ -37,10 +37,8 @@ fn each_member_stores_its_own_xid_for_an_incremental_view() {
     );
     // The code of pg_ivm sees the XIDs of its member.
     let own = "SET replication_group_xids = off";
-    let skipping = "DO $$ BEGIN FOR i IN 1..1000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$";
-    let mut client = group.client(1);
-    run(&mut client, own);
-    run(&mut client, skipping);
+    let skipping = "DO $$ BEGIN FOR i IN 1..1000 LOOP SET LOCAL replication_group_xids = off; PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$";
+    group.execute(1, skipping);
     for (member, other) in [(1, 2), (2, 1), (1, 2)] {
         let before = value(
             &group,
