@@ -117,6 +117,8 @@ pub fn gate() -> Result<()> {
 
 /// Waits until the database is open, unless it never will be. Many workers are started only once.
 fn await_open() -> Result<()> {
+    // Helpers could not prune what they replace while this member catches up.
+    crate::pg::snapshots::forget_catalog_snapshot();
     let stays_closed = || guc::gcs().is_none() || shmem::group().state() == GroupState::Witness;
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_START).woken_by(Topic::Group);
     crate::pg::databases::mortal(|| wait.until(|| Ok(check_open().is_ok() || stays_closed())))

@@ -55,6 +55,12 @@ pub fn only_exports() -> bool {
     is_bare_query() && unsafe { sys::pgr_shim_only_exports() }
 }
 
+/// Lets go of the snapshot with which catalogs were last read.
+pub fn forget_catalog_snapshot() {
+    // SAFETY: changes variables of this process, and raises nothing.
+    unsafe { sys::pgr_shim_forget_catalog_snapshot() }
+}
+
 /// Whether the transaction has imported the snapshot of another member.
 #[must_use]
 pub fn is_remote() -> bool {

@@ -113,7 +113,8 @@ extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
 
 /// Fails in such a worker if another member may be running it.
 pub fn check() -> Result<()> {
-    if IS_ONE.get() && !may_run(backend::database()) {
+    // One that was dismissed has had a successor, even if its member's turn has come again.
+    if IS_ONE.get() && (slot().singleton.load(SeqCst) == 0 || !may_run(backend::database())) {
         slot().singleton.store(0, SeqCst);
         return Err(PgError::new(
             "25006",

@@ -171,8 +171,8 @@ impl<S: Server> Manager<S> {
         findings
     }
 
-    /// A keeper waits for the end of its exporter, whose slot it does not know. So its edge leads to
-    /// a stand-in for the export, and the exporter's member adds the edge from there.
+    /// A keeper waits for the end of its exporter, whose slot it does not know. So its edge leads
+    /// to a stand-in for the export, and the exporter's member adds the edge from there.
     fn edges_to_exporters(&self) -> impl Iterator<Item = Edge> {
         self.server.exports().into_iter().map(|export| {
             let (member, slot) = (export.member, FIRST_STAND_IN | export.number);

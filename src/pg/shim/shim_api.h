@@ -946,6 +946,7 @@ extern int	pgr_shim_export_as(Snapshot snapshot, int isolation, bool is_read_onl
 							   const char **out, ErrorData **edata);
 extern bool pgr_shim_is_bare_query(void);
 extern bool pgr_shim_only_exports(void);
+extern void pgr_shim_forget_catalog_snapshot(void);
 extern int	pgr_shim_adopt_snapshot(Snapshot snapshot, ErrorData **edata);
 extern int	pgr_shim_shows_more(Snapshot snapshot, bool *out, ErrorData **edata);
 extern XLogRecPtr pgr_shim_end_of_records(void);

@@ -78,6 +78,12 @@ pgr_shim_only_exports(void)
 	return IsA(value, FuncExpr) && ((FuncExpr *) value)->funcid == F_PG_EXPORT_SNAPSHOT;
 }
 
+void
+pgr_shim_forget_catalog_snapshot(void)
+{
+	InvalidateCatalogSnapshot();
+}
+
 static TransactionId *
 copy_xids(const TransactionId *xids, int count)
 {

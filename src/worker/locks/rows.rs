@@ -70,7 +70,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
             relation::oid(rel),
             matches!(usage, Use::Lock(mode) if mode != LockMode::KeyShare),
         );
-        // Writers of catalogs lock a row as if they deleted it, so they would wait for FOR KEY SHARE.
+        // Writers of catalogs lock a row as if they deleted it, and would wait for FOR KEY SHARE.
         if is_strong && policy == Policy::Wait && is_catalog(oid) && waits_for_catalogs() {
             lock_catalog_row(oid, place.tid, usage, true)?;
         }
