@@ -104,7 +104,9 @@ impl Frame {
         out.put_u16_le(self.wish.map_or(0, |member| member.0));
         out.put_u64_le(micros(Some(self.sent)));
         out.put_u64_le(micros(self.echo));
-        out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
+        if v.max_prepared.is_some() || v.clock.is_some() {
+            out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
+        }
         v.clock.into_iter().for_each(|time| out.put_i64_le(time));
         out.into()
     }
@@ -143,6 +145,7 @@ struct PeerVitals {
     at: Time,
     round_trip: Option<Duration>,
     lag: Duration,
+    clock: Option<clocks::Reading>,
 }
 
 /// The health of a member, as this one knows it.
@@ -187,13 +190,7 @@ impl Monitor {
     /// What time it can be, in a group of so many `members`.
     #[must_use]
     pub fn time_bounds(&self, members: usize, now: Time) -> Bounds {
-        let readings = self.heard.values().filter_map(|peer| {
-            Some(clocks::Reading {
-                shown: peer.frame.vitals.clock?,
-                at: peer.at,
-                delay_max: peer.round_trip,
-            })
-        });
+        let readings = self.heard.values().filter_map(|peer| peer.clock);
         clocks::agreed(readings, members, now)
     }
 
@@ -332,10 +329,20 @@ impl Monitor {
         self.history.ordered(frame.vitals.ordered, now);
         // The echo may be of another life of this machine, with another clock.
         let round_trip = frame.echo.and_then(|echo| now.checked_sub(echo));
+        let round_trip = round_trip.filter(|time| *time < VALIDITY * 10);
+        let reading = frame.vitals.clock.map(|shown| clocks::Reading {
+            shown,
+            at: now,
+            delay_max: round_trip,
+        });
+        // Without its delay, a reading gives no upper bound. So an older one is worth more.
+        let older = self.heard.get(&from).and_then(|peer| peer.clock);
+        let older = older.filter(|older| older.delay_max.is_some() && round_trip.is_none());
         let heard = PeerVitals {
             frame,
             at: now,
-            round_trip: round_trip.filter(|time| *time < VALIDITY * 10),
+            round_trip,
+            clock: older.or(reading),
             lag: self.history.lag(frame.vitals.committed, now),
         };
         // A wish may arrive after the election that it has caused.
