@@ -23,7 +23,7 @@ thread_local! {
 /// The column `xmin` of a row that is not frozen. `is_own`: the current transaction has written it.
 pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
     let number = match is_own {
-        true => Some(group_xid::number()?),
+        true => Some(group_xid::number_of_own_row()?),
         false => number_of(xid)?,
     };
     Ok(number.map_or(xid, id::xid))

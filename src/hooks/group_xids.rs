@@ -29,6 +29,11 @@ extern "C" fn pgr_current_xid() -> u64 {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_opened_xid() -> u32 {
+    boundary_nofail(|| group_xid::opened().map_or(0, crate::xact_log::id::xid))
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_group_xmin(xid: u32, is_own: bool) -> u32 {
     boundary(|| group_xids::xmin(xid, is_own))
 }

@@ -52,7 +52,7 @@ pub fn update() -> Result<()> {
     elog::warn(
         c"transaction IDs are now the same on all members of the replication group",
         c"New IDs are higher than all that were stored before. A stored ID stays that of its member, and a row keeps another xmin on each member until it is updated.",
-        c"Let readers of stored IDs catch up on the member that they have used. To keep the IDs of members in a database, turn \"replication_group_xids\" off there.",
+        c"Readers of stored IDs skip the rows of transactions that were open during this statement. To keep the IDs of members in a database, turn \"replication_group_xids\" off there.",
     )
 }
 

@@ -28,13 +28,25 @@ thread_local! {
     static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
     /// Whether the group may commit the transaction, whatever this process does.
     static IS_SENT: Cell<bool> = const { Cell::new(false) };
+    /// Whether the transaction has shown its number as the `xmin` of a row.
+    static IS_IN_ROWS: Cell<bool> = const { Cell::new(false) };
+    /// The local id of the last transaction that has read the group's default, and that default.
+    static DEFAULT: Cell<(u32, bool)> = const { Cell::new((0, false)) };
 }
 
 /// The setting `replication_group_xids`, or else the default of the group.
 #[must_use]
 pub fn is_wanted() -> bool {
-    guc::has_group_xids()
-        .unwrap_or_else(|| shmem::try_shared().is_some() && shmem::board().has_current_edition())
+    guc::has_group_xids().unwrap_or_else(|| shmem::try_shared().is_some() && is_default())
+}
+
+/// It does not change within a transaction, which would then have two ids.
+fn is_default() -> bool {
+    let (transaction, (of, _)) = (transaction::local_id(), DEFAULT.get());
+    if transaction == 0 || transaction != of {
+        DEFAULT.set((transaction, shmem::board().has_current_edition()));
+    }
+    DEFAULT.get().1
 }
 
 /// Whether this session sees group ids, and gives one to its transactions.
@@ -81,6 +93,12 @@ pub fn number() -> Result<Number> {
             "cannot assign transaction IDs during a parallel operation",
         )),
     }
+}
+
+/// Likewise, for the `xmin` of a row that the transaction has written.
+pub fn number_of_own_row() -> Result<Number> {
+    IS_IN_ROWS.set(true);
+    number()
 }
 
 fn open() -> Result<Number> {
@@ -168,6 +186,10 @@ pub fn commit_empty() -> Result<()> {
     if barrier::await_own_commit(gid) && matches!(LOG.state(number)?, State::Aborted(_)) {
         return check();
     }
+    // Rows of local tables keep the `xmin` that they have shown.
+    if IS_IN_ROWS.get() {
+        LOG.assign(&xact_log::own_xids()?, number);
+    }
     Ok(())
 }
 
@@ -181,6 +203,7 @@ pub fn ended() {
         ROLLED_BACK.set(opened());
     }
     IS_DECIDED.set(false);
+    IS_IN_ROWS.set(false);
     if HOLD.get() != Hold::Nothing {
         hold(Hold::Nothing);
     }

@@ -9,7 +9,11 @@
 #include "access/xlogrecovery.h"
 #include "replication/postgres_r_times.h"
 #include "replication/slot.h"
+#include "utils/guc.h"
 #include "utils/timestamp.h"
+
+/* No group ID is lower (src/xact_log/id.rs). */
+#define FIRST_GROUP_XID (UINT64CONST(1) << 44)
 
 /* Rust */
 extern bool pgr_passes_target(const PgrRecoveryTarget *target, const PgrEndRecord *record, bool stops);
@@ -18,6 +22,13 @@ extern bool pgr_reaches_target(const PgrRecoveryTarget *target, const PgrEndReco
 void
 pgr_set_recovery_target(void)
 {
+	/* PostgreSQL ignores the epoch, and would stop at an unrelated transaction or at none. */
+	if (recoveryTarget == RECOVERY_TARGET_XID &&
+		strtou64(GetConfigOption("recovery_target_xid", false, false), NULL, 0) >= FIRST_GROUP_XID)
+		ereport(FATAL,
+				errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				errmsg("\"recovery_target_xid\" cannot be a transaction ID of a replication group"),
+				errhint("Use \"recovery_target_gid\" or \"recovery_target_time\"."));
 	if (recovery_target_gid[strspn(recovery_target_gid, " \t")] == '\0')
 		return;
 	if (recoveryTarget != RECOVERY_TARGET_UNSET)

@@ -76,6 +76,7 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
     let versions = "SELECT count(DISTINCT xmin::text) || ' ' || md5(string_agg(xmin::text, '' ORDER BY id)) FROM items";
     let [one, _, three] = on_each(&group, versions);
     assert!(one.starts_with("200 ") && one == three, "{one}, {three}");
+    let xid = text(&mut group.client(1), "pg_current_xact_id()");
     server.stop(StopMode::Fast).expect("stop");
 
     let wal = server.data.join("pg_wal");
@@ -97,7 +98,12 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
     let inner = moments.iter().find(|(gid, _)| !has_record(*gid));
     let (gid, time) = inner.expect("a member that is behind commits transactions together");
 
-    for target in [format!("gid = {gid}"), format!("time = '{time}'")] {
+    let together = "that this server committed together";
+    for (target, words) in [
+        (format!("gid = {gid}"), together),
+        (format!("time = '{time}'"), together),
+        (format!("xid = {xid}"), "cannot be a transaction ID of a"),
+    ] {
         let settings = format!(
             "restore_command = 'cp {}/%f %p'\nrecovery_target_timeline = current\nhot_standby = off\nrecovery_target_{target}",
             wal.display()
@@ -105,12 +111,7 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
         let restored = archive::Restored::prepare(server, "backup", "recovery.signal", &settings);
         // With hot_standby off, it may count as started before it fails.
         drop(restored.0.start(PATIENCE));
-        let refusal = || {
-            restored
-                .0
-                .log_tail(30)
-                .find("that this server committed together")
-        };
+        let refusal = || restored.0.log_tail(30).find(words);
         wait_for(PATIENCE, refusal).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
         std::fs::remove_file(&restored.0.log).expect("its log");
     }

@@ -350,3 +350,29 @@ fn versions_and_snapshots_outlast_the_wraparound_of_a_member() {
     assert_eq!(text(&mut old, SNAPSHOT), before);
     alike(&group, VERSIONS);
 }
+
+#[test]
+fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
+    let group = shared("group-xids-own", "");
+    let mut client = group.client(2);
+    run(
+        &mut client,
+        "CREATE TABLE child (parent int4 REFERENCES t DEFERRABLE INITIALLY DEFERRED, n int4)",
+    );
+    // The check of the INSERT is skipped, so the UPDATE must know that the row is new.
+    let orphan = "TRUNCATE child; COPY child (parent) FROM PROGRAM 'echo 999' (FREEZE); UPDATE child SET n = 1";
+    fails(&mut client, orphan, "23503");
+
+    run(&mut client, "CREATE TEMP TABLE own (n int4)");
+    let shown = first_value(&mut client, "INSERT INTO own VALUES (1) RETURNING xmin");
+    assert_eq!(text(&mut client, "SELECT xmin FROM own"), shown);
+
+    run(&mut client, "BEGIN; SELECT pg_current_xact_id()");
+    for view in [
+        "pg_locks WHERE transactionid",
+        "pg_stat_activity WHERE backend_xid",
+    ] {
+        let sql = format!("SELECT pid = pg_backend_pid() FROM {view} = pg_current_xact_id()::xid");
+        assert_eq!(text(&mut client, &sql), "true", "{view}");
+    }
+}

@@ -52,6 +52,26 @@ pgr_shown_xmin(HeapTupleHeader tuple)
 	return pgr_has_group_xids() ? pgr_do_shown_xmin(tuple) : HeapTupleHeaderGetRawXmin(tuple);
 }
 
+/* The group ID of the current transaction, if it has asked for one. */
+extern TransactionId pgr_opened_xid(void);
+
+/* What a view shows for the XID of a running transaction.  Raises nothing. */
+static inline TransactionId
+pgr_shown_running_xid(TransactionId xid)
+{
+	if (unlikely(pgr_takes_part) && xid == GetTopTransactionIdIfAny() && TransactionIdIsValid(pgr_opened_xid()))
+		return pgr_opened_xid();
+	return xid;
+}
+
+/* Has the current transaction inserted a row frozen, with its group ID for an xmin? */
+static inline bool
+pgr_is_own_frozen(HeapTupleHeader tuple)
+{
+	return unlikely(pgr_takes_part) && HeapTupleHeaderXminFrozen(tuple) &&
+		HeapTupleHeaderGetRawXmin(tuple) == pgr_opened_xid();
+}
+
 /* Like heap_getsysattr(), for callers that look the XID up. */
 static inline Datum
 pgr_stored_sysattr(HeapTuple tuple, int attnum, TupleDesc desc, bool *isnull)
