@@ -364,7 +364,10 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
     fails(&mut client, orphan, "23503");
 
     run(&mut client, "CREATE TEMP TABLE own (n int4)");
-    let shown = first_value(&mut client, "INSERT INTO own VALUES (1) RETURNING xmin");
+    let shown = first_value(
+        &mut client,
+        "INSERT INTO own VALUES (1) RETURNING xmin::text",
+    );
     assert_eq!(text(&mut client, "SELECT xmin FROM own"), shown);
 
     run(&mut client, "BEGIN; SELECT pg_current_xact_id()");

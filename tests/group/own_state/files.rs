@@ -83,7 +83,7 @@ fn what_maintenance_has_left_on_one_member_survives_a_change_of_type() {
     group.execute(2, "INSERT INTO broken DEFAULT VALUES");
     group.execute(1, "CREATE INDEX e_v ON e (v fragile)");
     group.wait_in_step(PATIENCE).expect("in step");
-    group.execute(1, "ALTER DATABASE app SET replication_locks = group");
+    group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
     group.execute(
         1,
         "ALTER TABLE e ALTER v TYPE varchar(20); INSERT INTO e VALUES ('z')",
