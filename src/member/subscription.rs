@@ -33,8 +33,9 @@ pub fn wake_launcher() {
 /// Whether this server runs the subscriptions of this database now.
 #[must_use]
 pub fn are_run_here(database: u32) -> bool {
-    let runs = shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1;
-    (runs || !databases::is_replicated(database))
+    // With replication off, there is no shared memory to look into.
+    let runs = || shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1;
+    (!databases::is_replicated(database) || runs())
         && !(databases::has_group() && inherited::has(database))
 }
 
