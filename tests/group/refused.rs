@@ -183,8 +183,7 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
          COMMENT ON COLUMN described.v IS 'x'; CREATE INDEX ON described (w); CREATE STATISTICS described_stats ON v, w FROM described;",
     );
     let before = group.state(1).last_committed_gid;
-    for sql in REFUSED {
-        let mut client = group.client(1);
+    let refuse = |mut client: postgres::Client, sql: &str| {
         let error = client.batch_execute(sql).expect_err(sql);
         let db = error
             .as_db_error()
@@ -194,6 +193,10 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
             db.hint().is_some_and(|h| !h.is_empty()),
             "{sql} has no HINT: {db:?}"
         );
+    };
+    // PREPARE TRANSACTION takes its group id first, which costs GIDs of its own.
+    for sql in REFUSED {
+        refuse(group.client_with(1, "replication_group_xids", "off"), sql);
     }
     for sql in EXPLAINED {
         let explained = group.client(1).batch_execute(sql);
@@ -204,6 +207,9 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
         before,
         "nothing of it was multicast"
     );
+    for sql in REFUSED {
+        refuse(group.client(1), sql);
+    }
     for statements in ALLOWED {
         let mut client = group.client(1);
         for statement in *statements {
