@@ -239,7 +239,8 @@ fn what_is_not_replicated_is_prepared_as_ever() {
                     &mut other,
                     "TRUNCATE parts, t; INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; SELECT lo_put(4001, 0, 'behind')",
                 );
-                gids += 3;
+                // PREPARE has taken one for its group id, too.
+                gids += 4;
                 group.wait_in_step(PATIENCE).expect(sql);
                 assert_eq!(group.state(1).last_committed_gid, gids, "{sql}");
                 assert_eq!(value(&mut client, PREPARED), 1, "{sql}");
