@@ -1,7 +1,7 @@
 //! Files, their XID horizons, and their locks.
 
 use super::{assert_sound, group, run, values};
-use crate::support::PATIENCE;
+use postgres_r::local_group::server::StopMode;
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v varchar(9), w text); CREATE INDEX t_v ON t (v);
     INSERT INTO t SELECT i, i FROM generate_series(1, 50) i;";
@@ -67,29 +67,28 @@ fn what_maintenance_has_left_on_one_member_survives_a_change_of_type() {
         CREATE FUNCTION fragile(text, text) RETURNS int4 IMMUTABLE LANGUAGE sql AS 'SELECT bttextcmp($1, $2) / (1 - count(*))::int4 FROM public.broken';
         CREATE OPERATOR CLASS fragile FOR TYPE text USING btree AS OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 fragile(text, text);
         INSERT INTO e VALUES ('x'), ('y');");
-    let group = group("maintained", 2, &init);
+    let group = group("maintained", 3, &init);
     group.execute(1, "VACUUM FULL t");
     group.execute(
         1,
         "ALTER TABLE t ALTER a TYPE text, DROP b; DROP DOMAIN word",
     );
     let missing = "SELECT attmissingval FROM pg_attribute WHERE atthasmissing";
-    assert_eq!(values(&group, missing), ["", "{a}"]);
-    assert_eq!(values(&group, "SELECT DISTINCT a FROM t"), ["a", "a"]);
+    assert_eq!(values(&group, missing), ["", "{a}", "{a}"]);
+    assert_eq!(values(&group, "SELECT DISTINCT a FROM t"), ["a"; 3]);
 
-    // Member 2 can't build the index, and with local locks nobody asks it. The new one takes over
-    // its empty file.
-    group.execute(1, "ALTER DATABASE app SET replication_locks = local");
+    // Member 2 is away, and can't build the index when it is back. The new one takes over its empty
+    // file.
     group.execute(2, "INSERT INTO broken DEFAULT VALUES");
+    group.servers[1].stop(StopMode::Fast).expect("stop");
     group.execute(1, "CREATE INDEX e_v ON e (v fragile)");
-    group.wait_in_step(PATIENCE).expect("in step");
-    group.execute(1, "ALTER DATABASE app SET replication_locks = 'group'");
+    group.start(2);
     group.execute(
         1,
         "ALTER TABLE e ALTER v TYPE varchar(20); INSERT INTO e VALUES ('z')",
     );
     let valid = "SELECT count(*) FROM pg_index WHERE indexrelid = 'e_v'::regclass AND indisvalid";
-    assert_eq!(values(&group, valid), ["1", "0"]);
+    assert_eq!(values(&group, valid), ["1", "0", "1"]);
     group.execute(2, "DELETE FROM broken");
     group.await_value(&group.servers[1], valid, 1);
     assert_sound(&group);
