@@ -97,8 +97,6 @@ fn run(job: &Job, after: Gid) -> Result<()> {
 pub(super) fn perform(work: Work) -> Result<()> {
     postponed::settings(work.relation())?.adopt()?;
     maintenance::begin(Upkeep::Concurrent)?;
-    // VACUUM marks only rows as visible to all whose commit is on disk.
-    flush_all_wal()?;
     match work {
         Work::Build { table, index } if deputy::build(table, index)? => {}
         Work::Build { index, .. } | Work::Rebuild { index, .. } => {

@@ -179,11 +179,6 @@ fn utility(
                 }
                 _ => {}
             }
-            if is_vacuum(statement) {
-                // Commits do not wait for WAL. But VACUUM marks only rows as visible to all whose
-                // commit is in WAL on disk.
-                start_stop::flush_all_wal()?;
-            }
             reindex::begin()?;
             let outer = maintenance::begin(upkeep(statement)?)?;
             scope::begin(Scope::Local);
@@ -337,14 +332,6 @@ fn is_concurrent(statement: *mut sys::Node) -> Result<bool> {
             return Ok(false);
         }
         has_option(node::<sys::ReindexStmt>(statement).params, c"concurrently")
-    }
-}
-
-/// VACUUM, but not ANALYZE.
-fn is_vacuum(statement: *mut sys::Node) -> bool {
-    // SAFETY: a node begins with its tag, which is looked at first.
-    unsafe {
-        (*statement).type_ == sys::T_VacuumStmt && node::<sys::VacuumStmt>(statement).is_vacuumcmd
     }
 }
 

@@ -17,9 +17,9 @@ use crate::pg::transaction::next_command;
 use crate::pg::{
     backend, catalog, deputy, elog, guc, local, maintenance, rebuild, shmem, statistics, sys,
 };
-use crate::process::channel;
 use crate::process::view::others;
 use crate::process::wait::Standing;
+use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
 use crate::worker::locks::{deputies, rows, session};
@@ -116,7 +116,11 @@ pub fn vacuum(table: Option<Handle>, params: &sys::VacuumParams) -> Result<()> {
         Some(table) if is_builtin(table) => deputies::conclude(0, work(table)),
         Some(table) if persistence(table) == b'p' => delegate(work(table), false),
         Some(_) => Ok(()),
-    }
+    }?;
+    // VACUUM marks a row as visible to all only if WAL is on disk up to the last commit of any
+    // nearby XID (`TransactionIdGetCommitLSN`). Commits of the group do not wait for that, and
+    // `delegate` has just made one.
+    failover::flush().map(drop)
 }
 
 /// Whether the other members build an index again, too.

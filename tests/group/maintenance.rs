@@ -85,7 +85,9 @@ fn vacuum_marks_what_was_committed_just_before() {
     let group = group_with("maintenance-vacuum", options, TABLES);
     let mut client = group.client(1);
     let fill = "INSERT INTO t SELECT i, -i FROM generate_series(101, 5000) i";
-    for sql in [fill, "VACUUM t"] {
+    // What the statement itself commits then comes while it reads the table.
+    let slow = "SET vacuum_cost_delay = 5; SET vacuum_cost_limit = 1";
+    for sql in [fill, slow, "VACUUM t"] {
         client
             .batch_execute(sql)
             .unwrap_or_else(|e| panic!("{sql}: {e:?}"));

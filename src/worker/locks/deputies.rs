@@ -29,7 +29,7 @@ pub fn delegate(work: Work) -> Result<Job> {
     if shmem::group().all_have(feature::ALL_SETTINGS) {
         // In the order, it also reaches the members that do the work later.
         let (relation, settings) = (work.relation(), Settings::of_session(true)?);
-        order(0, &Message::Context { relation, settings })?;
+        ask::await_grant(order(0, &Message::Context { relation, settings })?)?;
     }
     let job = Job {
         id: RandomState::new().hash_one(shmem::order().shown().0),
