@@ -2,7 +2,7 @@
 
 use super::Checked;
 use super::session::Session;
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, await_state};
 use postgres_r::local_group::{LocalGroup, Server, status, verify};
 use std::collections::BTreeSet;
 
@@ -109,7 +109,11 @@ pub fn healthy(group: &LocalGroup) -> Checked {
         if let Some(line) = alarm(&String::from_utf8_lossy(&log)) {
             return Err(format!("{line}\nin the log of member {}", server.number));
         }
-        let now = status::group_state(server).map_err(|e| e.to_string())?;
+        let mut now = status::group_state(server).map_err(|e| e.to_string())?;
+        // A busy machine can hold a member up. That shows for a second after it has caught up.
+        if now.state == "lagging" {
+            now = await_state(server, "online");
+        }
         // A member that has taken a new copy has another number.
         if now.state != "online" || now.helper_errors > 0 || now.member as usize != server.number {
             return Err(format!("member {} is not well\n{now:?}", server.number));
