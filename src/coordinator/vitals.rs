@@ -14,6 +14,7 @@ mod pace;
 mod tests;
 mod writers;
 
+use crate::codec::Codec;
 use crate::gcs::Leadership;
 use crate::gcs::egcs::kind::ByLibrary;
 use crate::gcs::side::Side;
@@ -72,7 +73,7 @@ impl Vitals {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Frame {
     vitals: Vitals,
     /// The member that an administrator wants as the leader after this term.
@@ -81,6 +82,8 @@ struct Frame {
     sent: Time,
     /// `sent` of the receiver's last frame, plus the time for which the sender has had that.
     echo: Option<Time>,
+    /// The clocks of third members. A receiver that has just started may never hear them.
+    other_clocks: Vec<clocks::Relayed>,
 }
 
 impl Frame {
@@ -107,7 +110,10 @@ impl Frame {
         if v.max_prepared.is_some() || v.clock.is_some() {
             out.put_u32_le(v.max_prepared.unwrap_or(u32::MAX));
         }
-        v.clock.into_iter().for_each(|time| out.put_i64_le(time));
+        if let Some(time) = v.clock {
+            out.put_i64_le(time);
+            self.other_clocks.put(&mut out);
+        }
         out.into()
     }
 
@@ -131,21 +137,34 @@ impl Frame {
             wish: Some(MemberId(bytes.try_get_u16_le().ok()?)).filter(|member| member.0 != 0),
             sent: time(bytes.try_get_u64_le().ok()?)?,
             echo: time(bytes.try_get_u64_le().ok()?),
+            other_clocks: Vec::new(),
         };
         frame.vitals.max_prepared = bytes.try_get_u32_le().ok().filter(|max| *max != u32::MAX);
         frame.vitals.clock = bytes.try_get_i64_le().ok();
+        frame.other_clocks = Codec::get(&mut &bytes[..]).unwrap_or_default();
         Some(frame)
     }
 }
 
 /// The last frame of another member.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct PeerVitals {
     frame: Frame,
     at: Time,
     round_trip: Option<Duration>,
     lag: Duration,
     clock: Option<clocks::Reading>,
+}
+
+impl PeerVitals {
+    /// The clock in this very frame.
+    fn last_clock(&self) -> Option<clocks::Reading> {
+        self.frame.vitals.clock.map(|shown| clocks::Reading {
+            shown,
+            at: self.at,
+            delay_max: self.round_trip,
+        })
+    }
 }
 
 /// The health of a member, as this one knows it.
@@ -190,8 +209,18 @@ impl Monitor {
     /// What time it can be, in a group of so many `members`.
     #[must_use]
     pub fn time_bounds(&self, members: usize, now: Time) -> Bounds {
-        let readings = self.heard.values().filter_map(|peer| peer.clock);
-        clocks::agreed(readings, members, now)
+        let direct = self
+            .heard
+            .iter()
+            .filter_map(|(id, p)| Some((*id, p.clock?)));
+        let relayed = self.heard.values().flat_map(|peer| {
+            let others = peer.frame.other_clocks.iter();
+            others.filter_map(|other| Some((other.member, other.reading(peer.last_clock()?))))
+        });
+        // Of several readings of one clock, the last one counts.
+        let mut readings = BTreeMap::from_iter(relayed.chain(direct));
+        readings.remove(&self.me);
+        clocks::agreed(readings.into_values(), members, now)
     }
 
     /// Begins an incarnation.
@@ -318,6 +347,10 @@ impl Monitor {
             echo: self
                 .recent(id, now)
                 .map(|heard| heard.frame.sent + (now - heard.at)),
+            other_clocks: (self.heard.iter())
+                .filter(|(other, _)| **other != id)
+                .filter_map(|(other, peer)| peer.clock?.relay(*other, self.own.clock?, now))
+                .collect(),
         }
     }
 
@@ -330,21 +363,22 @@ impl Monitor {
         // The echo may be of another life of this machine, with another clock.
         let round_trip = frame.echo.and_then(|echo| now.checked_sub(echo));
         let round_trip = round_trip.filter(|time| *time < VALIDITY * 10);
-        let reading = frame.vitals.clock.map(|shown| clocks::Reading {
-            shown,
-            at: now,
-            delay_max: round_trip,
-        });
         // Without its delay, a reading gives no upper bound. So an older one is worth more.
         let older = self.heard.get(&from).and_then(|peer| peer.clock);
         let older = older.filter(|older| older.delay_max.is_some() && round_trip.is_none());
-        let heard = PeerVitals {
-            frame,
+        let mut heard = PeerVitals {
             at: now,
             round_trip,
-            clock: older.or(reading),
+            clock: None,
             lag: self.history.lag(frame.vitals.committed, now),
+            frame,
         };
+        heard.clock = older.or(heard.last_clock());
+        let frame = &heard.frame;
+        // A member that has just started needs an echo, before it can check its clock.
+        if frame.echo.is_none() {
+            self.told.remove(&from);
+        }
         // A wish may arrive after the election that it has caused.
         if let Some(wish) = frame
             .wish

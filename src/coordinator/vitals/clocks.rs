@@ -5,6 +5,8 @@
 //! majority of the group says that it is wrong, and only by as much as they prove.
 
 use super::lag::Time;
+use crate::codec::fields;
+use crate::ids::MemberId;
 use crate::shmem::clock::Bounds;
 
 /// Clocks that run unattended part by less than one in so many microseconds.
@@ -20,11 +22,51 @@ pub(super) struct Reading {
     pub delay_max: Option<Time>,
 }
 
+/// What a member knows of a third one's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Relayed {
+    pub member: MemberId,
+    /// That clock is at least so many microseconds ahead of the sender's.
+    ahead: i64,
+    /// It may be ahead by so many more.
+    spread: u64,
+}
+
+fields!(Relayed {
+    member,
+    ahead,
+    spread
+});
+
+impl Relayed {
+    /// The reading that follows from that of the `sender` in the same frame. The error of the
+    /// sender's clock cancels out.
+    pub fn reading(self, sender: Reading) -> Reading {
+        let spread = Time::from_micros(self.spread);
+        Reading {
+            shown: sender.shown.saturating_add(self.ahead),
+            at: sender.at,
+            delay_max: sender.delay_max.map(|delay| delay.saturating_add(spread)),
+        }
+    }
+}
+
 fn micros(time: Time) -> i64 {
     time.as_micros().try_into().unwrap_or(i64::MAX)
 }
 
 impl Reading {
+    /// This reading of a member's clock, for a frame in which the own clock shows `own`.
+    pub fn relay(self, member: MemberId, own: i64, now: Time) -> Option<Relayed> {
+        self.delay_max?;
+        let Bounds { low, high } = self.bounds(now);
+        Some(Relayed {
+            member,
+            ahead: low.saturating_add(micros(now)).saturating_sub(own),
+            spread: high.abs_diff(low),
+        })
+    }
+
     fn bounds(self, now: Time) -> Bounds {
         let drift = micros(now.saturating_sub(self.at)) / DRIFT_DIVISOR;
         let offset = self.shown.saturating_sub(micros(self.at));
@@ -99,6 +141,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_relayed_reading_holds_whatever_the_senders_clock_shows(error in -HOUR..HOUR) {
+            let (at, delay_max) = (Time::ZERO, Some(Time::ZERO));
+            let (third, now) = (Reading { shown: RIGHT, at, delay_max }, Time::from_secs(2));
+            let shown = RIGHT + micros(now) + error;
+            let relayed = third.relay(MemberId(3), shown, now).expect("its delay is known");
+            let reading = relayed.reading(Reading { shown, at: now, delay_max });
+            prop_assert_eq!(reading.bounds(now), third.bounds(now));
+        }
+
         #[test]
         fn a_minority_of_wrong_clocks_moves_no_time(own in -HOUR..HOUR, other in -HOUR..HOUR) {
             prop_assert!(time_with(own, &[0, 0], 3).abs() <= DELAY);

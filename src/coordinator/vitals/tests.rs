@@ -23,6 +23,7 @@ fn frame(vitals: Vitals, wish: Option<MemberId>) -> Bytes {
         wish,
         sent: ms(0),
         echo: None,
+        other_clocks: Vec::new(),
     }
     .encode()
 }

@@ -117,12 +117,13 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
     }
 }
 
-#[test]
-fn times_rise_with_the_order_although_a_clock_is_wrong() {
-    let configuration =
-        "track_commit_timestamp = on\nwal_level = logical\nmax_prepared_transactions = 2\n";
-    let group = whole("times-clock", 3, configuration, ITEMS);
-    let (server, library) = (group.member(2).expect("member"), group.dir.join("clock.so"));
+/// Starts a member that is stopped, with a clock that is a day ahead. Returns when it has heard the
+/// clocks of so many others.
+fn start_ahead(group: &TestGroup, member: usize, others: i64) {
+    let (server, library) = (
+        group.member(member).expect("member"),
+        group.dir.join("clock.so"),
+    );
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/group/one_server/clock.c");
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
@@ -133,7 +134,6 @@ fn times_rise_with_the_order_although_a_clock_is_wrong() {
             .expect("cc")
             .success()
     );
-    server.stop(StopMode::Fast).expect("stop");
     let mut start = server.account.command("env", &server.data);
     start.arg(format!("LD_PRELOAD={}", library.display()));
     start
@@ -148,9 +148,25 @@ fn times_rise_with_the_order_although_a_clock_is_wrong() {
             .expect("pg_ctl")
             .success()
     );
-    group.await_online(2);
-    let knows_all = "SELECT count(round_trip_seconds) FROM pg_stat_replication_health";
-    group.await_value(server, knows_all, 2);
+    group.await_online(member);
+    let known = "SELECT count(round_trip_seconds) FROM pg_stat_replication_health";
+    group.await_value(server, known, others);
+}
+
+#[test]
+fn times_rise_with_the_order_although_a_clock_is_wrong() {
+    let configuration =
+        "track_commit_timestamp = on\nwal_level = logical\nmax_prepared_transactions = 2\n";
+    let group = whole("times-clock", 3, configuration, ITEMS);
+    let stop = |member| {
+        group
+            .member(member)
+            .expect("member")
+            .stop(StopMode::Fast)
+            .expect("stop")
+    };
+    stop(2);
+    start_ahead(&group, 2, 2);
 
     let slot = "SELECT FROM pg_create_logical_replication_slot('s', 'test_decoding', true)";
     let mut decoders = [1, 3].map(|member| super::session(&group, member, slot));
@@ -180,4 +196,12 @@ fn times_rise_with_the_order_although_a_clock_is_wrong() {
     for decoder in &mut decoders {
         assert_eq!(text(decoder, decoded), times);
     }
+
+    // Only member 1 can tell it what the clock of member 3 shows.
+    stop(3);
+    stop(2);
+    start_ahead(&group, 2, 1);
+    insert(&group, 2, 7..8);
+    let is_past = "SELECT pg_xact_commit_timestamp(xmin) < now() + '1min' FROM items WHERE id = 7";
+    assert_eq!(text(&mut group.client(1), is_past), "true");
 }
