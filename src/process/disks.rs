@@ -19,6 +19,12 @@ pub fn is_stalled() -> bool {
     })
 }
 
+/// Likewise, or whether its last write has failed.
+#[must_use]
+pub fn takes_no_writes() -> bool {
+    is_stalled() || shmem::reports().disks.errno.load(Ordering::Relaxed) != 0
+}
+
 /// The member's state as clients and other members see it.
 #[must_use]
 pub fn shown_state() -> GroupState {

@@ -119,6 +119,13 @@ pub fn closed_in(state: GroupState) -> PgError {
 pub fn refused_now(message: &str, state: GroupState) -> PgError {
     // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
     let error = PgError::new("25006", message);
+    // A member that can't store its log also loses its majority, which is not the cause.
+    let state = match state {
+        GroupState::Online | GroupState::NoQuorum if disks::takes_no_writes() => {
+            GroupState::Stalled
+        }
+        state => state,
+    };
     match state {
         GroupState::NoQuorum => error
             .detail(
@@ -147,15 +154,8 @@ pub fn locks_lost() -> PgError {
 
 /// The error for a lock that can't be had now.
 pub fn unavailable() -> PgError {
-    let state = if disks::is_stalled() {
-        GroupState::Stalled
-    } else {
-        shmem::group().state()
-    };
-    refused_now(
-        "cannot write or take locks in a replicated database now",
-        state,
-    )
+    let message = "cannot write or take locks in a replicated database now";
+    refused_now(message, shmem::group().state())
 }
 
 /// The error if the group did not keep all fragments.

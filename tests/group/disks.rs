@@ -76,6 +76,11 @@ fn assert_is_survived(group: &TestGroup, fault: &str, repair: &str) {
         Some(&SqlState::READ_ONLY_SQL_TRANSACTION),
         "{error:?}"
     );
+    let detail = error.as_db_error().and_then(|e| e.detail());
+    assert!(
+        detail.is_some_and(|text| text.contains("disk")),
+        "{error:?}"
+    );
     let has_stepped_down =
         "SELECT count(*) FROM pg_stat_replication_health WHERE member_id <> 1 AND is_leader";
     group.await_value(&group.servers[1], has_stepped_down, 1);
