@@ -85,14 +85,14 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     if two_phase::find(name).is_some_and(|found| found.database != backend::database()) {
         return Err(in_use());
     }
-    // Its id must stay open after its turn.
-    if group_xid::is_on() {
-        group_xid::number()?;
-    }
     let (user, listed) = (
         two_phase::user(),
         [prepare::list_locks()?, advisory, locks::turns()].concat(),
     );
+    // Its id must stay open after its turn.
+    if group_xid::is_on() {
+        group_xid::number()?;
+    }
     let owner = role_names::hold(user)?;
     owner
         .iter()

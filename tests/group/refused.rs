@@ -194,9 +194,8 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
             "{sql} has no HINT: {db:?}"
         );
     };
-    // PREPARE TRANSACTION takes its group id first, which costs GIDs of its own.
     for sql in REFUSED {
-        refuse(group.client_with(1, "replication_group_xids", "off"), sql);
+        refuse(group.client(1), sql);
     }
     for sql in EXPLAINED {
         let explained = group.client(1).batch_execute(sql);
