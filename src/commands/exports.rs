@@ -9,8 +9,9 @@ use crate::coordinator::message::feature;
 use crate::ids::Gid;
 use crate::member::{row_check, snapshot_keeper};
 use crate::pg::guard::{PgError, Result};
+use crate::pg::guc::Reads;
 use crate::pg::heap::Snapshot;
-use crate::pg::{copy, latch, locks, shmem, snapshots, sys, transaction};
+use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction};
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::process::{channel, membership};
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// How long an exporter waits until its member has come to the message.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long it waits until the group knows that the export has ended.
+const END_PATIENCE: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The places of the transaction's exports.
@@ -170,7 +173,13 @@ fn end_last() -> bool {
     if let Some(helper) = export.question.asked().and(export.question.helper()) {
         latch::wake(helper);
     }
-    snapshot_keeper::say(Message::End { id });
+    // An importer that comes after the end of the transaction must find the message in the order.
+    if let Some(sent) = snapshot_keeper::say(Message::End { id }) {
+        Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
+            .while_member(Standing::Online)
+            .at_most(END_PATIENCE)
+            .until_quietly(|| !matches!(sent.ordered(), Ok(None)) || backend::is_terminated());
+    }
     true
 }
 
@@ -199,7 +208,7 @@ pub fn file(text: &str) -> Result<String> {
         .hint("Connect to that member, or call pg_export_snapshot() in the first query of its transaction."));
     }
     channel::attach(false);
-    if shmem::order().shown() < gid {
+    if shmem::order().shown() < gid || fresh::reads() != Reads::Eventual {
         barrier::catch_up()?;
     }
     let kept = || shmem::chores().exports.file(member, gid);

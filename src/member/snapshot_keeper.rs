@@ -56,11 +56,12 @@ pub fn send(message: Message) -> Result<Sent> {
 }
 
 /// Likewise, where the next question of a keeper makes up for a loss.
-pub fn say(message: Message) {
-    if let Err(error) = send(message) {
+pub fn say(message: Message) -> Option<Sent> {
+    let log = |error: &_| {
         let text = format!("could not tell the group of an exported snapshot: {error}");
         elog::log(sys::DEBUG1, &text);
-    }
+    };
+    send(message).inspect_err(log).ok()
 }
 
 extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {

@@ -179,11 +179,13 @@ impl Exports {
         self.0.iter().find(|place| place.id() == id)
     }
 
-    /// The file of the snapshot that a keeper has taken at a GID above 0. It is empty for a moment
-    /// after that.
+    /// The file of the snapshot that a keeper has taken at a GID above 0, until the export ends. It
+    /// is empty for a moment at first.
     pub fn file(&self, member: MemberId, gid: Gid) -> Option<String> {
         let is_it = |place: &&Export| {
-            place.gid.load(SeqCst) == gid.0 && place.member.load(SeqCst) == u32::from(member.0)
+            place.gid.load(SeqCst) == gid.0
+                && place.member.load(SeqCst) == u32::from(member.0)
+                && place.ended.load(SeqCst) != place.id()
         };
         let place = self.0.iter().find(is_it)?;
         // The place may have gone to another export meanwhile.

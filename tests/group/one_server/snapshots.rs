@@ -85,6 +85,14 @@ fn all_members_show_what_the_exporter_sees_until_its_transaction_ends() {
         assert_eq!(code(&import(&group, member, &name)), "42704");
     }
 
+    for member in [2, 3].repeat(5) {
+        let mut importer = session(&group, member, BEGIN);
+        run(&mut exporter, BEGIN);
+        let sql = format!("SET TRANSACTION SNAPSHOT '{}'", export(&mut exporter));
+        run(&mut exporter, "COMMIT");
+        fails(&mut importer, &sql, "42704");
+    }
+
     // Each statement of READ COMMITTED has its own.
     run(&mut exporter, "BEGIN; UPDATE t SET v = 9 WHERE id = 1");
     let first = export(&mut exporter);
