@@ -77,6 +77,11 @@ unsafe extern "C" fn pgr_group_xid_status(xid: u64, status: *mut *const c_char) 
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_is_group_xid(xid: u64) -> bool {
+    id::of_xid8(xid).is_some()
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn pgr_truncate_xact_log(oldest: u32) {
     boundary(|| xact_log::truncate(oldest));
 }

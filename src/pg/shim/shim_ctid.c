@@ -65,31 +65,16 @@ check_comparison(Oid operator, List *args, Walk *walk)
 	}
 }
 
-static bool
-visit(Node *node, Walk *walk)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, Query))
-	{
-		walk->queries = lcons(node, walk->queries);
-		query_tree_walker((Query *) node, visit, walk, QTW_IGNORE_JOINALIASES);
-		walk->queries = list_delete_first(walk->queries);
-		return false;
-	}
-	if (IsA(node, OpExpr) && ((OpExpr *) node)->opresulttype == BOOLOID)
-		check_comparison(((OpExpr *) node)->opno, ((OpExpr *) node)->args, walk);
-	else if (IsA(node, ScalarArrayOpExpr))
-		check_comparison(((ScalarArrayOpExpr *) node)->opno, ((ScalarArrayOpExpr *) node)->args, walk);
-	return expression_tree_walker(node, visit, walk);
-}
-
+/* Looks at one node of the first of these queries, which lies within the others. */
 void
-pgr_find_ctid_searches(Query *query)
+pgr_check_ctid_search(Node *node, List *queries)
 {
-	Walk		walk = {0};
+	Walk		walk = {.queries = queries};
 
-	visit((Node *) query, &walk);
+	if (IsA(node, OpExpr) && ((OpExpr *) node)->opresulttype == BOOLOID)
+		check_comparison(((OpExpr *) node)->opno, ((OpExpr *) node)->args, &walk);
+	else if (IsA(node, ScalarArrayOpExpr))
+		check_comparison(((ScalarArrayOpExpr *) node)->opno, ((ScalarArrayOpExpr *) node)->args, &walk);
 }
 
 /* Has all prepared statements planned again.  Raises nothing. */

@@ -7,9 +7,11 @@
 #include "access/heapam.h"
 #include "access/parallel.h"
 #include "catalog/storage.h"
+#include "executor/execExpr.h"
 #include "replication/postgres_r_xids.h"
 #include "storage/bufmgr.h"
 #include "storage/lwlock.h"
+#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
@@ -44,12 +46,48 @@ pgr_do_shown_xmin(HeapTupleHeader tuple)
 	return has_shown_xmin(tuple) ? xid : pgr_group_xmin(xid, TransactionIdIsCurrentTransactionId(xid));
 }
 
+/* A row shows the locks and deletions that this member has seen, but by their group IDs. */
 TransactionId
-pgr_shown_slot_xmin(TupleTableSlot *slot, TransactionId xid)
+pgr_do_shown_xmax(HeapTupleHeader tuple)
 {
+	TransactionId xid = HeapTupleHeaderGetRawXmax(tuple);
+
+	if (!TransactionIdIsNormal(xid) || (tuple->t_infomask & HEAP_XMAX_IS_MULTI))
+		return xid;
+	return pgr_group_xmin(xid, TransactionIdIsCurrentTransactionId(xid));
+}
+
+/*
+ * Does the next step compare the result of this one with 0?  Upserts tell new
+ * rows from old ones that way, and need no round trip for their group ID.
+ */
+static bool
+is_compared_with_zero(ExprState *state, ExprEvalStep *op)
+{
+	ExprEvalStep *next = op + 1;
+	FunctionCallInfo call;
+	Oid			function;
+
+	if (ExecEvalStepOp(state, next) != EEOP_FUNCEXPR_STRICT_2)
+		return false;
+	call = next->d.func.fcinfo_data;
+	function = call->flinfo->fn_oid;
+	return (function == F_XIDEQ || function == F_XIDNEQ || function == F_XIDEQINT4 || function == F_XIDNEQINT4) &&
+		op->resvalue == &call->args[0].value &&
+		DatumGetTransactionId(call->args[1].value) == InvalidTransactionId;
+}
+
+Datum
+pgr_shown_sysvar(ExprState *state, ExprEvalStep *op, TupleTableSlot *slot, Datum stored)
+{
+	HeapTupleTableSlot *heap = (HeapTupleTableSlot *) slot;
 	bool		is_in_heap = TTS_IS_BUFFERTUPLE(slot) || TTS_IS_HEAPTUPLE(slot);
 
-	return is_in_heap ? pgr_do_shown_xmin(((HeapTupleTableSlot *) slot)->tuple->t_data) : xid;
+	if (is_in_heap && op->d.var.attnum == MinTransactionIdAttributeNumber)
+		return TransactionIdGetDatum(pgr_do_shown_xmin(heap->tuple->t_data));
+	if (is_in_heap && op->d.var.attnum == MaxTransactionIdAttributeNumber && !is_compared_with_zero(state, op))
+		return TransactionIdGetDatum(pgr_do_shown_xmax(heap->tuple->t_data));
+	return stored;
 }
 
 /* What sessions with group IDs see of a committed row. */

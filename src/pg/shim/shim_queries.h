@@ -5,6 +5,6 @@
 #include "nodes/parsenodes.h"
 
 extern bool pgr_is_shared_table(const RangeTblEntry *entry);
-extern void pgr_find_ctid_searches(Query *query);
+extern void pgr_check_ctid_search(Node *node, List *queries);
 
 #endif

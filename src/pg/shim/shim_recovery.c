@@ -12,10 +12,8 @@
 #include "utils/guc.h"
 #include "utils/timestamp.h"
 
-/* No group ID is lower (src/xact_log/id.rs). */
-#define FIRST_GROUP_XID (UINT64CONST(1) << 44)
-
 /* Rust */
+extern bool pgr_is_group_xid(uint64 xid);
 extern bool pgr_passes_target(const PgrRecoveryTarget *target, const PgrEndRecord *record, bool stops);
 extern bool pgr_reaches_target(const PgrRecoveryTarget *target, const PgrEndRecord *record);
 
@@ -24,7 +22,7 @@ pgr_set_recovery_target(void)
 {
 	/* PostgreSQL ignores the epoch, and would stop at an unrelated transaction or at none. */
 	if (recoveryTarget == RECOVERY_TARGET_XID &&
-		strtou64(GetConfigOption("recovery_target_xid", false, false), NULL, 0) >= FIRST_GROUP_XID)
+		pgr_is_group_xid(strtou64(GetConfigOption("recovery_target_xid", false, false), NULL, 0)))
 		ereport(FATAL,
 				errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				errmsg("\"recovery_target_xid\" cannot be a transaction ID of a replication group"),

@@ -1,6 +1,6 @@
 /*
- * What a query does with transaction IDs.  The planner gets it with its views,
- * rules and defaults filled in.
+ * What a query does with transaction IDs and with ctid.  The planner gets it
+ * with its views, rules and defaults filled in.
  */
 #include "shim.h"
 
@@ -25,6 +25,7 @@ typedef struct Walk
 {
 	List	   *queries;		/* the innermost comes first */
 	bool		is_stored;		/* may the value go into a shared table? */
+	bool		minds_ctids;
 	PgrXidUses	uses;
 } Walk;
 
@@ -130,6 +131,8 @@ visit(Node *node, Walk *walk)
 	}
 	else
 	{
+		if (walk->minds_ctids)
+			pgr_check_ctid_search(node, walk->queries);
 		if (IsA(node, FuncExpr))
 		{
 			Oid			function = ((FuncExpr *) node)->funcid;
@@ -148,18 +151,16 @@ visit(Node *node, Walk *walk)
 static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	if (replication_xid_warning && !pgr_knows_of_xids && pgr_replicated() && pgr_shim_runs_sql() &&
-		!pgr_has_group_xids())
-	{
-		/* A trigger assigns to its row without a statement that names the table. */
-		Walk		walk = {.is_stored = DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0};
+	bool		warns = replication_xid_warning && pgr_replicated() && pgr_shim_runs_sql();
+	bool		minds_xids = warns && !pgr_knows_of_xids && !pgr_has_group_xids();
+	Walk		walk = {.minds_ctids = pgr_has_remote_snapshot || (warns && !pgr_knows_of_ctids)};
 
+	/* A trigger assigns to its row without a statement that names the table. */
+	walk.is_stored = minds_xids && DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0;
+	if (minds_xids || walk.minds_ctids)
 		visit((Node *) query, &walk);
+	if (minds_xids)
 		pgr_plans_xids(walk.uses);
-	}
-	if (pgr_has_remote_snapshot ||
-		(replication_xid_warning && !pgr_knows_of_ctids && pgr_replicated() && pgr_shim_runs_sql()))
-		pgr_find_ctid_searches(query);
 	return standard_planner(query, text, options, parameters);
 }
 

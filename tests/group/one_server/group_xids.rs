@@ -47,6 +47,12 @@ fn freeze_until(group: &TestGroup, member: usize, condition: &str) {
     wait_for(PATIENCE, holds).expect(condition);
 }
 
+fn commit_trips(client: &mut Client) -> i64 {
+    let sql =
+        "SELECT session_round_trips FROM pg_stat_replication_round_trips WHERE purpose = 'commit'";
+    number(client, sql)
+}
+
 fn first_value(client: &mut Client, sql: &str) -> String {
     client.query_one(sql, &[]).expect(sql).get(0)
 }
@@ -369,6 +375,27 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
         "INSERT INTO own VALUES (1) RETURNING xmin::text",
     );
     assert_eq!(text(&mut client, "SELECT xmin FROM own"), shown);
+
+    let upsert = |result| {
+        format!("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET v = 1 RETURNING {result}")
+    };
+    let mut with_trips = |result| {
+        let before = commit_trips(&mut client);
+        let value = first_value(&mut client, &upsert(result));
+        (value, commit_trips(&mut client) - before)
+    };
+    let plain = with_trips("'false'");
+    assert_eq!(with_trips("(xmax = 0)::text"), plain);
+    for result in [
+        "(xmax = xmin)::text",
+        "(xmax = pg_current_xact_id()::xid)::text",
+    ] {
+        assert_eq!(with_trips(result).0, "true", "{result}");
+    }
+    assert_eq!(
+        text(&mut client, "SELECT xmax = xmin FROM t WHERE id = 1"),
+        "true"
+    );
 
     run(&mut client, "BEGIN; SELECT pg_current_xact_id()");
     for view in [

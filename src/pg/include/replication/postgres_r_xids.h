@@ -13,6 +13,8 @@
 #include "replication/postgres_r.h"
 #include "storage/buf.h"
 
+struct ExprEvalStep;
+struct ExprState;
 struct FileTag;
 struct HeapTupleFreeze;
 struct TupleTableSlot;
@@ -29,9 +31,13 @@ pgr_has_group_xids(void)
 /* The group ID of the current transaction.  The first call waits for the group. */
 extern uint64 pgr_current_xid(void);
 
-/* What the column xmin shows for a row; for one in a slot, which has this XID. */
+/* What the columns xmin and xmax show for a row. */
 extern TransactionId pgr_do_shown_xmin(HeapTupleHeader tuple);
-extern TransactionId pgr_shown_slot_xmin(struct TupleTableSlot *slot, TransactionId xid);
+extern TransactionId pgr_do_shown_xmax(HeapTupleHeader tuple);
+
+/* The result of a step that has got this value of a system column from a slot. */
+extern Datum pgr_shown_sysvar(struct ExprState *state, struct ExprEvalStep *op,
+							  struct TupleTableSlot *slot, Datum stored);
 
 /* The active snapshot: xmin, xmax, and *nxip more IDs in ascending order.  Valid until the next call. */
 extern const uint64 *pgr_current_snapshot(uint32 *nxip);
@@ -50,6 +56,13 @@ static inline TransactionId
 pgr_shown_xmin(HeapTupleHeader tuple)
 {
 	return pgr_has_group_xids() ? pgr_do_shown_xmin(tuple) : HeapTupleHeaderGetRawXmin(tuple);
+}
+
+/* Likewise xmax. */
+static inline TransactionId
+pgr_shown_xmax(HeapTupleHeader tuple)
+{
+	return pgr_has_group_xids() ? pgr_do_shown_xmax(tuple) : HeapTupleHeaderGetRawXmax(tuple);
 }
 
 /* The group ID of the current transaction, if it has asked for one. */
@@ -76,10 +89,12 @@ pgr_is_own_frozen(HeapTupleHeader tuple)
 static inline Datum
 pgr_stored_sysattr(HeapTuple tuple, int attnum, TupleDesc desc, bool *isnull)
 {
-	if (attnum != MinTransactionIdAttributeNumber)
-		return heap_getsysattr(tuple, attnum, desc, isnull);
 	*isnull = false;
-	return TransactionIdGetDatum(HeapTupleHeaderGetRawXmin(tuple->t_data));
+	if (attnum == MinTransactionIdAttributeNumber)
+		return TransactionIdGetDatum(HeapTupleHeaderGetRawXmin(tuple->t_data));
+	if (attnum == MaxTransactionIdAttributeNumber)
+		return TransactionIdGetDatum(HeapTupleHeaderGetRawXmax(tuple->t_data));
+	return heap_getsysattr(tuple, attnum, desc, isnull);
 }
 
 /*
