@@ -151,10 +151,11 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     }
     let place = transaction::place();
     with(|state| state.locks.insert((object, mode), place));
-    // PostgreSQL releases a strong lock early if its object was renamed or dropped meanwhile. But
-    // certification and helpers would still go by the lock, and fail those who came after it.
-    // Weak ones are released early all the time, and no helper takes them.
-    if mode >= STRONG && shmem::board().is_on() {
+    // PostgreSQL releases a lock early if its object was renamed or dropped meanwhile, or if it has
+    // only looked at a relation. But certification and helpers would still go by the lock, and fail
+    // those who came after it.
+    let is_kept = mode >= STRONG || is_relation && shmem::board().has_new_defaults();
+    if is_kept && shmem::board().is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {

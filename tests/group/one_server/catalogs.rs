@@ -118,6 +118,11 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
     let writing = Waiting::begin(&group, group.client(3), "BEGIN; UPDATE u SET v = 1");
     run(&mut dropping, "COMMIT");
     run(&mut writing.ends_with("00000"), "COMMIT");
+    // This one only looks at the table of its column's type.
+    let mut creating = session(&group, 2, "BEGIN; CREATE TABLE holder (whole u)");
+    let renaming = Waiting::begin(&group, renaming, "BEGIN; ALTER TABLE u RENAME TO w");
+    run(&mut creating, "COMMIT");
+    run(&mut renaming.ends_with("00000"), "COMMIT");
     group.assert_identical();
 }
 

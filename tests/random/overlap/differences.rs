@@ -37,14 +37,6 @@ const BUILDS: Commands = &[
     "VACUUM FULL ",
     "TRUNCATE ",
 ];
-const REMOVALS: Commands = &[
-    "DROP ROLE ",
-    "DROP TABLE ",
-    "DROP DATABASE ",
-    RENAME_TABLE,
-    RENAME_ROLE,
-    "ALTER DATABASE d1 RENAME ",
-];
 const RENAME_TABLE: &str = "ALTER TABLE n1 RENAME ";
 const RENAME_ROLE: &str = "ALTER ROLE r1 RENAME ";
 const DATABASE_CHANGES: Commands = &[
@@ -145,7 +137,7 @@ impl<'a> Difference<'a> {
         (!is_over || !waits_for_table).then_some("a race on one server")
     }
 
-    /// Each reason is a row of the table in `docs/differences.md`.
+    /// Each reason is a row of the tables in `docs/differences.md`.
     fn by_the_manual(&self) -> Option<&'static str> {
         let (expected, found) = (
             self.expected[&self.session].kind(),
@@ -205,17 +197,6 @@ impl<'a> Difference<'a> {
             (
                 "ALTER ROLE ... RENAME",
                 waits_more && meet(&[RENAME_ROLE], DEFINITIONS),
-            ),
-            (
-                "a schema change names what is dropped or renamed",
-                found == SERIALIZATION && has_any(own, schema_changes) && has_any(all, REMOVALS),
-            ),
-            (
-                "two COMMENTs on a database",
-                found == SERIALIZATION
-                    && [own, rivals]
-                        .iter()
-                        .all(|t| has_any(t, &["COMMENT ON DATABASE "])),
             ),
             (
                 "exclusion constraints",
