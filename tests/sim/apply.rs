@@ -331,7 +331,9 @@ impl Server {
         let me = self.me();
         ctx.trace(|| format!("{me} commits GIDs {first} to {last} by {owner:?}"));
         ctx.check.commits(me, first, last);
-        self.db.commit(first, last, changes);
+        for (gid, number) in self.db.commit(first, last, changes) {
+            ctx.check.numbered(me, gid, number);
+        }
         self.db.unlock(owner);
         ctx.check.state(me, last, self.db.hash());
     }

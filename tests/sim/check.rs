@@ -4,6 +4,7 @@
 //! under test. It plays the history on rows of its own, where each change states what it expects.
 
 use crate::database::row_value_hash;
+use crate::group_xids::is_counted;
 use crate::model::{self, Change, Counted, Row, Table};
 use crate::reference::Reference;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use postgres_r::coordinator::message::{self, Message};
 use postgres_r::gcs::{Delivery, View};
 use postgres_r::ids::{Gid, Incarnation, MemberId, MessageId};
 use postgres_r::limits::HELPER_RUN_MAX;
+use postgres_r::xact_log::id::Number;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a client knows of its transaction.
@@ -34,6 +36,8 @@ pub struct Checker {
     /// By GID: transaction and state hash after it.
     history: Vec<(u64, u64)>,
     xids: BTreeMap<u64, Gid>,
+    /// The GIDs that have a group id.
+    counted: Vec<Gid>,
     rows: BTreeMap<Row, u64>,
     hash: u64,
     told: BTreeMap<u64, Told>,
@@ -235,6 +239,7 @@ impl Checker {
             }
         }
         self.history.push((xid, self.hash));
+        self.counted.extend(is_counted(gid).then_some(gid));
     }
 
     fn allowed(&self, gid: Gid, change: Change) {
@@ -333,6 +338,13 @@ impl Checker {
             n => self.history.get(n as usize - 1).map(|h| h.1),
         };
         assert_eq!(Some(hash), expected, "{by} has another state at GID {gid}");
+    }
+
+    /// Group ids: counted in the order, and so the same everywhere.
+    pub fn numbered(&self, by: MemberId, gid: Gid, number: Option<Number>) {
+        let place = self.counted.binary_search(&gid).ok();
+        let wanted = place.map(|before| before as Number + 1);
+        assert_eq!(number, wanted, "{by} has another group id for GID {gid}");
     }
 
     /// Checkpoints: the same bytes at the same position everywhere.

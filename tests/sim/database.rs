@@ -1,10 +1,13 @@
 //! One copy of the data: committed rows, row locks, and a WAL that is flushed behind the commits.
 
-use crate::model::{Change, Row, initial, row_hash};
+use crate::group_xids::GroupXids;
+use crate::model::{Change, GROUP, Row, initial, row_hash};
 use crate::rng::{Rng, mix};
+use crate::scenario::Plant;
 use postgres_r::changeset::LockMode;
-use postgres_r::ids::Gid;
+use postgres_r::ids::{Gid, GroupId};
 use postgres_r::writeset::read_set::Detail;
+use postgres_r::xact_log::id::Number;
 use std::collections::BTreeMap;
 
 /// Who holds a lock.
@@ -24,6 +27,8 @@ pub struct Database {
     /// Rows as of `base_gid`, and what the WAL has after it.
     base: BTreeMap<Row, u64>,
     base_gid: Gid,
+    base_xids: GroupXids,
+    xids: GroupXids,
     wal: Vec<(Gid, Vec<Change>)>,
     /// The GID that made a row what it is, since the start.
     since: BTreeMap<Row, Gid>,
@@ -35,10 +40,14 @@ pub struct Database {
 impl Database {
     /// What a group begins with.
     pub fn birth() -> Database {
-        Database::at(initial().into_iter().collect(), Gid::ZERO)
+        Database::at(
+            initial().into_iter().collect(),
+            Gid::ZERO,
+            GroupXids::default(),
+        )
     }
 
-    fn at(rows: BTreeMap<Row, u64>, gid: Gid) -> Database {
+    fn at(rows: BTreeMap<Row, u64>, gid: Gid, xids: GroupXids) -> Database {
         Database {
             hash: rows.iter().fold(0, |h, (r, v)| h ^ row_value_hash(*r, *v)),
             base: rows.clone(),
@@ -46,6 +55,8 @@ impl Database {
             committed: gid,
             flushed: gid,
             base_gid: gid,
+            base_xids: xids.clone(),
+            xids,
             wal: Vec::new(),
             since: BTreeMap::new(),
             locks: BTreeMap::new(),
@@ -55,7 +66,7 @@ impl Database {
 
     /// A base backup, complete with its WAL.
     pub fn copy(&self) -> Database {
-        Database::at(self.rows.clone(), self.committed)
+        Database::at(self.rows.clone(), self.committed, self.xids.clone())
     }
 
     pub fn hash(&self) -> u64 {
@@ -76,11 +87,18 @@ impl Database {
     }
 
     /// The next GIDs, from `first` to `last`, become visible at once, with one record in the WAL.
-    pub fn commit(&mut self, first: Gid, last: Gid, changes: &[Change]) {
+    /// Returns their group ids.
+    pub fn commit(
+        &mut self,
+        first: Gid,
+        last: Gid,
+        changes: &[Change],
+    ) -> Vec<(Gid, Option<Number>)> {
         assert_eq!(first, self.committed.next(), "commits come in GID order");
         self.replay(last, changes);
         self.committed = last;
         self.wal.push((last, changes.to_vec()));
+        self.xids.count(first, last)
     }
 
     fn replay(&mut self, gid: Gid, changes: &[Change]) {
@@ -107,16 +125,22 @@ impl Database {
     }
 
     /// The server dies: the WAL ends somewhere after what was flushed.
-    pub fn crash(&mut self, rng: &mut Rng) {
+    pub fn crash(&mut self, rng: &mut Rng, plant: Plant) {
         let mut wal = std::mem::take(&mut self.wal);
         let flushed = wal.partition_point(|(gid, _)| *gid <= self.flushed);
-        wal.truncate(rng.between(flushed as u64, wal.len() as u64) as usize);
-        *self = Database::at(std::mem::take(&mut self.base), self.base_gid);
+        let lost = wal.split_off(rng.between(flushed as u64, wal.len() as u64) as usize);
+        let xids = std::mem::take(&mut self.base_xids);
+        *self = Database::at(std::mem::take(&mut self.base), self.base_gid, xids);
         for (gid, changes) in wal {
             self.commit(self.committed.next(), gid, &changes);
         }
+        // Group ids are logged before their commit record.
+        if let Some((last, _)) = lost.first().filter(|_| rng.per_mille(500)) {
+            let group = GroupId(GROUP.0 ^ u64::from(plant == Plant::CountsAgain) << 20);
+            self.xids.count_in(group, self.committed.next(), *last);
+        }
         // Redo ends with a checkpoint.
-        self.flush();
+        *self = self.copy();
     }
 
     /// Everyone else whose lock is in the way of this one.

@@ -7,6 +7,7 @@ use postgres_r::changeset::fragment::{Counted, fragment_head};
 use postgres_r::ids::Gid;
 use postgres_r::limits::HELPER_RUN_MAX;
 use postgres_r::shmem::imsg::message::{self, ToHelper};
+use postgres_r::xact_log::log::TOGETHER_MAX;
 use std::collections::VecDeque;
 
 /// A helper process.
@@ -169,7 +170,7 @@ impl Helper {
             }
             length += 1;
         }
-        length.max(1)
+        length.clamp(1, TOGETHER_MAX)
     }
 
     /// The first and the last GID of the transaction that is under way; the first is its place when

@@ -6,6 +6,7 @@ mod check;
 mod database;
 mod disk;
 mod faults;
+mod group_xids;
 mod helper;
 mod host;
 mod link;
@@ -227,6 +228,7 @@ fn plants_are_caught() {
     caught(Plant::FirstDependenciesOnly, 300, &too_early);
     caught(Plant::HighestDependencyOnly, 1000, &too_early);
     caught(Plant::PastGate, 100, &["has a gap"]);
+    caught(Plant::CountsAgain, 300, &["another group id"]);
     caught(Plant::NobodyGivesWay, 300, &["the group never"]);
     caught(Plant::GivenUpIsDone, 300, &["is not committed"]);
     caught(Plant::DroppedIsKept, 300, &["the group never"]);

@@ -28,6 +28,8 @@ pub enum Plant {
     HighestDependencyOnly,
     /// What is applied together is committed before its turn.
     PastGate,
+    /// A GID that was counted right before a crash gets another group id afterwards.
+    CountsAgain,
     /// Whoever is in the way of a helper's lock is waited for.
     NobodyGivesWay,
     /// What could not be applied together is reported as applied.

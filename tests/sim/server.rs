@@ -214,7 +214,7 @@ impl Server {
         if power_fails {
             self.disk.crash(&mut ctx.rng);
         }
-        self.db.crash(&mut ctx.rng);
+        self.db.crash(&mut ctx.rng, ctx.scenario.plant);
         for session in &running.sessions {
             if let Some(t) = &session.transaction {
                 let told = match session.phase {

@@ -1,0 +1,83 @@
+//! The group ids of one copy of the data, counted by the production log (`src/xact_log`).
+
+use crate::model::GROUP;
+use crate::rng::mix;
+use postgres_r::ids::{Gid, GroupId};
+use postgres_r::xact_log::id::Number;
+use postgres_r::xact_log::log::{Log, Store};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Range;
+
+#[derive(Clone, Default)]
+struct Words(RefCell<BTreeMap<u64, u64>>);
+
+impl Store for Words {
+    type Error = Infallible;
+
+    fn read(&self, at: u64, words: &mut [u64]) -> Result<(), Infallible> {
+        words.fill(0);
+        for (place, word) in self.0.borrow().range(at..at + words.len() as u64) {
+            words[(place - at) as usize] = *word;
+        }
+        Ok(())
+    }
+
+    fn write(&self, at: u64, words: &[u64]) {
+        (self.0.borrow_mut()).extend((at..).zip(words.iter().copied()));
+    }
+
+    fn forget(&self, words: Range<u64>) -> Result<(), Infallible> {
+        self.0.borrow_mut().retain(|at, _| !words.contains(at));
+        Ok(())
+    }
+}
+
+/// Whether the changeset with this GID gets a group id. Messages of a real group get none.
+pub fn is_counted(gid: Gid) -> bool {
+    !mix(&[66, gid.0]).is_multiple_of(8)
+}
+
+#[derive(Default)]
+pub struct GroupXids {
+    log: Log<Words>,
+    last_xid: u64,
+}
+
+impl Clone for GroupXids {
+    fn clone(&self) -> GroupXids {
+        GroupXids {
+            log: Log(self.log.0.clone()),
+            last_xid: self.last_xid,
+        }
+    }
+}
+
+impl GroupXids {
+    /// Counts GIDs that commit together. Returns what the `xmin` of their rows then shows.
+    pub fn count(&mut self, first: Gid, last: Gid) -> Vec<(Gid, Option<Number>)> {
+        self.count_in(GROUP, first, last)
+    }
+
+    /// Likewise for a group of choice. The log knows a GID again only if that is the same.
+    pub fn count_in(
+        &mut self,
+        group: GroupId,
+        first: Gid,
+        last: Gid,
+    ) -> Vec<(Gid, Option<Number>)> {
+        let top = self.last_xid + 1;
+        let mut all = Vec::from_iter((first.0..=last.0).map(Gid).zip(top..));
+        self.last_xid += all.len() as u64;
+        all.retain(|(gid, _)| is_counted(*gid));
+        if !all.is_empty() {
+            let Ok(()) = self.log.count_together(group, top as u32, &all);
+        }
+        let shown = |(gid, xid)| {
+            let Ok(number) = self.log.number_of(xid);
+            (gid, number)
+        };
+        all.into_iter().map(shown).collect()
+    }
+}
