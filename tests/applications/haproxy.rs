@@ -13,14 +13,18 @@ pub struct HaProxy {
     process: Child,
 }
 
+fn free_port() -> u16 {
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
+    free.expect("a free port").port()
+}
+
 impl HaProxy {
     pub fn is_installed() -> bool {
         Path::new(PROGRAM).exists()
     }
 
     pub fn before(group: &TestGroup) -> HaProxy {
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
-        let port = free.expect("a free port").port();
+        let port = free_port();
         let servers = group.servers.iter();
         let servers: Vec<String> =
             (servers.map(|s| format!("  server m{} 127.0.0.1:{}\n", s.number, s.port))).collect();
@@ -29,7 +33,32 @@ impl HaProxy {
              timeout connect 10s\n  timeout client 5m\n  timeout server 5m\n{}",
             servers.concat()
         );
-        let file = group.dir.join("haproxy.cfg");
+        HaProxy::start(group, port, &configuration)
+    }
+
+    /// The section of the shipped configuration that keeps each client host on one member.
+    pub fn by_host(group: &TestGroup) -> HaProxy {
+        let (shipped, port) = (
+            include_str!("../../deploy/balancer/haproxy.cfg"),
+            free_port(),
+        );
+        let section = shipped
+            .split("\n\n")
+            .find(|text| text.contains("bind :5433"));
+        let mut section = section
+            .expect("a section")
+            .replace(":5433", &format!("127.0.0.1:{port}"));
+        for server in &group.servers {
+            let address = format!("127.0.0.1:{}", server.port);
+            section = section.replace(&format!("member{}:5432", server.number), &address);
+        }
+        let defaults = "global\n  maxconn 200\ndefaults\n  mode tcp\n  timeout connect 10s\n  \
+            timeout client 5m\n  timeout server 5m\n";
+        HaProxy::start(group, port, &format!("{defaults}{section}"))
+    }
+
+    fn start(group: &TestGroup, port: u16, configuration: &str) -> HaProxy {
+        let file = group.dir.join(format!("haproxy-{port}.cfg"));
         std::fs::write(&file, configuration).expect("write the configuration");
         let process = Command::new(PROGRAM)
             .arg("-f")

@@ -1,5 +1,6 @@
 //! Packages that others wrote, behind HAProxy, with no retry and no setting. See `README.md`.
 
+mod ctids;
 mod dump;
 mod haproxy;
 #[allow(dead_code, reason = "shared with the tests of clients")]
