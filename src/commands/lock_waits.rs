@@ -92,7 +92,7 @@ pub unsafe fn waits(call: sys::FunctionCallInfo) -> Result<sys::Datum> {
     Ok(null())
 }
 
-/// Adds to `pg_locks` what this server's lock manager doesn't know: the advisory and strong locks
+/// Adds to `pg_locks` what this server's lock manager doesn't know: the advisory and table locks
 /// of other members, waits for the group, and the locks in their way.
 ///
 /// # Safety

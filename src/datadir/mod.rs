@@ -11,4 +11,5 @@ pub mod postponed;
 #[cfg(any(feature = "server", test))]
 pub mod replayed;
 pub mod room;
+pub mod stocks;
 pub mod timeline;

@@ -39,3 +39,12 @@ unsafe extern "C" fn pgr_do_sequence_position(
         (*last, *called) = (state.last, state.called);
     }
 }
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pgr_do_show_sequence(rel: sys::Relation, last: &mut i64, called: &mut bool) {
+    // SAFETY: the sequence is open during this call.
+    let rel = unsafe { Handle::from_raw(rel) };
+    if let Some(state) = boundary(|| sequence::shown(rel)) {
+        (*last, *called) = (state.last, state.called);
+    }
+}

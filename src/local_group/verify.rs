@@ -294,8 +294,9 @@ fn compare_sequences(
                WHERE c.relkind = 'S' AND c.relpersistence = 'p' ORDER BY 1, 2";
     let mut lists = Vec::new();
     for (snapshot, member) in snapshots.iter_mut().zip(members) {
-        let rows = snapshot
-            .query(sql)
+        // Otherwise all members would give the answer of the sequence's home.
+        let rows = (snapshot.execute("SET LOCAL replication_consistency = eventual"))
+            .and_then(|()| snapshot.query(sql))
             .map_err(|e| LocalGroupError::of(*member, "reading sequences", e))?;
         let states = rows.iter().map(|row| {
             let name = format!("{}.{}", quote(row.text(0)), quote(row.text(1)));

@@ -10,8 +10,9 @@ mod questions;
 mod surveys;
 mod tenure;
 mod ticks;
+mod unused;
 
-use super::ahead::Grant;
+use super::ahead::{Grant, Values};
 use super::bars::Bars;
 use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
@@ -101,6 +102,8 @@ pub struct Manager<S> {
     bars: Bars,
     granting: granting::State,
     early: early::State,
+    /// Values of sequences on their way back to a stock. They outlast tenures.
+    unused: Vec<Values>,
     homes: homes::State,
     deputies: deputies::State,
     promises: promises::State,
@@ -128,6 +131,7 @@ impl<S: Server> Manager<S> {
             bars: Bars::new(me),
             granting: granting::State::default(),
             early: early::State::default(),
+            unused: Vec::new(),
             homes: homes::State::default(),
             deputies: deputies::State::default(),
             promises: promises::State::default(),

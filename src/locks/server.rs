@@ -47,7 +47,9 @@ pub trait Server {
     fn transaction(&self, slot: u32) -> Transaction;
     /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
     fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
-    /// Tells that one of them has been in the way for so long. Autovacuum may give way then.
+    /// The weak locks that sessions have on users' relations in replicated databases, by slot.
+    fn weak_locks(&self) -> Vec<(u32, Lock)>;
+    /// Tells that a weak holder has been in the way for so long. Autovacuum may give way then.
     fn urge(&self, holder: Transaction, waited: Duration);
     /// The slot for which a parallel worker works; any other slot itself.
     fn leader(&self, slot: u32) -> u32;

@@ -2,6 +2,9 @@
 //!
 //! Every member learns of these values when it applies the request for them. Only the home knows
 //! how many are used. So it tells its successor, and a successor that is not told drops all it has.
+//!
+//! A home that stops in order has no successor to tell. It keeps what it has not handed out, and
+//! puts that back after its restart. A stock takes values back only if no later ones are used.
 
 use super::ahead::Values;
 use super::key::{Key, Space};
@@ -18,7 +21,7 @@ const WAYS: usize = 8;
 /// The unused values of one sequence.
 #[derive(Clone, Copy, Default, Debug)]
 #[repr(C)]
-struct Stock {
+pub(super) struct Stock {
     /// The sequence; [`Space::DEFAULT`] while the cell is free.
     space: Space,
     /// Epoch in which this member, as the home, knows how many values are used; 0 for none.
@@ -54,6 +57,32 @@ pub struct Cursor {
 }
 
 fields!(Cursor { space, until, next });
+
+/// What a member keeps over an orderly stop. It may be used only once.
+#[derive(Default, Debug)]
+pub struct Saved {
+    /// The stocks hold for a server that has applied exactly this GID.
+    pub(super) gid: Gid,
+    pub(super) stocks: Vec<Stock>,
+    /// Values that nobody has got, and that no stock has.
+    pub(super) unused: Vec<Values>,
+}
+
+fields!(Saved {
+    gid,
+    stocks,
+    unused
+});
+fields!(Stock {
+    space,
+    epoch,
+    since,
+    until,
+    next,
+    step,
+    count,
+    used
+});
 
 /// The stocks of all sequences. One that is not used for long gives way, which leaves a gap.
 #[derive(Debug)]
@@ -178,6 +207,42 @@ impl Stocks {
             cell.next = values.first;
             cell.count += u64::from(values.count);
         }
+    }
+
+    /// Ends the handing out of all sequences, and returns their unused values in place of a cursor.
+    /// `epoch_of` gives the epoch in which this member is the home of one.
+    pub(super) fn withdraw(&mut self, epoch_of: impl Fn(Space) -> u64) -> Vec<Values> {
+        let is_own = |cell: &&mut Stock| cell.epoch != 0 && cell.epoch == epoch_of(cell.space);
+        let unused = |cell: &mut Stock| {
+            cell.epoch = 0;
+            Some(Values {
+                sequence: cell.space,
+                first: cell.next,
+                step: cell.step,
+                count: u32::try_from(cell.count).ok().filter(|count| *count > 0)?,
+                since: cell.since,
+            })
+        };
+        let own = self.cells.iter_mut().filter(is_own);
+        own.filter_map(unused).collect()
+    }
+
+    /// The stocks that there are.
+    pub(super) fn save(&self) -> Vec<Stock> {
+        Vec::from_iter(self.cells.iter().filter(|cell| cell.step != 0).copied())
+    }
+
+    /// Reverses [`Stocks::save`]. No epoch outlasts a stop.
+    pub(super) fn restore(&mut self, stocks: Vec<Stock>) {
+        for stock in stocks {
+            let cell = self.cell(stock.space);
+            (*cell, cell.epoch, cell.used) = (stock, 0, cell.used);
+        }
+    }
+
+    /// Whether there is a stock of a sequence. This displaces no other one.
+    pub(super) fn has(&mut self, space: Space) -> bool {
+        self.ways(space).iter().any(|cell| cell.space == space)
     }
 
     /// The next value, if all from there to `last` are unused.

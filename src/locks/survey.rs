@@ -9,7 +9,7 @@ use crate::ids::Gid;
 pub enum Scope {
     /// Who waits for whom.
     Waits {},
-    /// Advisory locks, strong locks of objects, and the other locks that are awaited.
+    /// Advisory locks, locks of tables, strong locks of other objects, and what else is awaited.
     Locks {},
     /// The role of one session.
     Session {

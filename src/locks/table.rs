@@ -54,6 +54,8 @@ pub struct Lists {
     objects: u32,
     /// Newest of its early locks, of any kind.
     early: u32,
+    /// Ticks since it has got or used one of them.
+    early_idle: u32,
     /// Newest of the locks whose homes must be told that they are released, and the GID under them.
     released: u32,
     released_gid: Gid,
@@ -234,6 +236,7 @@ impl Table<'_> {
         let lock = self.unlink(at).lock();
         self.free(at);
         self.record(slot, lock);
+        self.lists[slot as usize].early_idle = 0;
         true
     }
 
@@ -455,8 +458,23 @@ impl Table<'_> {
         let has_room = !self.overflows(slot);
         if has_room {
             self.link(slot, lock, true);
+            self.lists[slot as usize].early_idle = 0;
         }
         has_room
+    }
+
+    /// Counts a tick for the sessions that have early locks.
+    pub(super) fn age_early(&mut self) {
+        for lists in self.lists.iter_mut().filter(|lists| lists.early != NONE) {
+            lists.early_idle = lists.early_idle.saturating_add(1);
+        }
+    }
+
+    /// The sessions that have neither got nor used an early lock for so many ticks, and have some.
+    pub(super) fn idle_with_early(&self, ticks: u32) -> Vec<u32> {
+        let is_idle = |lists: &Lists| lists.early != NONE && lists.early_idle >= ticks;
+        let slots = (0..).zip(self.lists.iter());
+        Vec::from_iter(slots.filter_map(|(slot, lists)| is_idle(lists).then_some(slot)))
     }
 
     fn link(&mut self, slot: u32, lock: Lock, is_early: bool) {

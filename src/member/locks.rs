@@ -4,19 +4,22 @@ use super::outbox::Outbox;
 use crate::codec::Codec;
 use crate::coordinator::Event;
 use crate::coordinator::message::feature;
+use crate::datadir::stocks;
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::locks::board::{Board, Seat};
 use crate::locks::directory::Directory;
 use crate::locks::frame::Ticket;
-use crate::locks::key::Lock;
+use crate::locks::key::{Lock, Mode};
 use crate::locks::manager::{Manager, Output};
 use crate::locks::request::Answer;
 use crate::locks::server::{Exported, Server, Transaction};
+use crate::locks::stock::Saved;
 use crate::locks::survey::{Activity, Login};
 use crate::locks::table::Table;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
+use crate::pg::locks::{self, RelationLock};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
 use crate::process::wait::{self, Topic};
@@ -28,6 +31,7 @@ use crate::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
 use crate::writeset::hash::VALUE_SEED;
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -113,6 +117,29 @@ impl Server for Postgres {
                 _ => false,
             };
         all.filter(is_awaited).collect()
+    }
+
+    fn weak_locks(&self) -> Vec<(u32, Lock)> {
+        let of_session = |held: sys::PgrHeldLock| {
+            let (
+                slot,
+                RelationLock {
+                    database, relation, ..
+                },
+            ) = (held.process.cast_unsigned(), held.lock);
+            let is_shown = slot < self.slots()
+                && self.slot(slot).part() == Some(Part::Session)
+                && databases::is_replicated(database);
+            let tag = locks::relation_tag(database, relation);
+            let key = group_locks::key_of(&tag, databases::number(database));
+            let modes = held.lock.modes().map(Mode::of_lock);
+            let weak = modes.filter(move |mode| is_shown && mode.is_weak());
+            weak.map(move |mode| (slot, Lock { key, mode }))
+        };
+        // An error lies in this memory.
+        let all = Context::scratch(c"pgr locks")
+            .map(|memory| or_nothing(memory.within(locks::on_user_relations)));
+        or_nothing(all).into_iter().flat_map(of_session).collect()
     }
 
     fn urge(&self, holder: Transaction, waited: Duration) {
@@ -225,10 +252,16 @@ impl Server for Postgres {
     }
 }
 
+fn warn_of_gaps(error: &std::io::Error) {
+    let text = format!("could not keep the unused values of sequences over a restart: {error}");
+    elog::log(sys::WARNING, &text);
+}
+
 /// The lock manager of an incarnation.
 pub struct Locks {
     /// The manager itself.
     pub manager: Manager<Postgres>,
+    identity: (MemberId, Incarnation),
     shared: Shared,
     outputs: Vec<Output>,
     /// What the core gets in the next turn.
@@ -244,8 +277,16 @@ impl Locks {
     /// Begins an incarnation.
     #[must_use]
     pub fn new(shared: Shared, me: MemberId, incarnation: Incarnation) -> Locks {
+        let mut manager = Manager::new(Postgres(shared), me, incarnation);
+        match stocks::take(Path::new(shmem::DATA_DIR), (me, incarnation)) {
+            Ok(saved) => {
+                manager.restore(saved.and_then(|s| Saved::decoded(&s)).unwrap_or_default())
+            }
+            Err(error) => warn_of_gaps(&error),
+        }
         Locks {
-            manager: Manager::new(Postgres(shared), me, incarnation),
+            manager,
+            identity: (me, incarnation),
             shared,
             outputs: Vec::new(),
             events: VecDeque::new(),
@@ -360,6 +401,12 @@ impl Locks {
 
     /// Ends the incarnation. `has_left`: the server is no member any more.
     pub fn close(&mut self, has_left: bool) {
+        if self.leaving_since.is_some() && !has_left {
+            let saved = self.manager.save().encoded();
+            if let Err(error) = stocks::write(Path::new(shmem::DATA_DIR), self.identity, &saved) {
+                warn_of_gaps(&error);
+            }
+        }
         self.manager.close(has_left);
         self.free_posted(Duration::ZERO);
         (0..self.shared.slots().len() as u32)

@@ -26,6 +26,16 @@ pub fn of_relations() -> Result<Vec<RelationLock>> {
     Ok(locks)
 }
 
+/// The locks of all processes on relations that users have made. It leaves garbage in the current
+/// memory context.
+pub fn on_user_relations() -> Result<Vec<sys::PgrHeldLock>> {
+    let (mut list, mut n) = (std::ptr::null_mut(), 0);
+    // SAFETY: writes to live locals.
+    guard::call0(|e| unsafe { sys::pgr_shim_held_locks(&raw mut list, &raw mut n, e) })?;
+    // SAFETY: the shim returns n entries.
+    Ok(unsafe { std::slice::from_raw_parts(list, n as usize) }.to_vec())
+}
+
 /// Releases a lock in this mode, however often it was taken. Only for the end of a transaction that
 /// does nothing more.
 pub fn release(lock: RelationLock, mode: i32) -> Result<()> {

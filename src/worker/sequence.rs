@@ -15,6 +15,7 @@ use crate::locks::request::{Answer, Question};
 use crate::locks::stock::FOR_HOME;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{PgError, Result};
+use crate::pg::guc::Reads;
 use crate::pg::locks::Tentative;
 use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
@@ -174,7 +175,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
 }
 
 /// Where a sequence stands without the stock of its home, if that reaches up to its `last` value.
-/// The session has a lock that keeps nextval out on all members.
+/// That stays true only while the session has a lock that keeps nextval out.
 pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     if !shmem::board().has_new_defaults() || backend::is_helper() || sequence::is_new(rel) {
         return Ok(None);
@@ -202,6 +203,21 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
         }
     }
     Ok(None)
+}
+
+/// The state that SQL shows of a sequence, if it is not the one in its tuple: that after the last
+/// value which a session has got.
+pub fn shown(rel: Handle) -> Result<Option<State>> {
+    let may_ask = backend::is_client()
+        && fresh::reads() != Reads::Eventual
+        && Standing::Granting.holds()
+        && has_home(sequence::rule(relation::oid(rel))?.1);
+    let stored = sequence::read(rel)?.state();
+    if !(may_ask && stored.called) {
+        return Ok(None);
+    }
+    channel::attach(false);
+    position(rel, stored.last)
 }
 
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the

@@ -38,13 +38,13 @@ fn code(result: Result<i64, postgres::Error>) -> Option<SqlState> {
     result.expect_err("an error").code().cloned()
 }
 
-/// What all members say of a sequence, which is the same.
+/// What all members store of a sequence, which is the same.
 fn state(group: &TestGroup, sequence: &str) -> (i64, bool) {
     group.wait_in_step(PATIENCE).expect("in step");
     let sql = format!("SELECT last_value, is_called FROM {sequence}");
     let mut states = group.running().map(|server| {
         let row = group
-            .client(server.number)
+            .watcher(server.number)
             .query_one(&sql, &[])
             .expect("state");
         (row.get(0), row.get(1))

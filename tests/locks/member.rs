@@ -175,6 +175,10 @@ impl Server for Machine {
         Vec::new()
     }
 
+    fn weak_locks(&self) -> Vec<(u32, Lock)> {
+        Vec::new()
+    }
+
     fn exports(&self) -> Vec<postgres_r::locks::server::Exported> {
         Vec::new()
     }

@@ -10,6 +10,9 @@ use crate::locks::server::Server;
 use crate::locks::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A session that has used none of its early locks for so many ticks may be blocked.
+const IDLE_TICKS: u32 = 3;
+
 /// A request of this member, until all homes have answered.
 #[derive(Debug)]
 struct Open {
@@ -175,6 +178,18 @@ impl<S: Server> Manager<S> {
             locks,
             Gid::ZERO,
         );
+    }
+
+    /// Takes their early locks from the sessions that have stopped using them. Called when some
+    /// session has waited for long. The holder may be waiting for that one where no search can see
+    /// it, as through dblink, so a wrong guess would cost more than time.
+    pub(super) fn revoke_idle_early(&mut self) {
+        self.server.with_table(|table| {
+            for slot in table.idle_with_early(IDLE_TICKS) {
+                table.release_early(slot, Gid::ZERO);
+            }
+        });
+        self.flush_all();
     }
 
     /// Withdraws the open request of a session. Returns the members that were still to answer, and

@@ -40,7 +40,7 @@ pub(super) struct State {
     deferred: Vec<Waiter>,
     nexts: Vec<Next>,
     /// What earlier homes have told of sequences that nobody has used here yet.
-    cursors: BTreeMap<Space, Cursor>,
+    pub cursors: BTreeMap<Space, Cursor>,
     /// Whether a member has reported or gone since the realms were published.
     has_news: bool,
 }
@@ -163,7 +163,7 @@ impl<S: Server> Manager<S> {
                 request,
             } => self.asked_ahead((from, version), ticket, round, request),
             Message::Withdraw { ticket } => self.withdrawn(owner(ticket), ticket.number, version),
-            Message::PutBack { values } => self.put_back(values),
+            Message::PutBack { values } => self.unused.push(values),
             Message::Delegate { slot, job, after } => {
                 self.delegated(Owner { member: from, slot }, job, after)
             }
@@ -331,6 +331,7 @@ impl<S: Server> Manager<S> {
         }
         self.bars.serve(&self.server, self.last_gid, &mut answers);
         self.serve_jobs(&mut answers);
+        self.put_back_unused();
         let mut nexts = std::mem::take(&mut self.granting.nexts);
         nexts.retain(|next| {
             let answer = self.next_value(*next);
@@ -352,6 +353,10 @@ impl<S: Server> Manager<S> {
             ..
         }: Next,
     ) -> Option<Answer> {
+        // A view looks at all sequences, and there may be more than stocks.
+        if peeks.is_some() && self.server.visible() >= after && !self.has_stock(space) {
+            return Some(Answer::Busy {});
+        }
         let epoch = self.open_stock(space, after)?;
         let value = self.server.with_table(|table| match peeks {
             Some(last) => table.head.stocks.peek(space, last),

@@ -88,6 +88,9 @@ impl<S: Server> Manager<S> {
 
     /// This member's answer to a survey.
     pub(super) fn findings(&mut self, scope: Scope) -> Findings {
+        if matches!(scope, Scope::Waits {}) {
+            self.revoke_idle_early();
+        }
         // Nobody may seem to wait for a lock that is released.
         self.home.recheck();
         self.bars.recheck();
@@ -142,6 +145,8 @@ impl<S: Server> Manager<S> {
                 });
                 let weak = self.weak_blockers(&findings);
                 findings.held.extend(weak);
+                let on_tables = self.server.weak_locks().into_iter();
+                (findings.held).extend(on_tables.map(|(slot, lock)| (self.owner(slot), lock)));
                 of_home.retain(|edge| edge.wanted.key.space.is_relation());
                 findings.edges.extend(of_home);
             }

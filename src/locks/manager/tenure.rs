@@ -306,10 +306,11 @@ impl<S: Server> Manager<S> {
     /// Otherwise it must be called again.
     pub fn leave(&mut self) -> bool {
         let tenure = self.since();
+        self.withdraw_stocks();
+        self.tenure.is_leaving = true;
         if tenure == 0 || !self.around.is_open {
             return true;
         }
-        self.tenure.is_leaving = true;
         self.server.board().confirmed.store(0, SeqCst);
         if self.server.board().has_resigned(tenure) {
             // Its sessions release nothing any more.

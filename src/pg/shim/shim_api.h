@@ -185,6 +185,13 @@ typedef struct PgrRelationLock
 	LOCKMASK	modes;
 } PgrRelationLock;
 
+/* Such a lock of any process. */
+typedef struct PgrHeldLock
+{
+	int			process;
+	PgrRelationLock lock;
+} PgrHeldLock;
+
 /* A value of a remote row; "bytes" is NULL for a null. */
 typedef struct PgrBytes
 {
@@ -764,6 +771,7 @@ extern Oid	pgr_shim_role_of(int process);
 extern uint32 pgr_shim_transaction_of(int process);
 extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n,
 								   ErrorData **edata);
+extern int	pgr_shim_held_locks(PgrHeldLock **list, int *n, ErrorData **edata);
 extern int	pgr_shim_lock_commits(Oid relation, ErrorData **edata);
 extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);

@@ -212,6 +212,32 @@ pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n, ErrorDa
 	PGR_GUARD(edata, blocking_pids(process, since, pids, n));
 }
 
+static void
+held_locks(PgrHeldLock **list, int *n)
+{
+	LockData   *data = GetLockStatusData();
+
+	*list = palloc_array(PgrHeldLock, data->nelements + 1);
+	for (int i = 0; i < data->nelements; i++)
+	{
+		const LockInstanceData *held = &data->locks[i];
+		const LOCKTAG *tag = &held->locktag;
+
+		/* A prepared transaction has no PID. */
+		if (tag->locktag_type == LOCKTAG_RELATION && tag->locktag_field2 >= FirstNormalObjectId &&
+			held->pid != 0)
+			(*list)[(*n)++] = (PgrHeldLock) {held->vxid.procNumber,
+			{tag->locktag_field1, tag->locktag_field2, held->holdMask}};
+	}
+}
+
+/* The locks of all processes on relations that users have made.  *n must be 0. */
+int
+pgr_shim_held_locks(PgrHeldLock **list, int *n, ErrorData **edata)
+{
+	PGR_GUARD(edata, held_locks(list, n));
+}
+
 /*
  * Takes a lock until the end of the transaction that stands for the right to
  * commit changes of a relation.  No object of PostgreSQL has its class.

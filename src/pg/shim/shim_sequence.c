@@ -9,11 +9,14 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/tableam.h"
 #include "access/xloginsert.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_sequence.h"
 #include "commands/sequence.h"
+#include "executor/executor.h"
 #include "miscadmin.h"
+#include "replication/postgres_r_sequences.h"
 #include "storage/bufmgr.h"
 #include "storage/lwlock.h"
 #include "utils/rel.h"
@@ -192,4 +195,34 @@ int
 pgr_shim_permanent_sequences(List **out, ErrorData **edata)
 {
 	PGR_GUARD(edata, *out = permanent_sequences());
+}
+
+/* Like SeqNext(), with a corrected copy of the row. */
+static TupleTableSlot *
+next_row(ScanState *node)
+{
+	EState	   *estate = node->ps.state;
+	Relation	rel = node->ss_currentRelation;
+	TupleTableSlot *slot = node->ss_ScanTupleSlot;
+	Form_pg_sequence_data data;
+
+	if (node->ss_currentScanDesc == NULL)
+		node->ss_currentScanDesc = table_beginscan(rel, estate->es_snapshot, 0, NULL);
+	if (!table_scan_getnextslot(node->ss_currentScanDesc, estate->es_direction, slot))
+		return NULL;
+	data = (Form_pg_sequence_data) GETSTRUCT(ExecFetchSlotHeapTuple(slot, true, NULL));
+	pgr_show_sequence(rel, &data->last_value, &data->is_called);
+	return slot;
+}
+
+static bool
+recheck_row(ScanState *node, TupleTableSlot *slot)
+{
+	return true;
+}
+
+TupleTableSlot *
+pgr_scan_sequence(PlanState *node)
+{
+	return ExecScan((ScanState *) node, next_row, recheck_row);
 }

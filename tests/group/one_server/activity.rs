@@ -87,6 +87,16 @@ fn a_join_of_pg_locks_finds_the_blocker_on_every_member() {
         session(&group, member, &sql)
     };
     let row = |id| format!("UPDATE t SET v = 1 WHERE id = {id}");
+    let users = [named(1, "reader", "TABLE t"), named(2, "writer", &row(9))];
+    let holders = "SELECT string_agg(application_name || ' ' || mode, ', ' ORDER BY mode)
+        FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE relation = 't'::regclass AND granted";
+    assert_eq!(
+        super::on_each(&group, holders),
+        ["reader AccessShareLock, writer RowExclusiveLock"; 3]
+    );
+    for mut user in users {
+        run(&mut user, "ROLLBACK");
+    }
     let (rows, table) = (
         [row(1), row(2)],
         ["TABLE t".to_owned(), "LOCK t".to_owned()],

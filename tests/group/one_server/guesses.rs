@@ -283,6 +283,27 @@ fn a_cancel_within_a_guess_ends_the_statement() {
 }
 
 #[test]
+fn a_trigger_may_wait_for_another_session_that_needs_a_later_row() {
+    let group = with_home("guesses-dblink", TABLE);
+    let home = group.member(1).expect("member").url("app");
+    group.execute(
+        1,
+        &format!(
+            "CREATE EXTENSION dblink;
+             CREATE FUNCTION ahead() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+                PERFORM dblink_exec('{home}', 'UPDATE t SET v = 100 WHERE id = 9'); RETURN NEW; END$$;
+             CREATE TRIGGER ahead BEFORE UPDATE ON t FOR EACH ROW WHEN (OLD.id = 2) EXECUTE FUNCTION ahead()"
+        ),
+    );
+    let mut client = session(&group, AWAY, "SET statement_timeout = '100s'");
+    run(&mut client, "UPDATE t SET v = v + 1");
+    let sums = "SELECT sum(v) || ' ' || max(v) FROM t";
+    assert_eq!(text(&mut group.client(3), sums), "110 101");
+    assert!(group.row_trips(AWAY) > 0);
+    group.assert_identical();
+}
+
+#[test]
 fn skip_locked_follows_a_row_that_has_changed() {
     let group = with_home("guesses-follows", TABLE);
     let mut gate = session(&group, 3, "SELECT pg_advisory_lock(1)");
