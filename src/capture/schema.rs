@@ -119,6 +119,10 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     if is_relation && object.oid < FIRST_NORMAL_OID || object.class == replorigin::CATALOG {
         return Ok(());
     }
+    // Functions of a query may look at any number of tables, and let go of each at once.
+    if is_relation && mode == ACCESS_SHARE && scope::has_query() {
+        return Ok(());
+    }
     if is_known_local(object)
         || with(|state| state.locks.get(&(object, mode)).copied()).is_some_and(keeps)
     {
@@ -170,6 +174,15 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
         class: Oid(object.class),
         object: Oid(object.oid),
         mode: mode as u8,
+    })
+}
+
+/// Captures the weak locks that a statement with a query still has at its end.
+pub fn query_ended() -> Result<()> {
+    scope::within(Scope::Schema, || {
+        let mut held = locks::of_relations()?;
+        held.retain(|lock| lock.modes().any(|mode| mode == ACCESS_SHARE));
+        (held.iter()).try_for_each(|lock| locked(Object::relation(lock.relation), ACCESS_SHARE))
     })
 }
 

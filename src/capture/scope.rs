@@ -32,6 +32,8 @@ struct Frame {
     scope: Scope,
     /// The scope in the next transaction of a statement that has several.
     after_commit: Scope,
+    /// Whether it was opened by [`begin_with_query`].
+    has_query: bool,
 }
 
 thread_local! {
@@ -69,6 +71,24 @@ pub fn begin_several() {
     captured::local_effect();
 }
 
+/// Opens the scope of a statement that fills a table with the rows of a user's query.
+pub fn begin_with_query() {
+    begin(Scope::Schema);
+    change(|frames| {
+        frames
+            .iter_mut()
+            .rev()
+            .take(1)
+            .for_each(|f| f.has_query = true)
+    });
+}
+
+/// Whether that is the innermost scope.
+#[must_use]
+pub fn has_query() -> bool {
+    FRAMES.with(|frames| frames.borrow().last().is_some_and(|frame| frame.has_query))
+}
+
 /// Opens a scope that the next commit turns into another one.
 pub fn begin_until_commit(scope: Scope, after_commit: Scope) {
     let subtransaction = transaction::current_subtransaction();
@@ -77,6 +97,7 @@ pub fn begin_until_commit(scope: Scope, after_commit: Scope) {
             subtransaction,
             scope,
             after_commit,
+            has_query: false,
         });
     });
 }

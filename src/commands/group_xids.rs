@@ -20,10 +20,10 @@ thread_local! {
     static AGE_BASE: Cell<(u32, Number)> = const { Cell::new((0, 0)) };
 }
 
-/// The column `xmin` of a row that is not frozen. `is_own`: the current transaction has written it.
+/// What `xmin` or `xmax` shows for an XID. `is_own`: it is one of the current transaction.
 pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
     let number = match is_own {
-        true => Some(group_xid::number_of_own_row()?),
+        true => Some(group_xid::number()?),
         false => number_of(xid)?,
     };
     Ok(number.map_or(xid, id::xid))

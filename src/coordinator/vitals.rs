@@ -217,8 +217,11 @@ impl Monitor {
             let others = peer.frame.other_clocks.iter();
             others.filter_map(|other| Some((other.member, other.reading(peer.last_clock()?))))
         });
-        // Of several readings of one clock, the last one counts.
-        let mut readings = BTreeMap::from_iter(relayed.chain(direct));
+        // Of several readings of one clock, the last one counts. One without a delay says least.
+        let mut all = Vec::from_iter(relayed.chain(direct));
+        all.sort_by_key(|(_, reading)| reading.delay_max.is_some());
+        let mut readings = BTreeMap::new();
+        readings.extend(all);
         readings.remove(&self.me);
         clocks::agreed(readings.into_values(), members, now)
     }

@@ -173,6 +173,14 @@ impl Stocks {
         self.last_set
     }
 
+    /// Whether a setval may have ended the run of these values. They were drawn when
+    /// [`Stocks::last_set`] was `last_set`.
+    pub fn may_be_set(&mut self, values: &Values, last_set: Gid) -> bool {
+        let is_same_run =
+            |cell: &Stock| cell.space == values.sequence && cell.since <= values.since;
+        self.last_set > last_set && !self.ways(values.sequence).iter().any(is_same_run)
+    }
+
     /// Hands out the next value, if this member knows it in this epoch.
     pub(super) fn next(&mut self, space: Space, epoch: u64) -> Option<i64> {
         let cell = self.cell(space);

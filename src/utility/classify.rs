@@ -22,7 +22,7 @@ pub use explain::is_explained_only;
 use super::{everywhere, index_builds, libraries, maintenance, reindex};
 use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
-use crate::capture::transaction;
+use crate::capture::{schema as captured_schema, transaction};
 use crate::commands::{remove_member, set_gcs, set_leader, set_locks, start_stop};
 use crate::coordinator::message::feature;
 use crate::member::subscription;
@@ -112,6 +112,9 @@ unsafe extern "C" fn process_utility(
         After::Schema => boundary(|| {
             early::done(Asker::Schema);
             libraries::check()?;
+            if scope::has_query() {
+                captured_schema::query_ended()?;
+            }
             scope::end();
             Ok(())
         }),
@@ -230,7 +233,13 @@ fn utility(
                 consistency::before_snapshot()?;
             }
             drop_leftovers(statement)?;
-            scope::begin(Scope::Schema);
+            // SAFETY: a node begins with its tag.
+            let tag = unsafe { (*statement).type_ };
+            let has_query = [sys::T_CreateTableAsStmt, sys::T_RefreshMatViewStmt].contains(&tag);
+            match has_query {
+                true => scope::begin_with_query(),
+                false => scope::begin(Scope::Schema),
+            }
             ahead::ask(statement, &tables)?;
             Ok(Some(After::Schema))
         }

@@ -41,6 +41,9 @@ const DEMANDS_KEPT: usize = 16;
 const RANGE: u32 = 32;
 /// A request for the home lasts for so many statements like the one that has found it empty.
 const STATEMENTS_IN_STOCK: u32 = 8;
+/// Statements draw ahead only from a sequence that has so many values left. Otherwise those that
+/// they never use could make it end, or wrap around, before its time.
+const DRAW_MARGIN: u32 = 1 << 20;
 
 thread_local! {
     /// The last requests of the session, for some sequences. Two sequences with the same place
@@ -113,7 +116,17 @@ pub fn may_draw_ahead(oid: u32, is_identity: bool) -> Result<bool> {
     if lock.add(oid, sys::AccessShareLock as i32)?
         && let Some(rel) = relation::open(oid, 0)?
     {
-        may = !sequence::is_new(rel) && has_home(sequence::rule(oid)?.1);
+        let (rule, cache) = sequence::rule(oid)?;
+        let ahead = advance(
+            sequence::read(rel)?.state(),
+            Rule {
+                cycle: false,
+                ..rule
+            },
+            DRAW_MARGIN,
+        );
+        let is_far_from_end = ahead.is_some_and(|(values, _)| values.count == DRAW_MARGIN.into());
+        may = !sequence::is_new(rel) && has_home(cache) && is_far_from_end;
         relation::close(rel, 0)?;
     }
     lock.give_back().map(|()| may)
@@ -208,16 +221,20 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
 /// The state that SQL shows of a sequence, if it is not the one in its tuple: that after the last
 /// value which a session has got.
 pub fn shown(rel: Handle) -> Result<Option<State>> {
-    let may_ask = backend::is_client()
-        && fresh::reads() != Reads::Eventual
+    let may_ask = fresh::reads() != Reads::Eventual
         && Standing::Granting.holds()
+        && session::takes_part()
         && has_home(sequence::rule(relation::oid(rel))?.1);
     let stored = sequence::read(rel)?.state();
     if !(may_ask && stored.called) {
         return Ok(None);
     }
     channel::attach(false);
-    position(rel, stored.last)
+    match position(rel, stored.last) {
+        // No home can be asked. The tuple is ahead, as that of one server is after a crash.
+        Err(error) if error.sqlstate() == "25006" => Ok(None),
+        found => found,
+    }
 }
 
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the

@@ -15,12 +15,21 @@
 #include "catalog/pg_proc.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "replication/postgres_r.h"
+#include "replication/postgres_r_ahead.h"
 #include "utils/catcache.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/typcache.h"
+
+/*
+ * A guess works on rows that the statement may never reach, as after an error.
+ * So it may take only so many milliseconds.
+ */
+#define GUESS_TIME 1000
+
+bool		pgr_is_guessing = false;
+volatile sig_atomic_t pgr_guess_is_late = false;
 
 /* The statistics of a relation before a guess has scanned it. */
 typedef struct Scans
@@ -31,6 +40,16 @@ typedef struct Scans
 
 /* Those of the guess that is running, oldest first, in the memory of its subtransaction. */
 static List *hidden_scans;
+
+static void
+time_is_up(void)
+{
+	if (pgr_is_guessing)
+	{
+		pgr_guess_is_late = true;
+		InterruptPending = true;
+	}
+}
 
 static void
 guess_begin(PgrOutside *outside)
@@ -47,8 +66,10 @@ guess_begin(PgrOutside *outside)
 		.progress_command = MyBEEntry->st_progress_command,
 		.progress_target = MyBEEntry->st_progress_command_target,
 	};
+	pgr_set_guess_timer(time_is_up, GUESS_TIME);
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(outside->memory);
+	pgr_is_guessing = true;
 
 	XactReadOnly = true;
 	pgr_reads = false;
@@ -88,6 +109,8 @@ guess_end(const PgrOutside *outside)
 {
 	volatile PgBackendStatus *status = MyBEEntry;
 
+	pgr_set_guess_timer(NULL, 0);
+	pgr_guess_is_late = false;
 	for (int i = list_length(hidden_scans) - 1; i >= 0; i--)
 	{
 		Scans	   *scans = list_nth(hidden_scans, i);
@@ -103,7 +126,15 @@ guess_end(const PgrOutside *outside)
 	log_min_messages = outside->log_min_messages;
 	temp_file_limit = outside->temp_file_limit;
 
-	RollbackAndReleaseCurrentSubTransaction();
+	PG_TRY();
+	{
+		RollbackAndReleaseCurrentSubTransaction();
+	}
+	PG_FINALLY();
+	{
+		pgr_is_guessing = false;
+	}
+	PG_END_TRY();
 	MemoryContextSwitchTo(outside->memory);
 	CurrentResourceOwner = outside->owner;
 
@@ -162,6 +193,19 @@ pgr_is_inert_family(Oid family)
 
 		is_inert = pgr_is_in_c(get_opcode(form->amopopr));
 	}
+	ReleaseSysCacheList(list);
+	return is_inert;
+}
+
+/* Sorting or hashing by an operator may use the functions of any family that has it. */
+bool
+pgr_is_inert_operator(Oid operator)
+{
+	CatCList   *list = SearchSysCacheList1(AMOPOPID, ObjectIdGetDatum(operator));
+	bool		is_inert = true;
+
+	for (int i = 0; is_inert && i < list->n_members; i++)
+		is_inert = pgr_is_inert_family(((Form_pg_amop) GETSTRUCT(&list->members[i]->tuple))->amopfamily);
 	ReleaseSysCacheList(list);
 	return is_inert;
 }

@@ -8,6 +8,7 @@
 extern void pgr_hide_scans(Relation rel);
 extern bool pgr_is_in_c(Oid function);
 extern bool pgr_is_inert_family(Oid family);
+extern bool pgr_is_inert_operator(Oid operator);
 extern bool pgr_is_inert_type(Oid type);
 extern bool pgr_is_inert_index(Relation index);
 
@@ -16,5 +17,8 @@ extern LockTupleMode pgr_update_lock_mode(EState *estate, ResultRelInfo *target)
 
 /* shim_plain_plan.c */
 extern Plan *pgr_plain_copy(PlanState *state, List *initplans, List **relations);
+
+/* shim_timer.c */
+extern void pgr_set_guess_timer(void (*handler) (void), int milliseconds);
 
 #endif

@@ -166,8 +166,13 @@ is_plain_node(Node *node, const Scope *scope)
 		case T_FuncExpr:
 		case T_NullIfExpr:
 		case T_OpExpr:
-		case T_ScalarArrayOpExpr:
 			return !check_functions_in_node(node, is_other_function, NULL);
+		case T_ScalarArrayOpExpr:
+			return pgr_is_in_c(((ScalarArrayOpExpr *) node)->hashfuncid) &&
+				!check_functions_in_node(node, is_other_function, NULL);
+		case T_SQLValueFunction:
+			/* Times and names.  CURRENT_SCHEMA may create the temporary schema. */
+			return ((SQLValueFunction *) node)->op <= SVFOP_CURRENT_CATALOG;
 		case T_RowCompareExpr:
 			foreach_oid(family, ((RowCompareExpr *) node)->opfamilies)
 				if (!pgr_is_inert_family(family))
@@ -184,7 +189,6 @@ is_plain_node(Node *node, const Scope *scope)
 		case T_MinMaxExpr:
 		case T_NullTest:
 		case T_RelabelType:
-		case T_SQLValueFunction:
 			return true;
 		default:
 			return false;
@@ -405,7 +409,8 @@ compare_by(const List *input, int n, const AttrNumber *columns, const Oid *opera
 		TargetEntry *entry = list_nth(input, columns[i] - 1);
 
 		scope->is_plain &= !bms_is_member(columns[i], scope->outer) &&
-			operators[i] < FirstGenbkiObjectId && pgr_is_inert_type(exprType((Node *) entry->expr));
+			operators[i] < FirstGenbkiObjectId && pgr_is_inert_operator(operators[i]) &&
+			pgr_is_inert_type(exprType((Node *) entry->expr));
 	}
 }
 
@@ -474,6 +479,8 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 			COPY_CONDITION(((Hash *) plan)->hashkeys);
 			return false;
 		case T_HashJoin:
+			foreach_oid(operator, ((HashJoin *) plan)->hashoperators)
+				scope->is_plain &= pgr_is_inert_operator(operator);
 			COPY_CONDITION(((HashJoin *) plan)->hashclauses);
 			COPY_CONDITION(((HashJoin *) plan)->hashkeys);
 			COPY_CONDITION(((Join *) plan)->joinqual);

@@ -87,7 +87,9 @@ counted(ExprState *original, PgrRows *rows)
 static bool
 count_tests(PlanState *state, PgrRows *rows)
 {
-	rows->has_sets |= IsA(state, ProjectSetState);
+	/* A function with parameters makes a whole set for each outer row. */
+	rows->has_sets |= IsA(state, ProjectSetState) ||
+		(IsA(state, FunctionScanState) && state->plan->extParam != NULL);
 	state->qual = counted(state->qual, rows);
 	if (IsA(state, NestLoopState) || IsA(state, MergeJoinState) || IsA(state, HashJoinState))
 		((JoinState *) state)->joinqual = counted(((JoinState *) state)->joinqual, rows);

@@ -2,7 +2,7 @@
  * Timers on the clock of leases.  Those of timeout.c go by the time of day, and
  * an error stops them.
  */
-#include "shim.h"
+#include "shim_guess.h"
 
 #include <signal.h>
 #include <time.h>
@@ -77,4 +77,14 @@ pgr_shim_call_every(void (*handler) (void), int milliseconds, ErrorData **edata)
 
 	timer.handler = handler;
 	PGR_GUARD(edata, set_timer(&timer, milliseconds, true));
+}
+
+/* Has a signal handler called once, or with 0 not at all. */
+void
+pgr_set_guess_timer(void (*handler) (void), int milliseconds)
+{
+	static Timer timer;
+
+	timer.handler = handler;
+	set_timer(&timer, milliseconds, false);
 }

@@ -209,11 +209,12 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
     Ok(!before_row(rel, intent, locks)?.is_busy)
 }
 
-/// Called before the keys of a new row are locked. Returns whether the session has asked ahead. It
-/// may see newer rows then.
+/// Called before the keys of a new row are locked. Returns whether the session has asked ahead, and
+/// sees newer rows since.
 pub fn before_new(rel: Handle, new: Tuple) -> Result<bool> {
     let locks = |relation: &Relation| row_locks::of_new_version(rel, relation, None, new);
-    Ok(before_row(rel, Intent::Change, locks)?.has_asked)
+    let seen = shmem::order().shown();
+    Ok(before_row(rel, Intent::Change, locks)?.has_asked && shmem::order().shown() > seen)
 }
 
 /// Runs `body` on the innermost statement, if that is a COPY.
@@ -232,6 +233,7 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
         return Ok(());
     }
     let oid = relation::oid(rel);
+    early::forget_if_set(values::space(oid));
     with_nodes(|nodes| nodes.iter_mut().try_for_each(|node| node.before_value(oid)))?;
     draw_for_copy(oid)
 }

@@ -26,7 +26,10 @@ pub(super) fn ask(
     // The lock of nextval keeps a restart away. If that is not free, nextval waits for it.
     let mut sequences = Vec::new();
     for sequence in wanted {
-        if locks::take_if_free(sequence.0, sys::RowExclusiveLock as i32)? {
+        // A long statement may have come near the end. Its privileges are checked.
+        if locks::take_if_free(sequence.0, sys::RowExclusiveLock as i32)?
+            && sequence::may_draw_ahead(sequence.0, true)?
+        {
             sequences.push(*sequence);
         }
     }

@@ -87,6 +87,9 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     let subtransaction = transaction::current_subtransaction();
     with(|s| {
         s.early.asker.get_or_insert(asker);
+        if s.early.values.iter().all(|values| values.count == 0) && !request.draws.is_empty() {
+            s.early.last_set = with_table(|table| table.head.stocks.last_set());
+        }
         s.early.subtransaction = s.early.subtransaction.max(subtransaction);
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
@@ -152,6 +155,18 @@ pub fn next_value(sequence: Space) -> Option<i64> {
         values.retain(|values| values.count > 0);
         values.iter_mut().find(|v| v.sequence == sequence)?.take()
     })
+}
+
+/// Gives everything back if the sequence may have been set since its early values were drawn.
+pub fn forget_if_set(sequence: Space) {
+    let is_set = with(|s| {
+        let last_set = s.early.last_set;
+        let first = s.early.values.iter().find(|v| v.sequence == sequence);
+        first.is_some_and(|values| with_table(|t| t.head.stocks.may_be_set(values, last_set)))
+    });
+    if is_set {
+        give_back();
+    }
 }
 
 /// Whether there is one.

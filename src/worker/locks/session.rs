@@ -53,6 +53,8 @@ pub(super) struct Session {
 /// What the session has got ahead of its use (`early.rs`). The locks are in the table.
 pub(super) struct Early {
     pub(super) values: Vec<Values>,
+    /// The last setval of any sequence that this member had applied before they were drawn.
+    pub(super) last_set: Gid,
     /// The outermost statement that has asked for some of that.
     pub(super) asker: Option<Asker>,
     /// The innermost subtransaction in which one has.
@@ -181,6 +183,7 @@ thread_local! {
             transaction: Transaction::new(),
             early: Early {
                 values: Vec::new(),
+                last_set: Gid::ZERO,
                 asker: None,
                 subtransaction: 0,
                 generation: 0,

@@ -123,6 +123,13 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
     let renaming = Waiting::begin(&group, renaming, "BEGIN; ALTER TABLE u RENAME TO w");
     run(&mut creating, "COMMIT");
     run(&mut renaming.ends_with("00000"), "COMMIT");
+    // The tables that a query has only measured are free at once.
+    let measure = "BEGIN; CREATE MATERIALIZED VIEW sizes AS SELECT pg_relation_size('w'::text::regclass) FROM holder";
+    let mut measuring = session(&group, 2, measure);
+    group.execute(3, "SET lock_timeout = '60s'; TRUNCATE w");
+    let dropping = Waiting::begin(&group, group.client(3), "DROP TABLE holder");
+    run(&mut measuring, "COMMIT");
+    dropping.ends_with("2BP01");
     group.assert_identical();
 }
 

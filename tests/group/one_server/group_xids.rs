@@ -397,6 +397,18 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
         "true"
     );
 
+    for (sql, end) in [
+        ("SELECT FROM t WHERE id = 2 FOR UPDATE", "COMMIT"),
+        ("DELETE FROM t WHERE id = 2", "ROLLBACK"),
+    ] {
+        run(&mut client, &format!("BEGIN; {sql}"));
+        let id = text(&mut client, "pg_current_xact_id()::xid");
+        let xmax = || text(&mut group.client(2), "SELECT xmax FROM t WHERE id = 2");
+        assert_eq!(xmax(), id, "{sql}");
+        run(&mut client, end);
+        assert_eq!(xmax(), id, "{sql}; {end}");
+    }
+
     run(&mut client, "BEGIN; SELECT pg_current_xact_id()");
     for view in [
         "pg_locks WHERE transactionid",

@@ -52,6 +52,8 @@ fn assert_as_on_one_server(name: &str, init: &str, scripts: &[&[&str]]) {
         assert_eq!(found, wanted);
     }
     assert!(group.row_trips(AWAY) > 0);
+    let log = group.member(AWAY).expect("member").log_tail(10_000);
+    assert!(!log.contains("panic at"), "{log}");
     group.assert_identical();
 }
 
@@ -166,6 +168,45 @@ fn a_guess_leaves_no_trace() {
                 "CREATE TABLE n (i int4)",
             ],
         ],
+    );
+}
+
+#[test]
+fn a_guess_wastes_no_sequence_and_does_no_work_that_the_statement_spares() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY, n int8, v text);
+        INSERT INTO t SELECT i, CASE i WHEN 1 THEN 1 ELSE 1e12 END FROM generate_series(1, 20) i;
+        CREATE TABLE u AS SELECT id FROM t; ANALYZE t, u;
+        CREATE SEQUENCE ring MAXVALUE 1000 CYCLE;
+        CREATE TABLE r (id int4 PRIMARY KEY, n int4 DEFAULT nextval('ring'));
+        
+        CREATE FUNCTION told(i int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql
+            AS $$BEGIN RAISE NOTICE 'hashes %', i; RETURN i; END$$;
+        CREATE OPERATOR === (leftarg = int4, rightarg = int4, function = int4eq, commutator = ===, hashes);
+        CREATE OPERATOR CLASS telling FOR TYPE int4 USING hash AS OPERATOR 1 ===, FUNCTION 1 told(int4);";
+    let sets = "t, LATERAL generate_series(1, n) g";
+    let early_end = [
+        "SET statement_timeout = '100s'; SET enable_indexscan = off",
+        &format!("SELECT id, g FROM {sets} LIMIT 1 FOR UPDATE OF t SKIP LOCKED"),
+        &format!("WITH c AS (SELECT id FROM {sets} FOR UPDATE OF t) SELECT EXISTS (SELECT FROM c)"),
+        // Only the error at its first row spares this one the set of the second.
+        &format!("UPDATE t a SET id = 2 FROM {sets} WHERE a.id = t.id AND g = 1"),
+    ];
+    let sequences = [
+        "COPY r (id) FROM PROGRAM 'seq 300'",
+        "INSERT INTO r (id) SELECT generate_series(301, 900)",
+        "INSERT INTO r (id) SELECT CASE i WHEN 904 THEN 1 ELSE i END FROM generate_series(901, 1201) i",
+        "SELECT nextval('ring'), sum(n) FROM r",
+    ];
+    let functions = [
+        "SET enable_nestloop = off; SET enable_mergejoin = off",
+        "UPDATE t SET v = '' FROM u WHERE t.id === u.id",
+        "SET search_path = pg_temp, public",
+        "UPDATE t SET v = CASE id WHEN 2 THEN left(current_schema, 7) END",
+    ];
+    assert_as_on_one_server(
+        "guesses-bounds",
+        init,
+        &[&early_end, &sequences, &functions],
     );
 }
 
@@ -299,6 +340,33 @@ fn a_trigger_may_wait_for_another_session_that_needs_a_later_row() {
     run(&mut client, "UPDATE t SET v = v + 1");
     let sums = "SELECT sum(v) || ' ' || max(v) FROM t";
     assert_eq!(text(&mut group.client(3), sums), "110 101");
+
+    // Nor do the values that it has drawn ahead change what that session gets, or has set.
+    run(
+        &mut client,
+        &format!(
+            "CREATE TABLE e (id serial, v int4); CREATE TABLE few (id smallserial, v int4);
+             ALTER SEQUENCE few_id_seq MAXVALUE 200;
+             CREATE FUNCTION beside() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+                PERFORM FROM dblink('{home} options=-creplication_consistency=after', TG_ARGV[0]) r(n int8);
+                RETURN NEW; END$$;
+             CREATE TRIGGER b BEFORE INSERT ON e FOR EACH ROW WHEN (NEW.v = 20)
+                EXECUTE FUNCTION beside('SELECT setval(''e_id_seq'', 1000)');
+             CREATE TRIGGER b BEFORE INSERT ON few FOR EACH ROW WHEN (NEW.v = 20)
+                EXECUTE FUNCTION beside('SELECT nextval(''few_id_seq'')')"
+        ),
+    );
+    for (table, wanted) in [("e", "1001 1010"), ("few", "22 31")] {
+        for fill in [
+            format!("COPY {table} (v) FROM PROGRAM 'seq 30'"),
+            format!("INSERT INTO {table} (v) SELECT generate_series(1, 30)"),
+        ] {
+            run(&mut client, &format!("TRUNCATE {table} RESTART IDENTITY"));
+            run(&mut client, &fill);
+            let ids = format!("SELECT min(id) || ' ' || max(id) FROM {table} WHERE v > 20");
+            assert_eq!(text(&mut client, &ids), wanted, "{fill}");
+        }
+    }
     assert!(group.row_trips(AWAY) > 0);
     group.assert_identical();
 }

@@ -90,7 +90,9 @@ fn an_orderly_restart_of_all_members_skips_no_value() {
 
 #[test]
 fn last_value_is_the_last_one_that_a_session_has_got() {
-    let init = "CREATE SEQUENCE s; CREATE TABLE t (id serial); CREATE SEQUENCE unused START 5";
+    let init = "CREATE SEQUENCE s; CREATE TABLE t (id serial); CREATE SEQUENCE unused START 5;
+        CREATE FUNCTION in_worker() RETURNS int8 STABLE PARALLEL SAFE LANGUAGE plpgsql
+            AS 'BEGIN RETURN last_value FROM s; END'";
     let group = three("last-value", init);
     group.keep_locks_on(1);
     let readers = [
@@ -112,6 +114,7 @@ fn last_value_is_the_last_one_that_a_session_has_got() {
         "INSERT INTO t SELECT FROM generate_series(1, 7)",
     );
     for client in &mut clients {
+        assert_eq!(number(client, "in_worker()"), 34);
         assert_eq!(number(client, "SELECT last_value FROM t_id_seq"), 7);
         assert_eq!(
             text(client, "SELECT (last_value, is_called) FROM unused"),

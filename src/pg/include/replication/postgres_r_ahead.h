@@ -5,6 +5,8 @@
 #ifndef POSTGRES_R_AHEAD_H
 #define POSTGRES_R_AHEAD_H
 
+#include <signal.h>
+
 #include "executor/executor.h"
 #include "replication/postgres_r.h"
 
@@ -41,6 +43,19 @@ pgr_query_done(EState *estate)
 {
 	if (unlikely(pgr_looks_ahead))
 		pgr_do_query_done(estate);
+}
+
+/* A guess is running or being rolled back.  It has fired no trigger. */
+extern PGDLLIMPORT bool pgr_is_guessing;
+
+/* It has used up its time.  A signal handler sets this. */
+extern PGDLLIMPORT volatile sig_atomic_t pgr_guess_is_late;
+
+static inline void
+pgr_check_guess(void)
+{
+	if (unlikely(pgr_guess_is_late))
+		elog(ERROR, "the guess takes too long");
 }
 
 /* Round trips to other members, and the time in them. */

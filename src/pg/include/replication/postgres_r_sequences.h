@@ -12,7 +12,7 @@
 
 extern void pgr_do_show_sequence(Relation seqrel, int64 *last_value, bool *is_called);
 
-/* Must a reader ask the group about such a relation?  Parallel workers can't. */
+/* May a reader have to ask the group about such a relation? */
 static inline bool
 pgr_reads_sequence(char relkind)
 {
