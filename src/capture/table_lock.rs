@@ -3,10 +3,10 @@
 use super::relation::FIRST_NORMAL_OID;
 use super::transaction;
 use crate::ids::Gid;
-use crate::pg::backend;
 use crate::pg::guard::Result;
 use crate::pg::relation;
 use crate::pg::transaction::{in_vacuum, local_id};
+use crate::pg::{backend, shmem};
 use crate::process::{channel, left};
 use crate::writeset::hash::KeyHash;
 use crate::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
@@ -126,6 +126,9 @@ pub fn locked(relation: u32, mode: i32, children: bool) -> Result<()> {
 /// definition may refer to the relation.
 pub fn held(relation: u32, mode: i32) -> Result<()> {
     match table_mode::keys(mode) {
+        [] if shmem::board().has_current_edition() => {
+            append(relation, mode, &[table_mode::REFERRER])
+        }
         [] => append(relation, mode, &[table_mode::ROW_LOCKER]),
         keys => append(relation, mode, keys),
     }

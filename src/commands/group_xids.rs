@@ -23,7 +23,7 @@ thread_local! {
 /// What `xmin` or `xmax` shows for an XID. `is_own`: it is one of the current transaction.
 pub fn xmin(xid: u32, is_own: bool) -> Result<u32> {
     let number = match is_own {
-        true => Some(group_xid::number()?),
+        true => Some(group_xid::number_of_own_row()?),
         false => number_of(xid)?,
     };
     Ok(number.map_or(xid, id::xid))

@@ -28,6 +28,8 @@ thread_local! {
     static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
     /// Whether the group may commit the transaction, whatever this process does.
     static IS_SENT: Cell<bool> = const { Cell::new(false) };
+    /// Whether the transaction has shown its number as the `xmin` of a row.
+    static IS_IN_ROWS: Cell<bool> = const { Cell::new(false) };
     /// The local id of the last transaction that has read the group's default, and that default.
     static DEFAULT: Cell<(u32, bool)> = const { Cell::new((0, false)) };
 }
@@ -93,6 +95,12 @@ pub fn number() -> Result<Number> {
     }
 }
 
+/// Likewise, for the `xmin` of a row that the transaction has written.
+pub fn number_of_own_row() -> Result<Number> {
+    IS_IN_ROWS.set(true);
+    number()
+}
+
 fn open() -> Result<Number> {
     transaction::xid()?;
     channel::attach(false);
@@ -105,8 +113,6 @@ fn open() -> Result<Number> {
     let number = LOG.counted_at(shmem::group().id(), gid, after)?;
     let number = number.ok_or_else(errors::closed)?;
     hold(Hold::Exactly(number));
-    // Its XID stays in the `xmax` of rows, however it ends.
-    LOG.assign(&xact_log::own_xids()?, number);
     Ok(number)
 }
 
@@ -180,8 +186,10 @@ pub fn commit_empty() -> Result<()> {
     if barrier::await_own_commit(gid) && matches!(LOG.state(number)?, State::Aborted(_)) {
         return check();
     }
-    // Its subtransactions may have locked rows, or written those of local tables.
-    LOG.assign(&xact_log::own_xids()?, number);
+    // Rows of local tables keep the `xmin` that they have shown.
+    if IS_IN_ROWS.get() {
+        LOG.assign(&xact_log::own_xids()?, number);
+    }
     Ok(())
 }
 
@@ -195,6 +203,7 @@ pub fn ended() {
         ROLLED_BACK.set(opened());
     }
     IS_DECIDED.set(false);
+    IS_IN_ROWS.set(false);
     if HOLD.get() != Hold::Nothing {
         hold(Hold::Nothing);
     }

@@ -26,6 +26,7 @@ use crate::process::wait::{Standing, Wait};
 use crate::process::{left, membership};
 use crate::sequence::{Rule, State, advance};
 use crate::shmem::clock::since_boot;
+use crate::shmem::part::Part;
 use crate::shmem::ranges::{Answer as Granted, Ranges, name};
 use crate::shmem::trips::Purpose;
 use crate::writeset::hash::{KeyHash, What};
@@ -225,8 +226,15 @@ pub fn shown(rel: Handle) -> Result<Option<State>> {
         && Standing::Granting.holds()
         && session::takes_part()
         && has_home(sequence::rule(relation::oid(rel))?.1);
-    let stored = sequence::read(rel)?.state();
-    if !(may_ask && stored.called) {
+    let tuple = sequence::read(rel)?;
+    let stored = tuple.state();
+    // Only a request leaves a tag. A parallel worker can't tell otherwise that its transaction has
+    // restarted the sequence, and left the stock behind.
+    let has_stock = match slot().part() == Some(Part::Parallel) {
+        true => tuple.tag() != 0,
+        false => stored.called,
+    };
+    if !(may_ask && has_stock) {
         return Ok(None);
     }
     channel::attach(false);

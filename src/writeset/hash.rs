@@ -17,6 +17,8 @@ pub enum What {
     Relation,
     /// Locks of the whole relation or of any of its rows.
     Locks,
+    /// The definition of the relation, which a schema change may rely on.
+    Definition,
     /// A row, named by its replica identity.
     Row,
     /// An entry of a unique index. The digest is that of the index's definition.
@@ -57,6 +59,7 @@ impl KeyHash {
             What::Image => (8, 0),
             What::Sequence => (9, 0),
             What::Object => (10, 0),
+            What::Definition => (11, 0),
         };
         KeyHash(kind).add(relation as u64).add(digest)
     }

@@ -70,6 +70,8 @@ pub const COMER: TableKey = (What::Relation, ENTRY, KEY_RELATION);
 pub const UNRANGED: TableKey = (What::Unranged, ENTRY, KEY_RELATION);
 /// Key of a transaction that locks rows.
 pub const ROW_LOCKER: TableKey = (What::Locks, KeyShare, LOCK);
+/// Key of a schema change that has ACCESS SHARE. Releases before 0.5.0 have no key against it.
+pub const REFERRER: TableKey = (What::Definition, KeyShare, LOCK);
 
 const LOCK: u8 = KEY_RELATION | KEY_LOCK_ONLY;
 /// Apply meets the lock only on the locked relation. With ONLY on a partitioned table, that is not
@@ -90,7 +92,12 @@ pub const fn keys(mode: i32) -> &'static [TableKey] {
         SHARE_UPDATE_EXCLUSIVE => &[(What::Locks, NoKeyUpdate, LOCK)],
         SHARE => &[(What::Locks, Share, LOCK), NO_WRITER],
         SHARE_ROW_EXCLUSIVE => &[(What::Locks, NoKeyUpdate, LOCK), NO_WRITER],
-        EXCLUSIVE | ACCESS_EXCLUSIVE => &[(What::Locks, Update, LOCK), NO_WRITER],
+        EXCLUSIVE => &[(What::Locks, Update, LOCK), NO_WRITER],
+        ACCESS_EXCLUSIVE => &[
+            (What::Locks, Update, LOCK),
+            NO_WRITER,
+            (What::Definition, Update, LOCK),
+        ],
         _ => &[],
     }
 }
@@ -182,6 +189,14 @@ mod tests {
                     "{mode} after {first}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn only_access_exclusive_keeps_out_a_referrer() {
+        for (mode, _) in CONFLICTS {
+            let meets = |key: &TableKey| key.0 == REFERRER.0 && key.1.conflicts(REFERRER.1);
+            assert_eq!(keys(mode).iter().any(meets), mode == ACCESS_EXCLUSIVE);
         }
     }
 

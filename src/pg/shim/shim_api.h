@@ -71,7 +71,6 @@ typedef struct PgrNode
 	List	   *tables;			/* the OIDs of its targets */
 	bool		locks_only;
 	bool		skips;			/* SKIP LOCKED */
-	bool		may_stop;		/* its reader may need no further row */
 	bool		has_triggers;	/* such as those of foreign keys */
 	/* What the planner expects of its child. */
 	double		startup_cost;

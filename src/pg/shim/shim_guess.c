@@ -30,6 +30,7 @@
 
 bool		pgr_is_guessing = false;
 volatile sig_atomic_t pgr_guess_is_late = false;
+static bool is_timed = false;
 
 /* The statistics of a relation before a guess has scanned it. */
 typedef struct Scans
@@ -44,11 +45,17 @@ static List *hidden_scans;
 static void
 time_is_up(void)
 {
-	if (pgr_is_guessing)
-	{
-		pgr_guess_is_late = true;
-		InterruptPending = true;
-	}
+	pgr_guess_is_late = true;
+	InterruptPending = true;
+}
+
+/* Starts the clock of the current guess, unless it runs. */
+void
+pgr_limit_guess(void)
+{
+	if (!is_timed)
+		pgr_set_guess_timer(time_is_up, GUESS_TIME);
+	is_timed = true;
 }
 
 static void
@@ -66,7 +73,6 @@ guess_begin(PgrOutside *outside)
 		.progress_command = MyBEEntry->st_progress_command,
 		.progress_target = MyBEEntry->st_progress_command_target,
 	};
-	pgr_set_guess_timer(time_is_up, GUESS_TIME);
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(outside->memory);
 	pgr_is_guessing = true;
@@ -109,8 +115,9 @@ guess_end(const PgrOutside *outside)
 {
 	volatile PgBackendStatus *status = MyBEEntry;
 
-	pgr_set_guess_timer(NULL, 0);
-	pgr_guess_is_late = false;
+	if (is_timed)
+		pgr_set_guess_timer(NULL, 0);
+	is_timed = pgr_guess_is_late = false;
 	for (int i = list_length(hidden_scans) - 1; i >= 0; i--)
 	{
 		Scans	   *scans = list_nth(hidden_scans, i);
@@ -217,11 +224,12 @@ pgr_is_inert_type(Oid type)
 		lookup_type_cache(type < FirstGenbkiObjectId ? type : getBaseType(type),
 						  TYPECACHE_BTREE_OPFAMILY | TYPECACHE_HASH_OPFAMILY);
 
+	if (!pgr_is_inert_family(entry->btree_opf) || !pgr_is_inert_family(entry->hash_opf))
+		return false;
 	switch (entry->typtype)
 	{
 		case TYPTYPE_BASE:
-			return pgr_is_inert_family(entry->btree_opf) && pgr_is_inert_family(entry->hash_opf) &&
-				(!OidIsValid(entry->typelem) || pgr_is_inert_type(entry->typelem));
+			return !OidIsValid(entry->typelem) || pgr_is_inert_type(entry->typelem);
 		case TYPTYPE_ENUM:
 			return true;
 		case TYPTYPE_RANGE:

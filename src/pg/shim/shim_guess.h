@@ -5,6 +5,7 @@
 #include "shim.h"
 
 /* shim_guess.c */
+extern void pgr_limit_guess(void);
 extern void pgr_hide_scans(Relation rel);
 extern bool pgr_is_in_c(Oid function);
 extern bool pgr_is_inert_family(Oid family);

@@ -20,6 +20,7 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/clauses.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrtab.h"
@@ -169,6 +170,8 @@ is_plain_node(Node *node, const Scope *scope)
 			return !check_functions_in_node(node, is_other_function, NULL);
 		case T_ScalarArrayOpExpr:
 			return pgr_is_in_c(((ScalarArrayOpExpr *) node)->hashfuncid) &&
+				(!OidIsValid(((ScalarArrayOpExpr *) node)->negfuncid) ||
+				 is_plain_function(((ScalarArrayOpExpr *) node)->negfuncid)) &&
 				!check_functions_in_node(node, is_other_function, NULL);
 		case T_SQLValueFunction:
 			/* Times and names.  CURRENT_SCHEMA may create the temporary schema. */
@@ -441,7 +444,9 @@ copy_fields(Plan *plan, PlanState *state, Scope *scope)
 				scope->is_plain &= agg->groupingSets == NIL && agg->aggsplit == AGGSPLIT_SIMPLE;
 				compare_by(input, agg->numCols, agg->grpColIdx, agg->grpOperators, scope);
 				/* Aggregates are numbered, so none may be left out. */
-				COPY_CONDITION(plan->targetlist);
+				foreach_node(TargetEntry, entry, plan->targetlist)
+					if (contain_agg_clause((Node *) entry->expr))
+						(void) copy_expression((Node *) entry->expr, scope);
 				return true;
 			}
 		case T_Append:

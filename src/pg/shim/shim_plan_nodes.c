@@ -296,7 +296,6 @@ typedef struct Ancestors
 	List	   *initplans;
 	LimitState *limit;			/* counts exactly the node's rows */
 	bool		may_stop;		/* before the node's last row */
-	bool		is_in_cte;
 	List	  **found;
 } Ancestors;
 
@@ -308,15 +307,6 @@ is_brief_subplan(const PlanState *state, List *subplans)
 		if (subplan->planstate == state)
 			return subplan->subplan->subLinkType != CTE_SUBLINK &&
 				subplan->subplan->subLinkType != ARRAY_SUBLINK && !subplan->subplan->useHashTable;
-	return false;
-}
-
-static bool
-is_cte(const PlanState *state, List *initplans)
-{
-	foreach_node(SubPlanState, subplan, initplans)
-		if (subplan->planstate == state)
-			return subplan->subplan->subLinkType == CTE_SUBLINK;
 	return false;
 }
 
@@ -335,7 +325,6 @@ find_nodes(PlanState *state, Ancestors *above)
 			below.limit = (LimitState *) parent;
 		below.may_stop |= IsA(parent, LimitState) || is_brief_subplan(state, parent->initPlan) ||
 			is_brief_subplan(state, parent->subPlan);
-		below.is_in_cte |= is_cte(state, parent->initPlan);
 	}
 	below.parent = state;
 	below.initplans = list_concat_copy(above->initplans, state->initPlan);
@@ -344,7 +333,7 @@ find_nodes(PlanState *state, Ancestors *above)
 	if (IsA(state, ModifyTableState))
 	{
 		below.limit = NULL;
-		below.may_stop = below.is_in_cte = false;
+		below.may_stop = false;
 	}
 	planstate_tree_walker(state, find_nodes, &below);
 
@@ -356,7 +345,6 @@ find_nodes(PlanState *state, Ancestors *above)
 
 		node.initplans = below.initplans;
 		node.limit = below.limit;
-		node.may_stop = below.is_in_cte && below.limit == NULL;
 		node.startup_cost = child->startup_cost;
 		node.total_cost = child->total_cost;
 		node.rows = child->plan_rows;

@@ -184,6 +184,7 @@ rows_read(PgrRows *rows, HeapTuple *out, int count, int needed, Size room, bool 
 	Size		used = 0;
 	int			n = 0;
 
+	pgr_limit_guess();
 	foreach_ptr(RelationData, rel, rows->relations)
 		pgr_hide_scans(rel);
 	caller = enter(rows);

@@ -143,7 +143,7 @@ pgr_shim_xact_log_read(uint64 at, uint64 *words, Size count, ErrorData **edata)
 /*
  * The buffer of a page that is to be changed, under the exclusive lock of its
  * bank.  A new page goes to its file at once.  So the files tell which pages
- * exist, and only the one writer extends them.
+ * exist.  If the page has no buffer, the caller keeps other writers out.
  */
 static int
 page_to_write(int64 page)
@@ -174,7 +174,17 @@ write_piece(uint64 at, const void *words, Size count, bool is_redo)
 	int			slot;
 
 	LWLockAcquire(lock, LW_EXCLUSIVE);
-	slot = page_to_write(page);
+	if (find_buffer(page) >= 0)
+		slot = page_to_write(page);
+	else
+	{
+		/* Making a page may release the bank, and a second writer would zero it again. */
+		LWLockRelease(lock);
+		LWLockAcquire(CommitTsLock, LW_EXCLUSIVE);
+		LWLockAcquire(lock, LW_EXCLUSIVE);
+		slot = page_to_write(page);
+		LWLockRelease(CommitTsLock);
+	}
 	if (!is_redo)
 	{
 		XLogBeginInsert();

@@ -235,7 +235,7 @@ impl NodeGuess {
         if let Stage::Waiting(trips) = self.stage {
             self.stage = self.next_stage(trips + 1)?;
         }
-        let needed = if self.node.may_stop { 1 } else { self.needed() };
+        let needed = self.needed();
         let Stage::Running(window) = &mut self.stage else {
             return Ok(None);
         };

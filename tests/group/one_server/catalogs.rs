@@ -130,6 +130,17 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
     let dropping = Waiting::begin(&group, group.client(3), "DROP TABLE holder");
     run(&mut measuring, "COMMIT");
     dropping.ends_with("2BP01");
+    // EXCLUSIVE lets readers in, also those that change the schema.
+    let mut viewing = session(
+        &group,
+        2,
+        "BEGIN; CREATE VIEW v AS TABLE w; CREATE TABLE x AS TABLE w",
+    );
+    group.execute(
+        3,
+        "BEGIN; LOCK w IN EXCLUSIVE MODE; INSERT INTO w VALUES (1); COMMIT",
+    );
+    run(&mut viewing, "COMMIT");
     group.assert_identical();
 }
 

@@ -397,17 +397,17 @@ fn a_transaction_knows_its_own_rows_and_locks_by_its_id() {
         "true"
     );
 
-    for (sql, end) in [
-        ("SELECT FROM t WHERE id = 2 FOR UPDATE", "COMMIT"),
-        ("DELETE FROM t WHERE id = 2", "ROLLBACK"),
-    ] {
-        run(&mut client, &format!("BEGIN; {sql}"));
-        let id = text(&mut client, "pg_current_xact_id()::xid");
-        let xmax = || text(&mut group.client(2), "SELECT xmax FROM t WHERE id = 2");
-        assert_eq!(xmax(), id, "{sql}");
-        run(&mut client, end);
-        assert_eq!(xmax(), id, "{sql}; {end}");
-    }
+    // Others of its member find an open transaction by the xmax of its rows.
+    run(
+        &mut client,
+        "BEGIN; SELECT pg_current_xact_id() FROM t WHERE id = 2 FOR UPDATE",
+    );
+    let holder = "SELECT pid FROM pg_stat_activity JOIN t ON backend_xid = t.xmax WHERE id = 2";
+    assert_eq!(
+        text(&mut group.client(2), holder),
+        text(&mut client, "pg_backend_pid()")
+    );
+    run(&mut client, "ROLLBACK");
 
     run(&mut client, "BEGIN; SELECT pg_current_xact_id()");
     for view in [

@@ -182,7 +182,12 @@ fn a_guess_wastes_no_sequence_and_does_no_work_that_the_statement_spares() {
         CREATE FUNCTION told(i int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql
             AS $$BEGIN RAISE NOTICE 'hashes %', i; RETURN i; END$$;
         CREATE OPERATOR === (leftarg = int4, rightarg = int4, function = int4eq, commutator = ===, hashes);
-        CREATE OPERATOR CLASS telling FOR TYPE int4 USING hash AS OPERATOR 1 ===, FUNCTION 1 told(int4);";
+        CREATE OPERATOR CLASS telling FOR TYPE int4 USING hash AS OPERATOR 1 ===, FUNCTION 1 told(int4);
+        CREATE FUNCTION same(a int4, b int4) RETURNS bool IMMUTABLE STRICT LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_advisory_lock(a); RETURN a = b; END';
+        CREATE OPERATOR =?= (leftarg = int4, rightarg = int4, function = same, hashes);
+        CREATE OPERATOR !?= (leftarg = int4, rightarg = int4, function = int4ne, negator = =?=);
+        CREATE OPERATOR CLASS locking FOR TYPE int4 USING hash AS OPERATOR 1 =?=, FUNCTION 1 hashint4(int4);";
     let sets = "t, LATERAL generate_series(1, n) g";
     let early_end = [
         "SET statement_timeout = '100s'; SET enable_indexscan = off",
@@ -200,6 +205,8 @@ fn a_guess_wastes_no_sequence_and_does_no_work_that_the_statement_spares() {
     let functions = [
         "SET enable_nestloop = off; SET enable_mergejoin = off",
         "UPDATE t SET v = '' FROM u WHERE t.id === u.id",
+        "UPDATE t SET id = 20 WHERE id !?= ALL ('{11,12,13,14,15,16,17,18,19}')",
+        "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'",
         "SET search_path = pg_temp, public",
         "UPDATE t SET v = CASE id WHEN 2 THEN left(current_schema, 7) END",
     ];

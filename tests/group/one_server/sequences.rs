@@ -121,6 +121,11 @@ fn last_value_is_the_last_one_that_a_session_has_got() {
             "(5,f)"
         );
     }
-    assert!(number(&mut group.watcher(2), readers[0]) > 34);
+    let stored = number(&mut group.watcher(2), readers[0]);
+    assert!(stored > 34);
+    let up_to_stock = format!("BEGIN; ALTER SEQUENCE s RESTART {stored}; {NEXT}");
+    run(&mut clients[1], &up_to_stock);
+    assert_eq!(number(&mut clients[1], "in_worker()"), stored);
+    run(&mut clients[1], "ROLLBACK");
     group.assert_identical();
 }

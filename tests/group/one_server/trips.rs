@@ -90,6 +90,14 @@ fn a_statement_on_rows_takes_one_round_trip() {
         &[
             ("SELECT FROM users WHERE id = $n", 0),
             ("INSERT INTO events (v) VALUES (1)", 3),
+            (
+                "UPDATE wide SET v = $n WHERE k IN (SELECT unnest('{1,3,5,7,9,11}'::int4[]))",
+                3,
+            ),
+            (
+                "UPDATE wide SET v = $n WHERE k IN (SELECT k FROM wide ORDER BY k LIMIT 10)",
+                3,
+            ),
             ("INSERT INTO events (v) SELECT generate_series(1, 50)", 3),
             (
                 "INSERT INTO users (email) VALUES ('a$n'), ('b$n'), ('c$n') RETURNING id",

@@ -12,7 +12,7 @@
 
 extern void pgr_do_show_sequence(Relation seqrel, int64 *last_value, bool *is_called);
 
-/* May a reader have to ask the group about such a relation? */
+/* Must a reader ask the group?  Parallel workers don't know what their leader has drawn. */
 static inline bool
 pgr_reads_sequence(char relkind)
 {
