@@ -31,7 +31,7 @@ use crate::shmem::ranges::{Answer as Granted, Ranges, name};
 use crate::shmem::trips::Purpose;
 use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::KEY_BLIND;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
 use std::mem::ManuallyDrop;
 use std::time::Instant;
@@ -51,6 +51,8 @@ thread_local! {
     /// replace each other.
     static DEMANDS: RefCell<[Option<(u32, Demand)>; DEMANDS_KEPT]> =
         const { RefCell::new([None; DEMANDS_KEPT]) };
+    /// The start of the last statement that has caught up with the group to read a sequence.
+    static CAUGHT_UP_IN: Cell<i64> = const { Cell::new(-1) };
     /// Sequences for which the transaction has created new storage, even if that was rolled back
     /// since.
     static RESTARTED: ManuallyDrop<RefCell<Vec<u32>>> = const {
@@ -226,23 +228,32 @@ pub fn shown(rel: Handle) -> Result<Option<State>> {
         && Standing::Granting.holds()
         && session::takes_part()
         && has_home(sequence::rule(relation::oid(rel))?.1);
+    match may_ask.then(|| ask_position(rel)).transpose() {
+        // No home can be asked. The tuple is ahead, as that of one server is after a crash.
+        Err(error) if error.sqlstate() == "25006" => Ok(None),
+        found => found.map(Option::flatten),
+    }
+}
+
+fn ask_position(rel: Handle) -> Result<Option<State>> {
+    channel::attach(false);
+    // nextval returns before all members show its request for values.
+    let statement = backend::statement_start();
+    if CAUGHT_UP_IN.get() != statement {
+        barrier::catch_up()?;
+        CAUGHT_UP_IN.set(statement);
+    }
     let tuple = sequence::read(rel)?;
-    let stored = tuple.state();
     // Only a request leaves a tag. A parallel worker can't tell otherwise that its transaction has
     // restarted the sequence, and left the stock behind.
     let has_stock = match slot().part() == Some(Part::Parallel) {
         true => tuple.tag() != 0,
-        false => stored.called,
+        false => tuple.state().called,
     };
-    if !(may_ask && has_stock) {
-        return Ok(None);
-    }
-    channel::attach(false);
-    match position(rel, stored.last) {
-        // No home can be asked. The tuple is ahead, as that of one server is after a crash.
-        Err(error) if error.sqlstate() == "25006" => Ok(None),
-        found => found,
-    }
+    let stored = tuple.state();
+    let found = has_stock.then(|| position(rel, stored.last)).transpose()?;
+    // The caller's copy of the tuple may be older than this one.
+    Ok(found.flatten().or(Some(stored)))
 }
 
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the
