@@ -6,10 +6,10 @@ use crate::support::{
 };
 use postgres::Client;
 
-/// Helpers that have begun to apply something on `big`, which no session of their member has
-/// locked.
-const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks
-     WHERE relation = 'big'::regclass AND mode = 'RowExclusiveLock' AND granted";
+/// Helpers that have begun to apply something on `big`.
+const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+     WHERE relation = 'big'::regclass AND mode = 'RowExclusiveLock' AND granted
+         AND backend_type = 'replication helper'";
 
 /// Begins a large transaction on member 1 with these statements, and waits until the others have
 /// applied a good part of it.
