@@ -17,6 +17,10 @@ fn sqlstate(error: &Error) -> Option<&str> {
     (!code.starts_with("08") && !code.starts_with("57P0")).then_some(code)
 }
 
+fn is_cancel(error: &Error) -> bool {
+    sqlstate(error) == Some(CANCELLED)
+}
+
 fn connect(port: u16) -> Client {
     let mut config = Config::new();
     config
@@ -48,7 +52,16 @@ fn session(port: u16, name: &str, end: Instant, say: &Sender<Line>) {
     let (mut has_committed, mut has_failed) = (false, false);
     while Instant::now() < end || !has_committed || !has_failed {
         number += 1;
-        let outcome = match transaction(&mut client, name, number) {
+        let result = transaction(&mut client, name, number);
+        // As on one server, a cancel may meet BEGIN, ROLLBACK or the start of COMMIT. The block
+        // then stays open, which this driver does not notice.
+        if matches!(&result, Err((is_sent, error)) if !is_sent || is_cancel(error)) {
+            while client
+                .batch_execute("ROLLBACK")
+                .is_err_and(|e| is_cancel(&e))
+            {}
+        }
+        let outcome = match result {
             Ok(()) if number % 5 == 0 => "failed",
             Ok(()) => "committed",
             Err((true, error)) if matches!(sqlstate(&error), None | Some(UNKNOWN)) => "unknown",
@@ -62,7 +75,7 @@ fn session(port: u16, name: &str, end: Instant, say: &Sender<Line>) {
             Err(error) if sqlstate(&error) != Some(CANCELLED) => {
                 tell(
                     number,
-                    &format!("wrong: the session does not go on: {error}"),
+                    &format!("wrong: the session does not go on: {error:?}"),
                 );
             }
             _ => {}
