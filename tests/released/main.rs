@@ -109,9 +109,10 @@ const RELEASE_0_4_0: Release = Release {
 fn what_0_1_0_stored_opens_and_goes_on() {
     let release = &RELEASE_0_1_0;
     let group = open(release, &support::bin_dir());
-    has_all_rows(&group, release);
+    // The indexes had other OIDs on each member. The transaction that creates the views mends that,
+    // and readers of those tables give way to it.
     creates_later_views(&group);
-    // The indexes had other OIDs on each member.
+    has_all_rows(&group, release);
     group.assert_identical();
     refuses_index_oids(&group);
     // Now they are the same everywhere.

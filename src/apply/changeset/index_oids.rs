@@ -4,6 +4,7 @@
 //! OID on the member that ran REINDEX CONCURRENTLY. So the group settles the OIDs once, when all
 //! members have been upgraded (`member/helpers/system_views.rs`).
 
+use crate::apply::current::set_relation;
 use crate::member::helpers::system_views;
 use crate::pg::guard::{Result, internal};
 use crate::pg::schema::{self, Object};
@@ -58,6 +59,7 @@ pub(super) fn adopt(list: &[u8]) -> Result<()> {
     }
     // Sessions that use the indexes must give way.
     for table in &tables {
+        set_relation(*table);
         let object = Object {
             class: sys::RelationRelationId,
             oid: *table,
