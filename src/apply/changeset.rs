@@ -5,7 +5,6 @@ pub(super) mod index_oids;
 use super::applier::Applier;
 use super::current::set_relation;
 use super::mailbox::Request;
-use super::new_version::Update;
 use super::read_ahead::Window;
 use super::row_change::{Change, Run};
 use super::rows::NewRow;
@@ -17,7 +16,7 @@ use crate::capture::message::{
 use crate::certifier::pins;
 use crate::changeset::compress::Opened;
 use crate::changeset::decode::Changeset;
-use crate::changeset::entry::{Entries, Entry, SequenceChange};
+use crate::changeset::entry::{Entries, Entry, SequenceChange, Update};
 use crate::changeset::error::DecodeError;
 use crate::changeset::fragment::{self, Counted};
 use crate::changeset::header::Header;
@@ -27,7 +26,8 @@ use crate::ids::{Gid, Oid};
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
-use crate::pg::{large_object, notify, transaction};
+use crate::pg::large_object::{self, METADATA};
+use crate::pg::{notify, transaction};
 use crate::worker::roles;
 use crate::xact_log::message::PREFIX as GROUP_XIDS;
 
@@ -141,19 +141,9 @@ impl<'c> EntryApplier<'c> {
                         self.insert(applier)?;
                     }
                 }
-                Entry::Update {
-                    identity,
-                    changed,
-                    new,
-                    indexes,
-                } => {
+                Entry::Update(update) => {
                     self.insert(applier)?;
-                    self.updates.push(Update {
-                        identity,
-                        changed,
-                        new,
-                        indexes,
-                    });
+                    self.updates.push(update);
                     if self.updates.len() == BATCH_ROWS {
                         self.update(applier)?;
                     }
@@ -189,10 +179,9 @@ impl<'c> EntryApplier<'c> {
         }
         let (memory, relation) = (applier.memory, self.relation);
         match entry {
-            Entry::Insert(..)
-            | Entry::Update { .. }
-            | Entry::Fragments(_)
-            | Entry::ReplOrigin(_) => Ok(()),
+            Entry::Insert(..) | Entry::Update(_) | Entry::Fragments(_) | Entry::ReplOrigin(_) => {
+                Ok(())
+            }
             Entry::Relation {
                 oid,
                 fingerprint,
@@ -237,7 +226,7 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == INDEX_OIDS => {
                 // No index may be open that gets another OID.
                 applier.tables.replace_files()?;
-                beside_rows(memory, relation, || index_oids::adopt(content))?;
+                beside_rows(memory, 0, relation, || index_oids::adopt(content))?;
                 applier.catch_up()
             }
             Entry::Message { prefix, content } if prefix == CHECKS => {
@@ -245,11 +234,13 @@ impl<'c> EntryApplier<'c> {
             }
             Entry::Message { prefix, content } if prefix == DATABASES => {
                 let (header, _) = position.ok_or_else(|| internal("a message has no GID"))?;
-                beside_rows(memory, relation, || databases::handle(content, header))
+                beside_rows(memory, 0, relation, || databases::handle(content, header))
             }
             Entry::Message { prefix, content } if prefix == FAILOVER_SLOTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
-                beside_rows(memory, relation, || failover::handle(content, header, gid))
+                beside_rows(memory, 0, relation, || {
+                    failover::handle(content, header, gid)
+                })
             }
             Entry::Message { prefix, content } if prefix == EXPORTS => {
                 let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
@@ -264,11 +255,13 @@ impl<'c> EntryApplier<'c> {
             }
             Entry::Message { prefix, content } => transaction::emit_message(prefix, content),
             Entry::LargeObject { oid, owner, acl } => {
-                beside_rows(memory, relation, || large_object::set(oid.0, owner, acl))?;
+                beside_rows(memory, METADATA, relation, || {
+                    large_object::set(oid.0, owner, acl)
+                })?;
                 applier.catch_up()
             }
             Entry::LargeObjectGone(oid) => {
-                beside_rows(memory, relation, || large_object::gone(oid.0))?;
+                beside_rows(memory, METADATA, relation, || large_object::gone(oid.0))?;
                 applier.catch_up()
             }
             Entry::Sequence { oid, change } => {
@@ -334,9 +327,15 @@ fn may_change_database(entry: &Entry<'_>) -> bool {
     }
 }
 
-/// Changes a large object between changes of rows, in working memory that was reset.
-fn beside_rows(memory: &Context, relation: u32, f: impl FnOnce() -> Result<()>) -> Result<()> {
-    set_relation(large_object::METADATA);
+/// Does other work between changes of the rows of `relation`, in working memory that was reset. The
+/// work concerns the table `concerned`, or none in particular (0); a session in its way is told so.
+fn beside_rows(
+    memory: &Context,
+    concerned: u32,
+    relation: u32,
+    f: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    set_relation(concerned);
     memory.reset();
     memory.within(f)?;
     set_relation(relation);

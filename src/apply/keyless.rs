@@ -6,10 +6,10 @@
 //! value. A run ends before a change of a row that the run itself may produce.
 
 use super::applier::Applier;
-use super::new_version::Update;
 use super::row_change::{Change, Run};
 use super::rows::{TRIES_MAX, missing, moved};
 use super::tables::Table;
+use crate::changeset::entry::Update;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Outcome};
 use crate::pg::relation::Tuple;

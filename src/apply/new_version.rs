@@ -1,7 +1,7 @@
 //! Forms the new version of a row from the old one and the columns that an update brings.
 
 use super::tables::Table;
-use crate::changeset::entry::IndexEntries;
+use crate::changeset::entry::Update;
 use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
@@ -9,19 +9,6 @@ use crate::pg::tuple::{self, Row, TupleBuffer, check};
 use crate::pg::{heap, shmem, sys, transaction};
 use crate::row::layout::{self, Attr, Attrs, Span};
 use crate::row::tuple::{Bitmap, TupleBytes};
-
-/// An update of a row.
-#[derive(Clone, Copy)]
-pub struct Update<'c> {
-    /// Identity of the old row.
-    pub identity: TupleBytes<'c>,
-    /// The columns that change.
-    pub changed: Bitmap<'c>,
-    /// Their new values. The other columns are null.
-    pub new: TupleBytes<'c>,
-    /// Computed index entries of the new version, if they came with it.
-    pub indexes: Option<IndexEntries<'c>>,
-}
 
 /// The columns that a group of updates changes.
 #[derive(Default)]

@@ -113,12 +113,7 @@ impl Window {
                 } => table = (oid.0, Some(fingerprint)),
                 Entry::Insert(row, _) => add(Change::Insert(row)),
                 Entry::Batch(rows) => rows.take(CHANGES_MAX).map(Change::Insert).for_each(add),
-                Entry::Update {
-                    identity,
-                    changed,
-                    new,
-                    ..
-                } => add(Change::Update(identity, changed, new)),
+                Entry::Update(u) => add(Change::Update(u.identity, u.changed, u.new)),
                 Entry::Delete(identity) | Entry::Leave(identity) => add(Change::Delete(identity)),
                 Entry::ReplOrigin(_) => {}
                 _ => return,

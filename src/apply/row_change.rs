@@ -1,6 +1,6 @@
 //! Changes of existing rows, as they wait to be applied.
 
-use super::new_version::Update;
+use crate::changeset::entry::Update;
 use crate::row::tuple::TupleBytes;
 use std::collections::HashSet;
 

@@ -202,13 +202,8 @@ impl Applier<'_> {
                 if has_triggers {
                     self.fire(oid, When::Before, event)?;
                 }
-                let (_, outcome) = self.replace(
-                    oid,
-                    &mut [tid],
-                    &[tuple],
-                    &[update.indexes],
-                    &columns.changed,
-                )?;
+                let (_, outcome) =
+                    self.replace(oid, &mut [tid], &[tuple], &[*update], &columns.changed)?;
                 (outcome, event)
             }
         };

@@ -11,11 +11,11 @@ mod temporary_schema;
 mod unlogged;
 
 use super::applier::Applier;
-use super::new_version::Update;
 use super::set_aside::{self, Failed};
 use super::{current, postponed};
 use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
+use crate::changeset::entry::Update;
 use crate::changeset::schema::SchemaStep;
 use crate::ids::MemberId;
 use crate::limits::INDEX_BUILD_PAGES_MAX;

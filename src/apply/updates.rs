@@ -3,13 +3,13 @@
 
 use super::applier::Applier;
 use super::index_entries::insert_index_entries;
-use super::new_version::{Columns, Update};
+use super::new_version::Columns;
 use super::row_change::{Change, Run};
 use super::rows::{TRIES_MAX, hash, moved};
 use super::tables::BATCH_BYTES;
 use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
-use crate::changeset::entry::IndexEntries;
+use crate::changeset::entry::Update;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Indexes, Outcome, PerRow};
 use crate::pg::relation::Tuple;
@@ -96,8 +96,7 @@ impl Applier<'_> {
             new.push(tuple);
         }
         heap::slot_clear(self.tables.get(oid)?.found)?;
-        let indexes: PerRow<_> = updates[..new.len()].iter().map(|u| u.indexes).collect();
-        let (done, outcome) = self.replace(oid, &mut old, &new, &indexes, &columns.changed)?;
+        let (done, outcome) = self.replace(oid, &mut old, &new, updates, &columns.changed)?;
         for hash in &hashes[..done] {
             row_hashes::replaced(oid, *hash);
         }
@@ -109,31 +108,32 @@ impl Applier<'_> {
         Ok(done)
     }
 
-    /// Replaces the rows at `old` by `new`, in order, in the heap and the indexes. `indexes` has
-    /// the computed entries of the new rows. Returns how many rows were replaced, and `Done` or the
+    /// Replaces the rows at `old` by `new`, in order, in the heap and the indexes. `updates`
+    /// begins with their entries. Returns how many rows were replaced, and `Done` or the
     /// reason why the next one was not.
     pub(super) fn replace(
         &mut self,
         oid: u32,
         old: &mut [sys::ItemPointerData],
         new: &[Tuple],
-        indexes: &[Option<IndexEntries<'_>>],
+        updates: &[Update<'_>],
         changed: &[bool],
     ) -> Result<(usize, Outcome)> {
         let table = self.tables.get_with_slots(oid, new.len())?;
         let cid = transaction::command_id()?;
-        let updated = heap::update_many(table.handle, old, new, cid)?;
+        let is_exclusive = |row: usize| updates[row].is_exclusive;
+        let updated = heap::update_many(table.handle, old, new, is_exclusive, cid)?;
         let done = updated.indexes.len();
         self.written |= done > 0;
         // Insert the index entries before the snapshot shows the new rows, and so before anybody
         // looks for them.
         let (table, sorted) = self.tables.with_sorted(oid);
         for which in [Indexes::All, Indexes::Summarizing] {
-            let these = updated.indexes.iter().zip(new.iter().zip(indexes));
+            let these = updated.indexes.iter().zip(new.iter().zip(updates));
             let mut rows = PerRow::new();
-            for (_, (tuple, indexes)) in these.filter(|(w, _)| **w == which) {
+            for (_, (tuple, update)) in these.filter(|(w, _)| **w == which) {
                 heap::slot_store(table.slots[rows.len()], *tuple)?;
-                rows.push(*indexes);
+                rows.push(update.indexes);
             }
             if !rows.is_empty() {
                 insert_index_entries((table, sorted), &rows, which, Some(changed))?;

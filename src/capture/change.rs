@@ -11,14 +11,14 @@ use super::{
     subscription, table_lock, trigger,
 };
 use crate::changeset::LockMode;
-use crate::changeset::entry::IndexEntries;
+use crate::changeset::entry::{IndexEntries, Update};
 use crate::coordinator::message::feature;
 use crate::ids::Oid;
 use crate::locks::key::Mode;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::tuple::Row;
+use crate::pg::tuple::{self, Row};
 use crate::pg::{backend, heap, shmem, sys};
 use crate::process::left;
 use crate::row::layout::{self, Span, Writer};
@@ -290,6 +290,9 @@ fn update_row(
     if relation.oid == sys::SharedDependRelationId {
         schema::replaces(rel, old)?;
     }
+    let is_exclusive = key_intact
+        && tuple::is_locked_exclusively(old)
+        && shmem::group().all_have(feature::EXCLUSIVE_UPDATES);
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
     s.compare(old_row.data, new_row.data);
@@ -382,12 +385,14 @@ fn update_row(
         data: s.row.data(),
     };
     count(relation, &old_row, [identity.data, values.data])?;
-    let (changed, indexes) = (Bitmap(&s.changed_bits), is.as_ref());
-    let indexes = indexes.and_then(|c| self::indexes(c, &mut s.indexes));
-    transaction::entries(relation, |b| match &indexes {
-        Some(indexes) => b.update_indexed(&identity, changed, &values, indexes),
-        None => b.update(&identity, changed, &values),
-    })?;
+    let update = Update {
+        identity,
+        changed: Bitmap(&s.changed_bits),
+        new: values,
+        indexes: is.as_ref().and_then(|c| indexes(c, &mut s.indexes)),
+        is_exclusive,
+    };
+    transaction::entries(relation, |b| b.update(&update))?;
     for computed in [was, is].into_iter().flatten() {
         computed.free()?;
     }

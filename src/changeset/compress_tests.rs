@@ -3,7 +3,7 @@
 use super::compress::{BLOCK_BYTES, can_be_blocks, compress, decompress};
 use super::decode::Changeset;
 use super::encode::Builder;
-use super::entry::TruncateOptions;
+use super::entry::{TruncateOptions, Update};
 use super::error::DecodeError;
 use super::fragment::{
     Counted, FRAGMENT_HEADER_BYTES, FragmentHead, FragmentsOf, fragment_header, open,
@@ -30,7 +30,7 @@ fn rows(data: &[u8], count: u64) -> Builder<Vec<u8>> {
     for row_data in &rows {
         let whole = row(3, None, row_data);
         b.insert(&whole).expect("room");
-        b.update(&row(1, None, data), Bitmap(&[0b101]), &whole)
+        b.update(&Update::plain(row(1, None, data), Bitmap(&[0b101]), whole))
             .expect("room");
         b.delete(&whole).expect("room");
         b.leave(&row(2, Some(&[1]), row_data)).expect("room");

@@ -3,11 +3,12 @@
 use super::compress::compress;
 use super::decode::open_blocks;
 use super::entry::{
-    ENTRY_BATCH, ENTRY_DELETE, ENTRY_FRAGMENTS, ENTRY_INDEXED_INSERT, ENTRY_INDEXED_UPDATE,
-    ENTRY_INSERT, ENTRY_LARGE_OBJECT, ENTRY_LEAVE, ENTRY_MESSAGE, ENTRY_NOTIFY, ENTRY_RELATION,
-    ENTRY_REPLORIGIN, ENTRY_SCHEMA, ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_TRUNCATE_WITH,
-    ENTRY_UPDATE, GONE, IndexEntries, ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange,
-    TruncateOptions, WITH_ACL, WITHOUT_ACL,
+    ENTRY_BATCH, ENTRY_DELETE, ENTRY_EXCLUSIVE_INDEXED_UPDATE, ENTRY_EXCLUSIVE_UPDATE,
+    ENTRY_FRAGMENTS, ENTRY_INDEXED_INSERT, ENTRY_INDEXED_UPDATE, ENTRY_INSERT, ENTRY_LARGE_OBJECT,
+    ENTRY_LEAVE, ENTRY_MESSAGE, ENTRY_NOTIFY, ENTRY_RELATION, ENTRY_REPLORIGIN, ENTRY_SCHEMA,
+    ENTRY_SEQUENCE, ENTRY_TRUNCATE, ENTRY_TRUNCATE_WITH, ENTRY_UPDATE, GONE, IndexEntries,
+    ReplOrigin, SEQUENCE_SET, SEQUENCE_TAKE, SequenceChange, TruncateOptions, Update, WITH_ACL,
+    WITHOUT_ACL,
 };
 use super::fragment::{Counted, FragmentHead, FragmentsOf};
 use super::header::{CHECKSUM, HEADER_BYTES_MAX, Header, HeaderBytes};
@@ -16,7 +17,7 @@ use super::sink::{Full, Sink, copy_from};
 use super::sink_writer::SinkWriter;
 use crate::ids::Oid;
 use crate::limits::{CHANGESET_BYTES_MAX, FRAGMENT_BYTES, FRAGMENT_PART_BYTES, KEYS_EXACT_MAX};
-use crate::row::tuple::{Bitmap, TupleBytes, bitmap_bytes};
+use crate::row::tuple::{TupleBytes, bitmap_bytes};
 use crate::writeset::key::{BEFORE_FIRST, KEY_BLIND, KEY_FLAGS, KEY_READ, KEY_RELATION, Key, Keys};
 use crate::writeset::table_mode::Coarse;
 use crate::writeset::varint::{self, VARINT_BYTES_MAX};
@@ -269,36 +270,15 @@ impl<S: Sink> Builder<S> {
         })
     }
 
-    /// Adds a changed row: its old replica identity, the changed columns and their new values.
-    ///
-    /// `new` has all attributes of the relation. The unchanged ones are null.
-    pub fn update(
-        &mut self,
-        identity: &TupleBytes<'_>,
-        changed: Bitmap<'_>,
-        new: &TupleBytes<'_>,
-    ) -> Result<(), Full> {
-        self.update_with(identity, changed, new, None)
-    }
-
-    /// Adds a changed row with its new values for indexes.
-    pub fn update_indexed(
-        &mut self,
-        identity: &TupleBytes<'_>,
-        changed: Bitmap<'_>,
-        new: &TupleBytes<'_>,
-        indexes: &IndexEntries<'_>,
-    ) -> Result<(), Full> {
-        self.update_with(identity, changed, new, Some(indexes))
-    }
-
-    fn update_with(
-        &mut self,
-        identity: &TupleBytes<'_>,
-        changed: Bitmap<'_>,
-        new: &TupleBytes<'_>,
-        indexes: Option<&IndexEntries<'_>>,
-    ) -> Result<(), Full> {
+    /// Adds a changed row.
+    pub fn update(&mut self, update: &Update<'_>) -> Result<(), Full> {
+        let Update {
+            identity,
+            changed,
+            new,
+            indexes,
+            is_exclusive,
+        } = update;
         let natts = self.natts();
         assert_eq!(new.natts, natts, "all attributes of the relation");
         assert_eq!(
@@ -306,10 +286,11 @@ impl<S: Sink> Builder<S> {
             bitmap_bytes(natts),
             "a bit for each attribute"
         );
-        let kind = if indexes.is_some() {
-            ENTRY_INDEXED_UPDATE
-        } else {
-            ENTRY_UPDATE
+        let kind = match (indexes, is_exclusive) {
+            (None, false) => ENTRY_UPDATE,
+            (Some(_), false) => ENTRY_INDEXED_UPDATE,
+            (None, true) => ENTRY_EXCLUSIVE_UPDATE,
+            (Some(_), true) => ENTRY_EXCLUSIVE_INDEXED_UPDATE,
         };
         self.entry(kind, |pen| {
             if let Some(indexes) = indexes {
@@ -317,7 +298,7 @@ impl<S: Sink> Builder<S> {
             }
             pen.tuple(identity, natts)?;
             pen.put(changed.0)?;
-            pen.changed_tuple(new, changed)
+            pen.changed_tuple(new, *changed)
         })
     }
 
@@ -777,7 +758,12 @@ impl<S: Sink> Builder<S> {
                 self.entries_count += 1;
                 let is_row = matches!(
                     kind,
-                    ENTRY_RELATION..=ENTRY_LEAVE | ENTRY_INDEXED_INSERT | ENTRY_INDEXED_UPDATE
+                    ENTRY_RELATION
+                        ..=ENTRY_LEAVE
+                            | ENTRY_INDEXED_INSERT
+                            | ENTRY_INDEXED_UPDATE
+                            | ENTRY_EXCLUSIVE_UPDATE
+                            | ENTRY_EXCLUSIVE_INDEXED_UPDATE
                 );
                 self.has_others |= !is_row;
             }

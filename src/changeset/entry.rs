@@ -54,6 +54,10 @@ pub const ENTRY_INDEXED_UPDATE: u8 = 15;
 pub const ENTRY_MESSAGE: u8 = 16;
 /// Kind of an entry: truncated relations, with at least one of the [`TruncateOptions`].
 pub const ENTRY_TRUNCATE_WITH: u8 = 17;
+/// Kind of an entry: [`ENTRY_UPDATE`] of a row that was locked FOR UPDATE.
+pub const ENTRY_EXCLUSIVE_UPDATE: u8 = 18;
+/// Kind of an entry: [`ENTRY_INDEXED_UPDATE`] of a row that was locked FOR UPDATE.
+pub const ENTRY_EXCLUSIVE_INDEXED_UPDATE: u8 = 19;
 
 /// Options of a TRUNCATE, for logical decoding. Their effects are in the changeset anyway.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -87,6 +91,36 @@ pub struct IndexEntries<'a> {
     pub values: TupleBytes<'a>,
 }
 
+/// An update of a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Update<'a> {
+    /// Replica identity of the old row.
+    pub identity: TupleBytes<'a>,
+    /// The changed columns.
+    pub changed: Bitmap<'a>,
+    /// Their new values. It has all attributes of the relation, and the others are null.
+    pub new: TupleBytes<'a>,
+    /// Values of the new tuple for indexes.
+    pub indexes: Option<IndexEntries<'a>>,
+    /// No key changes, but the transaction had locked the row FOR UPDATE. The old version keeps
+    /// that mode, so FOR KEY SHARE goes on to the new one, as after a change of a key.
+    pub is_exclusive: bool,
+}
+
+impl<'a> Update<'a> {
+    /// An update without values for indexes, of a row that was not locked FOR UPDATE.
+    #[must_use]
+    pub fn plain(identity: TupleBytes<'a>, changed: Bitmap<'a>, new: TupleBytes<'a>) -> Self {
+        Update {
+            identity,
+            changed,
+            new,
+            indexes: None,
+            is_exclusive: false,
+        }
+    }
+}
+
 /// The low bits of a tuple's length are flags.
 pub(super) const TUPLE_SHIFT: u32 = 2;
 /// The tuple has a null bitmap.
@@ -111,16 +145,7 @@ pub enum Entry<'a> {
     /// A new row.
     Insert(TupleBytes<'a>, Option<IndexEntries<'a>>),
     /// A changed row.
-    Update {
-        /// Replica identity of the old row.
-        identity: TupleBytes<'a>,
-        /// The changed columns.
-        changed: Bitmap<'a>,
-        /// Values of the changed columns. All others are null here.
-        new: TupleBytes<'a>,
-        /// Values of the new tuple for indexes.
-        indexes: Option<IndexEntries<'a>>,
-    },
+    Update(Update<'a>),
     /// A deleted row, by its replica identity.
     Delete(TupleBytes<'a>),
     /// Many new rows.
@@ -179,7 +204,7 @@ impl Entry<'_> {
             Entry::Relation { .. }
                 | Entry::Insert(..)
                 | Entry::Batch(_)
-                | Entry::Update { .. }
+                | Entry::Update(_)
                 | Entry::Delete(_)
                 | Entry::Leave(_)
         )
@@ -310,10 +335,12 @@ impl<'a> Cursor<'a> {
                 let indexes = Some(self.index_entries()?);
                 Entry::Insert(self.tuple(natts)?, indexes)
             }
-            ENTRY_UPDATE => self.update(natts, None)?,
-            ENTRY_INDEXED_UPDATE => {
+            ENTRY_UPDATE | ENTRY_EXCLUSIVE_UPDATE => {
+                self.update(natts, None, kind == ENTRY_EXCLUSIVE_UPDATE)?
+            }
+            ENTRY_INDEXED_UPDATE | ENTRY_EXCLUSIVE_INDEXED_UPDATE => {
                 let indexes = Some(self.index_entries()?);
-                self.update(natts, indexes)?
+                self.update(natts, indexes, kind == ENTRY_EXCLUSIVE_INDEXED_UPDATE)?
             }
             ENTRY_DELETE => Entry::Delete(self.tuple(natts)?),
             ENTRY_BATCH => {
@@ -335,15 +362,21 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    fn update(&mut self, natts: u16, indexes: Option<IndexEntries<'a>>) -> Option<Entry<'a>> {
+    fn update(
+        &mut self,
+        natts: u16,
+        indexes: Option<IndexEntries<'a>>,
+        is_exclusive: bool,
+    ) -> Option<Entry<'a>> {
         let identity = self.tuple(natts)?;
         let changed = self.take(bitmap_bytes(natts))?;
-        Some(Entry::Update {
+        Some(Entry::Update(Update {
             identity,
             changed: Bitmap(changed),
             new: self.changed_tuple(natts, changed)?,
             indexes,
-        })
+            is_exclusive,
+        }))
     }
 
     fn index_entries(&mut self) -> Option<IndexEntries<'a>> {
@@ -505,7 +538,7 @@ impl<'a> Iterator for Entries<'a> {
             self.natts = Some(natts);
         }
         self.failed = entry.is_none();
-        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_TRUNCATE_WITH) {
+        let error = if matches!(kind, ENTRY_RELATION..=ENTRY_EXCLUSIVE_INDEXED_UPDATE) {
             DecodeError::Entry(at)
         } else {
             DecodeError::Kind(kind, at)

@@ -1,7 +1,7 @@
 use super::decode::Changeset;
 use super::encode::Builder;
 use super::entry::TruncateOptions;
-use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange};
+use super::entry::{Entry, IndexEntries, ReplOrigin, SequenceChange, Update};
 use super::error::DecodeError;
 use super::header::{CHECKSUM, FLAG_LOCAL_EFFECTS, Header};
 use super::outline::Outline;
@@ -67,18 +67,7 @@ pub(super) fn rebuilt(c: &Changeset<'_>) -> Vec<u8> {
             } => b.relation(oid, fingerprint, natts),
             Entry::Insert(row, None) => b.insert(&row),
             Entry::Insert(row, Some(indexes)) => b.insert_indexed(&row, &indexes),
-            Entry::Update {
-                identity,
-                changed,
-                new,
-                indexes: None,
-            } => b.update(&identity, changed, &new),
-            Entry::Update {
-                identity,
-                changed,
-                new,
-                indexes: Some(indexes),
-            } => b.update_indexed(&identity, changed, &new, &indexes),
+            Entry::Update(update) => b.update(&update),
             Entry::Delete(identity) => b.delete(&identity),
             Entry::Batch(rows) => b.batch(rows),
             Entry::Leave(identity) => b.leave(&identity),
@@ -189,11 +178,11 @@ pub(super) fn example() -> Vec<u8> {
     b.relation(Oid(16390), 0xfeed_beef, 3).expect("room");
     b.insert(&row(3, None, b"\x01\0\0\0\x09abc")).expect("room");
     b.relation(Oid(16400), 0xdead, 2).expect("room");
-    b.update(
-        &row(1, None, b"\x05\0\0\0"),
+    b.update(&Update::plain(
+        row(1, None, b"\x05\0\0\0"),
         Bitmap(&[0b10]),
-        &row(2, Some(&[0b10]), b"\x0bnew!"),
-    )
+        row(2, Some(&[0b10]), b"\x0bnew!"),
+    ))
     .expect("room");
     b.relation(Oid(16390), 0xfeed_beef, 3).expect("room");
     b.delete(&row(1, None, b"\x07\0\0\0")).expect("room");
@@ -255,14 +244,35 @@ fn indexed() -> Vec<u8> {
         &indexes(None, b"\x01\x09ABC"),
     )
     .expect("room");
-    b.update_indexed(
-        &row(1, None, b"\x05\0\0\0"),
-        Bitmap(&[0b10]),
-        &row(3, Some(&[0b10]), b"\x0bnew!"),
-        &indexes(Some(&[0b10]), b"\x0bNEW!"),
-    )
+    let new = row(3, Some(&[0b10]), b"\x0bnew!");
+    b.update(&Update {
+        indexes: Some(indexes(Some(&[0b10]), b"\x0bNEW!")),
+        ..Update::plain(row(1, None, b"\x05\0\0\0"), Bitmap(&[0b10]), new)
+    })
     .expect("room");
     whole(b)
+}
+
+#[test]
+fn an_update_says_whether_its_row_was_locked_for_update() {
+    let values = row(1, None, b"v");
+    for indexes in [None, Some(IndexEntries { digest: 7, values })] {
+        for is_exclusive in [false, true] {
+            let plain = Update::plain(row(1, None, b"id"), Bitmap(&[1]), values);
+            let update = Update {
+                indexes,
+                is_exclusive,
+                ..plain
+            };
+            let mut b = Builder::new(Vec::new(), Vec::new());
+            b.relation(Oid(1), 2, 1).expect("room");
+            b.update(&update).expect("room");
+            let bytes = whole(b);
+            let c = Changeset::parse(&bytes).expect("whole");
+            let opened = c.open().expect("whole");
+            assert_eq!(opened.entries().last(), Some(Ok(Entry::Update(update))));
+        }
+    }
 }
 
 #[test]
@@ -271,7 +281,7 @@ fn what_rows_have_in_indexes_is_said_with_them() {
     let c = Changeset::parse(&bytes).expect("whole");
     let opened = c.open().expect("whole");
     let said = opened.entries().filter_map(|e| match e.expect("whole") {
-        Entry::Insert(_, indexes) | Entry::Update { indexes, .. } => indexes,
+        Entry::Insert(_, indexes) | Entry::Update(Update { indexes, .. }) => indexes,
         _ => None,
     });
     let said: Vec<_> = said.map(|i| (i.digest, i.values.data.to_vec())).collect();
@@ -566,12 +576,13 @@ fn what_was_built_is_read_back() {
         entries[1],
         Entry::Insert(row(3, None, b"\x01\0\0\0\x09abc"), None)
     );
-    let Entry::Update {
+    let Entry::Update(Update {
         identity,
         changed,
         new,
         indexes: None,
-    } = entries[3]
+        is_exclusive: false,
+    }) = entries[3]
     else {
         panic!("{:?}", entries[3])
     };
@@ -737,7 +748,7 @@ fn half_an_entry_stays_when_memory_ends() {
         if b.relation(Oid(1), 2, 9).is_ok() {
             entries += 1;
             entries += u32::from(b.insert(&rows()[0]).is_ok());
-            let update = b.update(&rows()[1], Bitmap(&[3, 0]), &rows()[0]);
+            let update = b.update(&Update::plain(rows()[1], Bitmap(&[3, 0]), rows()[0]));
             entries += u32::from(update.is_ok());
             entries += u32::from(b.batch(rows().into_iter()).is_ok());
             entries += u32::from(b.truncate(&[5, 6, 7], TruncateOptions::default()).is_ok());
@@ -833,7 +844,7 @@ proptest! {
                     let n = natts(relation);
                     let (bits, others) = (vec![0xa5; bitmap_bytes(n)], vec![0x24; bitmap_bytes(n)]);
                     let bitmap = [None, Some(&bits[..]), Some(&others[..])][usize::from(how)];
-                    b.update(&row(1, None, b"id"), Bitmap(&bits), &row(n, bitmap, &d)).unwrap();
+                    b.update(&Update::plain(row(1, None, b"id"), Bitmap(&bits), row(n, bitmap, &d))).unwrap();
                     rows.push((relation, [&d, bitmap.unwrap_or(&[]), &bits].concat()));
                 }
                 Step::Batch(all) => {
@@ -878,7 +889,7 @@ proptest! {
             match entry.unwrap() {
                 Entry::Relation { oid, .. } => current = oid.0,
                 Entry::Insert(t, _) | Entry::Delete(t) | Entry::Leave(t) => seen.push((current, t.data.to_vec())),
-                Entry::Update { new, changed, .. } => {
+                Entry::Update(Update { new, changed, .. }) => {
                     prop_assert_eq!(new.natts, natts(current));
                     seen.push((current, [new.data, new.bitmap.unwrap_or(&[]), changed.0].concat()));
                 }
@@ -1057,12 +1068,16 @@ fn an_update_whose_new_row_has_the_bitmap_of_what_changed_does_not_say_it_twice(
         let mut b = Builder::new(Vec::new(), Vec::new());
         b.relation(Oid(1), 2, 9).expect("room");
         let new = row(9, bitmap, b"new");
-        b.update(&row(9, Some(&[1, 0]), b"id"), Bitmap(&[6, 0]), &new)
-            .expect("room");
+        b.update(&Update::plain(
+            row(9, Some(&[1, 0]), b"id"),
+            Bitmap(&[6, 0]),
+            new,
+        ))
+        .expect("room");
         let bytes = whole(b);
         let c = Changeset::parse(&bytes).expect("whole");
         let opened = c.open().expect("whole");
-        let Some(Ok(Entry::Update { new: read, .. })) = opened.entries().last() else {
+        let Some(Ok(Entry::Update(Update { new: read, .. }))) = opened.entries().last() else {
             panic!("no update")
         };
         assert_eq!(read, new);

@@ -160,6 +160,8 @@ pub mod feature {
     pub const ALL_SETTINGS: u8 = RISING_TIMES;
     /// Members that tell each other which processes use slots.
     pub const SLOT_CONSUMERS: u8 = RISING_TIMES;
+    /// Updates that say whether their row was locked FOR UPDATE.
+    pub const EXCLUSIVE_UPDATES: u8 = RISING_TIMES;
     /// Newest feature of this release.
     pub const ALL: u8 = RISING_TIMES;
 }

@@ -285,11 +285,13 @@ pub struct Updated {
 }
 
 /// Replaces the rows at `old` by `new`, in order. Waits for transactions that have them locked.
-/// Allocates in the current memory context.
+/// `is_exclusive` says which of them take the lock of a changed key in any case. Allocates in the
+/// current memory context.
 pub fn update_many(
     rel: Handle,
     old: &mut [sys::ItemPointerData],
     new: &[Tuple],
+    is_exclusive: impl Fn(usize) -> bool,
     cid: u32,
 ) -> Result<Updated> {
     assert_eq!(old.len(), new.len());
@@ -297,11 +299,12 @@ pub fn update_many(
         indexes: PerRow::new(),
         outcome: Outcome::Done,
     };
-    for (tid, tuple) in old.iter_mut().zip(new) {
-        let mut indexes = sys::TU_None;
+    for (row, (tid, tuple)) in old.iter_mut().zip(new).enumerate() {
+        let (exclusive, mut indexes) = (is_exclusive(row), sys::TU_None);
         // SAFETY: a tuple of this relation in writable memory.
         updated.outcome = outcome(guard::call(sys::TM_Ok, |result, e| unsafe {
-            sys::pgr_shim_heap_update(rel.raw(), tid, tuple.0, cid, &raw mut indexes, result, e)
+            let indexes = &raw mut indexes;
+            sys::pgr_shim_heap_update(rel.raw(), tid, tuple.0, cid, exclusive, indexes, result, e)
         })?)?;
         if updated.outcome != Outcome::Done {
             break;

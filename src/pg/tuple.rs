@@ -60,6 +60,14 @@ pub fn row<'a>(tuple: Tuple) -> Row<'a> {
     }
 }
 
+/// Whether a replaced tuple was locked FOR UPDATE, or a key of it has changed. The process that has
+/// replaced it needs no lock on the page: no locker that comes later changes the answer.
+#[must_use]
+pub fn is_locked_exclusively(old: Tuple) -> bool {
+    // SAFETY: t_data points at the header of a tuple of the heap.
+    u32::from(unsafe { (*(*old.0).t_data).t_infomask2 }) & sys::HEAP_KEYS_UPDATED != 0
+}
+
 /// What a frozen tuple has in its field `xmin`. `None` for any other.
 #[must_use]
 pub fn frozen_xmin(tuple: Tuple) -> Option<u32> {

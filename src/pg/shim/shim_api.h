@@ -353,7 +353,8 @@ extern int	pgr_shim_heap_insert(Relation rel, HeapTuple tuple, CommandId cid, Er
 extern int	pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n, CommandId cid,
 									   ErrorData **edata);
 extern int	pgr_shim_heap_update(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid,
-								 TU_UpdateIndexes *indexes, TM_Result *result, ErrorData **edata);
+								 bool is_exclusive, TU_UpdateIndexes *indexes, TM_Result *result,
+								 ErrorData **edata);
 extern int	pgr_shim_heap_delete(Relation rel, ItemPointer tid, CommandId cid, bool leaves,
 								 TM_Result *result, ErrorData **edata);
 extern int	pgr_shim_modify_tuple(HeapTuple tuple, Relation rel, Datum *values, bool *nulls,

@@ -414,15 +414,35 @@ pgr_shim_heap_multi_insert(Relation rel, TupleTableSlot **slots, int n,
 	GUARD(heap_multi_insert(rel, slots, n, cid, 0, NULL));
 }
 
-int
-pgr_shim_heap_update(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid,
-					 TU_UpdateIndexes *indexes, TM_Result *result, ErrorData **edata)
+bool		pgr_updates_exclusively = false;
+
+static TM_Result
+update_row(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid, bool is_exclusive,
+		   TU_UpdateIndexes *indexes)
 {
 	TM_FailureData failure;
 	LockTupleMode mode;
+	TM_Result	result;
 
-	GUARD(*result = heap_update(rel, old, tuple, cid, InvalidSnapshot, true, &failure, &mode,
-								indexes));
+	pgr_updates_exclusively = is_exclusive;
+	PG_TRY();
+	{
+		result = heap_update(rel, old, tuple, cid, InvalidSnapshot, true, &failure, &mode, indexes);
+	}
+	PG_FINALLY();
+	{
+		pgr_updates_exclusively = false;
+	}
+	PG_END_TRY();
+	return result;
+}
+
+int
+pgr_shim_heap_update(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid,
+					 bool is_exclusive, TU_UpdateIndexes *indexes, TM_Result *result,
+					 ErrorData **edata)
+{
+	GUARD(*result = update_row(rel, old, tuple, cid, is_exclusive, indexes));
 }
 
 int

@@ -5,7 +5,7 @@ use postgres_r::changeset::compress::Opened;
 use postgres_r::changeset::decode::Changeset;
 use postgres_r::changeset::encode::Builder;
 use postgres_r::changeset::entry::{
-    Entry, IndexEntries, ReplOrigin, SequenceChange, TruncateOptions,
+    Entry, IndexEntries, ReplOrigin, SequenceChange, TruncateOptions, Update,
 };
 use postgres_r::changeset::error::DecodeError;
 use postgres_r::changeset::fragment::{
@@ -158,15 +158,7 @@ fn add(builder: &mut Plain, entry: Entry<'_>) -> Result<(), Full> {
         } => builder.relation(oid, fingerprint, natts),
         Entry::Insert(row, None) => builder.insert(&row),
         Entry::Insert(row, Some(indexes)) => builder.insert_indexed(&row, &indexes),
-        Entry::Update {
-            identity,
-            changed,
-            new,
-            indexes,
-        } => match indexes {
-            None => builder.update(&identity, changed, &new),
-            Some(indexes) => builder.update_indexed(&identity, changed, &new, &indexes),
-        },
+        Entry::Update(update) => builder.update(&update),
         Entry::Delete(identity) => builder.delete(&identity),
         Entry::Batch(rows) => builder.batch(rows),
         Entry::Leave(identity) => builder.leave(&identity),
@@ -264,8 +256,17 @@ fn rows(builder: &mut Plain) -> Result<(), Full> {
     builder.relation(TABLE, 0xfeed, 3)?;
     builder.insert(&whole)?;
     builder.insert_indexed(&whole, &indexes)?;
-    builder.update(&identity, changed, &new)?;
-    builder.update_indexed(&identity, changed, &new, &indexes)?;
+    for indexes in [None, Some(indexes)] {
+        for is_exclusive in [false, true] {
+            builder.update(&Update {
+                identity,
+                changed,
+                new,
+                indexes,
+                is_exclusive,
+            })?;
+        }
+    }
     builder.delete(&identity)?;
     builder.leave(&identity)?;
     builder.batch([whole, new].into_iter())

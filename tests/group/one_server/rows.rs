@@ -1,6 +1,6 @@
 //! Rows and keys.
 
-use super::{TABLE, Waiting, code, everywhere, number, run, session, three};
+use super::{TABLE, Waiting, code, everywhere, number, run, session, text, three};
 use crate::support::{group_with, options};
 
 const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
@@ -44,6 +44,57 @@ fn a_session_waits_for_a_row_of_another_member_and_then_sees_its_new_version() {
     drop(first);
     let mut second = waiting.ends_with("00000");
     assert_eq!(number(&mut second, "SELECT v FROM t WHERE id = 2"), 7);
+    group.assert_identical();
+}
+
+#[test]
+fn for_key_share_goes_on_to_the_new_version_of_a_row_that_was_locked_for_update() {
+    let tables = format!(
+        "{TABLE} CREATE TABLE indexed (LIKE t INCLUDING ALL); CREATE INDEX ON indexed (abs(v));
+         INSERT INTO indexed SELECT * FROM t"
+    );
+    let group = three("exclusive-updates", &tables);
+    for table in ["t", "indexed"] {
+        for (id, (holder, waiter)) in (1..).zip([(1, 2), (2, 1), (2, 3), (2, 2)]) {
+            let row = format!("{table} WHERE id = {id}");
+            let mut first = session(
+                &group,
+                holder,
+                &format!("BEGIN; SELECT FROM {row} FOR UPDATE"),
+            );
+            let read = format!(
+                "SELECT set_config('test.v', v::text, false) FROM (SELECT v FROM {row} FOR KEY SHARE) s"
+            );
+            let waiting = Waiting::begin(&group, group.client(waiter), &read);
+            let repeatable = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {read}");
+            let repeatable = Waiting::begin(&group, group.client(waiter), &repeatable);
+            run(
+                &mut first,
+                &format!("UPDATE {table} SET v = 7 WHERE id = {id}; COMMIT"),
+            );
+            assert_eq!(
+                text(&mut waiting.ends_with("00000"), "current_setting('test.v')"),
+                "7"
+            );
+            repeatable.ends_with("40001");
+        }
+        // After a weaker lock, or one that was rolled back, the old version will do.
+        for lock in ["FOR NO KEY UPDATE", "FOR UPDATE; ROLLBACK TO s"] {
+            let begin = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM {table}");
+            let mut reader = session(&group, 3, &begin);
+            let row = format!("{table} WHERE id = 9");
+            let update = format!("UPDATE {table} SET v = v + 1 WHERE id = 9");
+            session(
+                &group,
+                2,
+                &format!("BEGIN; SAVEPOINT s; SELECT FROM {row} {lock}; {update}; COMMIT"),
+            );
+            run(
+                &mut reader,
+                &format!("SELECT FROM {row} FOR KEY SHARE; COMMIT"),
+            );
+        }
+    }
     group.assert_identical();
 }
 

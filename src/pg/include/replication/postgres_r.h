@@ -306,6 +306,9 @@ pgr_capture_update(Relation rel, HeapTuple oldtup, HeapTuple stored,
 		pgr_do_capture_update(rel, oldtup, stored, original, key_intact);
 }
 
+/* A helper's update takes the lock of a changed key, because its origin had that lock. */
+extern PGDLLIMPORT bool pgr_updates_exclusively;
+
 /* "moved": the row goes to another partition. */
 static inline void
 pgr_capture_delete(Relation rel, HeapTuple oldtup, bool moved)
