@@ -144,8 +144,8 @@ pub const COPIES_MAX: usize = 4;
 /// Replicated databases beside the first one.
 pub const DATABASES_MAX: usize = 10_000;
 
-/// Row locks of a prepared transaction that sessions of other members can wait for. Each takes an
-/// entry of PostgreSQL's lock table, which has 64 for a transaction by default.
+/// Row locks of a prepared transaction that take an entry of PostgreSQL's lock table, which has 64
+/// for a transaction by default. Sessions learn of further ones from the coordinator.
 pub const PREPARED_ROW_LOCKS_MAX: usize = 48;
 
 /// How long the keys of a transaction stay pinned while it commits on foreign servers.

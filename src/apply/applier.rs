@@ -114,6 +114,7 @@ impl<'t> Applier<'t> {
             self.finish_schema()?;
         }
         self.tables.rest()?;
+        self.tables.count_changes();
         self.tables.settle_files()
     }
 

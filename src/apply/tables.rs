@@ -144,6 +144,8 @@ pub struct Tables {
     pub sorted: SortedEntries,
     /// Number of the current transaction.
     transaction: u64,
+    /// The tables that it has locked.
+    locked: Vec<u32>,
     /// Whether the current transaction has given relations new files.
     new_files: bool,
     changes_seen: u64,
@@ -167,6 +169,7 @@ impl Tables {
             open: BTreeMap::new(),
             sorted: SortedEntries::new()?,
             transaction: 0,
+            locked: Vec::new(),
             new_files: false,
             changes_seen: CHANGES.get(),
         })
@@ -181,6 +184,7 @@ impl Tables {
     /// closes some.
     pub fn begin(&mut self) -> Result<()> {
         self.transaction += 1;
+        self.locked.clear();
         self.new_files = false;
         if self.open.len() <= KEPT_MAX {
             return Ok(());
@@ -212,6 +216,12 @@ impl Tables {
         }
     }
 
+    /// Tells sessions which tables the transaction has changed. It has all its index entries.
+    pub fn count_changes(&self) {
+        let changes = &shmem::applied().table_changes;
+        self.locked.iter().for_each(|table| changes.add(*table));
+    }
+
     /// Returns the table, open and locked until the end of the transaction.
     pub fn get(&mut self, oid: u32) -> Result<&mut Table> {
         // Taking a lock processes invalidations. So the definition is examined after that.
@@ -221,6 +231,7 @@ impl Tables {
             .is_none_or(|k| k.table.locked_in != self.transaction)
         {
             relation::lock(oid, sys::RowExclusiveLock as i32)?;
+            self.locked.push(oid);
             // As in ExecOpenIndices(): who gives an index another file may lock only the index.
             let indexes = self
                 .open

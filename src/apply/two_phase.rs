@@ -71,7 +71,7 @@ pub(super) fn conclude(request: &Request, changeset: &Changeset<'_>) -> Result<b
             name, owner, locks, ..
         }) => {
             await_turn(request.gid)?;
-            prepare::keep_only(&locks)?;
+            prepare::keep_only(&locks, request.gid)?;
             let owner = roles::find(&c_string(&owner)?)?.unwrap_or(BOOTSTRAP_SUPERUSER);
             PREPARING.set((changeset.header().commit_ts, owner));
             let sums = row_hashes::sums();

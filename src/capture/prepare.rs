@@ -11,20 +11,24 @@ use super::relation::FIRST_NORMAL_OID;
 use super::transaction::{self, Extent};
 use super::{serializable, table_lock};
 use crate::changeset::Key;
+use crate::ids::Gid;
 use crate::limits::PREPARED_ROW_LOCKS_MAX;
 use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
-use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase};
+use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase, victim};
 use crate::process::{membership, refused};
+use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION};
-use crate::writeset::table_mode::{ACCESS_SHARE, ROW_EXCLUSIVE, ROW_SHARE};
+use crate::writeset::table_mode::{ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, ROW_SHARE, SHARE};
 use std::collections::BTreeSet;
 
 /// The last field of the advisory lock that stands for a row which a prepared transaction has
 /// locked and not written. Helpers know no such row, but only its key.
 const LOCKED_ROW: u16 = 9800;
+/// The same for the lock by which sessions wait for a prepared transaction whose GID they know.
+const PREPARED_GID: u16 = 9802;
 
 /// Lists the locks that all members are to hold for the transaction, and adds keys for those of
 /// relations. Refuses what helpers can't prepare.
@@ -79,14 +83,56 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             Mode::of_row(key.mode),
         )
     };
-    let rows: BTreeSet<Lock> = transaction::keys()
-        .0
-        .iter()
-        .filter(is_locked_row)
-        .map(of_row)
-        .collect();
-    listed.extend(rows.into_iter().take(PREPARED_ROW_LOCKS_MAX));
+    let (keys, coarse) = transaction::keys();
+    let rows: BTreeSet<Lock> = keys.iter().filter(is_locked_row).map(of_row).collect();
+    let mut rows = rows.into_iter();
+    listed.extend(rows.by_ref().take(PREPARED_ROW_LOCKS_MAX));
+    let with_more: BTreeSet<u32> = rows.map(|row| row.key.space.0).chain(coarse).collect();
+    listed.extend(
+        with_more
+            .into_iter()
+            .map(|table| unlisted(table, Mode::KeyShare)),
+    );
     Ok(listed)
+}
+
+/// The lock that those prepared transactions share which hold more of a table than they list.
+fn unlisted(table: u32, mode: Mode) -> Lock {
+    let id = KeyHash::new(table, What::Locks).finish();
+    Lock::new(Space(table, membership::number()), id, mode)
+}
+
+/// Whether a prepared transaction holds more of a table than it has listed.
+pub fn has_unlisted(table: u32) -> Result<bool> {
+    // A session that asked for the lock could keep the next prepared transaction from getting it.
+    let lock = unlisted(table, Mode::Update);
+    match (two_phase::has_any() && lock.key.space.is_relation()).then(|| tagged(lock)) {
+        Some(Some((tag, mode))) => Ok(victim::blockers(&tag, mode)?.prepared),
+        _ => Ok(false),
+    }
+}
+
+fn tag_of_gid(gid: Gid) -> sys::LOCKTAG {
+    sys::LOCKTAG {
+        locktag_field1: 0,
+        locktag_field2: (gid.0 >> 32) as u32,
+        locktag_field3: gid.0 as u32,
+        locktag_field4: PREPARED_GID,
+        locktag_type: sys::LOCKTAG_ADVISORY as u8,
+        locktag_lockmethodid: sys::USER_LOCKMETHOD as u8,
+    }
+}
+
+/// Whether the transaction that was prepared at this visible GID is still open here. False for one
+/// that an earlier release has prepared.
+pub fn is_open(gid: Gid) -> Result<bool> {
+    Ok(victim::blockers(&tag_of_gid(gid), SHARE)?.prepared)
+}
+
+/// Waits for its end.
+pub fn await_end(gid: Gid) -> Result<()> {
+    two_phase::take_lock(&tag_of_gid(gid), SHARE, true)?;
+    two_phase::release_lock(&tag_of_gid(gid), SHARE)
 }
 
 fn has_new_storage(oid: u32) -> Result<bool> {
@@ -118,7 +164,8 @@ fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
 
 /// Leaves the transaction with the listed locks, and those of this member's own tables if it is a
 /// session's. Called at its turn.
-pub fn keep_only(listed: &[Lock]) -> Result<()> {
+pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
+    two_phase::take_lock(&tag_of_gid(gid), EXCLUSIVE, false)?;
     let mut kept = BTreeSet::new();
     for lock in listed {
         let Some((tag, mode)) = tagged(*lock) else {

@@ -106,9 +106,9 @@ pub fn bytes() -> usize {
     with(|state| state.builder.as_ref().map_or(0, ChainBuilder::total_bytes))
 }
 
-/// The keys that the changeset would have if it ended now, and whether some stand for whole
-/// relations.
-pub fn keys() -> (Vec<Key>, bool) {
+/// The keys that the changeset would have if it ended now, and the relations for all of whose rows
+/// one key stands.
+pub fn keys() -> (Vec<Key>, Vec<u32>) {
     let (mut keys, coarse) = with(|state| {
         state
             .builder
@@ -122,7 +122,7 @@ pub fn keys() -> (Vec<Key>, bool) {
             .flat_map(|(relation, coarse)| table_mode::coarse(*relation, coarse)),
     );
     keys.extend(serializable::keys());
-    (keys, !coarse.is_empty())
+    (keys, coarse.into_iter().map(|c| c.0).collect())
 }
 
 /// Number of keys so far.

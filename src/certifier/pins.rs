@@ -251,6 +251,24 @@ impl Pins {
         step == Some(&Step::Use {}) && self.committing(header, header.xid).is_some()
     }
 
+    /// The lowest GID above `after` at which a transaction was prepared that has written or locked
+    /// this key, in conflict with `mode`.
+    #[must_use]
+    pub fn next_holder(&self, hash: u64, mode: LockMode, after: Gid) -> Option<Gid> {
+        let is_in_way = |pinned: &Pinned| {
+            let from = pinned.pins.partition_point(|pin| pin.hash < hash);
+            let mut same = pinned.pins[from..]
+                .iter()
+                .take_while(|pin| pin.hash == hash);
+            matches!(pinned.holder, Holder::Prepared { .. })
+                && same.any(|pin| pin.flags & KEY_READ == 0 && pin.mode.conflicts(mode))
+        };
+        let mut later = self.holders.range(after.next()..);
+        later
+            .find(|(_, pinned)| is_in_way(pinned))
+            .map(|(gid, _)| *gid)
+    }
+
     /// GIDs of the commits on foreign servers that [`Pins::unpin`] can end, in ascending order.
     pub fn foreign_commits(&self) -> impl Iterator<Item = Gid> {
         self.committing

@@ -5,14 +5,15 @@
 //! these only if *all* transactions in the key's window had the group's locks up to their GIDs. The
 //! total order tells that, in [`Directory::uncovered`]. `certifier/README.md` lists the cases.
 
-use super::event::{Effect, GroupParameters};
+use super::event::{Effect, GroupParameters, Outcome};
+use super::in_flight::Ticket;
 use super::replicated::Replicated;
 use super::step::Coordinator;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{Refusal, Step};
-use crate::changeset::Key;
 use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, Header};
-use crate::ids::Gid;
+use crate::changeset::{Key, LockMode};
+use crate::ids::{Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
 use crate::writeset::key::{KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
@@ -105,6 +106,27 @@ impl Replicated {
 }
 
 impl Coordinator {
+    /// Answers a session that asks for a prepared transaction in its way.
+    pub(super) fn tell_holder(
+        &mut self,
+        who: Ticket,
+        (hash, mode): (u64, LockMode),
+        after: Gid,
+        out: &mut Vec<Effect>,
+    ) {
+        let outcome = match self.replicated.pins.next_holder(hash, mode, after) {
+            Some(gid) => Outcome::Conflict {
+                relation: 0,
+                gid,
+                origin: MemberId::default(),
+            },
+            None => Outcome::BarrierReached {
+                gid: self.replicated.last_gid(),
+            },
+        };
+        self.verdict(Some(who), outcome, out);
+    }
+
     /// Tells the lock manager of the directory, if that has another version than `before`.
     pub(super) fn show_directory(&self, before: u64, out: &mut Vec<Effect>) {
         let directory = &self.replicated.directory;

@@ -3,6 +3,7 @@
 use super::message::{Capabilities, Relations, Role};
 use super::open_transactions::{Bounds, OpenStats};
 use crate::certifier::pins::Refusal;
+use crate::changeset::LockMode;
 use crate::gcs::{self, Chunks, MemberInfo, Refused, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
@@ -195,6 +196,18 @@ pub enum Event {
         ticket: u64,
         /// OID of the relation.
         relation: u32,
+    },
+    /// A session asks for a prepared transaction that holds a key. The answer is
+    /// [`Outcome::Conflict`] with its GID, or [`Outcome::BarrierReached`] with the last GID.
+    NextHolder {
+        /// Process slot of the session.
+        worker: u32,
+        /// Number of the wait; no multicast has the same.
+        ticket: u64,
+        /// The key, and the mode in which the session wants it.
+        key: (u64, LockMode),
+        /// Only transactions with a higher GID count.
+        after: Gid,
     },
     /// A helper has started and is free.
     HelperReady {

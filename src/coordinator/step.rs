@@ -239,6 +239,12 @@ impl Coordinator {
                 ticket,
                 relation,
             } => self.await_free((worker, ticket), relation, out),
+            Event::NextHolder {
+                worker,
+                ticket,
+                key,
+                after,
+            } => self.tell_holder((worker, ticket), key, after, out),
             Event::HelperReady { helper } => self.dispatch.ready(helper),
             Event::HelperApplied { helper, gid } => {
                 let applied = self.dispatch.applied(helper, gid);
@@ -526,6 +532,7 @@ impl Coordinator {
             | Event::OrderBarrier { worker, ticket }
             | Event::Reserve { worker, ticket, .. }
             | Event::AwaitFree { worker, ticket, .. }
+            | Event::NextHolder { worker, ticket, .. }
             | Event::AwaitVisibleEverywhere { worker, ticket, .. } => {
                 self.verdict(Some((worker, ticket)), Outcome::NotPrimary, out);
             }

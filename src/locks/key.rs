@@ -186,6 +186,17 @@ impl Mode {
         Mode::ALL[mode as usize]
     }
 
+    /// The mode in which a writeset has the key of a row that is locked in this one.
+    #[must_use]
+    pub const fn of_writeset(self) -> LockMode {
+        match self {
+            Mode::KeyShare => LockMode::KeyShare,
+            Mode::RowShared => LockMode::Share,
+            Mode::NoKeyUpdate | Mode::NoKeyWrite => LockMode::NoKeyUpdate,
+            _ => LockMode::Update,
+        }
+    }
+
     /// The mode of the lock manager that stands for this one, as in `tupleLockExtraInfo`.
     #[must_use]
     pub const fn of_tuple(self) -> Mode {

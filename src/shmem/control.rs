@@ -20,6 +20,7 @@ use super::row_hashes::RowHashes;
 use super::search_hints::SearchHints;
 use super::swap::SwapRequest;
 use super::sync::{AtomicU32, AtomicU64, Ordering};
+use super::table_changes::TableChanges;
 use super::table_sync::Copying;
 use super::template_copies::TemplateCopies;
 use super::trips::Trips;
@@ -245,6 +246,8 @@ pub struct Applied {
     pub failover: FailoverSlots,
     /// When a helper last began a transaction of another member, in µs.
     pub applied_at: AtomicU64,
+    /// The tables that helpers have changed.
+    pub table_changes: TableChanges,
     /// Triggers that are fired while changes are applied.
     pub firing: Firing,
     /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.

@@ -29,6 +29,7 @@ pub mod search_hints;
 pub mod slot_no;
 pub mod swap;
 mod sync;
+pub mod table_changes;
 pub mod table_sync;
 pub mod template_copies;
 pub mod trips;

@@ -1,6 +1,7 @@
 //! Barriers in the total order, and the wait until this member shows a GID.
 
 use super::errors::closed;
+use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
@@ -78,6 +79,36 @@ pub(super) fn ask_unless(
     }
     let look = || Ok(answer(wanted).or_else(|| gives_up().then_some(None)));
     Ok(wait.while_member(Standing::Online).find(look)?.flatten())
+}
+
+/// The lowest GID above `after` at which a transaction was prepared that holds a key in conflict
+/// with `mode`. This member shows it then. If there is none, it shows the ends of all that held the
+/// key. Without a group, there is none.
+pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Option<Gid>> {
+    let wanted = next_wait();
+    if !send(ToCoordinator::NextHolder {
+        ticket: wanted,
+        hash,
+        mode,
+        after,
+    }) {
+        return Ok(None);
+    }
+    let look = || {
+        let answer = channel::find(|message| match message {
+            ToWorker::Conflict { ticket, gid, .. } if ticket == wanted => Some((gid, true)),
+            ToWorker::BarrierReached { ticket, gid } if ticket == wanted => Some((gid, false)),
+            ToWorker::NotPrimary { ticket } if ticket == wanted => Some((Gid::ZERO, false)),
+            _ => None,
+        });
+        Ok(answer.or_else(|| (!channel::has_coordinator()).then_some((Gid::ZERO, false))))
+    };
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY);
+    let (gid, is_holder) = wait
+        .while_member(Standing::Online)
+        .find(look)?
+        .unwrap_or_default();
+    Ok((await_visible(gid)? && is_holder).then_some(gid))
 }
 
 fn send(question: ToCoordinator) -> bool {

@@ -119,10 +119,14 @@ pub(super) fn certify(
     }
     let coarse = large::complete(&mut pending)?;
     group_locks::deputies::check_builds()?;
+    let relations = pending.builder.relations();
     let claim = match claimed {
         Some(claim) => claim,
-        None => last_locks(&coarse)?,
+        None => last_locks(&relations, &coarse)?,
     };
+    for key in group_locks::turns::last_keys() {
+        pending.add_key(key)?;
+    }
     let local_effects = pending.local_effects || transaction::used_temporary_objects();
     let _held = backend::HeldInterrupts::new();
     let about_xid = group_xid::message();
@@ -130,7 +134,7 @@ pub(super) fn certify(
     let flags = flag(has_step, FLAG_PINS)
         | flag(local_effects, FLAG_LOCAL_EFFECTS)
         | flag(about_xid.is_some(), FLAG_GROUP_XID);
-    let sent = multicast(pending, flags, replorigin.as_ref(), claim)?;
+    let sent = multicast((pending, relations), flags, replorigin.as_ref(), claim)?;
     let Commit { gid, time } = wait_verdict(&sent)?;
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
@@ -158,9 +162,10 @@ pub(super) fn certify(
     })
 }
 
-/// Takes the locks or the reservation for a changeset that has keys of these whole relations.
-fn last_locks(coarse: &[u32]) -> Result<Option<Claim>> {
-    let claim = group_locks::commit::before_multicast(!coarse.is_empty(), fresh::is_awaited())?;
+/// Takes the locks or the reservation for a changeset with keys of these `relations`. For those in
+/// `coarse`, one key stands for all rows.
+fn last_locks(relations: &[u32], coarse: &[u32]) -> Result<Option<Claim>> {
+    let claim = group_locks::commit::before_multicast(relations, coarse, fresh::is_awaited())?;
     if claim.is_none()
         && let Some(gid) = fairness::ask_for(coarse)?
     {
@@ -217,7 +222,7 @@ pub(super) struct Sent {
 }
 
 fn multicast(
-    pending: Pending,
+    (pending, relations): (Pending, Relations),
     mut flags: u16,
     replorigin: Option<&CurrentOrigin>,
     claim: Option<Claim>,
@@ -252,7 +257,6 @@ fn multicast(
     singleton::check()?;
     group_xid::check()?;
     let (incarnation, xid) = (header.incarnation.0, header.xid);
-    let relations = pending.builder.relations();
     let changeset = finish(pending.builder, header)?;
     send(changeset, claim)?;
     count_sent(changeset.len);

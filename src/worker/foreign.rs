@@ -61,11 +61,13 @@ pub fn hold() -> Result<()> {
     }
     serializable::check_grouped()?;
     fragments::settle()?;
-    let (mut keys, is_coarse) = captured::keys();
+    let (mut keys, coarse) = captured::keys();
     keys.extend(group_xid::opened().map(group_xid::key));
-    let claim = locks::commit::before_multicast(is_coarse, fresh::is_awaited())?;
+    let relations = captured::relations();
+    let claim = locks::commit::before_multicast(&relations, &coarse, fresh::is_awaited())?;
+    keys.extend(locks::turns::last_keys());
     // Helpers may need the locks that have no keys.
-    prepare::give_back(&captured::relations())?;
+    prepare::give_back(&relations)?;
     let xid = transaction::xid()?;
     SENT.set(Some(xid));
     let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;

@@ -87,7 +87,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
     let (user, listed) = (
         two_phase::user(),
-        [prepare::list_locks()?, advisory, locks::turns()].concat(),
+        [prepare::list_locks()?, advisory, locks::turns::locks()].concat(),
     );
     // Its id must stay open after its turn.
     if group_xid::is_on() {
@@ -121,7 +121,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     if !certified.wait_turn(true) {
         return Ok(Turn::Replaced);
     }
-    match prepare::keep_only(&listed)
+    match prepare::keep_only(&listed, certified.gid)
         .and_then(|()| failover::label(transaction::xid()? as u32, certified.gid))
         .and_then(|()| xact_log::before_prepare(group_xid::message()))
         .and_then(|()| two_phase::reserve(name, certified.sent.at, user))

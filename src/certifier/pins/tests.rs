@@ -97,6 +97,26 @@ const fn read(hash: u64) -> (u64, LockMode, u8) {
 }
 
 #[test]
+fn a_session_learns_the_prepared_holders_of_a_key_one_after_the_other() {
+    let mut order = Order::new();
+    let shared = (1, LockMode::KeyShare, KEY_LOCK_ONLY);
+    assert_eq!(order.send(prepare("a"), &[shared, read(2)]), Ok(true));
+    assert_eq!(
+        order.send(Some(Step::Hold { xid: 7 }), &[write(3)]),
+        Ok(true)
+    );
+    assert_eq!(order.send(prepare("b"), &[shared]), Ok(true));
+    let holder = |order: &Order, hash, mode, after| order.pins.next_holder(hash, mode, Gid(after));
+    let all = [0, 1, 3].map(|after| holder(&order, 1, LockMode::Update, after));
+    assert_eq!(all, [Some(Gid(1)), Some(Gid(3)), None]);
+    assert_eq!(holder(&order, 1, LockMode::NoKeyUpdate, 0), None);
+    assert_eq!(holder(&order, 2, LockMode::Update, 0), None, "only read");
+    assert_eq!(holder(&order, 3, LockMode::Update, 0), None, "not prepared");
+    assert_eq!(order.send(decide("a", false), &[]), Ok(true));
+    assert_eq!(holder(&order, 1, LockMode::Update, 0), Some(Gid(3)));
+}
+
+#[test]
 fn keys_stay_taken_until_the_decision_whatever_the_floor() {
     for commits in [true, false] {
         let mut order = Order::new();

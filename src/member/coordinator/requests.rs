@@ -54,6 +54,7 @@ pub(super) fn serve() -> Option<SlotNo> {
                     | ToCoordinator::OrderBarrier { ticket }
                     | ToCoordinator::AwaitVisibleEverywhere { ticket, .. }
                     | ToCoordinator::AwaitFree { ticket, .. }
+                    | ToCoordinator::NextHolder { ticket, .. }
                     | ToCoordinator::Reserve { ticket, .. },
                 ) => answer(from, ToWorker::NotPrimary { ticket }),
                 _ => {}

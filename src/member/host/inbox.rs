@@ -146,6 +146,17 @@ impl PgHost {
                     relation,
                 });
             }
+            ToCoordinator::NextHolder {
+                ticket,
+                hash,
+                mode,
+                after,
+            } => out.push_back(Event::NextHolder {
+                worker: from.0,
+                ticket,
+                key: (hash, mode),
+                after,
+            }),
             ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => {
                 self.push_progress(out);
                 out.push_back(Event::AwaitVisibleEverywhere {

@@ -2,6 +2,7 @@
 
 use super::pool::Chain;
 use super::queue::Words;
+use crate::changeset::LockMode;
 use crate::changeset::outline::Outline;
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, MemberId};
@@ -125,6 +126,18 @@ pub enum ToCoordinator {
         ticket: u64,
         /// OID of the relation.
         relation: u32,
+    },
+    /// A session asks for a prepared transaction that holds a key. The answer is
+    /// [`ToWorker::Conflict`] with its GID, or [`ToWorker::BarrierReached`] with the last GID.
+    NextHolder {
+        /// Number of the wait; no transaction has the same.
+        ticket: u64,
+        /// The key, as certification has it.
+        hash: u64,
+        /// The mode in which the session wants it.
+        mode: LockMode,
+        /// Only transactions with a higher GID count.
+        after: Gid,
     },
     /// A helper has connected to the database and is free.
     HelperReady {
@@ -451,6 +464,7 @@ variants!(ToCoordinator {
     25 => SetLeader { member },
     26 => RemoveMember { member },
     27 => Ahead { number, request, fetches },
+    28 => NextHolder { ticket, hash, mode, after },
 });
 
 variants!(ToWorker {
@@ -617,6 +631,12 @@ mod tests {
                 waits: true,
             },
             ToCoordinator::Release,
+            ToCoordinator::NextHolder {
+                ticket,
+                hash: u64::MAX,
+                mode: LockMode::Update,
+                after: gid,
+            },
             ToCoordinator::AwaitFree {
                 ticket,
                 relation: u32::MAX,

@@ -1,7 +1,7 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
 use super::session::{Cover, check, me, takes_part, with};
-use super::{ask, early, objects, rows};
+use super::{ask, early, objects, prepared, rows, turns};
 use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::locks::directory::Claim;
@@ -9,6 +9,7 @@ use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, shmem, sys};
+use crate::process::channel::slot;
 use crate::process::membership;
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::shmem::conflicts::Kind;
@@ -16,25 +17,21 @@ use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
 use std::sync::atomic::Ordering;
 
-/// Takes the last locks before the multicast. `is_coarse`: the changeset has keys of whole
-/// relations. Returns `None` if the group doesn't lock across members.
-///
-/// Such keys meet every changeset of these relations that is under way at the same time. So none
-/// may be.
-pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Claim>> {
+/// Takes the last locks before the multicast of a changeset with keys of these `relations`. For
+/// those in `coarse`, one key stands for all rows. Returns `None` if the group doesn't lock across
+/// members.
+pub fn before_multicast(
+    relations: &[u32],
+    coarse: &[u32],
+    is_awaited: bool,
+) -> Result<Option<Claim>> {
     if !shmem::board().is_on() {
         return Ok(None);
     }
     if !takes_part() {
         return Ok(Some(Claim::default()));
     }
-    let (mut claims, exclusive) = with(|s| {
-        let t = &mut s.transaction;
-        (
-            std::mem::take(&mut t.claims),
-            std::mem::take(&mut t.exclusive),
-        )
-    });
+    let mut claims = with(|s| std::mem::take(&mut s.transaction.claims));
     if let Some(relation) = rows::claim(&mut claims)? {
         shmem::sessions()
             .conflicts
@@ -47,33 +44,16 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
         )));
     }
     early::give_back();
-    for turn in exclusive {
-        group_locks::lock_commits(turn.key.space.0)?;
-        prepare::await_rows(&[turn], true)?;
-    }
+    turns::await_others()?;
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
-    if is_coarse || has_twins && has_overflowed {
-        // Bars don't keep out each other.
-        group_locks::lock_commits(0)?;
-        objects::strong(
-            Lock::new(
-                Space::OBJECTS.of(membership::number()),
-                COMMIT_GATE,
-                Mode::AccessExclusive,
-            ),
-            Patience::Wait {},
-        )?;
-    } else {
-        objects::weak(
-            Lock::new(
-                Space::BARS.of(membership::number()),
-                COMMIT_GATE,
-                Mode::RowExclusive,
-            ),
-            Patience::Wait {},
-            || false,
-        )?;
+    let is_alone = !coarse.is_empty() || has_twins && has_overflowed;
+    pass_gate(is_alone)?;
+    // Nobody may wait for a prepared transaction within the gate: other commits could queue behind.
+    while let Some(gid) = prepared::in_way_of_commit(relations, coarse)? {
+        leave_gate(is_alone);
+        prepare::await_end(gid)?;
+        pass_gate(is_alone)?;
     }
     if has_twins {
         await_twins()?;
@@ -102,6 +82,33 @@ pub fn before_multicast(is_coarse: bool, is_awaited: bool) -> Result<Option<Clai
             is_awaited,
         }
     })))
+}
+
+fn gate(mode: Mode) -> Lock {
+    Lock::new(Space::OBJECTS.of(membership::number()), COMMIT_GATE, mode)
+}
+
+/// Keys of whole relations meet every changeset of these relations that is under way at the same
+/// time. So a changeset that has some goes alone.
+fn pass_gate(is_alone: bool) -> Result<()> {
+    if is_alone {
+        // Bars don't keep out each other.
+        group_locks::lock_commits(0)?;
+        objects::strong(gate(Mode::AccessExclusive), Patience::Wait {}).map(drop)
+    } else {
+        objects::weak(gate(Mode::RowExclusive).as_bar(), Patience::Wait {}, || {
+            false
+        })
+        .map(drop)
+    }
+}
+
+fn leave_gate(is_alone: bool) {
+    if is_alone {
+        objects::release(gate(Mode::AccessExclusive));
+    }
+    slot().seat.withdraw();
+    ask::flush();
 }
 
 /// Waits for the commits of this member that have a key of this transaction, for an equal row.

@@ -11,8 +11,10 @@ pub mod deputies;
 pub mod early;
 pub mod local_wait;
 pub mod objects;
+mod prepared;
 pub mod rows;
 pub mod session;
+pub mod turns;
 
 pub use advisory::end_if_lost;
 
@@ -51,6 +53,7 @@ pub fn subtransaction_aborted(ended: u32) {
         if let Some(kept) = with(|s| s.transaction.marks.rolled_back(ended)) {
             rows::release(kept);
         }
+        turns::subtransaction_aborted();
         objects::subtransaction_aborted();
     }
 }
@@ -62,11 +65,6 @@ pub fn advisory_of_transaction() -> Vec<Lock> {
         .into_iter()
         .filter(|lock| objects::is_in_lock_manager(*lock))
         .collect()
-}
-
-/// The transaction's turns to write relations whose writers exclude each other.
-pub fn turns() -> Vec<Lock> {
-    with(|s| Vec::from_iter(s.transaction.exclusive.iter().copied()))
 }
 
 /// Releases everything, because the process exits.

@@ -2,10 +2,11 @@
 
 use super::advisory;
 use super::ask::{self, Outcome};
-use super::early;
 use super::session::{
     Asker, Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with,
 };
+use super::{early, prepared, rows};
+use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::scope::{self, Scope};
 use crate::ids::Gid;
 use crate::limits::READ_LEASE;
@@ -79,13 +80,29 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         }
         Ok(is_held(tag, mode) || acquire_advisory(lock, patience)?)
     } else if lock.mode.is_weak() {
-        weak(lock.as_bar(), patience, || is_held(tag, mode))
+        Ok(passes_prepared(lock, waits)? && weak(lock.as_bar(), patience, || is_held(tag, mode))?)
     } else if is_held(tag, mode) || !concerns_others(tag, lock, patience)? {
         Ok(true)
     } else if is_maintenance() || scope::current() == Scope::Local {
         maintain(lock, patience)
     } else {
-        strong(lock, patience)
+        Ok(strong(lock, patience)? && passes_prepared(lock, waits)?)
+    }
+}
+
+/// Waits for the prepared transactions whose pins conflict with what this lock is taken for.
+fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
+    let (catalog, oid) = ((lock.key.id >> 32) as u32, lock.key.id as u32);
+    match (catalog, lock.mode) {
+        (sys::RelationRelationId, Mode::RowExclusive)
+            if oid >= FIRST_NORMAL_OID && rows::waits() =>
+        {
+            prepared::before_table(oid, waits)
+        }
+        (sys::AuthIdRelationId, Mode::AccessExclusive) => {
+            prepared::before_role_goes(oid).map(|()| true)
+        }
+        _ => Ok(true),
     }
 }
 

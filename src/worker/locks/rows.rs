@@ -1,12 +1,12 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
-use super::early;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
+use super::{early, prepared, turns};
 use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
 use crate::capture::scope::{self, Scope};
-use crate::capture::{catalog_locks, prepare, transaction as captured};
+use crate::capture::{catalog_locks, transaction as captured};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
@@ -87,7 +87,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
     };
     begin_try();
     if acquire(&locks, patience, true)?.is_some()
-        && prepare::await_rows(&locks, policy == Policy::Wait)?
+        && prepared::before_row(&locks, policy == Policy::Wait)?
     {
         return Ok(true);
     }
@@ -308,9 +308,10 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
     } in wanted.drain(..)
     {
         if is_turn {
-            prepare::await_rows(&[lock], true)?;
-            with(|s| s.transaction.exclusive.insert(lock));
-        } else if has_twins && !is_optimistic() {
+            turns::begin(lock, usage)?;
+            continue;
+        }
+        if has_twins && !is_optimistic() {
             // The group's lock keeps other members away. A lock of the same key on this member was
             // on another row.
             with(|s| s.transaction.has_twins = true);

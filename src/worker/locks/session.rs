@@ -1,6 +1,7 @@
 //! The locks that a session has from the group, and the tenure in which it has them.
 
 use super::advisory::{self, end_if_lost};
+use super::turns::Turn;
 use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -21,7 +22,7 @@ use crate::shmem::part::Part;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::last_commit;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
 
@@ -100,7 +101,7 @@ pub(super) struct Transaction {
     /// Those that its deferred foreign keys are going to need. They are guesses.
     pub(super) deferred: BTreeSet<Lock>,
     /// Its turns to write relations whose writers commit one at a time.
-    pub(super) exclusive: BTreeSet<Lock>,
+    pub(super) turns: BTreeMap<Lock, Turn>,
     /// Whether it has keys that equal rows share.
     pub(super) has_twins: bool,
     /// Whether it has put off the lock of a value of a deferrable unique index.
@@ -120,7 +121,7 @@ impl Transaction {
             has_overflowed: false,
             claims: Vec::new(),
             deferred: BTreeSet::new(),
-            exclusive: BTreeSet::new(),
+            turns: BTreeMap::new(),
             has_twins: false,
             rechecks: false,
             advisory: BTreeSet::new(),

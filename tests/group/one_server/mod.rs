@@ -23,6 +23,7 @@ mod net;
 mod old_snapshots;
 mod one_holder;
 mod pids;
+mod pins;
 mod reads;
 mod refusals;
 mod rights;
@@ -169,17 +170,30 @@ struct Waiting(JoinHandle<(Client, Result<(), Error>)>);
 
 impl Waiting {
     /// Returns when the group shows that `sql` waits.
-    fn begin(group: &TestGroup, mut client: Client, sql: &str) -> Waiting {
+    fn begin(group: &TestGroup, client: Client, sql: &str) -> Waiting {
+        let first = group.running().next().expect("a member").number;
+        Waiting::shown_by(
+            group.client(first),
+            "pg_stat_replication_lock_waits",
+            client,
+            sql,
+        )
+    }
+
+    /// Returns when `sql` waits in the lock manager of its member.
+    fn begin_locally(group: &TestGroup, member: usize, client: Client, sql: &str) -> Waiting {
+        let waits = "(SELECT pid FROM pg_locks WHERE NOT granted) waits";
+        Waiting::shown_by(group.client(member), waits, client, sql)
+    }
+
+    fn shown_by(mut watcher: Client, waits: &str, mut client: Client, sql: &str) -> Waiting {
         let pid = number(&mut client, "SELECT pg_backend_pid()");
         let text = sql.to_owned();
         let thread = std::thread::spawn(move || {
             let outcome = client.batch_execute(&text);
             (client, outcome)
         });
-        let first = group.running().next().expect("a member").number;
-        let mut watcher = group.client(first);
-        let waits =
-            format!("SELECT count(*) FROM pg_stat_replication_lock_waits WHERE pid = {pid}");
+        let waits = format!("SELECT count(*) FROM {waits} WHERE pid = {pid}");
         wait_for(PATIENCE, || {
             assert!(!thread.is_finished(), "{sql} does not wait");
             (number(&mut watcher, &waits) > 0).then_some(())

@@ -1,6 +1,9 @@
-//! Certification guards the rows whose locks a prepared transaction has given up.
+//! Certification guards the rows whose locks a prepared transaction has given up, against sessions
+//! that do not wait for locks.
 
 use super::{fails, number, run, shop};
+
+const IMPATIENT: &str = "SET replication_row_locks = commit";
 
 #[test]
 fn children_of_a_prepared_transaction_keep_their_parents() {
@@ -13,6 +16,7 @@ fn children_of_a_prepared_transaction_keep_their_parents() {
         &mut first,
         "BEGIN; INSERT INTO child SELECT id FROM parent; PREPARE TRANSACTION 'p'",
     );
+    run(&mut second, IMPATIENT);
     run(&mut second, "BEGIN; DELETE FROM parent WHERE id = 7");
     run(&mut third, "COMMIT PREPARED 'p'");
     fails(&mut second, "SELECT; COMMIT", "40001");
@@ -35,12 +39,31 @@ fn rows_without_a_key_stay_as_it_has_locked_them() {
         &mut first,
         "BEGIN; SELECT FROM t FOR UPDATE; PREPARE TRANSACTION 'p'",
     );
-    // Other members hold only some of these locks.
+    run(&mut second, IMPATIENT);
     run(
         &mut second,
         "BEGIN; UPDATE t SET v = 0 WHERE v = (SELECT v FROM t FOR UPDATE SKIP LOCKED LIMIT 1)",
     );
     run(&mut first, "COMMIT PREPARED 'p'");
     fails(&mut second, "SELECT; COMMIT", "40001");
+    group.assert_identical();
+}
+
+#[test]
+fn an_exclusion_constraint_holds_against_a_writer_that_takes_no_turn() {
+    let init = "CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&));
+        CREATE TABLE other (id int4)";
+    let (group, [mut first, mut second, _]) = shop("net-exclusion", "", init);
+    run(&mut second, IMPATIENT);
+    // So many rollbacks blur what the transaction knows of the places of its keys.
+    let rollbacks = "INSERT INTO other VALUES (1); SAVEPOINT s; LOCK other; ROLLBACK TO s;";
+    for (n, more) in [String::new(), rollbacks.repeat(200)].iter().enumerate() {
+        let book = format!("INSERT INTO booking VALUES (int4range({n}, {n} + 1))");
+        run(&mut second, &format!("BEGIN; {book}; {more}"));
+        run(&mut first, &book);
+        fails(&mut second, "SELECT FROM booking; COMMIT", "40001");
+        run(&mut second, "ROLLBACK");
+    }
+    assert_eq!(number(&mut first, "SELECT count(*) FROM booking"), 2);
     group.assert_identical();
 }

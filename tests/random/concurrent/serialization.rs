@@ -21,22 +21,6 @@ pub struct Failure {
     pub transaction: String,
 }
 
-impl Failure {
-    /// "A schema change that names a table while it is dropped" (docs/differences.md). The DETAIL
-    /// must name a catalog, or one of the tables that come and go, which may have no name left.
-    fn names_dropped_table(&self) -> bool {
-        let detail = self.error.detail().unwrap_or_default();
-        let (commands, places) = (
-            ["CREATE TABLE ", "DROP TABLE "],
-            ["table \"pg_", "table \"x"],
-        );
-        let is_oid = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
-        let has_no_name = detail.split(" relation ").skip(1).any(is_oid);
-        commands.iter().any(|c| self.transaction.contains(c))
-            && (has_no_name || places.iter().any(|place| detail.contains(place)))
-    }
-}
-
 /// Knows from the logs which members have lost their locks, as on an overloaded machine.
 #[derive(Default)]
 pub struct Judge {
@@ -57,7 +41,6 @@ impl Judge {
         let is_documented = |failure: &Failure| {
             let (message, member) = (failure.error.message(), failure.member);
             message.ends_with(MOVED)
-                || failure.names_dropped_table()
                 || WITHOUT_LOCKS.contains(&message)
                     && news.contains(&format!("member {member} has lost its locks"))
         };

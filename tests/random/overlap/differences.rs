@@ -149,7 +149,6 @@ impl<'a> Difference<'a> {
         let is = |commands: &[&str]| has_any(&[self.statement()], commands);
         let meet =
             |a: &[&str], b: &[&str]| is(a) && has_any(rivals, b) || is(b) && has_any(rivals, a);
-        let all = &[own, rivals].concat()[..];
         let schema_changes = &[DEFINITIONS, OTHER_SCHEMA_CHANGES].concat()[..];
         let changes = &[schema_changes, REBUILDS].concat()[..];
         let has_setup = |word| self.script.setup.iter().any(|sql| sql.contains(word));
@@ -190,9 +189,7 @@ impl<'a> Difference<'a> {
             ),
             (
                 "a schema change keeps its locks",
-                waits_more
-                    && has_any(rivals, schema_changes)
-                    && (has_any(rivals, &["ROLLBACK TO "]) || self.has_run(RENAME_TABLE)),
+                waits_more && has_any(rivals, schema_changes) && self.has_run(RENAME_TABLE),
             ),
             (
                 "ALTER ROLE ... RENAME",
@@ -201,10 +198,7 @@ impl<'a> Difference<'a> {
             (
                 "exclusion constraints",
                 (waits_more || (expected, found) == (DEADLOCK, "succeeds"))
-                    && meet(BOOKINGS, BOOKINGS)
-                    || found == SERIALIZATION
-                        && [own, rivals].iter().all(|t| has_any(t, BOOKINGS))
-                        && has_any(all, changes),
+                    && meet(BOOKINGS, BOOKINGS),
             ),
             (
                 "a unique index on a type without a hash function",

@@ -1,0 +1,136 @@
+//! Waits for the locks of prepared transactions that PostgreSQL's lock manager does not have.
+//!
+//! Only the certifier knows all that such a transaction holds: its pins. A changeset that meets one
+//! fails. So a session that may meet one asks the coordinator, and waits for the holder first. No
+//! verdict depends on these waits.
+
+use crate::capture::{prepare, role_names};
+use crate::changeset::LockMode;
+use crate::ids::Gid;
+use crate::locks::key::Lock;
+use crate::pg::guard::Result;
+use crate::pg::schema::{self, Object};
+use crate::pg::{sys, two_phase};
+use crate::process::membership;
+use crate::worker::barrier;
+use crate::writeset::database::scoped_hash;
+use crate::writeset::hash::{KeyHash, What};
+
+/// A key of this database that a session is going to use.
+#[derive(Clone, Copy)]
+struct Wanted {
+    relation: u32,
+    hash: u64,
+    mode: LockMode,
+}
+
+impl Wanted {
+    /// Meets a transaction that has one key for all rows of the table.
+    fn any_row(relation: u32) -> Wanted {
+        let hash = KeyHash::new(relation, What::Locks).finish();
+        let mode = LockMode::KeyShare;
+        Wanted {
+            relation,
+            hash,
+            mode,
+        }
+    }
+
+    /// Meets a transaction that has written or locked a row of the table.
+    fn all_rows(relation: u32) -> [Wanted; 2] {
+        [What::Relation, What::Locks].map(|what| Wanted {
+            relation,
+            hash: KeyHash::new(relation, what).finish(),
+            mode: LockMode::Update,
+        })
+    }
+
+    /// The GID of a prepared transaction that is in the way.
+    fn holder(self) -> Result<Option<Gid>> {
+        let hash = scoped_hash(membership::number(), self.relation, self.hash);
+        let mut after = Gid::ZERO;
+        while let Some(gid) = barrier::next_holder(hash, self.mode, after)? {
+            if prepare::is_open(gid)? {
+                return Ok(Some(gid));
+            }
+            after = gid;
+        }
+        Ok(None)
+    }
+
+    /// Returns false if a prepared transaction is in the way, and the session doesn't wait.
+    fn pass(self, waits: bool) -> Result<bool> {
+        while let Some(gid) = self.holder()? {
+            if !waits {
+                return Ok(false);
+            }
+            prepare::await_end(gid)?;
+        }
+        Ok(true)
+    }
+}
+
+/// Called before a table is locked for changes or locks of its rows. Returns false if the session
+/// would have to wait, and must not.
+pub(super) fn before_table(relation: u32, waits: bool) -> Result<bool> {
+    Ok(!prepare::has_unlisted(relation)? || Wanted::any_row(relation).pass(waits)?)
+}
+
+/// The same before a row gets these locks, which are of one table.
+pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
+    if !prepare::await_rows(locks, waits)? {
+        return Ok(false);
+    }
+    let Some(relation) = locks.first().map(|lock| lock.key.space.0) else {
+        return Ok(true);
+    };
+    if prepare::has_unlisted(relation)? {
+        let of_row = |lock: &Lock| Wanted {
+            relation,
+            hash: lock.key.id,
+            mode: lock.mode.of_writeset(),
+        };
+        for wanted in locks.iter().map(of_row).chain([Wanted::any_row(relation)]) {
+            if !wanted.pass(waits)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Called before a role is renamed or dropped.
+pub(super) fn before_role_goes(oid: u32) -> Result<()> {
+    let (relation, mode) = (sys::AuthIdRelationId, LockMode::Update);
+    if two_phase::has_any()
+        && let Some(name) = schema::server_object_name(Object {
+            class: relation,
+            oid,
+        })?
+    {
+        let hash = role_names::named_key(relation, [&*name]);
+        Wanted {
+            relation,
+            hash,
+            mode,
+        }
+        .pass(true)?;
+    }
+    Ok(())
+}
+
+/// A prepared transaction that would fail a changeset with keys of these `relations`, because one
+/// of the two has a single key for all rows of a table. The changeset has that for those in `coarse`.
+pub(super) fn in_way_of_commit(relations: &[u32], coarse: &[u32]) -> Result<Option<Gid>> {
+    if !two_phase::has_any() {
+        return Ok(None);
+    }
+    let mut wanted = Vec::from_iter(coarse.iter().copied().flat_map(Wanted::all_rows));
+    for relation in relations {
+        if prepare::has_unlisted(*relation)? {
+            wanted.push(Wanted::any_row(*relation));
+        }
+    }
+    let mut holders = wanted.into_iter().map(Wanted::holder);
+    holders.find_map(Result::transpose).transpose()
+}

@@ -1,0 +1,157 @@
+//! READ COMMITTED waits for all that a prepared transaction holds, and gets no 40001.
+
+use super::{Waiting, connect, crash, fails, number, run, shop};
+use crate::support::TestGroup;
+use postgres::Client;
+
+const ROOM: &str = "max_prepared_transactions = 4\n";
+
+fn prepare(client: &mut Client, name: &str, sql: &str) {
+    run(
+        client,
+        &format!("BEGIN; {sql}; PREPARE TRANSACTION '{name}'"),
+    );
+}
+
+fn session(group: &TestGroup, member: usize, sql: &str) -> Client {
+    let mut client = connect(group, member, "shop");
+    run(&mut client, sql);
+    client
+}
+
+/// Returns when `sql` waits for a lock of its own member.
+fn waiting(group: &TestGroup, member: usize, first: &str, sql: &str) -> Waiting {
+    Waiting::begin_locally(group, member, session(group, member, first), sql)
+}
+
+#[test]
+fn each_of_many_locked_rows_is_waited_for_and_no_other() {
+    let init = "CREATE TABLE parent (id int4 PRIMARY KEY, v int4); CREATE TABLE child (id int4 REFERENCES parent);
+        INSERT INTO parent SELECT generate_series(1, 400)";
+    let (group, [mut first, ..]) = shop("pins-rows", ROOM, init);
+    prepare(
+        &mut first,
+        "a",
+        "INSERT INTO child SELECT generate_series(1, 150)",
+    );
+    prepare(
+        &mut first,
+        "b",
+        "SELECT FROM parent WHERE id > 300 FOR NO KEY UPDATE",
+    );
+    crash(&group, 3);
+    group.start(3);
+    let free = |mode| format!("SELECT count(*) FROM (SELECT FROM parent FOR {mode} SKIP LOCKED) s");
+    for member in 1..=3 {
+        let mut client = connect(&group, member, "shop");
+        for (mode, rows) in [("UPDATE", 150), ("SHARE", 300), ("KEY SHARE", 400)] {
+            assert_eq!(number(&mut client, &free(mode)), rows, "{mode} on {member}");
+        }
+        run(
+            &mut client,
+            "UPDATE parent SET v = 1 WHERE id <= 300; INSERT INTO parent VALUES (0)",
+        );
+        run(&mut client, "DELETE FROM parent WHERE id = 0");
+    }
+    // Of a hundred and fifty rows, the lock manager has at most 48.
+    let mut impatient = session(&group, 2, "SET lock_timeout = 10");
+    for id in 1..=50 {
+        fails(
+            &mut impatient,
+            &format!("DELETE FROM parent WHERE id = {id}"),
+            "55P03",
+        );
+    }
+    let delete = waiting(&group, 2, "", "DELETE FROM parent WHERE id <= 150");
+    let update = waiting(&group, 3, "", "UPDATE parent SET v = 2 WHERE id > 300");
+    run(&mut first, "COMMIT PREPARED 'a'");
+    delete.ends_with("23503");
+    run(&mut first, "ROLLBACK PREPARED 'b'");
+    update.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
+fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (id int4)";
+    let (group, [mut first, mut second, _]) = shop("pins-table", ROOM, init);
+    let load = |from: u32| {
+        format!(
+            "SET replication_changeset_memory = '64kB'; INSERT INTO t SELECT generate_series({from}, {from} + 69999)"
+        )
+    };
+    let open = session(&group, 2, "BEGIN; INSERT INTO t VALUES (-1)");
+    prepare(&mut first, "large", &load(0));
+    run(&mut second, "INSERT INTO other VALUES (1)");
+    let open = Waiting::begin_locally(&group, 2, open, "COMMIT");
+    let later = waiting(&group, 3, "", "INSERT INTO t VALUES (-2)");
+    run(&mut first, "COMMIT PREPARED 'large'");
+    open.ends_with("00000");
+    later.ends_with("00000");
+
+    // The other way round, the large one waits, and holds up no other commit.
+    prepare(&mut first, "small", "INSERT INTO t VALUES (-3)");
+    let large = waiting(&group, 2, "", &load(70000));
+    run(&mut second, "INSERT INTO other VALUES (2)");
+    run(&mut first, "INSERT INTO other VALUES (3)");
+    run(&mut first, "COMMIT PREPARED 'small'");
+    large.ends_with("00000");
+    assert_eq!(number(&mut second, "SELECT count(*) FROM t"), 140_003);
+    group.assert_identical();
+}
+
+#[test]
+fn a_role_keeps_its_name_until_the_one_that_has_used_it_ends() {
+    let (group, [mut first, ..]) = shop("pins-role", ROOM, "CREATE ROLE clerk");
+    prepare(
+        &mut first,
+        "a",
+        "SET LOCAL ROLE clerk; SELECT lo_create(7); RESET ROLE",
+    );
+    let rename = "ALTER ROLE clerk RENAME TO former";
+    let rename = Waiting::begin_locally(&group, 2, connect(&group, 2, "postgres"), rename);
+    run(&mut first, "COMMIT PREPARED 'a'");
+    rename.ends_with("00000");
+
+    prepare(
+        &mut first,
+        "b",
+        "SELECT lo_unlink(7); SET LOCAL ROLE former; SELECT lo_create(8); RESET ROLE",
+    );
+    let drop = waiting(&group, 3, "", "DROP ROLE former");
+    run(&mut first, "COMMIT PREPARED 'b'");
+    drop.ends_with("2BP01");
+    group.assert_identical();
+}
+
+#[test]
+fn writers_of_an_exclusion_constraint_on_one_member_pass_whatever_commits_beside_them() {
+    let init = "CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&));
+        CREATE TABLE other (id int4)";
+    let (group, [mut first, mut second, _]) = shop("pins-exclusion", ROOM, init);
+    let book = |n: u32| format!("INSERT INTO booking VALUES (int4range({n}, {n} + 1))");
+    let begin = |n| format!("BEGIN; {}", book(n));
+
+    let mut open = session(&group, 2, &begin(1));
+    run(&mut second, &book(2));
+    run(&mut first, "CREATE TABLE unrelated ()");
+    prepare(&mut first, "a", "INSERT INTO other VALUES (1)");
+    run(&mut first, "COMMIT PREPARED 'a'");
+    run(&mut open, "SELECT; COMMIT");
+
+    run(&mut open, &begin(3));
+    prepare(&mut second, "b", &book(4));
+    let open = Waiting::begin_locally(&group, 2, open, "COMMIT");
+    run(&mut first, "COMMIT PREPARED 'b'");
+    let mut open = open.ends_with("00000");
+
+    // A rollback ends the turn, and the next one begins after the other member's.
+    run(
+        &mut open,
+        &format!("BEGIN; SAVEPOINT s; {}; ROLLBACK TO s", book(5)),
+    );
+    run(&mut first, &format!("{}; CREATE TABLE more ()", book(5)));
+    run(&mut open, &format!("{}; COMMIT", book(6)));
+    assert_eq!(number(&mut first, "SELECT count(*) FROM booking"), 6);
+    group.assert_identical();
+}
