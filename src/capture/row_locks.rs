@@ -11,17 +11,18 @@ use super::row_keys::{evaluate, lock_keys, unique_key, unique_values};
 use super::scratch::{Scratch, whole, with_scratch};
 use super::transaction::{self, KeyUse};
 use crate::changeset::LockMode;
+use crate::coordinator::message::feature;
 use crate::locks::ahead::SerialKey;
 use crate::locks::key::{Lock, Mode, Space};
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{heap, sequence, sys};
+use crate::pg::{heap, sequence, shmem, sys};
 use crate::process::membership;
 use crate::writeset::database::is_of_server;
 use crate::writeset::hash::{KeyHash, VALUE_SEED, What};
-use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_UNIQUE};
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_UNIQUE};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -95,9 +96,15 @@ pub(super) fn key(
     rel: Handle,
     relation: &Relation,
     hash: u64,
-    usage: KeyUse,
+    mut usage: KeyUse,
     mode: Mode,
 ) -> Result<()> {
+    if (mode, relation.kind) == (Mode::Insert, Kind::Replicated)
+        && usage.flags != DEFERRABLE.flags
+        && shmem::group().all_have(feature::NEW_KEYS)
+    {
+        usage.flags |= KEY_NEW;
+    }
     let is_locked = match relation.kind {
         Kind::Catalog => mode == Mode::Insert && catalog_locks::is_contested(relation.oid, usage),
         _ => is_shared(rel, relation),

@@ -15,7 +15,7 @@ use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, Header};
 use crate::changeset::{Key, LockMode};
 use crate::ids::{Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
-use crate::writeset::key::{KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
+use crate::writeset::key::{KEY_NEW, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
 /// The first checkpoint of a group that locks across members from its beginning.
 #[must_use]
@@ -97,7 +97,7 @@ impl Replicated {
                 key.lock_gid = snapshot;
             }
             // By this flag the origin says that any other lock of the key was on an equal row.
-            if !is_guarded && is_of_row && is_strict {
+            if !is_guarded && is_of_row && is_strict && key.flags & KEY_NEW != KEY_NEW {
                 key.flags &= !KEY_WRITES_ONLY;
             }
             key

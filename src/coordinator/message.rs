@@ -162,6 +162,8 @@ pub mod feature {
     pub const SLOT_CONSUMERS: u8 = RISING_TIMES;
     /// Updates that say whether their row was locked FOR UPDATE.
     pub const EXCLUSIVE_UPDATES: u8 = RISING_TIMES;
+    /// Keys that say that they are new.
+    pub const NEW_KEYS: u8 = RISING_TIMES;
     /// Newest feature of this release.
     pub const ALL: u8 = RISING_TIMES;
 }

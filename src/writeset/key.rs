@@ -41,11 +41,14 @@ pub const KEY_LOCK_ONLY: u8 = 1;
 pub const KEY_CHECK_FROM_LOCK: u8 = 2;
 /// The key of a relation, not of a row.
 pub const KEY_RELATION: u8 = 4;
-/// The key of a unique index other than the replica identity.
+/// The key of a unique index other than the replica identity, unless it is [`KEY_NEW`].
 pub const KEY_UNIQUE: u8 = 8;
 /// The key is checked only against written entries. LOCK TABLE IN SHARE MODE needs this: two such
 /// locks don't conflict with each other, but both conflict with writers.
 pub const KEY_WRITES_ONLY: u8 = 16;
+/// The key is new, and the origin's unique index has admitted it. So whoever has locked it has
+/// locked a former row, which is gone. The index may have waited for that after `lock_gid`.
+pub const KEY_NEW: u8 = KEY_UNIQUE | KEY_WRITES_ONLY;
 /// The key was read by a SERIALIZABLE transaction. It is checked from `lock_gid`, which is the
 /// transaction's snapshot, against written entries. No other key is checked against it.
 pub const KEY_READ: u8 = 32;

@@ -99,6 +99,37 @@ fn for_key_share_goes_on_to_the_new_version_of_a_row_that_was_locked_for_update(
 }
 
 #[test]
+fn a_new_key_waits_for_the_end_of_a_former_row_that_was_locked() {
+    let tables = format!("{TABLE} CREATE TABLE keyless (id int4 UNIQUE, v int4)");
+    let group = three("new-keys", &tables);
+    let removals = [
+        "SELECT FROM $t WHERE id = 6 FOR UPDATE; DELETE FROM $t WHERE id = 6",
+        "SELECT FROM $t WHERE id = 6 FOR KEY SHARE; UPDATE $t SET id = 8 WHERE id = 6",
+    ];
+    let additions = [
+        "INSERT INTO $t VALUES (6, 1)",
+        "UPDATE $t SET id = 6 WHERE id = 1",
+    ];
+    for (table, member) in [("t", 1), ("t", 2), ("keyless", 2)] {
+        for (removal, addition) in removals.into_iter().flat_map(|r| additions.map(|a| (r, a))) {
+            let sql = |text: &str| text.replace("$t", table);
+            group.execute(
+                member,
+                &sql("DELETE FROM $t; INSERT INTO $t VALUES (1, 0), (6, 0)"),
+            );
+            let mut first = session(&group, member, &format!("BEGIN; {}", sql(removal)));
+            let waiting =
+                Waiting::begin_locally(&group, member, group.client(member), &sql(addition));
+            // After a schema change, certification no longer relies on locks.
+            group.execute(3, "CREATE TABLE beside (); DROP TABLE beside");
+            run(&mut first, "COMMIT");
+            waiting.ends_with("00000");
+        }
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn keys_and_foreign_keys_give_the_errors_of_one_server() {
     let group = three("key-waits", FAMILY);
     let merge = "MERGE INTO parent USING (VALUES (4)) n(id) ON parent.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 1";
