@@ -9,6 +9,7 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
+#include "postmaster/interrupt.h"
 #include "postmaster/postmaster.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
@@ -86,7 +87,9 @@ void
 scheduler_main(Datum argument)
 {
 	begin("postgres");
-	for (;;)
+	/* As that of pg_cron, it finishes its work before it minds the signal. */
+	pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+	while (!ShutdownRequestPending)
 	{
 		StartTransactionCommand();
 		if (!OidIsValid(get_extension_oid("jobs", true)))

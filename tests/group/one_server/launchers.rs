@@ -1,10 +1,13 @@
 //! A scheduler that its launcher starts only once runs on one member, and moves only if it must.
 
 use super::{await_any, connect, crash, number, run, whole};
-use crate::support::{TestGroup, bin_dir};
-use postgres_r::local_group::server::StopMode;
+use crate::support::{PATIENCE, TestGroup, bin_dir};
+use postgres::Client;
+use postgres_r::local_group::server::{Server, StopMode, wait_for};
 use std::path::Path;
 use std::process::Command;
+
+const NEWEST: &str = "SELECT coalesce((SELECT port FROM runs ORDER BY nth DESC LIMIT 1), 0)";
 
 /// Builds `launcher.c` as the extension `jobs` in a folder. Returns the lines that load it.
 fn install(folder: &Path) -> String {
@@ -37,9 +40,9 @@ fn drain(group: &TestGroup, member: usize, value: &str) {
     group.execute(member, "SELECT pg_reload_conf()");
 }
 
-#[test]
-fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
-    let group = whole("launchers", 3, "track_commit_timestamp = on\n", "");
+/// A group whose members have loaded the extension, and a session that has created it.
+fn with_jobs(name: &str) -> (TestGroup, Client) {
+    let group = whole(name, 3, "track_commit_timestamp = on\n", "");
     let configuration = install(&group.dir);
     for server in &group.servers {
         server.configure(&configuration).expect("configure");
@@ -54,24 +57,100 @@ fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
         &mut client,
         &format!("SELECT pg_terminate_backend(pid) FROM {launcher}"),
     );
+    (group, client)
+}
+
+/// Waits until the scheduler has run on another member than the one with this port.
+fn next_place<'g>(group: &'g TestGroup, client: &mut Client, former: u16) -> &'g Server {
+    await_any(client, &format!("(({NEWEST}) NOT IN (0, {former}))::int4"));
+    let port = number(client, NEWEST);
+    let mut servers = group.servers.iter();
+    servers
+        .find(|server| i64::from(server.port) == port)
+        .expect("a member")
+}
+
+#[test]
+fn a_dismissed_scheduler_cannot_commit_even_if_its_members_turn_has_come_again() {
+    let (group, mut client) = with_jobs("launchers-dismissed");
+    let first = next_place(&group, &mut client, 0);
+    let mut gate = connect(&group, first.number, "postgres");
+    run(&mut gate, "SELECT pg_advisory_lock(1)");
+    run(&mut client, &format!(
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN PERFORM pg_advisory_xact_lock(1); NEW.port = -1; RETURN NEW; END';
+         CREATE TRIGGER stall BEFORE INSERT ON runs FOR EACH ROW WHEN (NEW.port = {}) EXECUTE FUNCTION stall()",
+        first.port
+    ));
+    let stalled = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
+    await_any(&mut gate, &format!("SELECT count(*) FROM ({stalled}) s"));
+    let pid = number(&mut gate, stalled);
+
+    drain(&group, first.number, "on");
+    next_place(&group, &mut client, first.port);
+    drain(&group, first.number, "off");
+    group.await_online(first.number);
+    let schedulers = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'scheduler'";
+    let others = || {
+        group
+            .servers
+            .iter()
+            .filter(|other| other.port != first.port)
+    };
+    others().for_each(|other| drain(&group, other.number, "on"));
+    for other in others() {
+        let waiting = format!("{schedulers} AND wait_event = 'ReplicationLead'");
+        await_any(&mut connect(&group, other.number, "postgres"), &waiting);
+    }
+
+    // Its lock comes, and its successor's does not.
+    run(
+        &mut gate,
+        "SELECT pg_advisory_unlock(1); SELECT pg_advisory_lock(1)",
+    );
+    await_any(
+        &mut gate,
+        &format!("(({schedulers} AND pid = {pid}) = 0)::int4"),
+    );
+    assert_eq!(
+        number(&mut gate, "SELECT count(*) FROM runs WHERE port = -1"),
+        0
+    );
+    drop(gate);
+    await_any(&mut client, "SELECT count(*) FROM runs WHERE port = -1");
+}
+
+#[test]
+fn a_worker_that_waits_for_its_database_has_no_snapshot() {
+    let (group, _) = with_jobs("launchers-waiting");
+    for server in &group.servers {
+        server.stop(StopMode::Fast).expect("stop");
+    }
+    group.start_quietly(3);
+    let alone = group.member(3).expect("member");
+    let connected = wait_for(PATIENCE, || alone.connect("postgres").ok());
+    let mut client = connected.expect("open for repairs");
+    let waiting = "FROM pg_stat_activity WHERE wait_event = 'ReplicationStart'";
+    await_any(&mut client, &format!("SELECT count(*) {waiting}"));
+    assert_eq!(
+        number(
+            &mut client,
+            &format!("SELECT count(backend_xmin) {waiting}")
+        ),
+        0
+    );
+}
+
+#[test]
+fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
+    let (group, mut client) = with_jobs("launchers");
     // Its scheduler comes while the database is closed.
     crash(&group, 3);
     group.start(3);
-    let mut places = Vec::new();
+    let mut port = 0;
     for turn in 0..3 {
-        let newest = "SELECT coalesce((SELECT port FROM runs ORDER BY nth DESC LIMIT 1), 0)";
-        let former = places.last().copied().unwrap_or(0);
-        await_any(
-            &mut client,
-            &format!("(({newest}) NOT IN (0, {former}))::int4"),
-        );
-        let port = number(&mut client, newest);
-        places.push(port);
-        let here = group
-            .servers
-            .iter()
-            .find(|server| i64::from(server.port) == port);
-        let (here, other) = (here.expect("a member"), [2, 3, 1][turn]);
+        let (here, other) = (next_place(&group, &mut client, port), [2, 3, 1][turn]);
+        port = here.port;
         let drained = Vec::from_iter(
             group
                 .servers
@@ -89,8 +168,8 @@ fn a_launched_scheduler_runs_once_wherever_its_extension_was_created() {
             &format!("(SELECT count(*) FROM runs) / ({count} + 10)"),
         );
         assert_eq!(
-            number(&mut client, newest),
-            port,
+            number(&mut client, NEWEST),
+            i64::from(port),
             "the lead has moved, and it has not"
         );
         if turn < 2 {
