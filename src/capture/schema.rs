@@ -87,9 +87,14 @@ pub(super) fn enter() -> Result<()> {
     }
     scope::check_schema_change()?;
     scope::replace(Scope::Implicit);
+    all_locked(|_| true)
+}
+
+/// Captures the locks that the transaction holds on relations, in the modes that are `wanted`.
+fn all_locked(wanted: fn(&i32) -> bool) -> Result<()> {
     for lock in locks::of_relations()? {
         let object = Object::relation(lock.relation);
-        lock.modes().try_for_each(|mode| locked(object, mode))?;
+        (lock.modes().filter(wanted)).try_for_each(|mode| locked(object, mode))?;
     }
     Ok(())
 }
@@ -179,11 +184,7 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
 
 /// Captures the weak locks that a statement with a query still has at its end.
 pub fn query_ended() -> Result<()> {
-    scope::within(Scope::Schema, || {
-        let mut held = locks::of_relations()?;
-        held.retain(|lock| lock.modes().any(|mode| mode == ACCESS_SHARE));
-        (held.iter()).try_for_each(|lock| locked(Object::relation(lock.relation), ACCESS_SHARE))
-    })
+    scope::within(Scope::Schema, || all_locked(|mode| *mode == ACCESS_SHARE))
 }
 
 /// The key of an object, by its OID.

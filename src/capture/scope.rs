@@ -73,14 +73,7 @@ pub fn begin_several() {
 
 /// Opens the scope of a statement that fills a table with the rows of a user's query.
 pub fn begin_with_query() {
-    begin(Scope::Schema);
-    change(|frames| {
-        frames
-            .iter_mut()
-            .rev()
-            .take(1)
-            .for_each(|f| f.has_query = true)
-    });
+    push(Scope::Schema, Scope::Schema, true);
 }
 
 /// Whether that is the innermost scope.
@@ -91,13 +84,17 @@ pub fn has_query() -> bool {
 
 /// Opens a scope that the next commit turns into another one.
 pub fn begin_until_commit(scope: Scope, after_commit: Scope) {
+    push(scope, after_commit, false);
+}
+
+fn push(scope: Scope, after_commit: Scope, has_query: bool) {
     let subtransaction = transaction::current_subtransaction();
     change(|frames| {
         frames.push(Frame {
             subtransaction,
             scope,
             after_commit,
-            has_query: false,
+            has_query,
         });
     });
 }

@@ -35,7 +35,11 @@ unsafe extern "C" fn pgr_do_sequence_position(
 ) {
     // SAFETY: the sequence is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    if let Some(state) = boundary(|| sequence::position(rel, *last)) {
+    replace(boundary(|| sequence::position(rel, *last)), last, called);
+}
+
+fn replace(state: Option<State>, last: &mut i64, called: &mut bool) {
+    if let Some(state) = state {
         (*last, *called) = (state.last, state.called);
     }
 }
@@ -44,7 +48,5 @@ unsafe extern "C" fn pgr_do_sequence_position(
 unsafe extern "C" fn pgr_do_show_sequence(rel: sys::Relation, last: &mut i64, called: &mut bool) {
     // SAFETY: the sequence is open during this call.
     let rel = unsafe { Handle::from_raw(rel) };
-    if let Some(state) = boundary(|| sequence::shown(rel)) {
-        (*last, *called) = (state.last, state.called);
-    }
+    replace(boundary(|| sequence::shown(rel)), last, called);
 }

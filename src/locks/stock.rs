@@ -220,9 +220,7 @@ impl Stocks {
     /// Ends the handing out of all sequences, and returns their unused values in place of a cursor.
     /// `epoch_of` gives the epoch in which this member is the home of one.
     pub(super) fn withdraw(&mut self, epoch_of: impl Fn(Space) -> u64) -> Vec<Values> {
-        let is_own = |cell: &&mut Stock| cell.epoch != 0 && cell.epoch == epoch_of(cell.space);
-        let unused = |cell: &mut Stock| {
-            cell.epoch = 0;
+        let unused = |cell: Stock| {
             Some(Values {
                 sequence: cell.space,
                 first: cell.next,
@@ -231,8 +229,17 @@ impl Stocks {
                 since: cell.since,
             })
         };
-        let own = self.cells.iter_mut().filter(is_own);
+        let own = self.end_epochs(|cell| cell.epoch == epoch_of(cell.space));
         own.filter_map(unused).collect()
+    }
+
+    /// Ends the handing out of those stocks for which `ends` holds, and returns them.
+    fn end_epochs(&mut self, ends: impl Fn(&Stock) -> bool) -> impl Iterator<Item = Stock> {
+        let ending = (self.cells.iter_mut()).filter(move |cell| cell.epoch != 0 && ends(cell));
+        ending.map(|cell| {
+            cell.epoch = 0;
+            *cell
+        })
     }
 
     /// The stocks that there are.
@@ -289,20 +296,14 @@ impl Stocks {
 
     /// Ends the handing out of the sequences for which `has_moved` holds.
     pub(super) fn hand_over(&mut self, has_moved: impl Fn(Space) -> bool) -> Vec<Cursor> {
-        let cells = self.cells.iter_mut();
-        let moved = cells.filter(|c| c.epoch != 0 && has_moved(c.space));
-        let cursors = moved.filter_map(|cell| {
-            cell.epoch = 0;
-            let Stock {
-                space,
-                until,
-                next,
-                step,
-                ..
-            } = *cell;
-            // A cell that never had values knows no next one.
-            (step != 0).then_some(Cursor { space, until, next })
-        });
-        cursors.collect()
+        let moved = self.end_epochs(|cell| has_moved(cell.space));
+        // A cell that never had values knows no next one.
+        let used = moved.filter(|cell| cell.step != 0);
+        used.map(
+            |Stock {
+                 space, until, next, ..
+             }| Cursor { space, until, next },
+        )
+        .collect()
     }
 }

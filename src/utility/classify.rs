@@ -235,10 +235,11 @@ fn utility(
             drop_leftovers(statement)?;
             // SAFETY: a node begins with its tag.
             let tag = unsafe { (*statement).type_ };
-            let has_query = [sys::T_CreateTableAsStmt, sys::T_RefreshMatViewStmt].contains(&tag);
-            match has_query {
-                true => scope::begin_with_query(),
-                false => scope::begin(Scope::Schema),
+            match tag {
+                sys::T_CreateTableAsStmt | sys::T_RefreshMatViewStmt | sys::T_ExplainStmt => {
+                    scope::begin_with_query()
+                }
+                _ => scope::begin(Scope::Schema),
             }
             ahead::ask(statement, &tables)?;
             Ok(Some(After::Schema))

@@ -228,14 +228,17 @@ pub fn shown(rel: Handle) -> Result<Option<State>> {
         && Standing::Granting.holds()
         && session::takes_part()
         && has_home(sequence::rule(relation::oid(rel))?.1);
-    match may_ask.then(|| ask_position(rel)).transpose() {
+    if !may_ask {
+        return Ok(None);
+    }
+    match ask_position(rel) {
         // No home can be asked. The tuple is ahead, as that of one server is after a crash.
         Err(error) if error.sqlstate() == "25006" => Ok(None),
-        found => found.map(Option::flatten),
+        found => found.map(Some),
     }
 }
 
-fn ask_position(rel: Handle) -> Result<Option<State>> {
+fn ask_position(rel: Handle) -> Result<State> {
     channel::attach(false);
     // nextval returns before all members show its request for values.
     let statement = backend::statement_start();
@@ -251,9 +254,13 @@ fn ask_position(rel: Handle) -> Result<Option<State>> {
         false => tuple.state().called,
     };
     let stored = tuple.state();
-    let found = has_stock.then(|| position(rel, stored.last)).transpose()?;
+    let found = if has_stock {
+        position(rel, stored.last)?
+    } else {
+        None
+    };
     // The caller's copy of the tuple may be older than this one.
-    Ok(found.flatten().or(Some(stored)))
+    Ok(found.unwrap_or(stored))
 }
 
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the

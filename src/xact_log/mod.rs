@@ -3,6 +3,7 @@
 
 pub mod entry;
 pub mod id;
+pub mod in_memory;
 pub mod log;
 pub mod message;
 pub mod orphans;

@@ -1,39 +1,15 @@
 use super::entry::{BACK_MAX, Entry, State};
 use super::id::{self, Number};
-use super::log::{Log, Store, Turn, View};
+use super::in_memory::Words;
+use super::log::{Log, Turn, View};
 use super::message::Message;
 use super::orphans::{Hold, LOOKS_AWAY, Sighting, Watch};
 use crate::codec::Codec;
 use crate::ids::{Gid, GroupId, MemberId};
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::ops::Range;
 
 const GROUP: GroupId = GroupId(7);
-
-#[derive(Default)]
-struct Words(RefCell<BTreeMap<u64, u64>>);
-
-impl Store for Words {
-    type Error = Infallible;
-
-    fn read(&self, at: u64, words: &mut [u64]) -> Result<(), Infallible> {
-        for (at, word) in (at..).zip(words) {
-            *word = self.0.borrow().get(&at).copied().unwrap_or(0);
-        }
-        Ok(())
-    }
-
-    fn write(&self, at: u64, words: &[u64]) {
-        (self.0.borrow_mut()).extend((at..).zip(words.iter().copied()));
-    }
-
-    fn forget(&self, words: Range<u64>) -> Result<(), Infallible> {
-        self.0.borrow_mut().retain(|at, _| !words.contains(at));
-        Ok(())
-    }
-}
 
 /// Whether each XID that has ended has committed.
 #[derive(Clone, Default)]

@@ -4,35 +4,8 @@ use crate::model::GROUP;
 use crate::rng::mix;
 use postgres_r::ids::{Gid, GroupId};
 use postgres_r::xact_log::id::Number;
-use postgres_r::xact_log::log::{Log, Store};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::ops::Range;
-
-#[derive(Clone, Default)]
-struct Words(RefCell<BTreeMap<u64, u64>>);
-
-impl Store for Words {
-    type Error = Infallible;
-
-    fn read(&self, at: u64, words: &mut [u64]) -> Result<(), Infallible> {
-        words.fill(0);
-        for (place, word) in self.0.borrow().range(at..at + words.len() as u64) {
-            words[(place - at) as usize] = *word;
-        }
-        Ok(())
-    }
-
-    fn write(&self, at: u64, words: &[u64]) {
-        (self.0.borrow_mut()).extend((at..).zip(words.iter().copied()));
-    }
-
-    fn forget(&self, words: Range<u64>) -> Result<(), Infallible> {
-        self.0.borrow_mut().retain(|at, _| !words.contains(at));
-        Ok(())
-    }
-}
+use postgres_r::xact_log::in_memory::Words;
+use postgres_r::xact_log::log::Log;
 
 /// Whether the changeset with this GID gets a group id. Messages of a real group get none.
 pub fn is_counted(gid: Gid) -> bool {

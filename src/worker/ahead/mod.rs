@@ -250,10 +250,7 @@ fn draw_for_copy(oid: u32) -> Result<()> {
         drawn.push((oid, count));
         (query, count)
     });
-    // PostgreSQL has checked the privileges.
-    if let Some((query, count)) = next
-        && sequence::may_draw_ahead(oid, true)?
-    {
+    if let Some((query, count)) = next {
         let wanted = [(oid, None)];
         values::ask(
             Asker::Query(query),

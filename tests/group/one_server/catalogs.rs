@@ -124,8 +124,11 @@ fn a_lock_that_a_schema_change_has_let_go_of_fails_nobody() {
     run(&mut creating, "COMMIT");
     run(&mut renaming.ends_with("00000"), "COMMIT");
     // The tables that a query has only measured are free at once.
-    let measure = "BEGIN; CREATE MATERIALIZED VIEW sizes AS SELECT pg_relation_size('w'::text::regclass) FROM holder";
-    let mut measuring = session(&group, 2, measure);
+    let query = "SELECT pg_relation_size('w'::text::regclass) FROM holder";
+    let measure = format!(
+        "BEGIN; CREATE MATERIALIZED VIEW sizes AS {query}; EXPLAIN ANALYZE CREATE TABLE size AS {query}"
+    );
+    let mut measuring = session(&group, 2, &measure);
     group.execute(3, "SET lock_timeout = '60s'; TRUNCATE w");
     let dropping = Waiting::begin(&group, group.client(3), "DROP TABLE holder");
     run(&mut measuring, "COMMIT");

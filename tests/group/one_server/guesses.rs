@@ -178,7 +178,6 @@ fn a_guess_wastes_no_sequence_and_does_no_work_that_the_statement_spares() {
         CREATE TABLE u AS SELECT id FROM t; ANALYZE t, u;
         CREATE SEQUENCE ring MAXVALUE 1000 CYCLE;
         CREATE TABLE r (id int4 PRIMARY KEY, n int4 DEFAULT nextval('ring'));
-        
         CREATE FUNCTION told(i int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql
             AS $$BEGIN RAISE NOTICE 'hashes %', i; RETURN i; END$$;
         CREATE OPERATOR === (leftarg = int4, rightarg = int4, function = int4eq, commutator = ===, hashes);
@@ -347,8 +346,14 @@ fn a_trigger_may_wait_for_another_session_that_needs_a_later_row() {
     run(&mut client, "UPDATE t SET v = v + 1");
     let sums = "SELECT sum(v) || ' ' || max(v) FROM t";
     assert_eq!(text(&mut group.client(3), sums), "110 101");
+    assert!(group.row_trips(AWAY) > 0);
+}
 
-    // Nor do the values that it has drawn ahead change what that session gets, or has set.
+#[test]
+fn values_that_were_drawn_ahead_do_not_change_what_another_session_gets_or_sets() {
+    let group = with_home("guesses-set", "CREATE EXTENSION dblink");
+    let home = group.member(1).expect("member").url("app");
+    let mut client = session(&group, AWAY, "SET statement_timeout = '100s'");
     run(
         &mut client,
         &format!(
