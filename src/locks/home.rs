@@ -21,9 +21,26 @@ pub(super) struct Waiter {
     pub number: u64,
     pub round: u32,
     pub request: Acquire,
+    /// Its place among all requests of this home, once it waits.
+    arrival: u64,
 }
 
 impl Waiter {
+    pub fn new(owner: Owner, number: u64, round: u32, request: Acquire) -> Waiter {
+        Waiter {
+            owner,
+            number,
+            round,
+            request,
+            arrival: u64::MAX,
+        }
+    }
+
+    /// Its place in a queue.
+    fn place(&self, queue: &[Waiter]) -> usize {
+        queue.partition_point(|other| other.arrival < self.arrival)
+    }
+
     fn lock(&self, key: Key) -> Lock {
         let own = self.request.locks.iter().find(|lock| lock.key == key);
         let mode = own.map_or(Mode::Whole, |lock| lock.mode);
@@ -120,8 +137,12 @@ pub(super) struct Home {
     me: MemberId,
     /// Locks of other members. Those of this one are in the table.
     pub holdings: Holdings,
-    /// A request waits in the queue of the first key that is not free, and holds none.
+    /// A request waits in the queue of the first key that is not free, and holds none. It goes
+    /// before all later ones in each queue. Otherwise one that a search for deadlocks has sent to
+    /// the end could come before it again and again.
     queues: BTreeMap<Key, Vec<Waiter>>,
+    /// Number of requests that have had to wait.
+    arrivals: u64,
     /// Keys whose queues may move.
     due: BTreeSet<Key>,
     /// Last round of each session whose changeset has passed, with its GID.
@@ -134,6 +155,7 @@ impl Home {
             me,
             holdings: Holdings::default(),
             queues: BTreeMap::new(),
+            arrivals: 0,
             due: BTreeSet::new(),
             ended: BTreeMap::new(),
         }
@@ -170,7 +192,8 @@ impl Home {
                 holders.keep_out(waiter, *lock, ahead)
             }
             _ => {
-                let ahead = self.queues.get(&lock.key).map_or(&[][..], Vec::as_slice);
+                let queue = self.queues.get(&lock.key).map_or(&[][..], Vec::as_slice);
+                let ahead = &queue[..waiter.place(queue)];
                 self.holders(table, lock.key).keep_out(waiter, *lock, ahead)
             }
         };
@@ -181,16 +204,12 @@ impl Home {
 
     /// Whether a request for this lock would be granted at once.
     pub fn is_free(&self, table: &Table<'_>, owner: Owner, lock: Lock, patience: Patience) -> bool {
-        let waiter = Waiter {
-            owner,
-            number: 0,
-            round: 0,
-            request: Acquire {
-                locks: Locks::first_of(&[lock]),
-                patience,
-                keeps: true,
-            },
+        let request = Acquire {
+            locks: Locks::first_of(&[lock]),
+            patience,
+            keeps: true,
         };
+        let waiter = Waiter::new(owner, 0, 0, request);
         self.obstacle(table, &waiter, None).is_none()
     }
 
@@ -206,10 +225,17 @@ impl Home {
                 .locks
                 .iter()
                 .for_each(|l| table.contest(*l, 1));
-            self.queues.entry(key).or_default().push(waiter);
+            self.arrivals += 1;
+            let arrival = self.arrivals;
+            self.enqueue(key, Waiter { arrival, ..waiter });
         } else {
             out.push(answer(&waiter, Answer::Busy {}));
         }
+    }
+
+    fn enqueue(&mut self, key: Key, waiter: Waiter) {
+        let queue = self.queues.entry(key).or_default();
+        queue.insert(waiter.place(queue), waiter);
     }
 
     /// Returns whether the session holds the locks from now on.
@@ -342,7 +368,7 @@ impl Home {
             for waiter in self.queues.remove(&key).unwrap_or_default() {
                 match self.obstacle(table, &waiter, Some((key, &holders, &left))) {
                     Some(obstacle) if obstacle == key => left.push(waiter),
-                    Some(obstacle) => self.queues.entry(obstacle).or_default().push(waiter),
+                    Some(obstacle) => self.enqueue(obstacle, waiter),
                     None => {
                         waiter
                             .request

@@ -103,12 +103,9 @@ impl<S: Server> Manager<S> {
                 self.homes
                     .count_use(request.locks.space(), owner(ticket), Some(round));
                 let (owner, number) = (owner(ticket), ticket.number);
-                self.granting.deferred.push(Waiter {
-                    owner,
-                    number,
-                    round,
-                    request,
-                });
+                self.granting
+                    .deferred
+                    .push(Waiter::new(owner, number, round, request));
             }
             Message::Bar {
                 ticket,
