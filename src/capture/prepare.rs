@@ -20,7 +20,7 @@ use crate::pg::locks::{self, RelationLock};
 use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase, victim};
 use crate::process::{membership, refused};
 use crate::writeset::hash::{KeyHash, What};
-use crate::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION};
+use crate::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 use crate::writeset::table_mode::{ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, ROW_SHARE, SHARE};
 use std::collections::BTreeSet;
 
@@ -87,7 +87,14 @@ pub fn list_locks() -> Result<Vec<Lock>> {
     let rows: BTreeSet<Lock> = keys.iter().filter(is_locked_row).map(of_row).collect();
     let mut rows = rows.into_iter();
     listed.extend(rows.by_ref().take(PREPARED_ROW_LOCKS_MAX));
-    let with_more: BTreeSet<u32> = rows.map(|row| row.key.space.0).chain(coarse).collect();
+    // The heap locks only one of the equal rows that such a key stands for.
+    let is_of_twins = |key: &&Key| key.flags == KEY_WRITES_ONLY;
+    let of_twins = keys.iter().filter(is_of_twins).map(|key| key.relation);
+    let with_more: BTreeSet<u32> = rows
+        .map(|row| row.key.space.0)
+        .chain(coarse)
+        .chain(of_twins)
+        .collect();
     listed.extend(
         with_more
             .into_iter()

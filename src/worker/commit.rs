@@ -107,6 +107,9 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
+    for key in group_locks::deferrable::last_keys() {
+        pending.add_key(key)?;
+    }
     group_xid::add_to(&mut pending)?;
     super::singleton::add_to(&mut pending)?;
     let replorigin = replorigin::current()?;

@@ -48,12 +48,17 @@ pub fn before_multicast(
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
     let is_alone = !coarse.is_empty() || has_twins && has_overflowed;
-    pass_gate(is_alone)?;
-    // Nobody may wait for a prepared transaction within the gate: other commits could queue behind.
-    while let Some(gid) = prepared::in_way_of_commit(relations, coarse)? {
-        leave_gate(is_alone);
-        prepare::await_end(gid)?;
+    let in_way = || prepared::in_way_of_commit(relations, coarse);
+    loop {
+        while let Some(gid) = in_way()? {
+            prepare::await_end(gid)?;
+        }
         pass_gate(is_alone)?;
+        if in_way()?.is_none() {
+            break;
+        }
+        // One was prepared meanwhile. Other commits could queue behind a wait within the gate.
+        leave_gate(is_alone);
     }
     if has_twins {
         await_twins()?;

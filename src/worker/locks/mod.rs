@@ -7,6 +7,7 @@
 mod advisory;
 pub mod ask;
 pub mod commit;
+pub mod deferrable;
 pub mod deputies;
 pub mod early;
 pub mod local_wait;
@@ -40,7 +41,12 @@ pub fn transaction_ended() {
 
 /// Gives the locks of a released subtransaction to its parent.
 pub fn subtransaction_committed(ended: u32, parent: u32) {
-    with(|s| s.transaction.marks.released(ended, parent));
+    with(|s| {
+        s.transaction.marks.released(ended, parent);
+        s.transaction
+            .deferrable
+            .subtransaction_committed(ended, parent);
+    });
 }
 
 /// Releases the row locks of a subtransaction that was rolled back.
@@ -53,6 +59,7 @@ pub fn subtransaction_aborted(ended: u32) {
         if let Some(kept) = with(|s| s.transaction.marks.rolled_back(ended)) {
             rows::release(kept);
         }
+        with(|s| s.transaction.deferrable.subtransaction_aborted(ended));
         turns::subtransaction_aborted();
         objects::subtransaction_aborted();
     }

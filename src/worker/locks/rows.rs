@@ -2,11 +2,11 @@
 
 use super::ask::{self, Outcome};
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{early, prepared, turns};
-use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog, lookup as relation_of};
-use crate::capture::row_locks::{self, DEFERRABLE, Use, Wanted};
+use super::{deferrable, early, prepared, turns};
+use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog};
+use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::scope::{self, Scope};
-use crate::capture::{catalog_locks, transaction as captured};
+use crate::capture::{catalog_locks, change, transaction as captured};
 use crate::changeset::LockMode;
 use crate::ids::Gid;
 use crate::limits::KEYS_EXACT_MAX;
@@ -55,7 +55,7 @@ pub fn waits() -> bool {
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
-fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
+pub(super) fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
     if waits() {
         row_locks::shared(rel)
     } else {
@@ -223,6 +223,9 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
             return Ok(false);
         }
     }
+    if change::has_unmet_constraint(rel)? {
+        lock_keys(|| change::before_speculation(rel, tuple), true)?;
+    }
     Ok(true)
 }
 
@@ -280,6 +283,11 @@ pub(super) fn release(kept: u32) {
 
 /// Runs `capture`, and gets the locks for its keys.
 pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
+    lock_keys(capture, false)
+}
+
+/// `is_tentative` says that these are keys of a row that is not inserted yet.
+fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result<()> {
     if !(shmem::board().is_on() && takes_part()) {
         with(|s| s.transaction.cover = Cover::Broken);
         return capture();
@@ -287,7 +295,7 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
     if !is_optimistic() && shmem::board().has_new_defaults() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
-            change_deferrable(value.lock)?;
+            deferrable::change(value.lock, is_tentative)?;
         }
     }
     if !wanted.is_empty() {
@@ -323,59 +331,6 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
     Ok(())
 }
 
-/// The lock that those share who remove a value of a deferrable unique index.
-fn of_removal(value: Lock, mode: Mode) -> Lock {
-    Lock::new(value.key.space, !value.key.id, mode)
-}
-
-/// Locks such a value that is added or removed. As on one server, only its check waits for others.
-/// A removal can't make a duplicate, so certification need not know of it.
-fn change_deferrable(value: Lock) -> Result<()> {
-    with(|s| s.transaction.tried = None);
-    if value.mode != Mode::Insert {
-        return acquire(
-            &[of_removal(value, Mode::RowShared)],
-            Patience::Wait {},
-            true,
-        )
-        .map(drop);
-    }
-    if let Some(gid) = acquire(&[value], Patience::Claim {}, true)? {
-        ask::await_grant(gid)?;
-        return captured::key(value.key.space.0, value.key.id, DEFERRABLE);
-    }
-    with(|s| s.transaction.rechecks = true);
-    group_locks::set_rechecks_unique(true);
-    Ok(())
-}
-
-/// Called before the value of a new row in such an index is checked.
-pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
-    let rechecks = with(|s| s.transaction.rechecks);
-    let relation = if rechecks {
-        Some(relation_of(rel)?)
-    } else {
-        awaited(rel)?
-    };
-    let Some(value) = relation.map_or(Ok(None), |relation| {
-        row_locks::of_value(rel, &relation, index, tuple)
-    })?
-    else {
-        return Ok(());
-    };
-    if rechecks {
-        acquire(&[value], Patience::Wait {}, true)?;
-        captured::enter()?;
-        captured::key(value.key.space.0, value.key.id, DEFERRABLE)?;
-    }
-    acquire(
-        &[of_removal(value, Mode::NoKeyUpdate)],
-        Patience::Wait {},
-        false,
-    )
-    .map(drop)
-}
-
 fn claim_later(locks: &[Lock]) {
     with(|s| {
         let t = &mut s.transaction;
@@ -403,7 +358,7 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
 /// doesn't wait. The session holds them afterwards if `keeps`.
-fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
+pub(super) fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
     let mut rest = locks;
     let mut gid = Gid::ZERO;
     // After each ordinary request, which may have waited, it asks for all the rest again.

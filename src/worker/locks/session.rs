@@ -1,6 +1,7 @@
 //! The locks that a session has from the group, and the tenure in which it has them.
 
 use super::advisory::{self, end_if_lost};
+use super::deferrable;
 use super::turns::Turn;
 use crate::capture::savepoints::Savepoints;
 use crate::group_state::GroupState;
@@ -104,8 +105,8 @@ pub(super) struct Transaction {
     pub(super) turns: BTreeMap<Lock, Turn>,
     /// Whether it has keys that equal rows share.
     pub(super) has_twins: bool,
-    /// Whether it has put off the lock of a value of a deferrable unique index.
-    pub(super) rechecks: bool,
+    /// Its values of deferrable unique indexes.
+    pub(super) deferrable: deferrable::Values,
     /// The advisory locks that it has asked for, and that end with it.
     pub(super) advisory: BTreeSet<Lock>,
 }
@@ -123,7 +124,7 @@ impl Transaction {
             deferred: BTreeSet::new(),
             turns: BTreeMap::new(),
             has_twins: false,
-            rechecks: false,
+            deferrable: deferrable::Values::new(),
             advisory: BTreeSet::new(),
         }
     }

@@ -101,6 +101,33 @@ fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
 }
 
 #[test]
+fn the_twin_of_a_row_that_it_has_changed_is_waited_for() {
+    let init = "CREATE TABLE t AS SELECT 1 AS v FROM generate_series(1, 2)";
+    let (group, [mut first, mut second, _]) = shop("pins-twins", ROOM, init);
+    prepare(
+        &mut first,
+        "a",
+        "DELETE FROM t WHERE ctid = (SELECT min(ctid) FROM t)",
+    );
+    assert_eq!(
+        number(
+            &mut second,
+            "SELECT count(*) FROM (SELECT FROM t FOR UPDATE SKIP LOCKED) s"
+        ),
+        0
+    );
+    let last = waiting(
+        &group,
+        2,
+        "",
+        "DELETE FROM t WHERE ctid = (SELECT max(ctid) FROM t)",
+    );
+    run(&mut first, "COMMIT PREPARED 'a'");
+    last.ends_with("00000");
+    group.assert_identical();
+}
+
+#[test]
 fn a_role_keeps_its_name_until_the_one_that_has_used_it_ends() {
     let (group, [mut first, ..]) = shop("pins-role", ROOM, "CREATE ROLE clerk");
     prepare(

@@ -130,6 +130,92 @@ fn a_new_key_waits_for_the_end_of_a_former_row_that_was_locked() {
 }
 
 #[test]
+fn a_deadlock_is_found_behind_the_queue_of_another_key_of_the_same_row() {
+    let init = "CREATE TABLE p (id int4 PRIMARY KEY, u int4 UNIQUE); INSERT INTO p VALUES (3, 3), (4, 4), (5, 5)";
+    let group = three("two-queues", init);
+    let begin = |member, id| {
+        let sql = format!("SET statement_timeout = '60s'; BEGIN; DELETE FROM p WHERE id = {id}");
+        session(&group, member, &sql)
+    };
+    let [first, second, mut third] = [begin(2, 4), begin(3, 5), begin(3, 3)];
+    let first = Waiting::begin(&group, first, "DELETE FROM p WHERE id = 3; ROLLBACK");
+    let second = Waiting::begin(&group, second, "INSERT INTO p VALUES (3, 4); ROLLBACK");
+    let third = code(&third.batch_execute("DELETE FROM p WHERE id = 5; ROLLBACK")).to_owned();
+    let codes = [first.end().1, second.end().1, third];
+    assert!(
+        codes.contains(&"40P01".into()) && !codes.contains(&"57014".into()),
+        "{codes:?}"
+    );
+}
+
+#[test]
+fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
+    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE)";
+    let group = three("deferrable-given-up", init);
+    for adds in ["", "ON CONFLICT (id) DO NOTHING"] {
+        for removes in ["UPDATE d SET u = 6", "DELETE FROM d"] {
+            let begin = format!(
+                "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d VALUES (1, 5) {adds}; {removes}"
+            );
+            let mut first = session(&group, 2, &begin);
+            let waiting =
+                Waiting::begin_locally(&group, 2, group.client(2), "INSERT INTO d VALUES (2, 5)");
+            run(&mut first, "COMMIT");
+            waiting.ends_with("00000");
+        }
+    }
+    group.assert_identical();
+}
+
+/// An upsert is captured only after the indexes have checked it.
+#[test]
+fn an_upsert_does_not_pass_a_row_that_comes_after_its_check() {
+    let init = "CREATE FUNCTION pause(id int4) RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
+            'BEGIN IF id < 0 THEN PERFORM pg_advisory_xact_lock_shared(1); END IF; RETURN id; END';
+        CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE); CREATE INDEX ON d (pause(id));
+        CREATE TABLE e (id int4 PRIMARY KEY, u int4, EXCLUDE (u WITH =)); CREATE INDEX ON e (pause(id))";
+    let group = three("upsert-late", init);
+    let mut gate = group.client(3);
+    for (table, row_locks, wanted) in [
+        ("d", "wait", ["00000", "23505"]),
+        ("e", "wait", ["00000", "23P01"]),
+        ("d", "commit", ["40001", "00000"]),
+        ("e", "commit", ["40001", "00000"]),
+    ] {
+        run(
+            &mut gate,
+            &format!("DELETE FROM {table}; COMMIT; SELECT pg_advisory_lock(1)"),
+        );
+        let upsert = format!("INSERT INTO {table} VALUES (-1, 5) ON CONFLICT (id) DO NOTHING");
+        let upsert = Waiting::begin(
+            &group,
+            group.client_with(2, "replication_row_locks", row_locks),
+            &upsert,
+        );
+        let insert = format!("INSERT INTO {table} VALUES (2, 5)");
+        let rival = (row_locks == "wait").then(|| Waiting::begin(&group, group.client(1), &insert));
+        let early = rival
+            .is_none()
+            .then(|| code(&group.client(1).batch_execute(&insert)).to_owned());
+        run(&mut gate, "SELECT pg_advisory_unlock(1)");
+        let found = [
+            Some(upsert.end().1),
+            early.or(rival.map(|rival| rival.end().1)),
+        ];
+        assert_eq!(
+            found,
+            wanted.map(|code| Some(code.to_owned())),
+            "{table}, {row_locks}"
+        );
+        assert_eq!(
+            number(&mut gate, &format!("SELECT count(*) FROM {table}")),
+            1
+        );
+    }
+    group.assert_identical();
+}
+
+#[test]
 fn keys_and_foreign_keys_give_the_errors_of_one_server() {
     let group = three("key-waits", FAMILY);
     let merge = "MERGE INTO parent USING (VALUES (4)) n(id) ON parent.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 1";
