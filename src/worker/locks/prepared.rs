@@ -120,7 +120,7 @@ pub(super) fn before_role_goes(oid: u32) -> Result<()> {
 }
 
 /// A prepared transaction that would fail a changeset with keys of these `relations`, because one
-/// of the two has a single key for all rows of a table. The changeset has that for those in `coarse`.
+/// of the two has a single key for all rows of a table. The changeset has one for `coarse`.
 pub(super) fn in_way_of_commit(relations: &[u32], coarse: &[u32]) -> Result<Option<Gid>> {
     if !two_phase::has_any() {
         return Ok(None);
