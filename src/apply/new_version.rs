@@ -8,7 +8,7 @@ use crate::pg::relation::Tuple;
 use crate::pg::tuple::{self, Row, TupleBuffer, check};
 use crate::pg::{heap, shmem, sys, transaction};
 use crate::row::layout::{self, Attr, Attrs, Span};
-use crate::row::tuple::{Bitmap, TupleBytes};
+use crate::row::tuple::Bitmap;
 
 /// The columns that a group of updates changes.
 #[derive(Default)]

@@ -17,7 +17,6 @@ mod window;
 use super::locks::early;
 use super::locks::rows::{self, Policy};
 use super::locks::session::{self, Asker};
-use super::sequence;
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
 use crate::locks::ahead::{Ahead, EARLY_MAX};
