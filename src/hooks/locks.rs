@@ -10,7 +10,6 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
-use crate::worker::locks::deferrable;
 use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
 use std::ffi::{c_char, c_int};
@@ -225,5 +224,5 @@ pub static mut pgr_rechecks_unique: bool = false;
 unsafe extern "C" fn pgr_do_check_unique(rel: sys::Relation, index: u32, tuple: sys::HeapTuple) {
     // SAFETY: during this call, the relation is open and the tuple stays in place.
     let (rel, tuple) = unsafe { (Handle::from_raw(rel), Tuple::from_raw(tuple)) };
-    boundary(|| deferrable::before_check(rel, index, tuple));
+    boundary(|| rows::before_check(rel, index, tuple));
 }

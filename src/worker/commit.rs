@@ -107,7 +107,7 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
-    for key in group_locks::deferrable::last_keys() {
+    for key in group_locks::deferrable_keys() {
         pending.add_key(key)?;
     }
     group_xid::add_to(&mut pending)?;

@@ -12,7 +12,7 @@ use crate::capture::table_lock;
 use crate::ids::Gid;
 use crate::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
-use crate::pg::{backend, names, rebuild, relation, shmem, sys, transaction};
+use crate::pg::{backend, guc, names, rebuild, relation, shmem, sys, transaction};
 use crate::process::channel;
 use crate::shmem::clock;
 use crate::shmem::imsg::message::ToCoordinator;
@@ -213,7 +213,7 @@ pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
 }
 
 /// Whether the session has lost several times in a row.
-pub fn keeps_losing() -> bool {
+fn keeps_losing() -> bool {
     RECORD.get().losses >= LOSSES_BEFORE_RESERVATION
 }
 
@@ -332,4 +332,10 @@ pub fn ended() {
     }
     record.asked = 0;
     RECORD.set(record);
+}
+
+/// Whether the transaction asks for its rows only at COMMIT. A session that keeps losing waits.
+#[must_use]
+pub fn is_optimistic() -> bool {
+    guc::locks_rows_at_commit() && !keeps_losing()
 }

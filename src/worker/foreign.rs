@@ -62,7 +62,7 @@ pub fn hold() -> Result<()> {
     serializable::check_grouped()?;
     fragments::settle()?;
     let (mut keys, coarse) = captured::keys();
-    keys.extend(locks::deferrable::last_keys());
+    keys.extend(locks::deferrable_keys());
     keys.extend(group_xid::opened().map(group_xid::key));
     let relations = captured::relations();
     let claim = locks::commit::before_multicast(&relations, &coarse, fresh::is_awaited())?;

@@ -7,7 +7,7 @@
 mod advisory;
 pub mod ask;
 pub mod commit;
-pub mod deferrable;
+mod deferrable;
 pub mod deputies;
 pub mod early;
 pub mod local_wait;
@@ -19,6 +19,7 @@ pub mod turns;
 
 pub use advisory::end_if_lost;
 
+use crate::changeset::Key;
 use crate::locks::key::Lock;
 use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
@@ -72,6 +73,11 @@ pub fn advisory_of_transaction() -> Vec<Lock> {
         .into_iter()
         .filter(|lock| objects::is_in_lock_manager(*lock))
         .collect()
+}
+
+/// The keys that the changeset still lacks for values of deferrable unique indexes.
+pub fn deferrable_keys() -> Vec<Key> {
+    with(|s| s.transaction.deferrable.last_keys())
 }
 
 /// Releases everything, because the process exits.

@@ -5,7 +5,7 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with,
 };
-use super::{early, prepared, rows};
+use super::{early, prepared};
 use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::scope::{self, Scope};
 use crate::ids::Gid;
@@ -24,6 +24,7 @@ use crate::shmem::clock::since_boot;
 use crate::shmem::part::Part;
 use crate::shmem::{ProcSlot, SlotNo};
 use crate::worker::errors::{locks_lost, unavailable};
+use crate::worker::fairness::is_optimistic;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
@@ -95,7 +96,7 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
     let (catalog, oid) = ((lock.key.id >> 32) as u32, lock.key.id as u32);
     match (catalog, lock.mode) {
         (sys::RelationRelationId, Mode::RowExclusive)
-            if oid >= FIRST_NORMAL_OID && rows::waits() =>
+            if oid >= FIRST_NORMAL_OID && !is_optimistic() =>
         {
             prepared::before_table(oid, waits)
         }

@@ -1,9 +1,10 @@
 //! Locks of rows and unique keys.
 
 use super::ask::{self, Outcome};
+use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{deferrable, early, prepared, turns};
-use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog};
+use super::{early, prepared, turns};
+use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{catalog_locks, change, transaction as captured};
@@ -17,12 +18,12 @@ use crate::pg::group_locks::{self, Place, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::schema::{self, Object};
-use crate::pg::{backend, guc, locks, shmem, sys, transaction};
+use crate::pg::{backend, locks, shmem, sys, transaction};
 use crate::process::channel;
 use crate::process::phase::Phase;
 use crate::shmem::part::Upkeep;
 use crate::worker::errors::{locks_lost, unavailable};
-use crate::worker::fairness;
+use crate::worker::fairness::is_optimistic;
 use crate::writeset::key::KEY_WRITES_ONLY;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -43,11 +44,6 @@ pub enum Policy {
     Fail,
 }
 
-/// Whether the transaction asks for its rows only at COMMIT. A session that keeps losing waits.
-fn is_optimistic() -> bool {
-    guc::locks_rows_at_commit() && !fairness::keeps_losing()
-}
-
 /// Whether the session gets the group's lock of a row before it touches that.
 #[must_use]
 pub fn waits() -> bool {
@@ -55,7 +51,7 @@ pub fn waits() -> bool {
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
-pub(super) fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
+fn awaited(rel: Handle) -> Result<Option<Rc<Relation>>> {
     if waits() {
         row_locks::shared(rel)
     } else {
@@ -295,7 +291,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
     if !is_optimistic() && shmem::board().has_new_defaults() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
-            deferrable::change(value.lock, is_tentative)?;
+            change_deferrable(value.lock, is_tentative)?;
         }
     }
     if !wanted.is_empty() {
@@ -331,6 +327,75 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
     Ok(())
 }
 
+/// The lock that those share who remove a value of a deferrable unique index.
+fn of_removal(value: Lock, mode: Mode) -> Lock {
+    Lock::new(value.key.space, !value.key.id, mode)
+}
+
+/// Locks such a value that is removed, or added. As on one server, only its check waits for others.
+/// `is_tentative` says that a row may get it next, and is captured again then.
+fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
+    with(|s| s.transaction.tried = None);
+    if value.mode != Mode::Insert {
+        acquire(
+            &[of_removal(value, Mode::RowShared)],
+            Patience::Wait {},
+            true,
+        )?;
+        return note_value(value, -1, None);
+    }
+    let granted = acquire(&[value], Patience::Claim {}, true)?;
+    match granted {
+        Some(gid) => ask::await_grant(gid)?,
+        None => {
+            with(|s| s.transaction.deferrable.rechecks = true);
+            group_locks::set_rechecks_unique(true);
+        }
+    }
+    note_value(
+        value,
+        (!is_tentative).into(),
+        granted.map(|_| captured::now()),
+    )
+}
+
+/// Called before the value of a new row in such an index is checked.
+pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
+    let rechecks = with(|s| s.transaction.deferrable.rechecks);
+    let relation = if rechecks {
+        Some(relation_of(rel)?)
+    } else {
+        awaited(rel)?
+    };
+    let value = relation.map(|relation| row_locks::of_value(rel, &relation, index, tuple));
+    let Some(value) = value.transpose()?.flatten() else {
+        return Ok(());
+    };
+    if rechecks {
+        acquire(&[value], Patience::Wait {}, true)?;
+        note_value(value, 0, Some(captured::now()))?;
+    }
+    acquire(
+        &[of_removal(value, Mode::NoKeyUpdate)],
+        Patience::Wait {},
+        false,
+    )
+    .map(drop)
+}
+
+fn note_value(value: Lock, rows: i32, lock_gid: Option<Gid>) -> Result<()> {
+    let (value, subtransaction) = (value.key, transaction::current_subtransaction());
+    let change = Change {
+        value,
+        rows,
+        lock_gid,
+    };
+    match with(|s| s.transaction.deferrable.note(subtransaction, change)) {
+        Some(key) => captured::enter().and_then(|()| captured::add_key(key)),
+        None => Ok(()),
+    }
+}
+
 fn claim_later(locks: &[Lock]) {
     with(|s| {
         let t = &mut s.transaction;
@@ -358,7 +423,7 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
 
 /// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
 /// doesn't wait. The session holds them afterwards if `keeps`.
-pub(super) fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
+fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
     let mut rest = locks;
     let mut gid = Gid::ZERO;
     // After each ordinary request, which may have waited, it asks for all the rest again.

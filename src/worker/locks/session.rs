@@ -2,8 +2,8 @@
 
 use super::advisory::{self, end_if_lost};
 use super::deferrable;
-use super::turns::Turn;
-use crate::capture::savepoints::Savepoints;
+use crate::capture::savepoints::{Place, Savepoints};
+use crate::changeset::Key;
 use crate::group_state::GroupState;
 use crate::ids::Gid;
 use crate::locks::ahead::Values;
@@ -83,6 +83,16 @@ pub enum Asker {
     Request,
     /// The COMMIT of a transaction that has put off locks or checks.
     Commit,
+}
+
+/// A turn to write a relation (`turns.rs`).
+pub(super) struct Turn {
+    /// The key with the whole window.
+    pub key: Key,
+    /// Where the writeset has the key without that window.
+    pub place: Place,
+    /// The helpers' count for the table when the turn began.
+    pub changes: u64,
 }
 
 /// The part of [`Session`] that ends with a transaction.

@@ -6,25 +6,14 @@
 //! member, because PostgreSQL has compared their rows. So the key for that check is added only at
 //! COMMIT. Its window begins there, unless a helper has changed the table since the turn began.
 
-use super::session::with;
+use super::session::{Turn, with};
 use crate::capture::prepare;
-use crate::capture::savepoints::Place;
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::changeset::Key;
 use crate::locks::key::Lock;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, shmem};
 use crate::writeset::key::KEY_CHECK_FROM_LOCK;
-
-/// A turn of the transaction.
-pub(super) struct Turn {
-    /// The key with the whole window.
-    key: Key,
-    /// Where the writeset has the key without [`KEY_CHECK_FROM_LOCK`].
-    place: Place,
-    /// The helpers' count for the table when the turn began.
-    changes: u64,
-}
 
 /// Called before the first index entries of the transaction in such a table, with the group's lock.
 pub(super) fn begin(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Result<()> {
