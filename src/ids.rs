@@ -38,6 +38,10 @@ id!(
     Oid, u32
 );
 
+/// `FirstNormalObjectId`. initdb made all objects with a lower OID. Of those, only large objects
+/// are replicated.
+pub const FIRST_NORMAL_OID: u32 = 16384;
+
 impl Gid {
     /// The position before the first transaction.
     pub const ZERO: Gid = Gid(0);

@@ -136,28 +136,19 @@ pub fn insert(rel: Handle, stored: Tuple, original: Tuple) -> Result<()> {
     insert_many(rel, 1, |_| stored, |_| Ok(original))
 }
 
-/// Whether a table has a constraint that helpers don't check.
-pub fn has_unmet_constraint(rel: Handle) -> Result<bool> {
-    let relation = relation::lookup(rel)?;
-    let has_one = relation.unmet || relation.uniques.iter().any(|unique| unique.deferrable);
-    Ok(has_one && relation.kind == Kind::Replicated)
-}
-
-/// Adds the keys of such constraints for a row that is about to be inserted speculatively. It is
-/// captured only after PostgreSQL's checks, and their windows must begin before these.
+/// Adds the keys of the constraints that helpers don't check, for a row that is about to be
+/// inserted speculatively. It is captured only after PostgreSQL's checks, and the windows of these
+/// keys must begin before them.
 pub fn before_speculation(rel: Handle, tuple: Tuple) -> Result<()> {
     let Some(relation) = begin(rel, true)? else {
         return Ok(());
     };
-    with_scratch(|s| {
-        let (_, row) = whole(rel, &relation, tuple, &mut s.new)?;
-        for unique in relation.uniques.iter().filter(|unique| unique.deferrable) {
-            if let Some(key) = unique_key(&relation, unique, None, (&s.new, row.data))? {
-                row_locks::key(rel, &relation, key, unique_use(unique), Mode::Insert)?;
-            }
+    for unique in relation.uniques.iter().filter(|unique| unique.deferrable) {
+        if let Some(value) = row_locks::of_value(rel, &relation, unique.index, tuple)? {
+            row_locks::key(rel, &relation, value.key.id, unique_use(unique), value.mode)?;
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Captures `n` inserted rows; see [`insert`].

@@ -3,7 +3,7 @@
 //! The origin uses this to leave its own objects out of a changeset. A helper uses it to find the
 //! objects that the origin could not know.
 
-use super::relation::FIRST_NORMAL_OID;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::Result;
 use crate::pg::schema::Object;

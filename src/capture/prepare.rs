@@ -7,11 +7,10 @@
 //! Until all members can prepare transactions, one that has changed or locked replicated data is
 //! refused.
 
-use super::relation::FIRST_NORMAL_OID;
 use super::transaction::{self, Extent};
 use super::{serializable, table_lock};
 use crate::changeset::Key;
-use crate::ids::Gid;
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::limits::PREPARED_ROW_LOCKS_MAX;
 use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
@@ -111,12 +110,14 @@ fn unlisted(table: u32, mode: Mode) -> Lock {
 
 /// Whether a prepared transaction holds more of a table than it has listed.
 pub fn has_unlisted(table: u32) -> Result<bool> {
-    // A session that asked for the lock could keep the next prepared transaction from getting it.
-    let lock = unlisted(table, Mode::Update);
-    match (two_phase::has_any() && lock.key.space.is_relation()).then(|| tagged(lock)) {
-        Some(Some((tag, mode))) => Ok(victim::blockers(&tag, mode)?.prepared),
-        _ => Ok(false),
+    if !two_phase::has_any() {
+        return Ok(false);
     }
+    // A session that asked for the lock could keep the next prepared transaction from getting it.
+    let lock = Some(unlisted(table, Mode::Update)).filter(|lock| lock.key.space.is_relation());
+    lock.and_then(tagged).map_or(Ok(false), |(tag, mode)| {
+        Ok(victim::blockers(&tag, mode)?.prepared)
+    })
 }
 
 fn tag_of_gid(gid: Gid) -> sys::LOCKTAG {

@@ -5,12 +5,13 @@
 //! writing transaction has read must be unchanged at its place in the order. predicate.c then does
 //! nothing, and its calls in searches lead here.
 
-use super::relation::{self, FIRST_NORMAL_OID, Kind, Relation};
+use super::relation::{self, Kind, Relation};
 use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
 use super::serializable::{self, Snapshot, with};
 use super::transaction as captured;
 use crate::changeset::LockMode;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation::{self as pg_relation, Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};

@@ -3,6 +3,7 @@
 use super::evaluate::Definitions;
 use super::savepoints::Place;
 use super::unlogged;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
@@ -17,10 +18,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
-
-/// `FirstNormalObjectId`. initdb made all objects with a lower OID. Of those, only large objects
-/// are replicated.
-pub const FIRST_NORMAL_OID: u32 = 16384;
 
 /// `FirstUnpinnedObjectId`: lower ones are PostgreSQL's catalogs. Those between the two belong to
 /// what initdb makes by SQL, such as the tables of `information_schema`, which can be altered.
@@ -236,6 +233,13 @@ impl Columns {
 }
 
 impl Relation {
+    /// Whether the table is replicated, and has a constraint that helpers don't check.
+    #[must_use]
+    pub fn has_unmet_constraint(&self) -> bool {
+        self.kind == Kind::Replicated
+            && (self.unmet || self.uniques.iter().any(|unique| unique.deferrable))
+    }
+
     /// Key of the relation itself.
     #[must_use]
     pub fn own_key(&self) -> u64 {

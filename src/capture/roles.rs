@@ -1,7 +1,8 @@
 //! Finds the roles that new values name by their OIDs. `worker/roles.rs` checks that all members
 //! agree on them.
 
-use super::relation::{FIRST_NORMAL_OID, Relation};
+use super::relation::Relation;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::{roles, tuple};
 use crate::row::layout::Span;

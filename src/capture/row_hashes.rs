@@ -1,7 +1,7 @@
 //! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums
 //! (`shmem/row_hashes.rs`).
 
-use super::relation::FIRST_NORMAL_OID;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::tuple::Row;
 use crate::pg::{guc, heap, shmem};

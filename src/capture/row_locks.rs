@@ -87,7 +87,8 @@ pub fn space(relation: &Relation) -> Space {
 
 /// Whether other members can reach the rows of a relation. They can't if this transaction has made
 /// its storage.
-fn is_shared(rel: Handle, relation: &Relation) -> bool {
+#[must_use]
+pub fn is_shared(rel: Handle, relation: &Relation) -> bool {
     relation.kind == Kind::Replicated && !sequence::is_new(rel)
 }
 

@@ -2,7 +2,7 @@
 //! files, indexes and locks.
 
 use super::locality::{self, is_known_local};
-use super::relation::{FIRST_NORMAL_OID, Relation};
+use super::relation::Relation;
 use super::role_names::{self, named_key};
 use super::savepoints::Place;
 use super::scope::{self, Scope};
@@ -11,7 +11,7 @@ use super::{invalidation, server_objects, subscription, table_lock};
 use crate::changeset::LockMode;
 use crate::changeset::schema::SchemaStep;
 use crate::coordinator::message::feature;
-use crate::ids::{Gid, Oid};
+use crate::ids::{FIRST_NORMAL_OID, Gid, Oid};
 use crate::limits::INDEX_AHEAD_PAGES;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};

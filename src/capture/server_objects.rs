@@ -1,7 +1,7 @@
 //! Roles, tablespaces and databases belong to a whole server, so each member can have other OIDs
 //! for them. This finds the references to them in rows of catalogs.
 
-use super::relation::FIRST_NORMAL_OID;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::Row;
 use crate::pg::catalog_values::{Content, Values};
 use crate::pg::guard::Result;

@@ -1,8 +1,7 @@
 //! Keys for table locks: those of LOCK TABLE, and those taken to change or lock rows.
 
-use super::relation::FIRST_NORMAL_OID;
 use super::transaction;
-use crate::ids::Gid;
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::pg::guard::Result;
 use crate::pg::relation;
 use crate::pg::transaction::{in_vacuum, local_id};

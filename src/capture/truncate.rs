@@ -1,13 +1,13 @@
 //! Captures TRUNCATE: keys like those of LOCK TABLE, then one entry for all truncated relations.
 
 use super::change::unjudged;
-use super::relation::FIRST_NORMAL_OID;
 use super::scope::{self, Scope};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock, trigger};
 use crate::changeset::LockMode;
 use crate::changeset::entry::TruncateOptions;
 use crate::coordinator::message::feature;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, catalog, rebuild, shmem, sys};

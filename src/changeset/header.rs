@@ -36,6 +36,8 @@ pub const FLAG_GROUP_XID: u16 = 1024;
 /// The commit gets a later time than every earlier one with this flag. Without it, it gets
 /// [`Header::commit_ts`].
 pub const FLAG_RISING_TIME: u16 = 2048;
+/// The claim of this schema change covers the tables of users, though not the catalogs.
+pub const FLAG_TABLES_COVERED: u16 = 4096;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -47,7 +49,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_STRICT
     | FLAG_PLAIN
     | FLAG_GROUP_XID
-    | FLAG_RISING_TIME;
+    | FLAG_RISING_TIME
+    | FLAG_TABLES_COVERED;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

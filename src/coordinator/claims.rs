@@ -11,9 +11,11 @@ use super::replicated::Replicated;
 use super::step::Coordinator;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{Refusal, Step};
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, Header};
+use crate::changeset::header::{
+    FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED, Header,
+};
 use crate::changeset::{Key, LockMode};
-use crate::ids::{Gid, MemberId};
+use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
 use crate::writeset::key::{KEY_NEW, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
@@ -27,7 +29,13 @@ pub fn birth_with_locks(parameters: &GroupParameters) -> Vec<u8> {
 
 /// Whether the group's locks stand for all keys of a changeset. Rows of catalogs have none.
 fn is_covered(header: &Header, claim: Option<Claim>) -> bool {
-    header.flags & FLAG_SCHEMA == 0 && claim.is_some_and(|c| c.is_covered && c.tenure != 0)
+    header.flags & FLAG_SCHEMA == 0 && covers_tables(header, claim)
+}
+
+/// Whether they stand for its keys in the tables of users.
+fn covers_tables(header: &Header, claim: Option<Claim>) -> bool {
+    header.flags & (FLAG_SCHEMA | FLAG_TABLES_COVERED) != FLAG_SCHEMA
+        && claim.is_some_and(|c| c.is_covered && c.tenure != 0)
 }
 
 impl Replicated {
@@ -53,9 +61,12 @@ impl Replicated {
         let verdict = self.certify(changeset, keys, digest_gids)?;
         if let Verdict::Pass { gid, .. } = verdict
             && self.directory.is_on
-            && self.commits_without_locks(changeset, claim)
         {
-            self.directory.uncovered = gid;
+            if self.commits_without_locks(changeset, claim) {
+                self.directory.uncovered = gid;
+            } else if changeset.0.flags & FLAG_TABLES_COVERED != 0 {
+                self.catalogs_uncovered = gid;
+            }
         }
         Ok(verdict)
     }
@@ -70,7 +81,7 @@ impl Replicated {
         let had_only_pins = matches!(step, Some(Step::Decide { commits: true, .. }))
             || self.has_lost_locks(header, claim);
         header.flags & FLAG_STRICT != 0 && had_only_pins
-            || header.flags & FLAG_DETACHED == 0 && !is_covered(header, claim)
+            || header.flags & FLAG_DETACHED == 0 && !covers_tables(header, claim)
     }
 
     /// Returns how the keys of a changeset are certified. If locks have kept all others away from a
@@ -89,10 +100,18 @@ impl Replicated {
         } else {
             Gid::UNPLACED
         };
+        let from_in_catalogs = from.max(self.catalogs_uncovered);
         let (floor, snapshot) = (self.floor(), header.snapshot_gid);
         let is_strict = header.flags & FLAG_STRICT != 0;
         move |mut key| {
-            let (is_guarded, is_of_row) = (key.lock_gid >= from, key.flags & KEY_RELATION == 0);
+            let is_of_catalog = key.relation < FIRST_NORMAL_OID;
+            let is_guarded = key.lock_gid
+                >= if is_of_catalog {
+                    from_in_catalogs
+                } else {
+                    from
+                };
+            let is_of_row = key.flags & KEY_RELATION == 0;
             if is_guarded && key.flags & KEY_READ == 0 && (!is_of_row || key.lock_gid < floor) {
                 key.lock_gid = snapshot;
             }

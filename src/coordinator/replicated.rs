@@ -25,6 +25,8 @@ const BETWEEN: u32 = 2;
 const WITH_PINS: u32 = 0x100;
 /// Added once a commit time has had to rise. The last one follows the pins.
 const WITH_TIME: u32 = 0x200;
+/// Added once [`Replicated::catalogs_uncovered`] is set, which follows the time.
+const WITH_CATALOGS: u32 = 0x400;
 
 /// State of certification, reports of the members, and digest votes after a delivery.
 #[derive(Debug)]
@@ -52,6 +54,8 @@ pub struct Replicated {
     pub pins: Pins,
     /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
     last_time: i64,
+    /// The last schema change that had the group's locks for all but the catalogs.
+    pub(super) catalogs_uncovered: Gid,
 }
 
 /// State of a member in the total order.
@@ -84,6 +88,7 @@ impl Replicated {
             directory: Directory::default(),
             pins: Pins::default(),
             last_time: 0,
+            catalogs_uncovered: Gid::ZERO,
         }
     }
 
@@ -342,12 +347,19 @@ impl Replicated {
         out.extend_from_slice(&MAGIC.to_le_bytes());
         let (has_pins, has_time) = (!self.pins.is_empty(), self.last_time != 0);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        (version | flag(has_pins, WITH_PINS) | flag(has_time, WITH_TIME)).put(&mut out);
+        let has_catalogs = self.catalogs_uncovered != Gid::ZERO;
+        let parts = flag(has_pins, WITH_PINS)
+            | flag(has_time, WITH_TIME)
+            | flag(has_catalogs, WITH_CATALOGS);
+        (version | parts).put(&mut out);
         if has_pins {
             self.pins.put(&mut out);
         }
         if has_time {
             self.last_time.put(&mut out);
+        }
+        if has_catalogs {
+            self.catalogs_uncovered.put(&mut out);
         }
         for word in places {
             out.extend_from_slice(&word.to_le_bytes());
@@ -403,7 +415,11 @@ impl Replicated {
             Some(_) => i64::get(from).ok_or_else(damaged)?,
             None => 0,
         };
-        match version.map(|version| version & !(WITH_PINS | WITH_TIME)) {
+        let catalogs_uncovered = match version.filter(|version| version & WITH_CATALOGS != 0) {
+            Some(_) => Gid::get(from).ok_or_else(damaged)?,
+            None => Gid::ZERO,
+        };
+        match version.map(|version| version & !(WITH_PINS | WITH_TIME | WITH_CATALOGS)) {
             Some(VERSION) => {}
             Some(BETWEEN) => {
                 let mut word = || u64::get(from).ok_or_else(damaged);
@@ -423,6 +439,7 @@ impl Replicated {
         Ok(Replicated {
             pins,
             last_time,
+            catalogs_uncovered,
             ..replicated
         })
     }
@@ -482,6 +499,7 @@ impl Replicated {
                     directory,
                     pins: Pins::default(),
                     last_time: 0,
+                    catalogs_uncovered: Gid::ZERO,
                 })
                 .map_err(|error| format!("checkpoint: {error}")),
         )

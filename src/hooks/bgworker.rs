@@ -1,10 +1,10 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::{errors, xids};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::datadir::diverged;
 use crate::datadir::new_copy::{self, Adoption};
 use crate::group_state::{GroupState, HAS_FAILED, MemberRole};
+use crate::ids::FIRST_NORMAL_OID;
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};

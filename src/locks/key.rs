@@ -200,12 +200,12 @@ impl Mode {
     /// The mode of the lock manager that stands for this one, as in `tupleLockExtraInfo`.
     #[must_use]
     pub const fn of_tuple(self) -> Mode {
-        match self {
-            Mode::KeyShare => Mode::AccessShare,
-            Mode::RowShared => Mode::RowShare,
-            Mode::NoKeyUpdate | Mode::NoKeyWrite => Mode::Exclusive,
-            Mode::Update | Mode::Write | Mode::Insert | Mode::Whole => Mode::AccessExclusive,
-            mode => mode,
+        match self.of_writeset() {
+            _ if self.lock_number() > 0 => self,
+            LockMode::KeyShare => Mode::AccessShare,
+            LockMode::Share => Mode::RowShare,
+            LockMode::NoKeyUpdate => Mode::Exclusive,
+            LockMode::Update => Mode::AccessExclusive,
         }
     }
 

@@ -20,11 +20,12 @@ mod whole_server;
 pub use explain::is_explained_only;
 
 use super::{everywhere, index_builds, libraries, maintenance, reindex};
-use crate::capture::relation::{FIRST_NORMAL_OID, FIRST_UNPINNED_OID, is_catalog};
+use crate::capture::relation::{FIRST_UNPINNED_OID, is_catalog};
 use crate::capture::scope::{self, Scope, check_schema_change};
 use crate::capture::{schema as captured_schema, transaction};
 use crate::commands::{remove_member, set_gcs, set_leader, set_locks, start_stop};
 use crate::coordinator::message::feature;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::member::subscription;
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};

@@ -6,9 +6,9 @@
 //! - Locks of catalogs are not the group's, so no member can wait for another one's work there.
 
 use crate::capture::maintenance::{self as captured, Message};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::scope::{self, Scope};
 use crate::capture::{table_lock, transaction};
+use crate::ids::FIRST_NORMAL_OID;
 use crate::locks::job::{Job, VacuumOptions, Work};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};

@@ -6,10 +6,10 @@
 
 use super::index_builds::{Stage, await_answers, expect_answers, uniqueness};
 use super::{everywhere, maintenance};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::commands::start_stop::next_transaction;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};

@@ -94,35 +94,41 @@ pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Optio
     }) {
         return Ok(None);
     }
-    let look = || {
-        let answer = channel::find(|message| match message {
-            ToWorker::Conflict { ticket, gid, .. } if ticket == wanted => Some((gid, true)),
-            ToWorker::BarrierReached { ticket, gid } if ticket == wanted => Some((gid, false)),
-            ToWorker::NotPrimary { ticket } if ticket == wanted => Some((Gid::ZERO, false)),
-            _ => None,
-        });
-        Ok(answer.or_else(|| (!channel::has_coordinator()).then_some((Gid::ZERO, false))))
-    };
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY);
-    let (gid, is_holder) = wait
+    let reply = wait
         .while_member(Standing::Online)
-        .find(look)?
-        .unwrap_or_default();
-    Ok((await_visible(gid)? && is_holder).then_some(gid))
+        .find(|| Ok(reply(wanted)))?;
+    Ok(match reply.flatten() {
+        Some(Reply { gid, is_holder }) => (await_visible(gid)? && is_holder).then_some(gid),
+        None => None,
+    })
 }
 
 fn send(question: ToCoordinator) -> bool {
     channel::has_coordinator() && channel::request(question).is_ok()
 }
 
-/// `None` while the answer may still come.
-fn answer(wanted: u64) -> Option<Option<Gid>> {
-    let answer = channel::find(|message| match message {
-        ToWorker::BarrierReached { ticket, gid } if ticket == wanted => Some(Some(gid)),
+/// A GID that the coordinator has named.
+struct Reply {
+    gid: Gid,
+    /// Whether it is that of a prepared transaction which holds the key in question.
+    is_holder: bool,
+}
+
+/// `None` while the reply may still come, and `Some(None)` if there will be none.
+fn reply(wanted: u64) -> Option<Option<Reply>> {
+    let named = |gid, is_holder| Some(Some(Reply { gid, is_holder }));
+    let reply = channel::find(|message| match message {
+        ToWorker::BarrierReached { ticket, gid } if ticket == wanted => named(gid, false),
+        ToWorker::Conflict { ticket, gid, .. } if ticket == wanted => named(gid, true),
         ToWorker::NotPrimary { ticket } if ticket == wanted => Some(None),
         _ => None,
     });
-    answer.or_else(|| (!channel::has_coordinator()).then_some(None))
+    reply.or_else(|| (!channel::has_coordinator()).then_some(None))
+}
+
+fn answer(wanted: u64) -> Option<Option<Gid>> {
+    reply(wanted).map(|reply| reply.map(|reply| reply.gid))
 }
 
 /// The highest GID that any member can have acknowledged by now. A read lease tells that, if the

@@ -13,7 +13,7 @@ use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::encode::Relations;
 use crate::changeset::header::{
     FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
-    FLAG_SCHEMA,
+    FLAG_SCHEMA, FLAG_TABLES_COVERED,
 };
 use crate::group_state::GroupState;
 use crate::ids::Gid;
@@ -107,6 +107,7 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
+    // These must be there before many keys of a table are replaced by one.
     for key in group_locks::deferrable_keys() {
         pending.add_key(key)?;
     }
@@ -137,7 +138,7 @@ pub(super) fn certify(
     let flags = flag(has_step, FLAG_PINS)
         | flag(local_effects, FLAG_LOCAL_EFFECTS)
         | flag(about_xid.is_some(), FLAG_GROUP_XID);
-    let sent = multicast((pending, relations), flags, replorigin.as_ref(), claim)?;
+    let sent = multicast(pending, relations, flags, replorigin.as_ref(), claim)?;
     let Commit { gid, time } = wait_verdict(&sent)?;
     group_xid::passed();
     xact_log::expect(gid, shmem::group().me(), about_xid);
@@ -225,7 +226,8 @@ pub(super) struct Sent {
 }
 
 fn multicast(
-    (pending, relations): (Pending, Relations),
+    pending: Pending,
+    relations: Relations,
     mut flags: u16,
     replorigin: Option<&CurrentOrigin>,
     claim: Option<Claim>,
@@ -241,6 +243,9 @@ fn multicast(
     }
     if pending.changes_schema {
         flags |= FLAG_SCHEMA;
+        if shmem::board().has_current_edition() {
+            flags |= FLAG_TABLES_COVERED;
+        }
     } else if serializable::is_plain() {
         flags |= FLAG_PLAIN;
     }

@@ -7,9 +7,8 @@
 //! transaction has only read has no such locks, so its next attempt locks the tables instead.
 
 use super::{barrier, fragments, retry};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::table_lock;
-use crate::ids::Gid;
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, names, rebuild, relation, shmem, sys, transaction};

@@ -5,10 +5,9 @@
 
 use super::detached::{self, Sent};
 use super::errors;
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::changeset::schema::SchemaStep;
 use crate::failover::registry::TASK_MAX;
-use crate::ids::{Gid, MemberId, Oid};
+use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId, Oid};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::membership;

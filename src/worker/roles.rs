@@ -8,14 +8,13 @@
 use super::inquiry::{self, Poll, Silence};
 use super::{abort_request, detached, errors};
 use crate::capture::message::ROLES;
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::role_names::{self, Named};
 use crate::changeset;
 use crate::changeset::header::FLAG_SCHEMA;
 use crate::codec::Codec;
 use crate::coordinator::message::feature;
 use crate::group_state::MemberRole;
-use crate::ids::{Gid, MemberId};
+use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use crate::locks::survey::Login;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::schema::{self, Object};

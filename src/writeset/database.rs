@@ -34,22 +34,23 @@ pub fn concerns_logins(key: Key) -> bool {
 /// Returns what certification makes of the keys of this database.
 pub fn scoped(database: u32) -> impl Fn(Key) -> Key + Clone {
     let salt = salt(database);
-    move |key| match salt != 0 && !is_of_server(key.relation) {
-        true => Key {
-            hash: key.hash ^ salt,
-            ..key
-        },
-        false => key,
+    move |key| Key {
+        hash: salted(salt, key.relation, key.hash),
+        ..key
     }
 }
 
 /// The same for the hash of one key of a relation.
 #[must_use]
 pub fn scoped_hash(database: u32, relation: u32, hash: u64) -> u64 {
-    hash ^ if is_of_server(relation) {
-        0
+    salted(salt(database), relation, hash)
+}
+
+fn salted(salt: u64, relation: u32, hash: u64) -> u64 {
+    if salt == 0 || is_of_server(relation) {
+        hash
     } else {
-        salt(database)
+        hash ^ salt
     }
 }
 

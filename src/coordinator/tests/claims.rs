@@ -1,13 +1,17 @@
 //! Certification in a group that locks across members.
 
 use super::bench::*;
+use crate::certifier::Verdict;
+use crate::certifier::pins::Step;
+use crate::changeset::decode::Changeset;
+use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED};
 use crate::changeset::{Key, LockMode};
 use crate::coordinator::message::{self, Report};
 use crate::coordinator::replicated::Replicated;
 use crate::coordinator::stamp::Stamp;
 use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
-use crate::ids::{Gid, Incarnation, MessageId};
+use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::{Claim, Order};
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_READ, KEY_RELATION};
 use bytes::Bytes;
@@ -144,6 +148,65 @@ fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
             "{theirs} {mine} {flags}: {outcome:?}"
         );
     }
+}
+
+/// Whether a key of a whole `relation` is excused, after another member has written under it and
+/// has then had these changesets committed.
+fn is_excused_after(relation: u32, later: &[(u16, Option<Step>)]) -> bool {
+    let mut state = locking().core.replicated;
+    let whole = Key {
+        relation,
+        ..key(KEY_RELATION | KEY_CHECK_FROM_LOCK)
+    };
+    let mut passes = |origin: MemberId, flags, step: Option<&Step>, keys: &[Key]| {
+        let bytes = changeset(
+            GROUP,
+            origin,
+            LIFE,
+            state.last_gid(),
+            flags | FLAG_STRICT,
+            &[],
+        );
+        let header = *Changeset::parse(&bytes).expect("a changeset").header();
+        let claim = claim(state.directory.tenure(origin), true);
+        let verdict = state.judge((&header, step), Some(claim), keys.iter().copied(), 1);
+        state = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
+        matches!(verdict, Ok(Verdict::Pass { .. }))
+    };
+    assert!(passes(OTHER, 0, None, &[whole]));
+    for (flags, step) in later {
+        assert!(passes(OTHER, *flags, step.as_ref(), &[]), "{step:?}");
+    }
+    passes(ME, 0, None, &[whole])
+}
+
+#[test]
+fn a_commit_of_a_prepared_transaction_ends_the_reliance_on_locks() {
+    let (name, owner) = (b"a".to_vec(), Vec::new());
+    let prepare = Step::Prepare {
+        name: name.clone(),
+        owner,
+        limit: 1,
+        locks: Vec::new(),
+    };
+    for commits in [false, true] {
+        let decide = Step::Decide {
+            name: name.clone(),
+            commits,
+        };
+        let later = [(0, Some(prepare.clone())), (FLAG_DETACHED, Some(decide))];
+        assert_eq!(is_excused_after(FIRST_NORMAL_OID, &later), !commits);
+    }
+}
+
+#[test]
+fn a_schema_change_ends_it_for_catalogs_and_for_the_tables_that_it_does_not_cover() {
+    let (table, catalog) = (FIRST_NORMAL_OID, 1259);
+    let covered = [(FLAG_SCHEMA | FLAG_TABLES_COVERED, None)];
+    assert!(is_excused_after(catalog, &[]));
+    assert!(is_excused_after(table, &covered));
+    assert!(!is_excused_after(catalog, &covered));
+    assert!(!is_excused_after(table, &[(FLAG_SCHEMA, None)]));
 }
 
 #[test]

@@ -424,7 +424,9 @@ update_row(Relation rel, ItemPointer old, HeapTuple tuple, CommandId cid, bool i
 	LockTupleMode mode;
 	TM_Result	result;
 
-	pgr_updates_exclusively = is_exclusive;
+	if (!is_exclusive)
+		return heap_update(rel, old, tuple, cid, InvalidSnapshot, true, &failure, &mode, indexes);
+	pgr_updates_exclusively = true;
 	PG_TRY();
 	{
 		result = heap_update(rel, old, tuple, cid, InvalidSnapshot, true, &failure, &mode, indexes);

@@ -5,6 +5,7 @@ use super::nodes::{node, nodes};
 use super::targets::named_relation;
 use crate::capture::row_locks::{self, Use};
 use crate::capture::{catalog_locks, relation as captured};
+use crate::ids::FIRST_NORMAL_OID;
 use crate::locks::ahead::EARLY_MAX;
 use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
@@ -250,7 +251,7 @@ impl Guess {
             .collect();
         let mut seen = BTreeSet::new();
         while let Some(next) = left.pop().filter(|_| self.0.len() < EARLY_MAX) {
-            if seen.insert(next) && next.oid >= captured::FIRST_NORMAL_OID {
+            if seen.insert(next) && next.oid >= FIRST_NORMAL_OID {
                 self.strong(next, Mode::AccessExclusive);
                 self.row(next, Use::Delete)?;
                 let whole = catalog::dependents(next)?

@@ -2,8 +2,8 @@
 //! change.
 
 use super::nodes::{cells, node};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::scope::{self, Scope};
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
 use crate::pg::sys;
 use crate::process::membership;

@@ -2,7 +2,7 @@
 //! stay readable, so that an administrator can see what is wrong.
 
 use super::nodes::{node, nodes};
-use crate::capture::relation::FIRST_NORMAL_OID;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{Result, boundary};
 use crate::pg::{relation, sys};
 use crate::worker::{consistency, errors, fresh};

@@ -5,8 +5,8 @@ use super::targets::{
     Persistence, changed_tables, may_be_temporary, named_relation, names_other_database,
     object_persistence, persistence,
 };
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::transaction;
+use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
 use crate::worker::{consistency, fairness};

@@ -8,7 +8,7 @@ use crate::locks::directory::Claim;
 use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use crate::locks::request::Patience;
 use crate::pg::guard::Result;
-use crate::pg::{group_locks, shmem, sys};
+use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::channel::slot;
 use crate::process::membership;
 use crate::process::wait::{Standing, Topic, Wait};
@@ -53,6 +53,7 @@ pub fn before_multicast(
         while let Some(gid) = in_way()? {
             prepare::await_end(gid)?;
         }
+        latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
         if in_way()?.is_none() {
             break;

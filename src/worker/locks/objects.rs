@@ -6,9 +6,8 @@ use super::session::{
     Asker, Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with,
 };
 use super::{early, prepared};
-use crate::capture::relation::FIRST_NORMAL_OID;
 use crate::capture::scope::{self, Scope};
-use crate::ids::Gid;
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::limits::READ_LEASE;
 use crate::locks::key::{Lock, Mode, Space};
 use crate::locks::request::{Acquire, Locks, Patience, Question};

@@ -18,18 +18,18 @@ use crate::writeset::hash::{KeyHash, What};
 
 /// A key of this database that a session is going to use.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct Probe {
     relation: u32,
     hash: u64,
     mode: LockMode,
 }
 
-impl Wanted {
+impl Probe {
     /// Meets a transaction that has one key for all rows of the table.
-    fn any_row(relation: u32) -> Wanted {
+    fn any_row(relation: u32) -> Probe {
         let hash = KeyHash::new(relation, What::Locks).finish();
         let mode = LockMode::KeyShare;
-        Wanted {
+        Probe {
             relation,
             hash,
             mode,
@@ -37,8 +37,8 @@ impl Wanted {
     }
 
     /// Meets a transaction that has written or locked a row of the table.
-    fn all_rows(relation: u32) -> [Wanted; 2] {
-        [What::Relation, What::Locks].map(|what| Wanted {
+    fn all_rows(relation: u32) -> [Probe; 2] {
+        [What::Relation, What::Locks].map(|what| Probe {
             relation,
             hash: KeyHash::new(relation, what).finish(),
             mode: LockMode::Update,
@@ -73,7 +73,7 @@ impl Wanted {
 /// Called before a table is locked for changes or locks of its rows. Returns false if the session
 /// would have to wait, and must not.
 pub(super) fn before_table(relation: u32, waits: bool) -> Result<bool> {
-    Ok(!prepare::has_unlisted(relation)? || Wanted::any_row(relation).pass(waits)?)
+    Ok(!prepare::has_unlisted(relation)? || Probe::any_row(relation).pass(waits)?)
 }
 
 /// The same before a row gets these locks, which are of one table.
@@ -85,13 +85,13 @@ pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
         return Ok(true);
     };
     if prepare::has_unlisted(relation)? {
-        let of_row = |lock: &Lock| Wanted {
+        let of_row = |lock: &Lock| Probe {
             relation,
             hash: lock.key.id,
             mode: lock.mode.of_writeset(),
         };
-        for wanted in locks.iter().map(of_row).chain([Wanted::any_row(relation)]) {
-            if !wanted.pass(waits)? {
+        for probe in locks.iter().map(of_row).chain([Probe::any_row(relation)]) {
+            if !probe.pass(waits)? {
                 return Ok(false);
             }
         }
@@ -109,7 +109,7 @@ pub(super) fn before_role_goes(oid: u32) -> Result<()> {
         })?
     {
         let hash = role_names::named_key(relation, [&*name]);
-        Wanted {
+        Probe {
             relation,
             hash,
             mode,
@@ -125,12 +125,12 @@ pub(super) fn in_way_of_commit(relations: &[u32], coarse: &[u32]) -> Result<Opti
     if !two_phase::has_any() {
         return Ok(None);
     }
-    let mut wanted = Vec::from_iter(coarse.iter().copied().flat_map(Wanted::all_rows));
+    let mut probes = Vec::from_iter(coarse.iter().copied().flat_map(Probe::all_rows));
     for relation in relations {
         if prepare::has_unlisted(*relation)? {
-            wanted.push(Wanted::any_row(*relation));
+            probes.push(Probe::any_row(*relation));
         }
     }
-    let mut holders = wanted.into_iter().map(Wanted::holder);
+    let mut holders = probes.into_iter().map(Probe::holder);
     holders.find_map(Result::transpose).transpose()
 }

@@ -4,12 +4,12 @@ use super::ask::{self, Outcome};
 use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
 use super::{early, prepared, turns};
-use crate::capture::relation::{FIRST_NORMAL_OID, Relation, is_catalog, lookup as relation_of};
+use crate::capture::relation::{Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{catalog_locks, change, transaction as captured};
 use crate::changeset::LockMode;
-use crate::ids::Gid;
+use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::limits::KEYS_EXACT_MAX;
 use crate::locks::key::{Lock, Mode};
 use crate::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
@@ -208,7 +208,8 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
 /// Called before a row is inserted speculatively. Returns false if the session must look for a
 /// conflict again. Otherwise a unique index that is no arbiter could find it first, and fail.
 pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
-    if let Some(relation) = awaited(rel)? {
+    let relation = relation_of(rel)?;
+    if waits() && row_locks::is_shared(rel, &relation) {
         let (locks, seen) = (
             row_locks::of_new_row(rel, &relation, tuple)?,
             shmem::order().shown(),
@@ -219,7 +220,7 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
             return Ok(false);
         }
     }
-    if change::has_unmet_constraint(rel)? {
+    if relation.has_unmet_constraint() {
         lock_keys(|| change::before_speculation(rel, tuple), true)?;
     }
     Ok(true)

@@ -37,6 +37,13 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT FROM t WHERE '(0,1)' = ctid",
         "SELECT FROM t WHERE ctid = ANY ('{\"(0,1)\"}')",
         "SELECT FROM t WHERE (ctid::text::point)[0] < 5",
+        "SELECT FROM t JOIN (VALUES ('(0,1)'::tid), ('(0,2)')) v (c) ON t.ctid = v.c",
+        "SELECT FROM t, unnest('{\"(0,1)\"}'::tid[]) c WHERE t.ctid = c",
+        "SELECT FROM t WHERE ctid IN (VALUES ('(0,1)'::tid), ('(0,2)'))",
+        "SELECT FROM t WHERE ctid = (SELECT '(0,1)'::tid)",
+        "SELECT FROM (SELECT ctid AS c FROM t OFFSET 0) s WHERE c > '(0,5)'",
+        "WITH s AS MATERIALIZED (SELECT ctid AS c FROM t) SELECT FROM (TABLE s) s WHERE c > '(0,5)'",
+        "WITH b (c) AS (VALUES ('(0,5)'::tid)) SELECT FROM t, b WHERE t.ctid > b.c",
     ] {
         import(&mut far, &snapshot);
         let outcome = far.batch_execute(sql);
@@ -44,8 +51,15 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         assert!(format!("{outcome:?}").contains("Port 5433"), "{outcome:?}");
     }
     import(&mut far, &snapshot);
-    let closed = "SELECT count(ctid) FROM t WHERE ctid IN (SELECT min(ctid) FROM t)";
-    assert_eq!(text(&mut far, closed), "1");
+    for closed in [
+        "SELECT count(ctid) FROM t WHERE ctid IN (SELECT min(ctid) FROM t)",
+        "WITH m (c) AS (SELECT min(ctid) FROM t) SELECT count(*) FROM t, m WHERE t.ctid = m.c",
+        "SELECT count(*) FROM t, unnest(ARRAY(SELECT max(ctid) FROM t)) c WHERE t.ctid = c",
+        "SELECT 1 FROM t HAVING count(ctid) > 1",
+        "WITH RECURSIVE r (c) AS (SELECT min(ctid) FROM t UNION SELECT c FROM r) SELECT count(*) FROM t, r WHERE t.ctid = c",
+    ] {
+        assert_eq!(text(&mut far, closed), "1", "{closed}");
+    }
     run(&mut far, "COMMIT; EXECUTE planned");
 
     let (sender, warnings) = mpsc::channel();

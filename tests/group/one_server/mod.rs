@@ -144,6 +144,13 @@ fn run(client: &mut Client, sql: &str) {
     (client.batch_execute(sql)).unwrap_or_else(|e| panic!("{sql}: {e:?}"));
 }
 
+fn prepare(client: &mut Client, name: &str, sql: &str) {
+    run(
+        client,
+        &format!("BEGIN; {sql}; PREPARE TRANSACTION '{name}'"),
+    );
+}
+
 /// A session on a member that has run `sql`.
 fn session(group: &TestGroup, number: usize, sql: &str) -> Client {
     let mut client = group.client(number);

@@ -1,27 +1,22 @@
 //! READ COMMITTED waits for all that a prepared transaction holds, and gets no 40001.
 
-use super::{Waiting, connect, crash, fails, number, run, shop};
+use super::{
+    Waiting, await_any, connect, crash, fails, go_on, number, prepare, run, shop, stop_at,
+};
 use crate::support::TestGroup;
-use postgres::Client;
 
 const ROOM: &str = "max_prepared_transactions = 4\n";
 
-fn prepare(client: &mut Client, name: &str, sql: &str) {
-    run(
-        client,
-        &format!("BEGIN; {sql}; PREPARE TRANSACTION '{name}'"),
-    );
-}
-
-fn session(group: &TestGroup, member: usize, sql: &str) -> Client {
-    let mut client = connect(group, member, "shop");
-    run(&mut client, sql);
-    client
+/// Adds so many rows that the transaction has one key for the whole table.
+fn load(table: &str, from: u32) -> String {
+    format!(
+        "SET replication_changeset_memory = '64kB'; INSERT INTO {table} SELECT generate_series({from}, {from} + 69999)"
+    )
 }
 
 /// Returns when `sql` waits for a lock of its own member.
-fn waiting(group: &TestGroup, member: usize, first: &str, sql: &str) -> Waiting {
-    Waiting::begin_locally(group, member, session(group, member, first), sql)
+fn waiting(group: &TestGroup, member: usize, sql: &str) -> Waiting {
+    Waiting::begin_locally(group, member, connect(group, member, "shop"), sql)
 }
 
 #[test]
@@ -54,7 +49,8 @@ fn each_of_many_locked_rows_is_waited_for_and_no_other() {
         run(&mut client, "DELETE FROM parent WHERE id = 0");
     }
     // Of a hundred and fifty rows, the lock manager has at most 48.
-    let mut impatient = session(&group, 2, "SET lock_timeout = 10");
+    let mut impatient = connect(&group, 2, "shop");
+    run(&mut impatient, "SET lock_timeout = 10");
     for id in 1..=50 {
         fails(
             &mut impatient,
@@ -62,8 +58,8 @@ fn each_of_many_locked_rows_is_waited_for_and_no_other() {
             "55P03",
         );
     }
-    let delete = waiting(&group, 2, "", "DELETE FROM parent WHERE id <= 150");
-    let update = waiting(&group, 3, "", "UPDATE parent SET v = 2 WHERE id > 300");
+    let delete = waiting(&group, 2, "DELETE FROM parent WHERE id <= 150");
+    let update = waiting(&group, 3, "UPDATE parent SET v = 2 WHERE id > 300");
     run(&mut first, "COMMIT PREPARED 'a'");
     delete.ends_with("23503");
     run(&mut first, "ROLLBACK PREPARED 'b'");
@@ -75,23 +71,19 @@ fn each_of_many_locked_rows_is_waited_for_and_no_other() {
 fn writers_wait_for_one_that_has_a_single_key_for_a_table() {
     let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (id int4)";
     let (group, [mut first, mut second, _]) = shop("pins-table", ROOM, init);
-    let load = |from: u32| {
-        format!(
-            "SET replication_changeset_memory = '64kB'; INSERT INTO t SELECT generate_series({from}, {from} + 69999)"
-        )
-    };
-    let open = session(&group, 2, "BEGIN; INSERT INTO t VALUES (-1)");
-    prepare(&mut first, "large", &load(0));
+    let mut open = connect(&group, 2, "shop");
+    run(&mut open, "BEGIN; INSERT INTO t VALUES (-1)");
+    prepare(&mut first, "large", &load("t", 0));
     run(&mut second, "INSERT INTO other VALUES (1)");
     let open = Waiting::begin_locally(&group, 2, open, "COMMIT");
-    let later = waiting(&group, 3, "", "INSERT INTO t VALUES (-2)");
+    let later = waiting(&group, 3, "INSERT INTO t VALUES (-2)");
     run(&mut first, "COMMIT PREPARED 'large'");
     open.ends_with("00000");
     later.ends_with("00000");
 
     // The other way round, the large one waits, and holds up no other commit.
     prepare(&mut first, "small", "INSERT INTO t VALUES (-3)");
-    let large = waiting(&group, 2, "", &load(70000));
+    let large = waiting(&group, 2, &load("t", 70000));
     run(&mut second, "INSERT INTO other VALUES (2)");
     run(&mut first, "INSERT INTO other VALUES (3)");
     run(&mut first, "COMMIT PREPARED 'small'");
@@ -119,7 +111,6 @@ fn the_twin_of_a_row_that_it_has_changed_is_waited_for() {
     let last = waiting(
         &group,
         2,
-        "",
         "DELETE FROM t WHERE ctid = (SELECT max(ctid) FROM t)",
     );
     run(&mut first, "COMMIT PREPARED 'a'");
@@ -145,7 +136,7 @@ fn a_role_keeps_its_name_until_the_one_that_has_used_it_ends() {
         "b",
         "SELECT lo_unlink(7); SET LOCAL ROLE former; SELECT lo_create(8); RESET ROLE",
     );
-    let drop = waiting(&group, 3, "", "DROP ROLE former");
+    let drop = waiting(&group, 3, "DROP ROLE former");
     run(&mut first, "COMMIT PREPARED 'b'");
     drop.ends_with("2BP01");
     group.assert_identical();
@@ -159,7 +150,8 @@ fn writers_of_an_exclusion_constraint_on_one_member_pass_whatever_commits_beside
     let book = |n: u32| format!("INSERT INTO booking VALUES (int4range({n}, {n} + 1))");
     let begin = |n| format!("BEGIN; {}", book(n));
 
-    let mut open = session(&group, 2, &begin(1));
+    let mut open = connect(&group, 2, "shop");
+    run(&mut open, &begin(1));
     run(&mut second, &book(2));
     run(&mut first, "CREATE TABLE unrelated ()");
     prepare(&mut first, "a", "INSERT INTO other VALUES (1)");
@@ -180,5 +172,42 @@ fn writers_of_an_exclusion_constraint_on_one_member_pass_whatever_commits_beside
     run(&mut first, &format!("{}; CREATE TABLE more ()", book(5)));
     run(&mut open, &format!("{}; COMMIT", book(6)));
     assert_eq!(number(&mut first, "SELECT count(*) FROM booking"), 6);
+    group.assert_identical();
+}
+
+#[test]
+fn one_that_is_checked_by_table_passes_beside_a_schema_change() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t VALUES (0);
+        CREATE TABLE child (id int4 REFERENCES t)";
+    let (group, [mut first, mut second, _]) = shop("pins-coarse", "", init);
+    run(&mut second, &format!("BEGIN; {}", load("t", 1)));
+    run(&mut first, "INSERT INTO child VALUES (0)");
+    run(&mut first, "CREATE TABLE unrelated (); ANALYZE child");
+    run(&mut second, "SELECT; COMMIT");
+    assert_eq!(number(&mut first, "SELECT count(*) FROM t"), 70_001);
+    group.assert_identical();
+}
+
+#[test]
+fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment() {
+    const POINT: &str = "replication-commit-gate";
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (LIKE t INCLUDING ALL)";
+    let (group, [mut first, mut second, _]) = shop("pins-gate", ROOM, init);
+    let mut late = None;
+    stop_at(&group, 2, POINT, || {
+        late = Some(std::thread::spawn(move || {
+            run(&mut second, "INSERT INTO t VALUES (-1)")
+        }));
+    });
+    prepare(&mut first, "large", &load("t", 0));
+    go_on(&group, 2, POINT);
+    await_any(
+        &mut connect(&group, 2, "shop"),
+        "SELECT count(*) FROM pg_locks WHERE NOT granted",
+    );
+    // This commit needs the gate for itself.
+    run(&mut first, &load("other", 0));
+    run(&mut first, "COMMIT PREPARED 'large'");
+    late.expect("it has begun").join().expect("it commits");
     group.assert_identical();
 }

@@ -1,6 +1,6 @@
 //! Rows and keys.
 
-use super::{TABLE, Waiting, code, everywhere, number, run, session, text, three};
+use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, text, three};
 use crate::support::{group_with, options};
 
 const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
@@ -163,6 +163,30 @@ fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
             run(&mut first, "COMMIT");
             waiting.ends_with("00000");
         }
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
+    let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
+    let group = three("deferrable-savepoint", init);
+    // With the further rows, the transaction has more values than it remembers.
+    for further in [0, 5000] {
+        let begin = format!(
+            "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d SELECT -i, -i FROM generate_series(1, {further}) i;
+            INSERT INTO d VALUES (1, 5); SAVEPOINT s; DELETE FROM d WHERE id = 1; ROLLBACK TO s; SET CONSTRAINTS ALL IMMEDIATE"
+        );
+        // The rival takes no lock before COMMIT, so only the first one's key can stop it.
+        let mut first = session(&group, 2, &begin);
+        let mut rival = session(
+            &group,
+            3,
+            "SET replication_row_locks = optimistic;
+            BEGIN; INSERT INTO d VALUES (2, 5); SET CONSTRAINTS ALL IMMEDIATE",
+        );
+        run(&mut first, "COMMIT");
+        fails(&mut rival, "COMMIT", "40001");
     }
     group.assert_identical();
 }

@@ -13,11 +13,7 @@ const INIT: &str = "CREATE EXTENSION injection_points; CREATE ROLE other;
 const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
 
 fn prepare(group: &TestGroup, member: usize, name: &str, sql: &str) {
-    session(
-        group,
-        member,
-        &format!("BEGIN; {sql}; PREPARE TRANSACTION '{name}'"),
-    );
+    super::prepare(&mut group.client(member), name, sql);
 }
 
 #[test]
