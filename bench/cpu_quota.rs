@@ -1,8 +1,8 @@
 //! Equal machines on one: each server may use a share of a processor, by the kernel's control
 //! groups. Clients stay outside.
 
+use local_group::Server;
 use nix::unistd::Pid;
-use postgres_r::local_group::Server;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! A group of the optimized build, in a temporary folder.
 
 use crate::comparison::CONFIGURATION;
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, UpOptions};
+use local_group::server::StopMode;
+use local_group::{LocalGroup, UpOptions};
 use std::path::{Path, PathBuf};
 
 /// Dropping it stops the members and removes the folder, also after a panic.
@@ -15,7 +15,7 @@ impl Group {
     pub fn up(name: &str, members: usize, port: u16) -> Group {
         let dir = std::env::temp_dir().join(format!("pgr-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("folder of the benchmark");
-        let bin = Path::new(env!("CARGO_MANIFEST_DIR")).join("build/pgsql/bin");
+        let bin = support::checkout().join("build/pgsql/bin");
         let mut options = UpOptions::new(bin);
         options.members = members;
         options.port = port;

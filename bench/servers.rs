@@ -1,6 +1,6 @@
 //! Servers without replication groups, to compare with.
 
-use postgres_r::local_group::{Result, Server};
+use local_group::{Result, Server};
 use std::time::Duration;
 
 /// A start, a copy, or what was left to be done.

@@ -22,7 +22,7 @@ pub fn list<T: std::str::FromStr>(name: &str, default: &str) -> Vec<T> {
 /// Makes the folder for the results.
 #[allow(dead_code, reason = "some benchmarks only print")]
 pub fn results() -> PathBuf {
-    let usual = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/bench");
+    let usual = support::checkout().join("build/bench");
     let folder = setting("BENCH_OUT", usual);
     std::fs::create_dir_all(&folder).expect("folder for the results");
     folder

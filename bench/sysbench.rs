@@ -1,6 +1,6 @@
 //! sysbench's `oltp_write_only`, on several servers at once.
 
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::process::{Child, Command, Stdio};
 
 /// How sysbench reaches one server.

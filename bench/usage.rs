@@ -1,8 +1,8 @@
 //! What servers use: processor time, bytes between them, bytes of WAL.
 
+use local_group::Server;
+use local_group::status::group_state;
 use nix::time::ClockId;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::status::group_state;
 use std::process::Command;
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ pub fn wal_bytes(servers: &[Server]) -> f64 {
     servers
         .iter()
         .map(|s| {
-            postgres_r::local_group::group::query_one::<f64>(s, "postgres", sql)
+            local_group::group::query_one::<f64>(s, "postgres", sql)
                 .unwrap_or_else(|e| panic!("{e}"))
         })
         .sum()

@@ -28,7 +28,7 @@ pub struct Wire {
 impl Wire {
     /// Enters a new network namespace, and lays the wire in it. Only root may.
     pub fn lay() -> Option<Wire> {
-        if !postgres_r::local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}")) {
+        if !local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}")) {
             return None;
         }
         let device = Arc::new(open_device());

@@ -2,8 +2,8 @@
 
 use crate::cases::SCHEMA;
 use crate::servers::{SLOW, plain, standby_of};
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Account, LocalGroup, Server, UpOptions};
+use local_group::server::{StopMode, wait_for};
+use local_group::{Account, LocalGroup, Server, UpOptions};
 use std::path::{Path, PathBuf};
 
 const CONFIGURATION: &str = "shared_buffers = 512MB\nmax_wal_size = 8GB\ncheckpoint_timeout = 30min\nautovacuum = off\n\
@@ -76,7 +76,7 @@ pub struct Subjects {
 impl Subjects {
     /// Makes all servers, with the tables of the cases.
     pub fn make(helpers: u32) -> Subjects {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("build");
+        let root = support::checkout().join("build");
         let dir = std::env::temp_dir().join(format!("pgr-apply-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("folder of the benchmark");
         let account = Account::for_dir(&dir).unwrap_or_else(|e| panic!("{e}"));
@@ -153,8 +153,8 @@ impl Subjects {
 
     /// That every follower has the rows of its origin.
     pub fn check(&self) {
-        let report = postgres_r::local_group::verify::verify(&self.group, SLOW)
-            .unwrap_or_else(|e| panic!("{e}"));
+        let report =
+            local_group::verify::verify(&self.group, SLOW).unwrap_or_else(|e| panic!("{e}"));
         assert!(
             report.differences.is_empty(),
             "{}",
@@ -166,7 +166,7 @@ impl Subjects {
             );
             for subject in &self.all[1..] {
                 let of = |server| {
-                    postgres_r::local_group::group::query_one::<Option<String>>(server, "app", &sql)
+                    local_group::group::query_one::<Option<String>>(server, "app", &sql)
                         .unwrap_or_else(|e| panic!("{e}"))
                 };
                 assert_eq!(
@@ -191,6 +191,6 @@ impl Drop for Subjects {
     }
 }
 
-fn done(outcome: postgres_r::local_group::Result<()>) {
+fn done(outcome: local_group::Result<()>) {
     outcome.unwrap_or_else(|e| panic!("{e}"));
 }

@@ -8,18 +8,16 @@
 
 #[path = "../settings.rs"]
 mod settings;
-#[path = "../../tests/storms/mod.rs"]
-#[allow(dead_code)]
-mod storms;
 mod victims;
 
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, UpOptions};
+use local_group::server::StopMode;
+use local_group::{LocalGroup, UpOptions};
 use settings::{list, setting};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
-use storms::{Bank, Collations, ForeignKeys, Jobs, Length, Ring, Sessions, Storm, Unique};
+use support::storms;
+use support::storms::{Bank, Collations, ForeignKeys, Jobs, Length, Ring, Sessions, Storm, Unique};
 
 /// Autovacuum works, as it would in minutes of an ordinary day.
 const CONFIGURATION: &str = "shared_buffers = 128MB\nmax_connections = 60\nmax_wal_size = 4GB\n\
@@ -40,7 +38,7 @@ impl Drop for Group {
 }
 
 fn group(tables: &str) -> Group {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = support::checkout();
     let dir = std::env::temp_dir().join(format!("pgr-bench-conflicts-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("folder of the group");
     let init = dir.join("tables.sql");

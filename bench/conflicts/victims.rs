@@ -1,9 +1,9 @@
 //! How long a transaction that is in the way keeps another member's commit from being applied: from
 //! the commit's acknowledgement on its member until a query on the victim's member shows it.
 
+use local_group::{LocalGroup, Server};
 use postgres::error::SqlState;
 use postgres::{Client, Error};
-use postgres_r::local_group::{LocalGroup, Server};
 use std::io::Write;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};

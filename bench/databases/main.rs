@@ -12,7 +12,7 @@ mod settings;
 mod steal;
 
 use comparison::{median, spread};
-use postgres_r::local_group::{LocalGroup, Server, verify};
+use local_group::{LocalGroup, Server, verify};
 use running_group::Group;
 use settings::setting;
 use std::process::Stdio;

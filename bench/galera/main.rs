@@ -21,9 +21,9 @@ mod sysbench;
 mod wire;
 
 use comparison::{median, share, spread};
+use local_group::Server;
+use local_group::group::GROUP_PORT_OFFSET;
 use nodes::Cluster;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::GROUP_PORT_OFFSET;
 use running_group::Group;
 use settings::{list, setting};
 use sysbench::Target;

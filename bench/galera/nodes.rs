@@ -1,10 +1,10 @@
 //! Nodes of a MariaDB Galera cluster on the benchmark's wire, from Debian's packages.
 
 use crate::wire::FAR;
+use local_group::Account;
+use local_group::server::wait_for;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use postgres_r::local_group::Account;
-use postgres_r::local_group::server::wait_for;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! What replication adds to the instructions of a session: of a TPC-B-like transaction of pgbench
 //! in a group of one, the part that is spent in calls into the library, counted by callgrind.
 
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{LocalGroup, Server, UpOptions};
+use local_group::server::{StopMode, wait_for};
+use local_group::{LocalGroup, Server, UpOptions};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,16 +1,11 @@
 //! The same group on one engine after the other.
 
-#[path = "../../tests/daemons/corosync.rs"]
-mod corosync;
-#[path = "../../tests/daemons/mod.rs"]
-mod daemons;
-
 use crate::comparison::spread;
 use crate::measure::{Run, Script, run};
 use crate::setups::Setups;
-use corosync::Corosync;
-use daemons::Daemons;
 use std::fmt::Write as _;
+use support::daemons::Daemons;
+use support::daemons::corosync::Corosync;
 
 /// Returns a table of latency and throughput, for the engines whose real daemons are there.
 pub fn measure(setups: &Setups, rounds: u32, seconds: u32) -> String {

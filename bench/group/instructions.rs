@@ -2,7 +2,7 @@
 //! callgrind in a single-user server: repeatable to a fraction of a percent where seconds are not.
 
 use crate::setups::Setups;
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::Stdio;

@@ -50,7 +50,7 @@ fn main() {
     let parts: Vec<String> = list("BENCH_PARTS", "throughput,locks,migrations,instructions");
     if parts.iter().any(|part| part == "engines") {
         // Their daemons listen at all addresses.
-        postgres_r::local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
+        local_group::network::enter_own().unwrap_or_else(|e| panic!("{e}"));
     }
     let sizes: Vec<usize> = list("BENCH_MEMBERS", "3,5");
     compare(&settings, sizes[0], &parts, "report");
@@ -109,8 +109,7 @@ fn compare(settings: &Settings, members: usize, parts: &[String], name: &str) {
     let (mut instructions, mut captured) = (None, None);
     if measures("instructions") {
         instructions = instructions::compare(&setups);
-        captured =
-            capture::measure(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/pgsql/bin"));
+        captured = capture::measure(&support::checkout().join("build/pgsql/bin"));
     }
     report::write(
         &settings.out.join(name),

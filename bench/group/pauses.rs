@@ -2,10 +2,10 @@
 
 use crate::servers::SLOW;
 use crate::setups::Setups;
+use local_group::Server;
+use local_group::server::wait_for;
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;

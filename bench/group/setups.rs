@@ -3,8 +3,8 @@
 use crate::comparison::CONFIGURATION;
 use crate::cpu_quota::{self, CpuQuotas};
 use crate::servers::{SLOW, plain, standby_of};
-use postgres_r::local_group::server::wait_for;
-use postgres_r::local_group::{Account, LocalGroup, Server, UpOptions, verify};
+use local_group::server::wait_for;
+use local_group::{Account, LocalGroup, Server, UpOptions, verify};
 use std::path::{Path, PathBuf};
 
 /// One way to run pgbench.
@@ -51,7 +51,7 @@ impl Setups {
             members,
             cpu,
         } = *size;
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("build");
+        let root = support::checkout().join("build");
         let dir = std::env::temp_dir().join(format!("pgr-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("folder of the benchmark");
         let account = Account::for_dir(&dir).unwrap_or_else(|e| panic!("{e}"));
@@ -225,7 +225,7 @@ impl Setups {
 
 impl Drop for Setups {
     fn drop(&mut self) {
-        let immediate = postgres_r::local_group::server::StopMode::Immediate;
+        let immediate = local_group::server::StopMode::Immediate;
         for server in self.plain.iter().rev() {
             let _ = server.stop(immediate);
         }
@@ -234,7 +234,7 @@ impl Drop for Setups {
     }
 }
 
-fn done(outcome: postgres_r::local_group::Result<()>) {
+fn done(outcome: local_group::Result<()>) {
     outcome.unwrap_or_else(|e| panic!("{e}"));
 }
 

@@ -1,19 +1,19 @@
 //! How many keys the certifier judges, enters and purges a second of CPU time (so that a busy
-//! machine matters less), and how many are read out of changesets: `cargo bench --bench certifier`.
+//! machine matters less), and how many are read out of changesets: `cargo bench -p pgr_bench --bench certifier`.
 //!
 //! Without `--bench` (as `cargo test --benches` runs it) it does a small round, so that it can't
 //! rot.
 
 use nix::time::{ClockId, clock_gettime};
-use postgres_r::certifier::{Certifier, Config, Verdict};
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::encode::Builder;
-use postgres_r::changeset::header::Header;
-use postgres_r::changeset::{Key, LockMode};
-use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
-use postgres_r::limits::CERTIFIER_KEYS_MAX;
-use postgres_r::writeset::hash::{KeyHash, What};
-use postgres_r::writeset::key::KEY_RELATION;
+use pgr_core::certifier::{Certifier, Config, Verdict};
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::encode::Builder;
+use pgr_core::changeset::header::Header;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use pgr_core::limits::CERTIFIER_KEYS_MAX;
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::KEY_RELATION;
 use std::hint::black_box;
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The longest turn of the coordinator's loop at the limits of the manual, in processor time:
-//! `cargo bench --bench limits`. A member that is silent for a second may lose the lead, and after
+//! `cargo bench -p pgr_bench --bench limits`. A member that is silent for a second may lose the lead, and after
 //! three its locks. `tests/locks/limits.rs` has the same for the lock manager.
 
 #[allow(dead_code)] // the tests need more of it
@@ -10,13 +10,13 @@ mod memory_group;
 mod server;
 
 use memory_group::MemoryGroup;
-use postgres_r::certifier::pins::Step;
-use postgres_r::coordinator::GroupParameters;
-use postgres_r::group_state::GroupState;
-use postgres_r::limits::{
+use pgr_core::certifier::pins::Step;
+use pgr_core::coordinator::GroupParameters;
+use pgr_core::group_state::GroupState;
+use pgr_core::limits::{
     CERTIFIER_KEYS_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX, KEYS_EXACT_MAX,
 };
-use postgres_r::runtime::choice::Choice;
+use pgr_core::runtime::choice::Choice;
 
 /// Two members that commit, and one that is stopped at times.
 struct Bench {

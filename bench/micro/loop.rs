@@ -1,6 +1,6 @@
 //! What the coordinator's loop costs without PostgreSQL: 1 KB changesets through a member (and
 //! through three in one thread) on real files and sockets, from hand-over to commit in order.
-//! `cargo bench --bench loop`; a short run is part of the tests.
+//! `cargo bench -p pgr_bench --bench loop`; a short run is part of the tests.
 
 #[allow(dead_code)] // the tests need more of it
 #[path = "../../tests/loop/memory_group.rs"]
@@ -10,7 +10,7 @@ mod memory_group;
 mod server;
 
 use memory_group::MemoryGroup;
-use postgres_r::runtime::choice::{Choice, open};
+use pgr_core::runtime::choice::{Choice, open};
 use std::time::{Duration, Instant};
 
 const PAYLOAD_BYTES: usize = 1024;

@@ -14,9 +14,9 @@ mod settings;
 mod steal;
 
 use comparison::{median, sorted};
+use local_group::server::StopMode;
+use local_group::{LocalGroup, Server, UpOptions, status, verify};
 use nix::sys::signal::Signal;
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, Server, UpOptions, status, verify};
 use settings::setting;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -51,7 +51,7 @@ fn main() {
     let clients: usize = setting("BENCH_CLIENTS", 200);
     let paused: usize = setting("BENCH_PAUSED", 3);
     let dir = std::env::temp_dir().join(format!("pgr-bench-pressure-{}", std::process::id()));
-    let bin = Path::new(env!("CARGO_MANIFEST_DIR")).join("build/pgsql/bin");
+    let bin = support::checkout().join("build/pgsql/bin");
     let mut options = UpOptions::new(bin);
     options.port = 6411;
     options.configuration = CONFIGURATION.to_owned();

@@ -19,7 +19,7 @@ mod usage;
 mod workloads;
 
 use comparison::{share, spread};
-use postgres_r::local_group::{Server, verify};
+use local_group::{Server, verify};
 use running_group::Group;
 use settings::{list, setting};
 use std::fmt::Write as _;

@@ -1,7 +1,7 @@
 //! Whole workloads: each ends when all members have committed it.
 
 use crate::sysbench::{self, Target};
-use postgres_r::local_group::{LocalGroup, Server};
+use local_group::{LocalGroup, Server};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Stdio;

@@ -3,8 +3,8 @@
 use crate::hosts::{Hosts, catch_up, done, number, set, sql};
 use crate::probe::{Probes, READ, WRITE};
 use crate::settings::setting;
+use local_group::server::{Server, wait_for};
 use postgres::error::SqlState;
-use postgres_r::local_group::server::{Server, wait_for};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(300);

@@ -5,9 +5,9 @@ use crate::disk::Disk;
 use crate::memory::MemoryLimit;
 use crate::servers::{SLOW, plain, standby_of};
 use crate::wire::{self, FAR, NEAR};
+use local_group::server::{StopMode, wait_for};
+use local_group::{Account, Server, status};
 use postgres::Client;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Account, Server, status};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -57,7 +57,7 @@ pub struct Hosts {
     disks: Vec<Disk>,
 }
 
-pub fn done<T>(outcome: postgres_r::local_group::Result<T>) -> T {
+pub fn done<T>(outcome: local_group::Result<T>) -> T {
     outcome.unwrap_or_else(|e| panic!("{e}"))
 }
 
@@ -72,7 +72,7 @@ impl Hosts {
         let account = done(Account::for_dir(&dir));
         done(account.own(&dir));
         let disks = Vec::from_iter((1..=3).map(|n| Disk::mount(&dir.join(format!("host{n}")))));
-        let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("build");
+        let build = support::checkout().join("build");
         let servers = |name: &str, port: u16| {
             let server = |(n, disk): (u16, &Disk)| {
                 done(account.own(&disk.folder));

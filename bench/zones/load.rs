@@ -2,7 +2,7 @@
 
 use crate::scripts;
 use crate::wire::FAR;
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 

@@ -6,7 +6,7 @@ use crate::hosts::{Data, Hosts, catch_up, set, sql};
 use crate::load::{self, Clients, Load};
 use crate::steal::Ticks;
 use crate::usage::{WORK, cpu_by_work};
-use postgres_r::local_group::Server;
+use local_group::Server;
 
 /// With the group's locks, homes and the leader move to a lone writer. They get so long for that.
 const MOVE_SECONDS: u32 = 3;

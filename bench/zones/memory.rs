@@ -1,6 +1,6 @@
 //! Bounds the memory of a server, with the kernel's cache of its files, by a control group.
 
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -4,9 +4,9 @@ use crate::hosts::{Hosts, done, number, set, sql};
 use crate::probe::{ADVISORY, Probes, READ, WRITE};
 use crate::settings::setting;
 use crate::wire::Wire;
-use postgres_r::limits::{ADVISORY_LEASE, outlasting};
-use postgres_r::local_group::server::{Server, wait_for};
-use postgres_r::local_group::status;
+use local_group::server::{Server, wait_for};
+use local_group::status;
+use pgr_core::limits::{ADVISORY_LEASE, outlasting};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Clients that repeat a small statement, to see how long something else holds them up.
 
 use crate::hosts::done;
-use postgres_r::local_group::server::Server;
+use local_group::server::Server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;

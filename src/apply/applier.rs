@@ -5,17 +5,17 @@
 use super::new_version::Columns;
 use super::schema::state::SchemaChange;
 use super::tables::Tables;
-use crate::changeset::entry::SequenceChange;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
-use crate::ids::Gid;
-use crate::ids::Oid;
 use crate::member::collations;
 use crate::pg::guard::Result;
 use crate::pg::heap::{Context, Snapshot};
 use crate::pg::tuple::TupleBuffer;
 use crate::pg::{sys, transaction};
-use crate::row::layout::Span;
 use crate::worker::fresh;
+use pgr_core::changeset::entry::SequenceChange;
+use pgr_core::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, Header};
+use pgr_core::ids::Gid;
+use pgr_core::ids::Oid;
+use pgr_core::row::layout::Span;
 use smallvec::SmallVec;
 use std::collections::HashSet;
 

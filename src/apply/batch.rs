@@ -15,16 +15,16 @@ use super::changeset::{self, EntryApplier};
 use super::helper::Helper;
 use super::mailbox::{self, Request};
 use super::{current, visible};
-use crate::changeset::compress::Opened;
-use crate::changeset::decode::Changeset;
-use crate::changeset::error::DecodeError;
-use crate::changeset::header::FLAG_GROUP_XID;
-use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::{commit_gid, crash_mark, elog, shmem, sys, transaction};
 use crate::process::{failover, xact_log};
-use crate::xact_log::log::TOGETHER_MAX;
+use pgr_core::changeset::compress::Opened;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::error::DecodeError;
+use pgr_core::changeset::header::FLAG_GROUP_XID;
+use pgr_core::ids::Gid;
+use pgr_core::xact_log::log::TOGETHER_MAX;
 use std::ffi::CStr;
 
 /// A batch takes no more changesets once their entries have so many bytes. They are all

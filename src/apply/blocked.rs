@@ -1,17 +1,17 @@
 //! What a helper does while it waits for a lock.
 
 use super::{current, mailbox};
-use crate::ids::Gid;
-use crate::locks::key::Mode;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::{self, Autovacuum, Cause, Local};
 use crate::pg::{group_locks, guc, shmem, sys};
 use crate::process::membership;
-use crate::process::wait_rule::{self, Action};
-use crate::shmem::blockers::Blocker as Kind;
-use crate::shmem::layout::{phase, role};
-use crate::shmem::part::Part;
-use crate::shmem::{ProcSlot, SlotNo, clock};
+use pgr_core::ids::Gid;
+use pgr_core::locks::key::Mode;
+use pgr_core::session::wait_rule::{self, Action};
+use pgr_core::shmem::blockers::Blocker as Kind;
+use pgr_core::shmem::layout::{phase, role};
+use pgr_core::shmem::part::Part;
+use pgr_core::shmem::{ProcSlot, SlotNo, clock};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -13,23 +13,23 @@ use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
     CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
 };
-use crate::certifier::pins;
-use crate::changeset::compress::Opened;
-use crate::changeset::decode::Changeset;
-use crate::changeset::entry::{Entries, Entry, SequenceChange, Update};
-use crate::changeset::error::DecodeError;
-use crate::changeset::fragment::{self, Counted};
-use crate::changeset::header::Header;
-use crate::changeset::schema::SchemaStep;
-use crate::codec::Codec;
-use crate::ids::{Gid, Oid};
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::{notify, transaction};
 use crate::worker::roles;
-use crate::xact_log::message::PREFIX as GROUP_XIDS;
+use pgr_core::certifier::pins;
+use pgr_core::changeset::compress::Opened;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::entry::{Entries, Entry, SequenceChange, Update};
+use pgr_core::changeset::error::DecodeError;
+use pgr_core::changeset::fragment::{self, Counted};
+use pgr_core::changeset::header::Header;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::codec::Codec;
+use pgr_core::ids::{Gid, Oid};
+use pgr_core::xact_log::message::PREFIX as GROUP_XIDS;
 
 /// Applies all entries of a changeset in the transaction that has just begun. `gid` is the
 /// changeset's GID; `fetch` returns its nth fragment.

@@ -5,9 +5,6 @@
 
 use super::sequences::is_ours;
 use super::{failover, postponed};
-use crate::changeset::header::Header;
-use crate::codec::Codec;
-use crate::ids::Oid;
 use crate::member::databases::{Change, Message, UNDER_WAY, check_disks, close, lineage};
 use crate::member::index_builder;
 use crate::member::remote_catalogs::POWERLESS_ROLE;
@@ -19,8 +16,11 @@ use crate::pg::sequence::with_ranges;
 use crate::pg::text::c_string;
 use crate::pg::{elog, latch, names, roles, shmem, sys};
 use crate::process::databases;
-use crate::shmem::template_copies::Target;
 use crate::worker::inquiry;
+use pgr_core::changeset::header::Header;
+use pgr_core::codec::Codec;
+use pgr_core::ids::Oid;
+use pgr_core::shmem::template_copies::Target;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;
 

@@ -1,15 +1,15 @@
 //! Messages about exported snapshots (`commands/exports.rs`).
 
 use super::row_check::await_release;
-use crate::changeset::header::Header;
-use crate::codec::Codec;
-use crate::ids::Gid;
 use crate::member::snapshot_keeper;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{self, Topic};
-use crate::shmem::exports::{Export, Message, Source};
+use pgr_core::changeset::header::Header;
+use pgr_core::codec::Codec;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::exports::{Export, Message, Source};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 

@@ -4,14 +4,14 @@
 //! the data. A row holds the encoded slot in hexadecimal.
 
 use super::visible;
-use crate::changeset::header::Header;
-use crate::codec::Codec;
-use crate::failover::registry::{self, Request, Slot};
-use crate::ids::Gid;
 use crate::pg::guard::{Result, internal};
 use crate::pg::text::c_string;
 use crate::pg::{latch, shmem, slots, transaction};
 use crate::process::{databases, failover};
+use pgr_core::changeset::header::Header;
+use pgr_core::codec::Codec;
+use pgr_core::failover::registry::{self, Request, Slot};
+use pgr_core::ids::Gid;
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 use std::sync::atomic::Ordering::SeqCst;

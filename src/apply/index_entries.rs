@@ -4,13 +4,13 @@
 use super::set_aside::{self, Failed};
 use super::sorted_entries::SortedEntries;
 use super::tables::{Computations, Index, Table};
-use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::Result;
 use crate::pg::guc;
 use crate::pg::heap::{Indexes, PerRow, Slot};
 use crate::pg::index::{Computed, Target, UniqueCheck};
 use crate::pg::relation;
 use crate::pg::tuple::check;
+use pgr_core::changeset::entry::IndexEntries;
 
 /// Inserts index entries for the rows in the table's first slots, or adds them to `sorted`. The
 /// heap has these rows already. `said` has the computed entries of each row that came with it.

@@ -9,17 +9,17 @@ use super::applier::Applier;
 use super::row_change::{Change, Run};
 use super::rows::{TRIES_MAX, missing, moved};
 use super::tables::Table;
-use crate::changeset::entry::Update;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Outcome};
 use crate::pg::relation::Tuple;
 use crate::pg::scan::TableScan;
 use crate::pg::sys::Datum;
 use crate::pg::tuple::{self, TupleBuffer, check};
-use crate::row::image::{self, Values};
-use crate::row::layout::{self, Attr, Span};
-use crate::row::tuple::TupleBytes;
-use crate::writeset::hash::Digest;
+use pgr_core::changeset::entry::Update;
+use pgr_core::row::image::{self, Values};
+use pgr_core::row::layout::{self, Attr, Span};
+use pgr_core::row::tuple::TupleBytes;
+use pgr_core::writeset::hash::Digest;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// Longer values are first compared only by their length. Most of them are compressed or stored out

@@ -1,15 +1,15 @@
 //! A helper's messages from and to the coordinator.
 
-use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::{elog, shmem, sys};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Topic, Wait};
-use crate::shmem::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
-use crate::shmem::imsg::queue::QueueFull;
-use crate::shmem::imsg::{run, wake};
-use crate::shmem::{Chain, Class};
 use bytes::Bytes;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::imsg::message::{ApplyRequest, HelperWork, ToCoordinator, ToHelper};
+use pgr_core::shmem::imsg::queue::QueueFull;
+use pgr_core::shmem::imsg::{run, wake};
+use pgr_core::shmem::{Chain, Class};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 

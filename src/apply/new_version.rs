@@ -1,14 +1,14 @@
 //! Forms the new version of a row from the old one and the columns that an update brings.
 
 use super::tables::Table;
-use crate::changeset::entry::Update;
-use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
 use crate::pg::tuple::{self, Row, TupleBuffer, check};
 use crate::pg::{heap, shmem, sys, transaction};
-use crate::row::layout::{self, Attr, Attrs, Span};
-use crate::row::tuple::Bitmap;
+use pgr_core::changeset::entry::Update;
+use pgr_core::coordinator::message::feature;
+use pgr_core::row::layout::{self, Attr, Attrs, Span};
+use pgr_core::row::tuple::Bitmap;
 
 /// The columns that a group of updates changes.
 #[derive(Default)]

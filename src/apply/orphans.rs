@@ -1,16 +1,16 @@
 //! The first helper ends group ids that have lost their transaction: those of its own member, and
 //! as the leader those of members that are away.
 
-use crate::ids::MemberId;
 use crate::pg::guard::Result;
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{elog, shmem, sys};
 use crate::process::view;
 use crate::process::wait::LOOK_INTERVAL;
 use crate::worker::group_xid;
-use crate::xact_log::id::Number;
-use crate::xact_log::message::Message;
-use crate::xact_log::orphans::{Hold, Sighting, Watch};
+use pgr_core::ids::MemberId;
+use pgr_core::xact_log::id::Number;
+use pgr_core::xact_log::message::Message;
+use pgr_core::xact_log::orphans::{Hold, Sighting, Watch};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 

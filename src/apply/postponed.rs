@@ -1,13 +1,13 @@
 //! Maintenance that this member does after the others: because it was away or sick, or because it
 //! concerns a catalog. The process of `rebuild.rs` does it.
 
-use crate::codec::Codec;
-use crate::datadir::postponed::Postponed;
-use crate::locks::job::Work;
 use crate::member::index_builder;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::settings::Settings;
 use crate::pg::{backend, relation, shmem};
+use pgr_core::codec::Codec;
+use pgr_core::datadir::postponed::Postponed;
+use pgr_core::locks::job::Work;
 use std::io;
 use std::path::Path;
 

@@ -10,17 +10,17 @@
 
 use super::{current, deputy, postponed};
 use crate::capture::schema;
-use crate::ids::Gid;
-use crate::locks::job::Work;
 use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::rebuild::{self, Unfinished};
 use crate::pg::{elog, guc, heap, latch, shmem, sys, transaction};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, membership};
-use crate::shmem::answers::Subject;
-use crate::shmem::databases::Chore;
-use crate::shmem::part::Part;
+use pgr_core::ids::Gid;
+use pgr_core::locks::job::Work;
+use pgr_core::shmem::answers::Subject;
+use pgr_core::shmem::databases::Chore;
+use pgr_core::shmem::part::Part;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::mem::ManuallyDrop;

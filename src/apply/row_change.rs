@@ -1,7 +1,7 @@
 //! Changes of existing rows, as they wait to be applied.
 
-use crate::changeset::entry::Update;
-use crate::row::tuple::TupleBytes;
+use pgr_core::changeset::entry::Update;
+use pgr_core::row::tuple::TupleBytes;
 use std::collections::HashSet;
 
 /// A change of an existing row.

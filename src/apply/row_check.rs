@@ -1,17 +1,17 @@
 //! Questions about the rows of a table, and the answers of all members (`member/row_check.rs`).
 
 use super::sequences::is_ours;
-use crate::changeset::header::Header;
-use crate::coordinator::row_check::Content;
-use crate::ids::Gid;
 use crate::member::row_check;
 use crate::pg::guard::Result;
 use crate::pg::{latch, shmem, sys};
 use crate::process::wait::Wait;
-use crate::shmem::SlotNo;
-use crate::shmem::answers::{Answer, Subject};
-use crate::shmem::row_check::Question;
 use crate::worker::inquiry;
+use pgr_core::changeset::header::Header;
+use pgr_core::coordinator::row_check::Content;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::answers::{Answer, Subject};
+use pgr_core::shmem::row_check::Question;
 use std::time::Duration;
 
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs

@@ -6,14 +6,14 @@ use super::row_change::{Change, Run};
 use super::tables::{BATCH_BYTES, BATCH_ROWS, Table};
 use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
-use crate::changeset::entry::IndexEntries;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::heap::{self, Indexes, Outcome, PerRow};
 use crate::pg::relation::Tuple;
 use crate::pg::transaction;
 use crate::pg::trigger::{self, Event, When};
 use crate::pg::tuple::{self, check, has_varwidth};
-use crate::row::tuple::TupleBytes;
+use pgr_core::changeset::entry::IndexEntries;
+use pgr_core::row::tuple::TupleBytes;
 
 /// How often a row that has moved is looked up again. Each time, another transaction must have
 /// changed it that certification should have put after this one. So more tries are an error.

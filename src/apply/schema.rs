@@ -15,10 +15,6 @@ use super::set_aside::{self, Failed};
 use super::{current, postponed};
 use crate::capture::catalog::{column, is_statistics};
 use crate::capture::relation::FIRST_UNPINNED_OID;
-use crate::changeset::entry::Update;
-use crate::changeset::schema::SchemaStep;
-use crate::ids::MemberId;
-use crate::limits::INDEX_BUILD_PAGES_MAX;
 use crate::member::remote_catalogs::{self, ServerObject};
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{Result, internal};
@@ -28,9 +24,13 @@ use crate::pg::schema::{self, Object};
 use crate::pg::tuple::{check, has_varwidth};
 use crate::pg::{heap, library, local, names, rebuild, replorigin, roles, shmem, sys};
 use crate::process::{launchers, membership};
-use crate::row::tuple::TupleBytes;
-use crate::shmem::answers::{Answer, Subject};
 use crate::worker::inquiry;
+use pgr_core::changeset::entry::Update;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::ids::MemberId;
+use pgr_core::limits::INDEX_BUILD_PAGES_MAX;
+use pgr_core::row::tuple::TupleBytes;
+use pgr_core::shmem::answers::{Answer, Subject};
 
 /// Columns of `pg_index`.
 const VALID: usize = column(sys::Anum_pg_index_indisvalid);

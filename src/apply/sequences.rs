@@ -4,11 +4,6 @@
 //! then. The helper changes the old storage, which is valid until the session commits.
 
 use super::blocked;
-use crate::changeset::entry::SequenceChange;
-use crate::changeset::header::{FLAG_DETACHED, Header};
-use crate::ids::{Gid, Oid};
-use crate::locks::key::Space;
-use crate::locks::stock::FOR_HOME;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
@@ -16,10 +11,15 @@ use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, latch, locks, shmem, sys, victim};
 use crate::process::membership;
 use crate::process::wait::Wait;
-use crate::process::wait_rule::{self, Action};
-use crate::sequence::{State, advance};
-use crate::shmem::SlotNo;
-use crate::shmem::ranges::{Answer, name};
+use pgr_core::changeset::entry::SequenceChange;
+use pgr_core::changeset::header::{FLAG_DETACHED, Header};
+use pgr_core::ids::{Gid, Oid};
+use pgr_core::locks::key::Space;
+use pgr_core::locks::stock::FOR_HOME;
+use pgr_core::sequence::{State, advance};
+use pgr_core::session::wait_rule::{self, Action};
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::ranges::{Answer, name};
 use std::sync::atomic::Ordering;
 
 /// Applies a change from the changeset with this header and GID. Nothing happens if a schema change

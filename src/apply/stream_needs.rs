@@ -7,11 +7,11 @@ use super::changeset::damaged;
 use crate::capture::message::{FROZEN, MAINTENANCE, is_reserved};
 use crate::capture::relation::{is_catalog, is_truncated};
 use crate::capture::subscription;
-use crate::changeset::entry::{Entries, Entry};
-use crate::changeset::schema::SchemaStep;
 use crate::pg::guard::Result;
 use crate::pg::locks::{self, Tentative};
 use crate::pg::{relation, sys, trigger};
+use pgr_core::changeset::entry::{Entries, Entry};
+use pgr_core::changeset::schema::SchemaStep;
 
 const EXCLUSIVE: i32 = sys::AccessExclusiveLock as i32;
 

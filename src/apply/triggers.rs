@@ -7,13 +7,13 @@
 use super::applier::Applier;
 use super::{current, visible};
 use crate::capture::relation::described;
-use crate::ids::Gid;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
 use crate::pg::trigger::{self, Event, Triggers, When};
 use crate::pg::{elog, shmem, sys, transaction};
 use crate::worker::abort_request;
 use crate::worker::errors::serialization;
+use pgr_core::ids::Gid;
 use std::sync::atomic::Ordering;
 
 impl Applier<'_> {

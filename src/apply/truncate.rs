@@ -2,11 +2,11 @@
 
 use super::applier::Applier;
 use crate::capture::relation::is_truncated;
-use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
 use crate::pg::trigger::{self, When};
 use crate::pg::{heap, sys};
+use pgr_core::changeset::entry::TruncateOptions;
 
 impl Applier<'_> {
     /// Truncates relations together.

@@ -9,12 +9,12 @@ use super::rows::{TRIES_MAX, hash, moved};
 use super::tables::BATCH_BYTES;
 use crate::capture::relation::is_catalog;
 use crate::capture::row_hashes;
-use crate::changeset::entry::Update;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Indexes, Outcome, PerRow};
 use crate::pg::relation::Tuple;
 use crate::pg::sys;
 use crate::pg::transaction;
+use pgr_core::changeset::entry::Update;
 
 impl Applier<'_> {
     /// Updates rows of a relation in order. Rows without an identity are added to `run`.

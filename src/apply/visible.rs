@@ -1,10 +1,10 @@
 //! Which transactions are visible on this member, and a helper's wait for one.
 
 use super::mailbox::Request;
-use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
+use pgr_core::ids::Gid;
 use std::cell::Cell;
 
 thread_local! {

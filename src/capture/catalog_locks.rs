@@ -15,8 +15,8 @@ use crate::pg::guard::Result;
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::Handle;
 use crate::pg::sys;
-use crate::row::layout::Span;
-use crate::writeset::key::KEY_UNIQUE;
+use pgr_core::row::layout::Span;
+use pgr_core::writeset::key::KEY_UNIQUE;
 
 /// Catalogs of the parts of a table. A statement locks the table before it changes these.
 const PARTS: [u32; 7] = [

@@ -10,24 +10,24 @@ use super::{
     catalog_locks, entries, frozen, roles, row_hashes, row_locks, schema, serializable,
     subscription, table_lock, trigger,
 };
-use crate::changeset::LockMode;
-use crate::changeset::entry::{IndexEntries, Update};
-use crate::coordinator::message::feature;
-use crate::ids::Oid;
-use crate::locks::key::Mode;
 use crate::pg::guard::{PgError, Result, internal};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::tuple::{self, Row};
 use crate::pg::{backend, heap, shmem, sys};
 use crate::process::left;
-use crate::row::layout::{self, Span, Writer};
-use crate::row::tuple::{Bitmap, TupleBytes};
-use crate::writeset::key::{
+use pgr_core::changeset::LockMode;
+use pgr_core::changeset::entry::{IndexEntries, Update};
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::Oid;
+use pgr_core::locks::key::Mode;
+use pgr_core::row::layout::{self, Span, Writer};
+use pgr_core::row::tuple::{Bitmap, TupleBytes};
+use pgr_core::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_RELATION, KEY_UNIQUE,
 };
-use crate::writeset::read_set::Detail;
-use crate::writeset::table_mode::{ACCESS_SHARE, COMER, WRITER};
+use pgr_core::writeset::read_set::Detail;
+use pgr_core::writeset::table_mode::{ACCESS_SHARE, COMER, WRITER};
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;

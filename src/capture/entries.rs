@@ -10,15 +10,15 @@ use super::evaluate::Evaluated;
 use super::relation::{Relation, Sorted, Source};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock};
-use crate::limits::ENTRY_KEYS_MAX;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::HashProc;
 use crate::pg::{heap, shmem, sys};
-use crate::row::layout::Span;
-use crate::writeset::hash::{KeyHash, VALUE_SEED, What};
-use crate::writeset::range::ENTRY;
-use crate::writeset::read_set::Detail;
-use crate::writeset::table_mode::{COMER, UNRANGED};
+use pgr_core::limits::ENTRY_KEYS_MAX;
+use pgr_core::row::layout::Span;
+use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
+use pgr_core::writeset::range::ENTRY;
+use pgr_core::writeset::read_set::Detail;
+use pgr_core::writeset::table_mode::{COMER, UNRANGED};
 
 /// Whether new index entries of the relation need keys.
 pub fn needs_index_keys(relation: &Relation) -> bool {

@@ -7,8 +7,8 @@ use crate::pg::guard::Result;
 use crate::pg::heap::{self, Slot};
 use crate::pg::index::{self, Computer, Definition, Entry, Info, RowValues};
 use crate::pg::relation::{Handle, Tuple};
-use crate::row::computed::Shape;
-use crate::row::layout::Writer;
+use pgr_core::row::computed::Shape;
+use pgr_core::row::layout::Writer;
 
 /// The definitions of a relation's indexes that have expressions or a predicate.
 pub struct Definitions {

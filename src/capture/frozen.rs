@@ -5,11 +5,11 @@
 
 use super::message::FROZEN;
 use super::transaction;
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
 use crate::pg::{shmem, tuple};
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
 use std::cell::Cell;
 
 /// What the last message of the changeset says.

@@ -18,9 +18,6 @@ use super::locality::{self, Locality};
 use super::relation::is_catalog;
 use super::scope::{self, Scope};
 use super::transaction;
-use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::feature;
-use crate::ids::Oid;
 use crate::pg::catalog::Row;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle, Tuple};
@@ -28,6 +25,9 @@ use crate::pg::schema::Object;
 use crate::pg::transaction::{current_command, local_id};
 use crate::pg::{backend, shmem, sys};
 use crate::process::{channel, left};
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::Oid;
 use std::cell::Cell;
 
 /// The local id of a transaction, and the number of one of its commands.

@@ -1,10 +1,10 @@
 //! Choice of OIDs for new objects. The OID counters of all members began alike, so each uses only
 //! its own share.
 
-use super::oid_share::Share;
 use crate::pg::large_object::METADATA;
 use crate::pg::shmem;
 use crate::process::view;
+use pgr_core::session::oid_share::Share;
 
 fn share() -> Share {
     Share::of(

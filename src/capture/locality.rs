@@ -3,11 +3,11 @@
 //! The origin uses this to leave its own objects out of a changeset. A helper uses it to find the
 //! objects that the origin could not know.
 
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::Result;
 use crate::pg::schema::Object;
 use crate::pg::{local, sys};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;

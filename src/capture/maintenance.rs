@@ -2,10 +2,10 @@
 
 use super::message::MAINTENANCE;
 use super::{schema, transaction};
-use crate::codec::{Codec, variants};
-use crate::locks::job::Work;
 use crate::pg::guard::Result;
 use crate::pg::settings::Settings;
+use pgr_core::codec::{Codec, variants};
+use pgr_core::locks::job::Work;
 
 /// The content of a message with the prefix [`MAINTENANCE`].
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 //! logical decoding there.
 
 use super::{transaction, trigger};
-use crate::certifier::pins;
-use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
-use crate::xact_log;
+use pgr_core::certifier::pins;
+use pgr_core::coordinator::message::feature;
+use pgr_core::xact_log;
 use std::ffi::CStr;
 
 /// Prefix of the message with the OIDs of indexes, which other members adopt. No session can send

@@ -2,12 +2,12 @@
 
 use super::message::NOTIFIER;
 use super::transaction;
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
 use crate::pg::guard::Result;
 use crate::pg::shmem;
 use crate::pg::transaction::local_id;
 use crate::process::pids;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
 use std::cell::Cell;
 use std::ffi::CStr;
 

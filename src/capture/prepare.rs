@@ -9,18 +9,18 @@
 
 use super::transaction::{self, Extent};
 use super::{serializable, table_lock};
-use crate::changeset::Key;
-use crate::ids::{FIRST_NORMAL_OID, Gid};
-use crate::limits::PREPARED_ROW_LOCKS_MAX;
-use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
 use crate::pg::large_object::{PAGES, PAGES_INDEX};
 use crate::pg::locks::{self, RelationLock};
 use crate::pg::{backend, group_locks, relation, sequence, sys, two_phase, victim};
 use crate::process::{membership, refused};
-use crate::writeset::hash::{KeyHash, What};
-use crate::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
-use crate::writeset::table_mode::{ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, ROW_SHARE, SHARE};
+use pgr_core::changeset::Key;
+use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use pgr_core::limits::PREPARED_ROW_LOCKS_MAX;
+use pgr_core::locks::key::{Lock, Mode, Space, object};
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
+use pgr_core::writeset::table_mode::{ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, ROW_SHARE, SHARE};
 use std::collections::BTreeSet;
 
 /// The last field of the advisory lock that stands for a row which a prepared transaction has
@@ -159,7 +159,7 @@ fn tagged(lock: Lock) -> Option<(sys::LOCKTAG, i32)> {
             lock.mode.lock_number(),
         ));
     }
-    let key = crate::locks::key::Key {
+    let key = pgr_core::locks::key::Key {
         space: Space::ADVISORY,
         ..lock.key
     };

@@ -10,15 +10,15 @@ use super::scratch::{whole, with_scratch};
 use super::search::{self, Sought};
 use super::serializable::{self, Snapshot, with};
 use super::transaction as captured;
-use crate::changeset::LockMode;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::relation::{self as pg_relation, Handle, Tuple};
 use crate::pg::search::{self as pg_search, ScanKeys};
 use crate::pg::{backend, shmem, sys, transaction};
 use crate::process::membership;
 use crate::process::starting::{self, Stage};
-use crate::writeset::range::SEARCH;
+use pgr_core::changeset::LockMode;
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::writeset::range::SEARCH;
 
 /// Called before a SERIALIZABLE transaction takes its snapshot. Returns false if there is no group
 /// yet, so that predicate.c serves the transaction.

@@ -1,19 +1,19 @@
 //! Facts about a relation that capture needs. They are kept until its definition changes.
 
 use super::evaluate::Definitions;
-use super::savepoints::Place;
 use super::unlogged;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::heap::{self, Context};
 use crate::pg::index::{self, Definition, Info};
 use crate::pg::large_object::{METADATA, PAGES};
 use crate::pg::relation::{self, Column, Handle, HashProc};
 use crate::pg::{extensions, guess, local, rebuild, roles, search, sys, tuple};
-use crate::row::image::{self, Values};
-use crate::row::layout::{Attr, Attrs, Span};
-use crate::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
-use crate::writeset::range::Image;
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::row::image::{self, Values};
+use pgr_core::row::layout::{Attr, Attrs, Span};
+use pgr_core::session::savepoints::Place;
+use pgr_core::writeset::hash::{Digest, KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::range::Image;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;

@@ -4,13 +4,13 @@
 //! changeset. Its key sees to that. The lock only makes a rename wait, so that neither fails.
 
 use super::transaction;
-use crate::changeset::{Key, LockMode};
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
 use crate::pg::{roles, sys};
-use crate::writeset::hash::{Digest, KeyHash, What};
-use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ};
-use crate::writeset::table_mode::ACCESS_SHARE;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::writeset::hash::{Digest, KeyHash, What};
+use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ};
+use pgr_core::writeset::table_mode::ACCESS_SHARE;
 use std::ffi::{CStr, CString};
 
 const ROLES: u32 = sys::AuthIdRelationId;

@@ -2,10 +2,10 @@
 //! agree on them.
 
 use super::relation::Relation;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::{roles, tuple};
-use crate::row::layout::Span;
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::row::layout::Span;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;

@@ -1,13 +1,13 @@
 //! Hashes of the rows that a transaction has replaced or deleted. Members compare their sums
 //! (`shmem/row_hashes.rs`).
 
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::tuple::Row;
 use crate::pg::{guc, heap, shmem};
-use crate::row::hash::{self, MULTIPLIER};
-use crate::row::layout::Attrs;
-use crate::shmem::row_hashes::{GROUPS, Sums, group_of};
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::row::hash::{self, MULTIPLIER};
+use pgr_core::row::layout::Attrs;
+use pgr_core::shmem::row_hashes::{GROUPS, Sums, group_of};
 use std::cell::Cell;
 
 thread_local! {

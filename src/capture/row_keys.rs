@@ -2,12 +2,12 @@
 
 use super::evaluate::{Evaluated, Evaluator};
 use super::relation::{Relation, Source, Unique};
-use crate::changeset::LockMode;
 use crate::pg::guard::{Result, internal};
 use crate::pg::relation::Tuple;
 use crate::pg::{heap, shmem};
-use crate::row::layout::Span;
-use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::changeset::LockMode;
+use pgr_core::row::layout::Span;
+use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use smallvec::SmallVec;
 
 /// Computes the row's entries in indexes with expressions or a predicate. `wanted` selects the
@@ -94,7 +94,7 @@ pub(super) fn lock_keys(
     // A foreign key may refer to a unique index without a hash function, which has no keys.
     let needs_no_more = mode == LockMode::KeyShare
         && !relation.exclusive
-        && shmem::group().all_have(crate::coordinator::message::feature::UNIQUE_LOCKS);
+        && shmem::group().all_have(pgr_core::coordinator::message::feature::UNIQUE_LOCKS);
     if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
         let values = unique_values(relation, row)?;
         values

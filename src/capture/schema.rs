@@ -4,15 +4,9 @@
 use super::locality::{self, is_known_local};
 use super::relation::Relation;
 use super::role_names::{self, named_key};
-use super::savepoints::Place;
 use super::scope::{self, Scope};
 use super::transaction::{self, KeyUse, keeps};
 use super::{invalidation, server_objects, subscription, table_lock};
-use crate::changeset::LockMode;
-use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::feature;
-use crate::ids::{FIRST_NORMAL_OID, Gid, Oid};
-use crate::limits::INDEX_AHEAD_PAGES;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -21,9 +15,15 @@ use crate::pg::settings::Settings;
 use crate::pg::{
     backend, group_locks, guess, library, locks, rebuild, replorigin, shmem, sys, tuple,
 };
-use crate::writeset::hash::{KeyHash, What};
-use crate::writeset::key::KEY_LOCK_ONLY;
-use crate::writeset::table_mode::{
+use pgr_core::changeset::LockMode;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
+use pgr_core::limits::INDEX_AHEAD_PAGES;
+use pgr_core::session::savepoints::Place;
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::KEY_LOCK_ONLY;
+use pgr_core::writeset::table_mode::{
     ACCESS_SHARE, EXCLUSIVE, ROW_EXCLUSIVE, SHARE, SHARE_UPDATE_EXCLUSIVE,
 };
 use std::cell::RefCell;

@@ -4,10 +4,10 @@
 //! such as VACUUM, opens a [`Scope::Local`]. Scopes nest like the statements that open them.
 
 use super::{transaction as captured, trigger};
-use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, schema, shmem, transaction};
 use crate::process::left;
+use pgr_core::coordinator::message::feature;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;

@@ -5,7 +5,7 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{self, Context};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::tuple::{self, Row};
-use crate::row::layout::{self, Span, Writer};
+use pgr_core::row::layout::{self, Span, Writer};
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
 

@@ -1,15 +1,15 @@
 //! Turns a search in an index into the keys of everything that it could find.
 
 use super::relation::{Relation, Sorted};
-use crate::changeset::LockMode;
-use crate::limits::READ_POINTS_MAX;
 use crate::pg::guard::Result;
 use crate::pg::heap;
 use crate::pg::relation::HashProc;
 use crate::pg::search::{Search, Searched};
 use crate::pg::sys;
-use crate::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
-use crate::writeset::read_set::Detail;
+use pgr_core::changeset::LockMode;
+use pgr_core::limits::READ_POINTS_MAX;
+use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
+use pgr_core::writeset::read_set::Detail;
 
 /// `Image::cover` needs room for at least this many buckets.
 const COVER_MIN: usize = 32;

@@ -1,13 +1,13 @@
 //! The snapshot and the read set of a SERIALIZABLE transaction, and what they allow it to do.
 //! `read.rs` fills the read set.
 
-use crate::changeset::Key;
-use crate::coordinator::message::feature;
-use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, transaction};
 use crate::process::membership;
-use crate::writeset::read_set::ReadSet;
+use pgr_core::changeset::Key;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::Gid;
+use pgr_core::writeset::read_set::ReadSet;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 

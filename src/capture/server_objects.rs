@@ -1,7 +1,6 @@
 //! Roles, tablespaces and databases belong to a whole server, so each member can have other OIDs
 //! for them. This finds the references to them in rows of catalogs.
 
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::Row;
 use crate::pg::catalog_values::{Content, Values};
 use crate::pg::guard::Result;
@@ -9,6 +8,7 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::schema::Object;
 use crate::pg::sys;
 use crate::process::{databases, membership};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::collections::HashSet;
 
 const ROLES: u32 = sys::AuthIdRelationId;

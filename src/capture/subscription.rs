@@ -5,13 +5,13 @@
 //! exactly what is there.
 
 use super::transaction;
-use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{Handle, Tuple};
 use crate::pg::replorigin::{self, CATALOG};
 use crate::pg::{shmem, sys};
-use crate::row::layout::Span;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::coordinator::message::feature;
+use pgr_core::row::layout::Span;
 
 /// Column of `pg_subscription_rel` with the state of a table.
 const STATE: usize = sys::Anum_pg_subscription_rel_srsubstate as usize - 1;

@@ -1,14 +1,14 @@
 //! Keys for table locks: those of LOCK TABLE, and those taken to change or lock rows.
 
 use super::transaction;
-use crate::ids::{FIRST_NORMAL_OID, Gid};
 use crate::pg::guard::Result;
 use crate::pg::relation;
 use crate::pg::transaction::{in_vacuum, local_id};
 use crate::pg::{backend, shmem};
 use crate::process::{channel, left};
-use crate::writeset::hash::KeyHash;
-use crate::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
+use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use pgr_core::writeset::hash::KeyHash;
+use pgr_core::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
 use rapidhash::fast::SeedableState;
 use std::cell::RefCell;
 use std::collections::HashMap;

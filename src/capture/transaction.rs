@@ -1,30 +1,30 @@
 //! The changeset of the current transaction, which is built in imessage memory.
 
-use super::budget::{Budget, SMALL_BYTES};
 use super::relation::Relation;
-use super::savepoints::{KeyTruncations, Place, Savepoints};
 use super::{row_hashes, serializable, trigger};
-use crate::certifier::pins::{self, Step};
-use crate::changeset::encode::{Builder, Mark, Relations, Taken};
-use crate::changeset::entry::{ReplOrigin, SequenceChange};
-use crate::changeset::fragment::FragmentsOf;
-use crate::changeset::schema::SchemaStep;
-use crate::changeset::sink::Full;
-use crate::changeset::{Key, LockMode};
-use crate::codec::Codec;
-use crate::ids::{Gid, Oid};
-use crate::limits::{
-    AT_TURN_BYTES_MAX, AT_TURN_ENTRIES_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX,
-    FRAGMENT_BYTES, POOL_BLOCK_BYTES,
-};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::CATALOG;
 use crate::pg::{guc, shmem, transaction};
 use crate::process::channel;
-use crate::shmem::row_hashes::{GROUPS, Sums};
-use crate::shmem::{ChainWriter, Class, horizon};
-use crate::writeset::hash::{Digest, KeyHash, What};
-use crate::writeset::table_mode;
+use pgr_core::certifier::pins::{self, Step};
+use pgr_core::changeset::encode::{Builder, Mark, Relations, Taken};
+use pgr_core::changeset::entry::{ReplOrigin, SequenceChange};
+use pgr_core::changeset::fragment::FragmentsOf;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::changeset::sink::Full;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::codec::Codec;
+use pgr_core::ids::{Gid, Oid};
+use pgr_core::limits::{
+    AT_TURN_BYTES_MAX, AT_TURN_ENTRIES_MAX, CHANGESET_BYTES_MAX, CHANGESET_KEYS_MAX,
+    FRAGMENT_BYTES, POOL_BLOCK_BYTES,
+};
+use pgr_core::session::budget::{Budget, SMALL_BYTES};
+use pgr_core::session::savepoints::{KeyTruncations, Place, Savepoints};
+use pgr_core::shmem::row_hashes::{GROUPS, Sums};
+use pgr_core::shmem::{ChainWriter, Class, horizon};
+use pgr_core::writeset::hash::{Digest, KeyHash, What};
+use pgr_core::writeset::table_mode;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
 use std::mem::ManuallyDrop;

@@ -4,17 +4,17 @@ use super::change::unjudged;
 use super::scope::{self, Scope};
 use super::transaction::{self, KeyUse};
 use super::{serializable, table_lock, trigger};
-use crate::changeset::LockMode;
-use crate::changeset::entry::TruncateOptions;
-use crate::coordinator::message::feature;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::Result;
 use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, catalog, rebuild, shmem, sys};
 use crate::process::left;
-use crate::writeset::hash::{KeyHash, What};
-use crate::writeset::key::KEY_RELATION;
-use crate::writeset::table_mode;
+use pgr_core::changeset::LockMode;
+use pgr_core::changeset::entry::TruncateOptions;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::KEY_RELATION;
+use pgr_core::writeset::table_mode;
 
 /// Called when a relation is locked and about to be truncated.
 pub fn begins(rel: Handle) -> Result<()> {

@@ -1,13 +1,13 @@
 //! What the transaction knows of the rows that other members have in unlogged tables.
 //! `utility/unlogged.rs` has the rules.
 
-use crate::changeset::{Key, LockMode};
-use crate::ids::{Gid, MemberId};
 use crate::pg::catalog::Row;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::unlogged::Digest;
 use crate::pg::{sys, transaction};
-use crate::writeset::hash::{KeyHash, What};
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::writeset::hash::{KeyHash, What};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 

@@ -8,18 +8,18 @@
 
 use super::provider;
 use super::start_stop::{self, Claim};
-use crate::coordinator::message::feature;
-use crate::datadir::database_list::List;
-use crate::datadir::group_file::State;
-use crate::group_state::{GroupState, MemberRole};
-use crate::ids::{Gid, GroupId, MemberId, Oid};
 use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys, transaction, xact_log};
 use crate::process::databases;
 use crate::process::wait::{Topic, Wait};
-use crate::xact_log::id::Number;
+use pgr_core::coordinator::message::feature;
+use pgr_core::datadir::database_list::List;
+use pgr_core::datadir::group_file::State;
+use pgr_core::group_state::{GroupState, MemberRole};
+use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
+use pgr_core::xact_log::id::Number;
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 use stream::{Stream, connect};

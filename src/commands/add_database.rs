@@ -6,7 +6,6 @@
 use super::local_objects;
 use super::start_stop::{self, Claim, suitable};
 use super::visit::{self, DONE};
-use crate::coordinator::message::feature;
 use crate::member::databases::{self as messages, Change};
 use crate::member::healing::own_data;
 use crate::member::helpers::system_views;
@@ -16,6 +15,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{databases as pg, query, rebuild, shmem, transaction};
 use crate::process::{databases, starting};
 use crate::worker::{barrier, outcome};
+use pgr_core::coordinator::message::feature;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`], up to the databases that exist.

@@ -5,8 +5,6 @@
 //! commits there. The exporter takes it on its member, and keepers do on the others
 //! (`member/snapshot_keeper.rs`). An export that can't be shared still works on its own member.
 
-use crate::coordinator::message::feature;
-use crate::ids::Gid;
 use crate::member::{row_check, snapshot_keeper};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
@@ -15,9 +13,11 @@ use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction}
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::process::{channel, membership};
-use crate::shmem::exports::{Export, Message, Name};
 use crate::worker::{barrier, fresh};
-use crate::writeset::table_mode::ROW_EXCLUSIVE;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::exports::{Export, Message, Name};
+use pgr_core::writeset::table_mode::ROW_EXCLUSIVE;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering::SeqCst;

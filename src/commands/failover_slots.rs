@@ -1,14 +1,14 @@
 //! The function of the view `pg_stat_replication_failover_slots`.
 
 use super::stat::{Rows, null, some};
-use crate::failover::position;
-use crate::failover::registry::Slot;
-use crate::ids::Gid;
 use crate::member::failover::can_hold;
 use crate::pg::guard::Result;
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{backend, shmem, sys};
 use crate::process::{databases, failover};
+use pgr_core::failover::position;
+use pgr_core::failover::registry::Slot;
+use pgr_core::ids::Gid;
 
 /// Whether a consumer that has everything up to `confirmed` can go on at this member.
 fn state(slot: &Slot, locals: &[LocalSlot], confirmed: Gid) -> &'static str {

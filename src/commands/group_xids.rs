@@ -1,14 +1,14 @@
-//! What SQL shows of group ids (`src/xact_log/README.md`).
+//! What SQL shows of group ids (`src/core/xact_log/README.md`).
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{copy, shmem, snapshots, transaction};
 use crate::process::membership;
 use crate::process::xact_log::number_of;
-use crate::shmem::imsg::message::ToCoordinator;
 use crate::worker::{barrier, group_xid};
-use crate::xact_log::entry::State;
-use crate::xact_log::id::{self, Number};
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use pgr_core::xact_log::entry::State;
+use pgr_core::xact_log::id::{self, Number};
 use std::cell::Cell;
 use std::ffi::CStr;
 

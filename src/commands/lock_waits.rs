@@ -1,20 +1,20 @@
 //! Shows the sessions of all members with their locks and waits, and signals them.
 
 use super::stat::{Rows, null, some};
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
-use crate::ids::MemberId;
-use crate::locks::key::{Lock, Mode, Owner};
-use crate::locks::request::Question;
-use crate::locks::survey::{Activity, Edge, Findings, Login, Scope};
 use crate::pg::group_locks::{self, Lacks};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{activity, elog, guc, shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{databases, membership, pids};
-use crate::shmem::SlotNo;
 use crate::worker::locks::ask;
 use crate::worker::roles;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::MemberId;
+use pgr_core::locks::key::{Lock, Mode, Owner};
+use pgr_core::locks::request::Question;
+use pgr_core::locks::survey::{Activity, Edge, Findings, Login, Scope};
+use pgr_core::shmem::SlotNo;
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -169,7 +169,7 @@ pub unsafe fn add_locks(data: *mut sys::LockData) -> Result<()> {
 pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_int) -> Result<()> {
     let is_local = !pids::is_of_group(pid);
     // Monitoring asks about every session, and most of them don't wait.
-    let may_wait = |shared: crate::shmem::Shared| {
+    let may_wait = |shared: pgr_core::shmem::Shared| {
         let is_it = |slot: &u32| {
             shared
                 .slot(SlotNo(*slot))

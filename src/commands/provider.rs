@@ -6,10 +6,6 @@
 //! piece by piece.
 
 use super::stat::{Rows, null, some};
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
-use crate::coordinator::row_check::Content;
-use crate::ids::Gid;
 use crate::member::{backup, row_check, site};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
@@ -18,7 +14,11 @@ use crate::pg::xact_log::LOG;
 use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction, tuple, xact_log};
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};
-use crate::row::packed;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
+use pgr_core::coordinator::row_check::Content;
+use pgr_core::ids::Gid;
+use pgr_core::row::packed;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::time::Duration;

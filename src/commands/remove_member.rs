@@ -6,9 +6,9 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::channel;
 use crate::process::wait::{Standing, Topic, Wait};
-use crate::shmem::imsg::message::ToCoordinator;
-use crate::shmem::members::MemberRow;
 use crate::worker::errors;
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use pgr_core::shmem::members::MemberRow;
 use std::ffi::CStr;
 use std::time::Duration;
 

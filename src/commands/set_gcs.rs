@@ -1,16 +1,16 @@
 //! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap
-//! (`src/coordinator/swap`).
+//! (`src/core/coordinator/swap`).
 
 use super::start_stop::{Claim, not_in_block, privileged, replicated};
-use crate::coordinator::message::feature;
-use crate::coordinator::swap::plan::{self, Value};
-use crate::ids::MemberId;
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{Topic, Wait};
-use crate::shmem::swap::Stage;
 use crate::worker::errors;
+use pgr_core::coordinator::message::feature;
+use pgr_core::coordinator::swap::plan::{self, Value};
+use pgr_core::ids::MemberId;
+use pgr_core::shmem::swap::Stage;
 use std::ffi::CStr;
 
 /// Moves the group, and returns when all members that are there have moved.

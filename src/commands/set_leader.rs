@@ -2,13 +2,13 @@
 
 use super::remove_member;
 use super::start_stop::{not_in_block, privileged, replicated};
-use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::channel;
 use crate::process::wait::{Topic, Wait};
-use crate::shmem::imsg::message::ToCoordinator;
-use crate::shmem::members::MemberRow;
+use pgr_core::group_state::GroupState;
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use pgr_core::shmem::members::MemberRow;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 

@@ -1,16 +1,16 @@
 //! `ALTER DATABASE ... SET replication_locks`: the group begins or ceases to lock across members.
 
 use super::start_stop::{not_in_block, privileged, replicated};
-use crate::coordinator::message::feature;
-use crate::group_state::GroupState;
-use crate::locks::request::Question;
-use crate::locks::survey::Scope;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::channel;
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::worker::errors::unavailable;
 use crate::worker::locks::ask;
+use pgr_core::coordinator::message::feature;
+use pgr_core::group_state::GroupState;
+use pgr_core::locks::request::Question;
+use pgr_core::locks::survey::Scope;
 use std::ffi::CStr;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! Lets `pg_replication_slots` show the consumer of a failover slot on every member.
 
 use super::lock_waits::survey;
-use crate::coordinator::message::feature;
-use crate::failover::registry::Slot;
-use crate::ids::MemberId;
-use crate::locks::survey::Scope;
 use crate::pg::guard::Result;
 use crate::pg::shmem;
 use crate::process::{failover, pids};
+use pgr_core::coordinator::message::feature;
+use pgr_core::failover::registry::Slot;
+use pgr_core::ids::MemberId;
+use pgr_core::locks::survey::Scope;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

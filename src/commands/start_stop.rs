@@ -1,10 +1,5 @@
 //! START, STOP and ABANDON REPLICATION, ALLOW WRITES, and the checks that all commands share.
 
-use crate::coordinator::message::feature;
-use crate::datadir::database_list::List;
-use crate::group_state::GroupState;
-use crate::ids::{Gid, GroupId};
-use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::member::helpers::system_views;
 use crate::member::{admission, coordinator, site, subscription};
 use crate::pg::backend::HeldInterrupts;
@@ -14,8 +9,13 @@ use crate::pg::{elog, guc, relation, shmem, sys};
 use crate::process::starting::{self, Stage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
-use crate::runtime::resolve;
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::coordinator::message::feature;
+use pgr_core::datadir::database_list::List;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, GroupId};
+use pgr_core::limits::GROUP_NAME_BYTES_MAX;
+use pgr_core::runtime::resolve;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::ffi::{CStr, c_int};
 use std::io;
 use std::net::TcpStream;

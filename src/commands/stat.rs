@@ -2,14 +2,14 @@
 //! `pg_stat_replication_health`, `pg_stat_replication_conflicts` and
 //! `pg_stat_replication_open_transactions`.
 
-use crate::group_state::GroupState;
-use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, shmem, sys, text};
 use crate::process::{databases, disks};
-use crate::shmem::conflicts::Kind;
-use crate::shmem::trips::Purpose;
 use crate::worker::trips;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::conflicts::Kind;
+use pgr_core::shmem::trips::Purpose;
 use std::ffi::{CString, c_char, c_void};
 use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,16 +1,16 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::{errors, xids};
-use crate::datadir::diverged;
-use crate::datadir::new_copy::{self, Adoption};
-use crate::group_state::{GroupState, HAS_FAILED, MemberRole};
-use crate::ids::FIRST_NORMAL_OID;
 use crate::member::healing::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, disks, membership};
 use crate::utility::classify;
+use pgr_core::datadir::diverged;
+use pgr_core::datadir::new_copy::{self, Adoption};
+use pgr_core::group_state::{GroupState, HAS_FAILED, MemberRole};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::c_int;
 use std::os::fd::IntoRawFd;
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! Changes and locks of rows, as reported by heapam.c and others.
 
 use crate::capture::{change, large_object, message, roles, row_locks, table_lock, truncate};
-use crate::changeset::entry::TruncateOptions;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::heap::{self, Slot};
 use crate::pg::relation::{self, Handle, Tuple};
@@ -9,6 +8,7 @@ use crate::pg::sys;
 use crate::worker::foreign;
 use crate::worker::locks::rows;
 use crate::worker::{self, large, unlogged};
+use pgr_core::changeset::entry::TruncateOptions;
 use std::ffi::{CStr, c_char, c_int};
 
 /// Makes room in the changeset, and then runs `body`, which captures something.

@@ -2,12 +2,12 @@
 
 use crate::apply::helper;
 use crate::capture::{row_hashes, scope};
-use crate::ids::Gid;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, latch, sys};
 use crate::process::{commit_order, xact_log};
 use crate::utility;
 use crate::worker::{commit, outcome};
+use pgr_core::ids::Gid;
 use std::ffi::c_char;
 
 /// GID for the commit record of the current transaction; 0 if it has none.

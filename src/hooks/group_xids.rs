@@ -4,7 +4,7 @@ use crate::commands::group_xids;
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::process::xact_log;
 use crate::worker::group_xid;
-use crate::xact_log::id;
+use pgr_core::xact_log::id;
 use std::cell::RefCell;
 use std::ffi::{CStr, c_char};
 
@@ -30,7 +30,7 @@ extern "C" fn pgr_current_xid() -> u64 {
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_opened_xid() -> u32 {
-    boundary_nofail(|| group_xid::opened().map_or(0, crate::xact_log::id::xid))
+    boundary_nofail(|| group_xid::opened().map_or(0, pgr_core::xact_log::id::xid))
 }
 
 #[unsafe(no_mangle)]

@@ -1,9 +1,9 @@
 //! Where archive recovery of a member's WAL stops; `postgres_r_times.h` has the contracts.
 
-use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
 use crate::pg::{backend, commit_gid, elog, guc, shmem, sys};
 use crate::process::{databases, membership};
+use pgr_core::ids::Gid;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -3,8 +3,8 @@
 use crate::pg::guard::boundary;
 use crate::pg::relation::Handle;
 use crate::pg::sys;
-use crate::sequence::State;
 use crate::worker::{ahead, sequence};
+use pgr_core::sequence::State;
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_nextval(rel: sys::Relation) -> i64 {

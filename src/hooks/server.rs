@@ -6,9 +6,9 @@ use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys, xact_log};
 use crate::process::{databases, membership};
-use crate::shmem::part::Part;
 use crate::worker::locks::session;
 use crate::worker::login;
+use pgr_core::shmem::part::Part;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_void};
 

@@ -1,10 +1,10 @@
 //! Gives a copy a timeline of its own when its recovery ends. `postgres_r_timeline.h` declares
 //! these functions.
 
-use crate::datadir::timeline::{self, Start, Timeline};
 use crate::pg::guard::{PgError, boundary};
 use crate::pg::{elog, shmem, sys};
-use crate::runtime::secret;
+use pgr_core::datadir::timeline::{self, Start, Timeline};
+use pgr_core::runtime::secret;
 use std::ffi::{CStr, c_char};
 use std::io;
 use std::path::Path;

@@ -7,12 +7,12 @@ use crate::member::collations;
 use crate::member::healing::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{guess, snapshots, sys, transaction};
-use crate::process::phase::Phase;
 use crate::process::{channel, membership, wait};
 use crate::utility::classify::server_wide;
 use crate::worker::large;
 use crate::worker::locks::{self, session};
 use crate::worker::{self, fragments, fresh, victim};
+use pgr_core::session::phase::Phase;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 

@@ -1,12 +1,12 @@
 //! Keeps the group's state and the last GID over checkpoints and crashes.
 
-use crate::datadir::database_list::List;
-use crate::datadir::group_file::{self, State};
-use crate::datadir::left_group::{self, Left};
-use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::{decoding, elog, guc, shmem, sys, xact_log};
 use crate::process::{self, lost_xids};
+use pgr_core::datadir::database_list::List;
+use pgr_core::datadir::group_file::{self, State};
+use pgr_core::datadir::left_group::{self, Left};
+use pgr_core::ids::{Gid, GroupId, Oid};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 

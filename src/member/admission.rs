@@ -2,19 +2,19 @@
 
 use super::site::configured;
 use super::{backup, healing, subscription};
-use crate::datadir::database_list::List;
-use crate::datadir::group_file::{DIR, State};
-use crate::datadir::left_group::Left;
-use crate::datadir::{crashes, diverged, new_copy};
-use crate::group_state::GroupState;
-use crate::ids::{Gid, GroupId, Oid};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::shmem;
 use crate::process::announce::announce;
 use crate::process::{databases, left};
-use crate::runtime::start;
-use crate::shmem::ranges::Ranges;
+use pgr_core::datadir::database_list::List;
+use pgr_core::datadir::group_file::{DIR, State};
+use pgr_core::datadir::left_group::Left;
+use pgr_core::datadir::{crashes, diverged, new_copy};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, GroupId, Oid};
+use pgr_core::runtime::start;
+use pgr_core::shmem::ranges::Ranges;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 

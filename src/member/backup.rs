@@ -3,18 +3,18 @@
 //! member for the secret when it joins.
 
 use super::trust;
-use crate::coordinator::message::feature;
-use crate::datadir::group_file::{self, INVITATION};
-use crate::gcs::egcs::invitation;
-use crate::gcs::egcs::secret::Secret;
-use crate::gcs::egcs::tls::Trust;
-use crate::gcs::options;
-use crate::limits::INVITATION_SECONDS;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use crate::process::databases;
-use crate::runtime::peers::now;
-use crate::runtime::secret;
+use pgr_core::coordinator::message::feature;
+use pgr_core::datadir::group_file::{self, INVITATION};
+use pgr_core::gcs::egcs::invitation;
+use pgr_core::gcs::egcs::secret::Secret;
+use pgr_core::gcs::egcs::tls::Trust;
+use pgr_core::gcs::options;
+use pgr_core::limits::INVITATION_SECONDS;
+use pgr_core::runtime::peers::now;
+use pgr_core::runtime::secret;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};

@@ -3,11 +3,11 @@
 //! A client sends its next query when the server has closed the connection of the cancel request.
 //! So that waits until the others have answered, or else the request could hit the next query.
 
-use crate::coordinator::cancel::PATIENCE;
 use crate::pg::{elog, group_locks, shmem, sys};
 use crate::process::{channel, pids, wait};
-use crate::shmem::cancels::Request;
-use crate::shmem::imsg::wake;
+use pgr_core::coordinator::cancel::PATIENCE;
+use pgr_core::shmem::cancels::Request;
+use pgr_core::shmem::imsg::wake;
 use std::time::{Duration, Instant};
 
 const RECHECK_INTERVAL: Duration = Duration::from_micros(200);

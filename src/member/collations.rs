@@ -5,14 +5,14 @@
 //! `pg_group.collations` keeps the result, a letter for each provider, because members connect
 //! before the databases open. Without the file, both libraries count.
 
-use crate::coordinator::Stats;
-use crate::datadir::group_file::replace;
-use crate::gcs::egcs::kind::{ByLibrary, LIBRARIES};
-use crate::group_state::GroupState;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{self, backend, elog, query, rebuild, shmem, sys, transaction};
-use crate::shmem::databases::Chore;
+use pgr_core::coordinator::Stats;
+use pgr_core::datadir::group_file::replace;
+use pgr_core::gcs::egcs::kind::{ByLibrary, LIBRARIES};
+use pgr_core::group_state::GroupState;
+use pgr_core::shmem::databases::Chore;
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::AtomicU32;

@@ -5,10 +5,6 @@
 //! (`apply/databases.rs`). At that GID the template is the same on all members.
 
 use crate::capture::message::DATABASES;
-use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
-use crate::changeset::{Key, LockMode};
-use crate::codec::{Codec, fields, variants};
-use crate::datadir::room::Needs;
 use crate::pg::databases::{self as pg, system_identifier};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
@@ -16,8 +12,12 @@ use crate::pg::{catalog, schema, shmem, sys};
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};
 use crate::worker::detached::{self, Sent};
-use crate::writeset::database::existence;
-use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
+use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::codec::{Codec, fields, variants};
+use pgr_core::datadir::room::Needs;
+use pgr_core::writeset::database::existence;
+use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;

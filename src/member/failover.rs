@@ -4,16 +4,16 @@ pub mod copier;
 pub mod keeper;
 
 use crate::capture::message::FAILOVER_SLOTS;
-use crate::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
-use crate::codec::Codec;
-use crate::failover::registry::Request;
-use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId};
 use crate::pg::guard::Result;
 use crate::pg::{backend, rebuild, shmem};
 use crate::process::{channel, view};
 use crate::worker::detached::{self, Sent};
 use crate::worker::{barrier, errors, outcome};
+use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_SCHEMA};
+use pgr_core::codec::Codec;
+use pgr_core::failover::registry::Request;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, MemberId};
 
 fn post(requests: Vec<Request>) -> Result<Sent> {
     let flags = requests.iter().fold(0, |flags, request| match request {

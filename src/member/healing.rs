@@ -1,5 +1,5 @@
 //! Brings a witness back: by a new copy from another member, or by trying the changeset again.
-//! [`crate::coordinator::healing`] decides when.
+//! [`pgr_core::coordinator::healing`] decides when.
 
 pub(super) mod guest;
 pub mod inherited;
@@ -9,14 +9,14 @@ mod socket;
 pub(super) mod transfers;
 
 use super::rejoin;
-use crate::coordinator::healing::{CopyStage, Situation, Step, Turn};
-use crate::coordinator::{Stats, backoff};
-use crate::datadir::crashes::Crashes;
-use crate::datadir::new_copy::{self, Successor, Terms};
-use crate::ids::{Gid, MemberId};
 use crate::pg::{backend, elog, guc, healing, shmem, sys};
-use crate::transport::quiet_thread;
 use own_data::{Search, Verdict};
+use pgr_core::coordinator::healing::{CopyStage, Situation, Step, Turn};
+use pgr_core::coordinator::{Stats, backoff};
+use pgr_core::datadir::crashes::Crashes;
+use pgr_core::datadir::new_copy::{self, Successor, Terms};
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::transport::quiet_thread;
 use std::path::Path;
 use std::time::Instant;
 use transfers::{End, Transfers};

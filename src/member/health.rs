@@ -2,9 +2,9 @@
 
 use crate::pg::guard::{PgError, Result};
 use crate::pg::shmem;
-use crate::runtime::disk_probe::DiskProbe;
-use crate::shmem::clock;
-use crate::transport::quiet_thread;
+use pgr_core::runtime::disk_probe::DiskProbe;
+use pgr_core::shmem::clock;
+use pgr_core::transport::quiet_thread;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

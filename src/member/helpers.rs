@@ -4,7 +4,7 @@ pub mod system_views;
 
 use super::row_check;
 use crate::pg::{elog, guard, sys};
-use crate::shmem::SlotNo;
+use pgr_core::shmem::SlotNo;
 
 /// Ticks before an ended helper is started again. The pause doubles each time a helper ends without
 /// having been ready.

@@ -1,21 +1,6 @@
 //! The lock manager in the coordinator's process: its view of the server, and what it wants done.
 
 use super::outbox::Outbox;
-use crate::codec::Codec;
-use crate::coordinator::Event;
-use crate::coordinator::message::feature;
-use crate::datadir::stocks;
-use crate::ids::{Gid, Incarnation, MemberId};
-use crate::locks::board::{Board, Seat};
-use crate::locks::directory::Directory;
-use crate::locks::frame::Ticket;
-use crate::locks::key::{Lock, Mode};
-use crate::locks::manager::{Manager, Output};
-use crate::locks::request::Answer;
-use crate::locks::server::{Exported, Server, Transaction};
-use crate::locks::stock::Saved;
-use crate::locks::survey::{Activity, Login};
-use crate::locks::table::Table;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
@@ -24,12 +9,27 @@ use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
 use crate::process::wait::{self, Topic};
 use crate::process::{databases, failover};
-use crate::shmem::exports::Export;
-use crate::shmem::imsg::message::ToWorker;
-use crate::shmem::part::Part;
-use crate::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
-use crate::writeset::hash::VALUE_SEED;
 use bytes::Bytes;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::Event;
+use pgr_core::coordinator::message::feature;
+use pgr_core::datadir::stocks;
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::locks::board::{Board, Seat};
+use pgr_core::locks::directory::Directory;
+use pgr_core::locks::frame::Ticket;
+use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::locks::manager::{Manager, Output};
+use pgr_core::locks::request::Answer;
+use pgr_core::locks::server::{Exported, Server, Transaction};
+use pgr_core::locks::stock::Saved;
+use pgr_core::locks::survey::{Activity, Login};
+use pgr_core::locks::table::Table;
+use pgr_core::shmem::exports::Export;
+use pgr_core::shmem::imsg::message::ToWorker;
+use pgr_core::shmem::part::Part;
+use pgr_core::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
+use pgr_core::writeset::hash::VALUE_SEED;
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -387,7 +387,7 @@ impl Locks {
     }
 
     /// Handles a tick.
-    pub fn tick(&mut self, around: crate::locks::manager::Surroundings) {
+    pub fn tick(&mut self, around: pgr_core::locks::manager::Surroundings) {
         self.manager.tick(around);
         self.free_posted(LONG_ANSWER_TIME);
     }

@@ -1,23 +1,23 @@
 //! Moves a running member to another address or network: with its group in a hot swap
-//! (`src/coordinator/swap`), or alone after its `replication_gcs` has changed.
+//! (`src/core/coordinator/swap`), or alone after its `replication_gcs` has changed.
 
 mod trial;
 
 use super::interrupts::is_reloaded;
 use super::site;
-use crate::coordinator::message::feature;
-use crate::coordinator::swap::message::{Message, RECORD_FILE, Record};
-use crate::coordinator::swap::{Progress, Server as _, Swap, plan};
-use crate::datadir::{auto_conf, group_file};
-use crate::gcs::options::{self, DEFAULT_SECRET, Network, Options};
-use crate::ids::MemberId;
 use crate::pg::{elog, guc, latch, shmem, sys};
-use crate::runtime::listeners::Listeners;
-use crate::runtime::places::{Place, Places};
-use crate::runtime::start::{self, Site};
-use crate::shmem::swap::Stage;
-use crate::transport;
 use bytes::Bytes;
+use pgr_core::coordinator::message::feature;
+use pgr_core::coordinator::swap::message::{Message, RECORD_FILE, Record};
+use pgr_core::coordinator::swap::{Progress, Server as _, Swap, plan};
+use pgr_core::datadir::{auto_conf, group_file};
+use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
+use pgr_core::ids::MemberId;
+use pgr_core::runtime::listeners::Listeners;
+use pgr_core::runtime::places::{Place, Places};
+use pgr_core::runtime::start::{self, Site};
+use pgr_core::shmem::swap::Stage;
+use pgr_core::transport;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;

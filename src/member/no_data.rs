@@ -2,12 +2,12 @@
 //!
 //! The file decides, not the setting. So no change of the configuration opens the empty database.
 
-use crate::datadir::group_file::replace;
-use crate::datadir::new_copy::files::found;
-use crate::group_state::MemberRole;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use crate::process::{databases, starting};
+use pgr_core::datadir::group_file::replace;
+use pgr_core::datadir::new_copy::files::found;
+use pgr_core::group_state::MemberRole;
 use std::fs;
 use std::path::Path;
 

@@ -2,16 +2,16 @@
 //! there is no memory for a changeset.
 
 use super::helpers::Helpers;
-use crate::changeset::sink::{Full, Sink};
-use crate::ids::Gid;
-use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::{latch, shmem};
-use crate::shmem::imsg::message::{HelperWork, ToHelper, ToWorker};
-use crate::shmem::imsg::run;
-use crate::shmem::layout::RING;
-use crate::shmem::turn::Wait;
-use crate::shmem::{Chain, ChainWriter, Class, Shared, SlotNo};
 use bytes::Bytes;
+use pgr_core::changeset::sink::{Full, Sink};
+use pgr_core::ids::Gid;
+use pgr_core::limits::POOL_BLOCK_BYTES;
+use pgr_core::shmem::imsg::message::{HelperWork, ToHelper, ToWorker};
+use pgr_core::shmem::imsg::run;
+use pgr_core::shmem::layout::RING;
+use pgr_core::shmem::turn::Wait;
+use pgr_core::shmem::{Chain, ChainWriter, Class, Shared, SlotNo};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 

@@ -1,10 +1,10 @@
 //! Positions of this member: last committed GID, last flushed GID, and the horizon of its open
 //! transactions.
 
-use crate::coordinator::Event;
-use crate::ids::Gid;
 use crate::pg::{decoding, shmem};
-use crate::shmem::horizon;
+use pgr_core::coordinator::Event;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::horizon;
 use std::sync::atomic::Ordering;
 
 /// Positions for the coordinator's core.

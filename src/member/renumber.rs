@@ -1,10 +1,10 @@
 //! Decides what becomes of a member that can't start as it was; see [`rejoin`].
 
-use crate::ids::GroupId;
 use crate::pg::{elog, guc, sys};
-use crate::runtime::start::{self, Site};
-use crate::runtime::start_error::StartError;
-use crate::runtime::{join, rejoin, resolve};
+use pgr_core::ids::GroupId;
+use pgr_core::runtime::start::{self, Site};
+use pgr_core::runtime::start_error::StartError;
+use pgr_core::runtime::{join, rejoin, resolve};
 
 /// What lets a server that can't join again go on.
 pub const WITHOUT_GROUP: &str =

@@ -1,21 +1,21 @@
 //! What the settings say of this server and its group.
 
 use super::{collations, no_data, trust};
-use crate::coordinator::message::{Capabilities, feature};
-use crate::coordinator::{GroupParameters, compatibility};
-use crate::datadir::group_file::DIR;
-use crate::datadir::left_group::Left;
-use crate::gcs::egcs::kind;
-use crate::gcs::egcs::tls::Trust;
-use crate::gcs::options::{self, Network, Options};
-use crate::group_state::MemberRole;
-use crate::limits::POOL_BLOCK_BYTES;
 use crate::pg::{guard, guc, shmem, sys};
-use crate::runtime::choice::Choice;
-use crate::runtime::places::Place;
-use crate::runtime::start::Site;
-use crate::runtime::{self, join};
-use crate::transport;
+use pgr_core::coordinator::message::{Capabilities, feature};
+use pgr_core::coordinator::{GroupParameters, compatibility};
+use pgr_core::datadir::group_file::DIR;
+use pgr_core::datadir::left_group::Left;
+use pgr_core::gcs::egcs::kind;
+use pgr_core::gcs::egcs::tls::Trust;
+use pgr_core::gcs::options::{self, Network, Options};
+use pgr_core::group_state::MemberRole;
+use pgr_core::limits::POOL_BLOCK_BYTES;
+use pgr_core::runtime::choice::Choice;
+use pgr_core::runtime::places::Place;
+use pgr_core::runtime::start::Site;
+use pgr_core::runtime::{self, join};
+use pgr_core::transport;
 use std::ffi::{CStr, c_char};
 use std::path::Path;
 use std::ptr;

@@ -3,19 +3,19 @@
 
 use super::row_check;
 use crate::capture::message::EXPORTS;
-use crate::changeset::header::FLAG_SCHEMA;
-use crate::codec::Codec;
-use crate::ids::{Gid, MemberId};
 use crate::pg::guard::{self, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{self, backend, elog, rebuild, shmem, snapshots, sys, transaction};
 use crate::process::wait::{self, Standing, Topic, Wait};
 use crate::process::{channel, databases, view};
-use crate::shmem::exports::{Export, Message};
-use crate::shmem::part::Part;
-use crate::shmem::ranges::Ranges;
 use crate::worker::detached::{self, Sent};
 use crate::worker::locks::session;
+use pgr_core::changeset::header::FLAG_SCHEMA;
+use pgr_core::codec::Codec;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::shmem::exports::{Export, Message};
+use pgr_core::shmem::part::Part;
+use pgr_core::shmem::ranges::Ranges;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! What this server shows other members, and expects of them: the group's secret, and certificates.
 
-use crate::gcs::egcs::tls::{Credentials, Files, Trust};
 use crate::pg::guc;
-use crate::runtime::secret::{self, SecretError};
+use pgr_core::gcs::egcs::tls::{Credentials, Files, Trust};
+use pgr_core::runtime::secret::{self, SecretError};
 use std::path::{Path, PathBuf};
 
 /// Reads the secret from this file, and the certificates from those that the settings name. The

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::sys;
 use super::text::c_string;
-use crate::limits::ACTIVITY_TEXT_BYTES_MAX;
+use pgr_core::limits::ACTIVITY_TEXT_BYTES_MAX;
 use std::ffi::{CStr, c_char};
 use std::ptr;
 

@@ -1,7 +1,7 @@
 //! The GID and the time that the commit record of this process carries.
 
 use super::sys;
-use crate::ids::Gid;
+use pgr_core::ids::Gid;
 use std::ffi::CStr;
 
 /// A transaction's place in the order of commits.

@@ -1,12 +1,12 @@
 //! A helper's mark of its work, which outlives only a crash of that helper; see
-//! [`crate::datadir::crashes`].
+//! [`pgr_core::datadir::crashes`].
 
 use super::guard::{self, PgError, Result};
 use super::{shmem, sys};
-use crate::datadir::crashes::{self, MARK_BYTES, Mark};
-use crate::ids::Gid;
 use memmap2::MmapRaw;
 use nix::libc;
+use pgr_core::datadir::crashes::{self, MARK_BYTES, Mark};
+use pgr_core::ids::Gid;
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;
 use std::path::Path;

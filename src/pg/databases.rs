@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::schema::Object;
 use super::{catalog, sys};
-use crate::limits::TEMPLATE_COPIES_MAX;
+use pgr_core::limits::TEMPLATE_COPIES_MAX;
 use std::ffi::{CStr, CString};
 use std::path::PathBuf;
 use std::ptr;

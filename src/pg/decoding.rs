@@ -2,9 +2,9 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::failover::position::{Lsn, Output};
-use crate::failover::wal::Record;
-use crate::ids::{Gid, GroupId};
+use pgr_core::failover::position::{Lsn, Output};
+use pgr_core::failover::wal::Record;
+use pgr_core::ids::{Gid, GroupId};
 use std::ptr::{self, NonNull};
 
 /// A record as the shim describes it.

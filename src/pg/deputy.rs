@@ -3,8 +3,8 @@
 use super::guard::{self, PgError, Result};
 use super::sys;
 use super::text::c_string;
-use crate::limits::DEPUTIES_MAX;
-use crate::locks::job::VacuumOptions;
+use pgr_core::limits::DEPUTIES_MAX;
+use pgr_core::locks::job::VacuumOptions;
 use std::ffi::CStr;
 
 const _: () = assert!(DEPUTIES_MAX == sys::PGR_DEPUTIES_MAX as usize);

@@ -3,8 +3,8 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::{shmem, sys};
-use crate::locks::key::{COMMIT_GATE, Key, Space, object};
-use crate::locks::table::Table;
+use pgr_core::locks::key::{COMMIT_GATE, Key, Space, object};
+use pgr_core::locks::table::Table;
 use std::ffi::{CStr, c_int};
 use std::time::Duration;
 

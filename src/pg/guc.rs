@@ -2,9 +2,9 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::gcs::options;
-use crate::group_state::MemberRole;
-use crate::ids::Gid;
+use pgr_core::gcs::options;
+use pgr_core::group_state::MemberRole;
+use pgr_core::ids::Gid;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::time::Duration;

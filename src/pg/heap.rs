@@ -3,7 +3,7 @@
 use super::guard::{self, Result, internal};
 use super::relation::{Handle, HashProc, Tuple};
 use super::{sys, tuple};
-use crate::changeset::entry::TruncateOptions;
+use pgr_core::changeset::entry::TruncateOptions;
 use smallvec::SmallVec;
 use std::ffi::{CStr, c_int};
 
@@ -110,7 +110,7 @@ pub fn detoast<'a>(pointer: &[u8]) -> Result<&'a [u8]> {
     // SAFETY: a varlena in line with a four-byte header; the length comes from it.
     unsafe {
         let head = std::slice::from_raw_parts(out.cast::<u8>(), 4);
-        let len = crate::row::layout::varlena_len(head).unwrap_or(4);
+        let len = pgr_core::row::layout::varlena_len(head).unwrap_or(4);
         Ok(std::slice::from_raw_parts(out.cast::<u8>(), len))
     }
 }
@@ -127,7 +127,7 @@ pub fn flat(value: &[u8]) -> Result<&[u8]> {
     // its length.
     unsafe {
         let head = std::slice::from_raw_parts(out.cast::<u8>(), 4);
-        let len = crate::row::layout::varlena_len(head).unwrap_or(4);
+        let len = pgr_core::row::layout::varlena_len(head).unwrap_or(4);
         Ok(std::slice::from_raw_parts(out.cast::<u8>().add(4), len - 4))
     }
 }

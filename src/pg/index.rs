@@ -4,15 +4,15 @@ use super::guard::{self, Result};
 use super::heap::{PerRow, Slot};
 use super::relation::{self, Handle};
 use super::{list, sys, tuple};
-use crate::row::computed::{Place, Shape};
-use crate::row::layout::{Attr, Span, Writer};
-use crate::writeset::hash::Digest;
+use pgr_core::row::computed::{Place, Shape};
+use pgr_core::row::layout::{Attr, Span, Writer};
+use pgr_core::writeset::hash::Digest;
 use std::ffi::c_int;
 use std::ptr;
 
 const COLUMNS_MAX: usize = sys::INDEX_MAX_KEYS as usize;
 
-pub use crate::row::computed::Definition;
+pub use pgr_core::row::computed::Definition;
 
 /* ---------------- definitions ---------------- */
 

@@ -2,7 +2,7 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::shmem::SlotNo;
+use pgr_core::shmem::SlotNo;
 use std::ffi::{CStr, c_long};
 use std::time::Duration;
 

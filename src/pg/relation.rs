@@ -3,8 +3,8 @@
 use super::guard::{self, Result};
 use super::list::cells;
 use super::sys;
-use crate::row::layout::Attr;
-use crate::writeset::hash::Digest;
+use pgr_core::row::layout::Attr;
+use pgr_core::writeset::hash::Digest;
 use std::ffi::{CStr, c_char, c_int};
 
 /// An open relation or index. It is valid until it is closed, at the latest at the end of the

@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, Tuple};
 use super::sys;
-use crate::changeset::entry::ReplOrigin;
+use pgr_core::changeset::entry::ReplOrigin;
 use std::cell::Cell;
 use std::ffi::{CStr, CString};
 

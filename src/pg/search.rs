@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::relation::{Handle, HashProc};
 use super::sys;
-use crate::writeset::range::Image;
+use pgr_core::writeset::range::Image;
 use std::ffi::c_int;
 
 const COLUMNS_MAX: usize = sys::INDEX_MAX_KEYS as usize;

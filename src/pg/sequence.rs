@@ -3,8 +3,8 @@
 use super::guard::{self, Result};
 use super::relation::{self, Handle};
 use super::{shmem, sys};
-use crate::sequence::{Rule, State};
-use crate::shmem::ranges::Ranges;
+use pgr_core::sequence::{Rule, State};
+use pgr_core::shmem::ranges::Ranges;
 
 /// The tuple of a sequence.
 pub type Tuple = sys::PgrSequence;

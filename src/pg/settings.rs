@@ -3,7 +3,7 @@
 
 use super::guard::{self, Result};
 use super::{list, sys};
-use crate::codec::Codec;
+use pgr_core::codec::Codec;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int};
 

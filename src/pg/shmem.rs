@@ -2,10 +2,10 @@
 
 use super::guard::{self, Result};
 use super::{guc, sys};
-use crate::datadir::group_file;
-use crate::locks::board::Board;
-use crate::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
-use crate::shmem::{Shape, Shared, SlotNo};
+use pgr_core::datadir::group_file;
+use pgr_core::locks::board::Board;
+use pgr_core::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
+use pgr_core::shmem::{Shape, Shared, SlotNo};
 use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, Ordering};

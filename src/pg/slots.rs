@@ -4,8 +4,8 @@
 use super::background::Background;
 use super::guard::{self, Result};
 use super::{list, shmem, sys};
-use crate::failover::position::Lsn;
-use crate::ids::Gid;
+use pgr_core::failover::position::Lsn;
+use pgr_core::ids::Gid;
 use std::ffi::{CStr, CString, c_char};
 use std::path::{Path, PathBuf};
 use std::ptr;

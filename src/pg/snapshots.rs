@@ -4,8 +4,8 @@ use super::guard::{self, Result};
 use super::heap::Snapshot;
 use super::text::c_string;
 use super::{sys, transaction};
-use crate::limits::EXPORTS_MAX;
-use crate::shmem::exports::Source;
+use pgr_core::limits::EXPORTS_MAX;
+use pgr_core::shmem::exports::Source;
 use std::ffi::{CStr, c_char};
 use std::ptr;
 

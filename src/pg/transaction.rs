@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::heap::Snapshot;
 use super::sys;
-use crate::changeset::header::ISOLATION_SERIALIZABLE;
+use pgr_core::changeset::header::ISOLATION_SERIALIZABLE;
 use std::ffi::{CStr, c_int};
 
 /// Begins a transaction. Its snapshot shows everything that is committed.

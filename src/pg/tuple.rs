@@ -3,8 +3,8 @@
 use super::guard::{PgError, Result, internal};
 use super::relation::Tuple;
 use super::sys;
-use crate::row::layout::{self, Attr, Attrs, Malformed, Span, varlena_len};
-use crate::row::tuple::TupleBytes;
+use pgr_core::row::layout::{self, Attr, Attrs, Malformed, Span, varlena_len};
+use pgr_core::row::tuple::TupleBytes;
 use std::ffi::CStr;
 use std::mem::offset_of;
 

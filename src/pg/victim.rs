@@ -2,8 +2,8 @@
 
 use super::guard::{self, Result};
 use super::sys;
-use crate::ids::{Gid, MemberId};
-use crate::shmem::ProcSlot;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::shmem::ProcSlot;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use super::guard::{self, PgError, Result};
 use super::heap::Snapshot;
 use super::relation::Tuple;
 use super::{sys, transaction};
-use crate::shmem::SlotNo;
-use crate::xact_log::log::{Log, Store, View};
+use pgr_core::shmem::SlotNo;
+use pgr_core::xact_log::log::{Log, Store, View};
 use std::ops::Range;
 
 /// The words in `pg_group.xacts`.

@@ -1,10 +1,10 @@
 //! Announces changes of the server's membership to all its processes.
 
 use super::wait::{self, Topic};
-use crate::group_state::GroupState;
 use crate::pg::{latch, shmem};
-use crate::shmem::SlotNo;
-use crate::shmem::layout::role;
+use pgr_core::group_state::GroupState;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::layout::role;
 use std::sync::atomic::Ordering;
 
 /// Publishes the state of the group on this server, and wakes the processes that may wait for it.

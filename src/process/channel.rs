@@ -1,14 +1,14 @@
 //! Imessages to and from the coordinator, and the slot of this process in shared memory.
 
-use super::phase::Phase;
 use super::wait::{self, Topic, Wait};
-use crate::ids::Gid;
 use crate::pg::{commit_gid, shmem, sys};
-use crate::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
-use crate::shmem::imsg::queue::QueueFull;
-use crate::shmem::imsg::wake;
-use crate::shmem::layout::role;
-use crate::shmem::{ProcSlot, horizon};
+use pgr_core::ids::Gid;
+use pgr_core::session::phase::Phase;
+use pgr_core::shmem::imsg::message::{HelperWork, ToCoordinator, ToWorker};
+use pgr_core::shmem::imsg::queue::QueueFull;
+use pgr_core::shmem::imsg::wake;
+use pgr_core::shmem::layout::role;
+use pgr_core::shmem::{ProcSlot, horizon};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 

@@ -2,13 +2,13 @@
 //! GID order.
 
 use super::channel::set_phase;
-use super::phase::Phase;
 use super::wait::Wait;
-use crate::ids::Gid;
 use crate::pg::commit_gid::Commit;
 use crate::pg::{backend, commit_gid, latch, shmem, sys};
-use crate::shmem::SlotNo;
-use crate::shmem::turn::{self, Turn};
+use pgr_core::ids::Gid;
+use pgr_core::session::phase::Phase;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::turn::{self, Turn};
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

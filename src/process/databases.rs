@@ -9,11 +9,11 @@
 //! next one.
 
 use super::wait::Wait;
-use crate::datadir::database_list::{Entry, List, checksum};
-use crate::limits::DATABASES_MAX;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, catalog, databases, elog, query, shmem, sys};
+use pgr_core::datadir::database_list::{Entry, List, checksum};
+use pgr_core::limits::DATABASES_MAX;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;

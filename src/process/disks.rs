@@ -1,8 +1,8 @@
 //! Whether this server's disks take writes, for every process.
 
-use crate::group_state::GroupState;
 use crate::pg::{guc, shmem};
-use crate::shmem::clock;
+use pgr_core::group_state::GroupState;
+use pgr_core::shmem::clock;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

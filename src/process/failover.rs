@@ -2,17 +2,17 @@
 
 use super::databases;
 use super::wait::{self, Topic};
-use crate::failover::mark::Mark;
-use crate::failover::position::{Lsn, Reading};
-use crate::failover::registry::{NO_TWO_PHASE, Slot};
-use crate::failover::wal::{Place, Search};
-use crate::ids::Gid;
 use crate::pg::decoding::{self, Reader};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{latch, shmem};
-use crate::shmem::SlotNo;
-use crate::shmem::failover::FailoverSlots;
+use pgr_core::failover::mark::Mark;
+use pgr_core::failover::position::{Lsn, Reading};
+use pgr_core::failover::registry::{NO_TWO_PHASE, Slot};
+use pgr_core::failover::wal::{Place, Search};
+use pgr_core::ids::Gid;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::failover::FailoverSlots;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// The slots in shared memory.

@@ -5,7 +5,7 @@
 
 use crate::pg::guard::Result;
 use crate::pg::{self, shmem};
-use crate::writeset::hash::Digest;
+use pgr_core::writeset::hash::Digest;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering::SeqCst;

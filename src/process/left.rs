@@ -2,12 +2,12 @@
 
 use super::announce::{announce, tell_all};
 use super::{databases, starting};
-use crate::datadir::database_list::List;
-use crate::datadir::group_file;
-use crate::datadir::left_group::{self, Left};
-use crate::group_state::GroupState;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
+use pgr_core::datadir::database_list::List;
+use pgr_core::datadir::group_file;
+use pgr_core::datadir::left_group::{self, Left};
+use pgr_core::group_state::GroupState;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;

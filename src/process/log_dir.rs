@@ -1,8 +1,8 @@
 //! The disk that has the group log, for any process of the server.
 
-use crate::datadir::group_file::DIR;
 use crate::pg::{latch, shmem};
 use nix::sys::statvfs::statvfs;
+use pgr_core::datadir::group_file::DIR;
 use std::path::Path;
 
 /// Free bytes on that disk, or `None` if they can't be determined.

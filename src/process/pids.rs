@@ -4,8 +4,8 @@
 //! number above the 22 bits of a PID on Linux (`PID_MAX_LIMIT`).
 
 use super::databases;
-use crate::ids::MemberId;
 use crate::pg::{guc, shmem};
+use pgr_core::ids::MemberId;
 
 const PID_BITS: u32 = 22;
 /// Numbers of members that fit above these bits. Higher ones begin again at 1.

@@ -11,7 +11,7 @@ use super::announce::tell_all;
 use super::wait::{Topic, Wait};
 use crate::pg::guard::Result;
 use crate::pg::{shmem, sys, transaction};
-use crate::shmem::layout::phase;
+use pgr_core::shmem::layout::phase;
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering;

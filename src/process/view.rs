@@ -1,8 +1,8 @@
 //! This process's copy of the table of members, for code that reads it for every row or OID.
 
-use crate::group_state::MemberRole;
 use crate::pg::shmem;
-use crate::shmem::members::MemberRow;
+use pgr_core::group_state::MemberRole;
+use pgr_core::shmem::members::MemberRow;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;

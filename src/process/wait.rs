@@ -4,16 +4,16 @@
 //! [`notify`]. Only what PostgreSQL or another server changes is polled.
 
 use super::disks;
-use crate::group_state::GroupState;
-use crate::ids::Gid;
 use crate::pg::guard::{self, Result};
 use crate::pg::{backend, latch, shmem};
-use crate::shmem::{ProcSlot, SlotNo};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::{ProcSlot, SlotNo};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-pub use crate::shmem::watchers::Topic;
+pub use pgr_core::shmem::watchers::Topic;
 
 /// A waiter looks again after this time in any case. Nobody tells it that a disk stands still.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);

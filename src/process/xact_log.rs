@@ -1,13 +1,13 @@
 //! Changes of the log of group ids, by the process that has the commit turn.
 
-use crate::ids::{Gid, MemberId};
 use crate::pg::guard::Result;
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{commit_gid, shmem, transaction};
-use crate::xact_log::entry::State;
-use crate::xact_log::id::Number;
-use crate::xact_log::log::Turn;
-use crate::xact_log::message::Message;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::xact_log::entry::State;
+use pgr_core::xact_log::id::Number;
+use pgr_core::xact_log::log::Turn;
+use pgr_core::xact_log::message::Message;
 use std::cell::Cell;
 
 /// What a commit does to the log.

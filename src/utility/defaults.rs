@@ -3,7 +3,6 @@
 use super::databases::make;
 use crate::capture::transaction as captured;
 use crate::commands::{add_database, local_objects, set_locks, start_stop, visit};
-use crate::coordinator::message::feature;
 use crate::member::databases::Change;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
@@ -11,6 +10,7 @@ use crate::pg::text::c_string;
 use crate::pg::{backend, elog, shmem};
 use crate::process::{databases, failover};
 use crate::worker::errors;
+use pgr_core::coordinator::message::feature;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].

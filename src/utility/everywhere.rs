@@ -8,8 +8,6 @@
 use crate::capture::maintenance::{self as captured, Message};
 use crate::capture::scope::{self, Scope};
 use crate::capture::{table_lock, transaction};
-use crate::ids::FIRST_NORMAL_OID;
-use crate::locks::job::{Job, VacuumOptions, Work};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, Object};
@@ -23,6 +21,8 @@ use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
 use crate::worker::locks::{deputies, rows, session};
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::locks::job::{Job, VacuumOptions, Work};
 use std::cell::{Cell, RefCell};
 
 /// The members on which a statement acts.

@@ -10,16 +10,16 @@
 use super::everywhere;
 use crate::capture::scope::{self, Scope};
 use crate::capture::transaction;
-use crate::ids::Gid;
-use crate::limits::ANSWERS_KEPT;
-use crate::locks::job::Work;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{names, rebuild, relation, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
-use crate::shmem::answers::Subject;
 use crate::worker::inquiry::{self, Need, Poll, Silence};
 use crate::worker::locks::{deputies, rows};
+use pgr_core::ids::Gid;
+use pgr_core::limits::ANSWERS_KEPT;
+use pgr_core::locks::job::Work;
+use pgr_core::shmem::answers::Subject;
 use std::cell::Cell;
 
 thread_local! {

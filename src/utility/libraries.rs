@@ -4,12 +4,12 @@
 //! file. It would be too late after COMMIT: there the functions would exist, and fail.
 
 use crate::capture::schema;
-use crate::changeset::schema::SchemaStep;
 use crate::pg::guard::{PgError, Result};
 use crate::process::view::others;
-use crate::shmem::answers::Answer;
 use crate::worker::detached;
 use crate::worker::inquiry::{self, Silence};
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::shmem::answers::Answer;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};

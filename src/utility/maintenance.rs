@@ -4,7 +4,7 @@ use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{maintenance, sys, transaction};
 use crate::process::channel;
-use crate::shmem::part::Upkeep;
+use pgr_core::shmem::part::Upkeep;
 use std::cell::{Cell, RefCell};
 use std::ffi::c_void;
 use std::sync::atomic::Ordering::Relaxed;

@@ -9,7 +9,6 @@ use super::{everywhere, maintenance};
 use crate::capture::schema;
 use crate::capture::scope::{self, Scope};
 use crate::commands::start_stop::next_transaction;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::catalog::{self, Row};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::rebuild::{self, NewIndex};
@@ -17,6 +16,7 @@ use crate::pg::schema::Object;
 use crate::pg::{elog, local, relation, shmem, sys};
 use crate::worker::inquiry::Need;
 use crate::worker::last_commit;
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::cell::RefCell;
 
 thread_local! {

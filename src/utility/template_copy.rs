@@ -1,17 +1,17 @@
 //! Has all members copy a large template before CREATE DATABASE takes its place in the order. So
 //! other commits don't wait for the copy (`member/template_copier.rs`).
 
-use crate::coordinator::message::feature;
-use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId};
 use crate::member::databases::{self as messages, Change, UNDER_WAY};
 use crate::member::template_copier::{self, Progress};
 use crate::pg::guard::{self, Result};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
-use crate::shmem::answers::{Answer, Subject};
 use crate::worker::barrier;
 use crate::worker::inquiry::{self, Poll, Silence};
+use pgr_core::coordinator::message::feature;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::shmem::answers::{Answer, Subject};
 use std::time::Duration;
 
 /// A smaller template is copied at its turn. That takes about as long as asking for a copy.

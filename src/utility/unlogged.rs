@@ -12,18 +12,18 @@
 use crate::capture::scope::{self, Scope};
 use crate::capture::unlogged::{self, Remote, Source};
 use crate::capture::{obstacles, transaction};
-use crate::changeset::schema::SchemaStep;
-use crate::coordinator::message::feature;
-use crate::ids::{MemberId, Oid};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::relation::{self, Handle};
 use crate::pg::unlogged::{Digest, Heap, baseline, set_baseline};
 use crate::pg::{catalog, elog, latch, rebuild, shmem, sys};
 use crate::process::view::others;
-use crate::shmem::answers::Answer;
 use crate::worker::inquiry::{self, Need, Silence};
 use crate::worker::{detached, errors};
-use crate::writeset::key::KEY_CHECK_FROM_LOCK;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::{MemberId, Oid};
+use pgr_core::shmem::answers::Answer;
+use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::time::Duration;
 
 /// How long a member may take to answer, besides the time for its rows.

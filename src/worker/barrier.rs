@@ -1,15 +1,15 @@
 //! Barriers in the total order, and the wait until this member shows a GID.
 
 use super::errors::closed;
-use crate::changeset::LockMode;
-use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
 use crate::pg::{shmem, sys};
 use crate::process::channel;
 use crate::process::wait::{Standing, Wait};
-use crate::shmem::clock::since_boot;
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::changeset::LockMode;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::clock::since_boot;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::Cell;
 
 /// First number for waits. The numbers of transactions are lower.

@@ -9,28 +9,28 @@ use super::{
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
-use crate::certifier::pins::{Refusal, Step};
-use crate::changeset::encode::Relations;
-use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
-    FLAG_SCHEMA, FLAG_TABLES_COVERED,
-};
-use crate::group_state::GroupState;
-use crate::ids::Gid;
-use crate::locks::directory::Claim;
 use crate::pg::commit_gid::Commit;
 use crate::pg::guard::{self, Result};
 use crate::pg::replorigin::{self, CurrentOrigin};
 use crate::pg::{backend, elog, guc, locks, notify, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
-use crate::process::phase::Phase;
 use crate::process::wait::Wait;
-use crate::process::wait_rule::{self, Answer};
 use crate::process::{commit_order, disks, left, singleton, xact_log};
-use crate::shmem::Chain;
-use crate::shmem::conflicts::Kind;
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::trips::Purpose;
+use pgr_core::certifier::pins::{Refusal, Step};
+use pgr_core::changeset::encode::Relations;
+use pgr_core::changeset::header::{
+    FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
+    FLAG_SCHEMA, FLAG_TABLES_COVERED,
+};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
+use pgr_core::locks::directory::Claim;
+use pgr_core::session::phase::Phase;
+use pgr_core::session::wait_rule::{self, Answer};
+use pgr_core::shmem::Chain;
+use pgr_core::shmem::conflicts::Kind;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::trips::Purpose;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Instant;

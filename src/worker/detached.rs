@@ -3,22 +3,22 @@
 
 use super::{errors, outgoing};
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::certifier::pins::{self, Step};
-use crate::changeset::Key;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_FURTHER, FLAG_PINS, FLAG_SCHEMA, Header};
-use crate::changeset::schema::SchemaStep;
-use crate::changeset::sink::Full;
-use crate::codec::Codec;
-use crate::ids::{Gid, Oid};
-use crate::locks::directory::Claim;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{Standing, Wait};
 use crate::process::{channel, databases};
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::ranges::Ranges;
-use crate::shmem::{ChainWriter, Class};
+use pgr_core::certifier::pins::{self, Step};
+use pgr_core::changeset::Key;
+use pgr_core::changeset::header::{FLAG_DETACHED, FLAG_FURTHER, FLAG_PINS, FLAG_SCHEMA, Header};
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::changeset::sink::Full;
+use pgr_core::codec::Codec;
+use pgr_core::ids::{Gid, Oid};
+use pgr_core::locks::directory::Claim;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::ranges::Ranges;
+use pgr_core::shmem::{ChainWriter, Class};
 use std::ffi::CStr;
 use std::time::Instant;
 

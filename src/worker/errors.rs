@@ -1,14 +1,14 @@
 //! The errors that a session gets from its group.
 
 use crate::capture::relation::described;
-use crate::certifier::pins::Refusal;
-use crate::changeset::entry::ReplOrigin;
-use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId};
 use crate::pg::guard::PgError;
 use crate::pg::{shmem, transaction};
 use crate::process::disks;
-use crate::shmem::imsg::message::ToWorker;
+use pgr_core::certifier::pins::Refusal;
+use pgr_core::changeset::entry::ReplOrigin;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::shmem::imsg::message::ToWorker;
 
 fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     let what = if transaction::is_serializable() {

@@ -8,14 +8,14 @@
 
 use super::{barrier, fragments, retry};
 use crate::capture::table_lock;
-use crate::ids::{FIRST_NORMAL_OID, Gid};
-use crate::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, names, rebuild, relation, shmem, sys, transaction};
 use crate::process::channel;
-use crate::shmem::clock;
-use crate::shmem::imsg::message::ToCoordinator;
-use crate::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
+use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use pgr_core::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
+use pgr_core::shmem::clock;
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use pgr_core::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;

@@ -9,14 +9,14 @@ use super::locks::{self, ask, session};
 use super::{detached, errors, fragments, fresh, group_xid, outgoing};
 use crate::capture::transaction::{self as captured, Extent};
 use crate::capture::{prepare, serializable, trigger};
-use crate::certifier::pins::Step;
-use crate::coordinator::message::feature;
-use crate::locks::directory::Claim;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, query, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::left;
-use crate::process::phase::Phase;
+use pgr_core::certifier::pins::Step;
+use pgr_core::coordinator::message::feature;
+use pgr_core::locks::directory::Claim;
+use pgr_core::session::phase::Phase;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 

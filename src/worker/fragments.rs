@@ -4,16 +4,16 @@
 
 use super::errors::{closed, fragments_lost};
 use super::outgoing;
-use crate::changeset::encode::Taken;
-use crate::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
-use crate::changeset::sink::Sink;
-use crate::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, log_dir, membership};
-use crate::shmem::imsg::message::ToCoordinator;
-use crate::shmem::{ChainWriter, Class};
+use pgr_core::changeset::encode::Taken;
+use pgr_core::changeset::fragment::{FRAGMENT_HEADER_BYTES, FragmentsOf, fragment_header};
+use pgr_core::changeset::sink::Sink;
+use pgr_core::limits::{FRAGMENTS_AHEAD, LOG_RESERVE_BYTES};
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use pgr_core::shmem::{ChainWriter, Class};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;

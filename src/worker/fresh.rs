@@ -1,10 +1,8 @@
 //! `replication_consistency = fresh`. A statement relies on its member's read lease, and a commit
-//! waits for the members that have one (`src/locks/manager/promises.rs`).
+//! waits for the members that have one (`src/core/locks/manager/promises.rs`).
 
 use super::locks::ask;
 use super::trips;
-use crate::ids::Gid;
-use crate::locks::request::Question;
 use crate::pg::guard::Result;
 use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, shmem, sys};
@@ -12,6 +10,8 @@ use crate::process::disks::is_stalled;
 use crate::process::membership::is_repairing;
 use crate::process::wait::{self, Standing, Topic, Wait};
 use crate::process::{channel, left};
+use pgr_core::ids::Gid;
+use pgr_core::locks::request::Question;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Instant;

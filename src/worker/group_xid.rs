@@ -1,20 +1,20 @@
-//! The group id of the session's transaction (`src/xact_log/README.md`).
+//! The group id of the session's transaction (`src/core/xact_log/README.md`).
 
 use super::{barrier, detached, errors, trips};
 use crate::capture::transaction::{self as captured, Extent, Pending};
-use crate::changeset::Key;
-use crate::changeset::header::FLAG_GROUP_XID;
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::xact_log::{self, LOG};
 use crate::pg::{backend, guc, shmem, sys, transaction};
 use crate::process::{channel, membership};
-use crate::shmem::trips::Purpose;
-use crate::xact_log::entry::State;
-use crate::xact_log::id::Number;
-use crate::xact_log::message::{self, Message, PREFIX};
-use crate::xact_log::orphans::Hold;
+use pgr_core::changeset::Key;
+use pgr_core::changeset::header::FLAG_GROUP_XID;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
+use pgr_core::shmem::trips::Purpose;
+use pgr_core::xact_log::entry::State;
+use pgr_core::xact_log::id::Number;
+use pgr_core::xact_log::message::{self, Message, PREFIX};
+use pgr_core::xact_log::orphans::Hold;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;

@@ -5,16 +5,16 @@
 
 use super::detached::{self, Sent};
 use super::errors;
-use crate::changeset::schema::SchemaStep;
-use crate::failover::registry::TASK_MAX;
-use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId, Oid};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
 use crate::process::wait::{self, Standing, Topic, Wait};
-use crate::shmem::answers::{Answer, Subject};
-use crate::shmem::members::MemberRow;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::failover::registry::TASK_MAX;
+use pgr_core::ids::{FIRST_NORMAL_OID, Gid, MemberId, Oid};
+use pgr_core::shmem::answers::{Answer, Subject};
+use pgr_core::shmem::members::MemberRow;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::time::Duration;

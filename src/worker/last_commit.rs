@@ -1,7 +1,7 @@
 //! The GID of the session's last change.
 
-use crate::ids::Gid;
 use crate::pg::{backend, shmem};
+use pgr_core::ids::Gid;
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
 use std::io::Write;

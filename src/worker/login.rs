@@ -5,14 +5,14 @@
 
 use super::locks::ask;
 use super::{barrier, fresh, roles};
-use crate::codec::Codec;
-use crate::ids::Gid;
-use crate::locks::survey::{Activity, Login, Scope};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::Reads;
 use crate::pg::{backend, group_locks, login, shmem, sys, transaction};
 use crate::process::disks::is_stalled;
 use crate::process::{channel, membership};
+use pgr_core::codec::Codec;
+use pgr_core::ids::Gid;
+use pgr_core::locks::survey::{Activity, Login, Scope};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 

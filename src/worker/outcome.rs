@@ -1,11 +1,11 @@
 //! The result of a transaction: errors for clients that can't wait for it, and `pg_xact_status`.
 
 use super::barrier;
-use crate::datadir::replayed;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::shmem;
 use crate::process::membership;
-use crate::shmem::imsg::message::ToCoordinator;
+use pgr_core::datadir::replayed;
+use pgr_core::shmem::imsg::message::ToCoordinator;
 use std::ffi::CStr;
 use std::path::Path;
 

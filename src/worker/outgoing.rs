@@ -1,20 +1,20 @@
 //! What all that a process sends to its group needs: a group, a header, blocks and patience.
 
 use crate::capture::transaction::{self as captured, ChainBuilder};
-use crate::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
-use crate::changeset::sink::Sink;
-use crate::coordinator::message::feature;
-use crate::group_state::GroupState;
-use crate::ids::{Incarnation, Oid};
-use crate::limits::COMPRESSED_FROM_BYTES;
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
-use crate::process::phase::Phase;
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Standing, Wait};
 use crate::process::{disks, membership};
-use crate::shmem::{Chain, ChainWriter, Class, clock};
+use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
+use pgr_core::changeset::sink::Sink;
+use pgr_core::coordinator::message::feature;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Incarnation, Oid};
+use pgr_core::limits::COMPRESSED_FROM_BYTES;
+use pgr_core::session::phase::Phase;
+use pgr_core::shmem::{Chain, ChainWriter, Class, clock};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

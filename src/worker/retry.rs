@@ -10,13 +10,13 @@
 //! visible here. Otherwise the statement would lose again.
 
 use super::barrier;
-use super::retry_buffer::{Batch, Kept};
-use crate::ids::Gid;
 use crate::pg::guard::Result;
 use crate::pg::query::{self, Mark, Message};
 use crate::pg::{backend, guc, shmem, transaction};
-use crate::shmem::conflicts::Kind;
-use crate::shmem::imsg::message::ToCoordinator;
+use pgr_core::ids::Gid;
+use pgr_core::session::retry_buffer::{Batch, Kept};
+use pgr_core::shmem::conflicts::Kind;
+use pgr_core::shmem::imsg::message::ToCoordinator;
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 use std::mem::ManuallyDrop;

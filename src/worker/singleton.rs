@@ -7,14 +7,14 @@
 
 use super::{barrier, detached, errors};
 use crate::capture::transaction::{self as captured, Pending};
-use crate::changeset::{Key, LockMode};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{self, replorigin, sys};
 use crate::process::{channel, singleton};
-use crate::shmem::ranges::Ranges;
-use crate::writeset::hash::{Digest, KeyHash, What};
-use crate::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY};
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::shmem::ranges::Ranges;
+use pgr_core::writeset::hash::{Digest, KeyHash, What};
+use pgr_core::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY};
 
 /// No login reads this catalog, and no lock of the group guards its keys.
 const KEY_RELATION: u32 = replorigin::CATALOG;

@@ -1,7 +1,7 @@
 //! The round trips of this session, for EXPLAIN and `pg_stat_replication_round_trips`.
 
 use crate::pg::{plan_rows, shmem};
-use crate::shmem::trips::{Purpose, Trips};
+use pgr_core::shmem::trips::{Purpose, Trips};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

@@ -6,16 +6,16 @@
 
 use super::{barrier, commit, detached, fresh, group_xid, last_commit, locks, outcome, outgoing};
 use crate::capture::{prepare, role_names, row_hashes, serializable, transaction as captured};
-use crate::certifier::pins::Step;
-use crate::changeset::{Key, LockMode};
-use crate::coordinator::message::feature;
-use crate::ids::Gid;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
 use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
 use crate::process::{channel, failover, membership, refused, xact_log};
-use crate::writeset::hash::{Digest, KeyHash, What};
-use crate::writeset::key::KEY_BLIND;
+use pgr_core::certifier::pins::Step;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::coordinator::message::feature;
+use pgr_core::ids::Gid;
+use pgr_core::writeset::hash::{Digest, KeyHash, What};
+use pgr_core::writeset::key::KEY_BLIND;
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::atomic::Ordering;

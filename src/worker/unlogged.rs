@@ -6,15 +6,15 @@
 use super::detached::{self, Sent};
 use super::{barrier, errors};
 use crate::capture::unlogged;
-use crate::changeset::header::FLAG_SCHEMA;
-use crate::changeset::schema::SchemaStep;
-use crate::ids::Oid;
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{backend, shmem, sys};
 use crate::process::channel;
-use crate::shmem::ranges::Ranges;
-use crate::writeset::key::KEY_BLIND;
+use pgr_core::changeset::header::FLAG_SCHEMA;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::ids::Oid;
+use pgr_core::shmem::ranges::Ranges;
+use pgr_core::writeset::key::KEY_BLIND;
 
 /// Sends the report.
 pub fn report(table: u32) -> Result<Sent> {

@@ -7,13 +7,13 @@
 use super::errors::serialization;
 use super::{abort_request, fairness, foreign, preparing, retry};
 use crate::capture::relation::described;
-use crate::ids::Gid;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::victim::Cause;
 use crate::pg::{backend, latch, query, shmem, transaction};
 use crate::process::channel::{self, slot};
-use crate::process::phase::Phase;
-use crate::shmem::conflicts::Kind;
+use pgr_core::ids::Gid;
+use pgr_core::session::phase::Phase;
+use pgr_core::shmem::conflicts::Kind;
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_char, c_int};
 use std::mem::ManuallyDrop;

@@ -1,9 +1,9 @@
 //! A reader that splits a table by `ctid` over connections with one snapshot, as DuckDB does.
 
 use crate::haproxy::HaProxy;
-use crate::support::group;
 use postgres::error::SqlState;
 use postgres::{Client, NoTls};
+use support::group;
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 

@@ -1,9 +1,9 @@
 //! A parallel dump, whose connections go to different members.
 
 use crate::haproxy::HaProxy;
-use crate::support::{PATIENCE, Stop, TestGroup, group};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use support::{PATIENCE, Stop, TestGroup, group};
 
 const TABLES: u32 = 6;
 

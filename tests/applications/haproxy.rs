@@ -1,10 +1,10 @@
 //! HAProxy, which passes each connection to the next member.
 
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
+use support::{PATIENCE, TestGroup};
 
 const PROGRAM: &str = "/usr/sbin/haproxy";
 

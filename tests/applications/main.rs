@@ -3,18 +3,11 @@
 mod ctids;
 mod dump;
 mod haproxy;
-#[allow(dead_code, reason = "shared with the tests of clients")]
-#[path = "../clients/installed.rs"]
-mod installed;
-#[allow(dead_code, reason = "shared with the tests of groups")]
-#[path = "../group/support.rs"]
-mod support;
 mod xids;
 
 use haproxy::HaProxy;
-use installed::Installed;
-use std::path::Path;
 use std::process::{Command, Stdio};
+use support::installed::Installed;
 use support::{TestGroup, group_with, options};
 
 /// Where jobs and leaders leave their marks. The port tells the member.
@@ -102,9 +95,7 @@ impl Deployment {
 }
 
 fn command(package: &str, script: &str) -> Option<Command> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/applications")
-        .join(script);
+    let path = support::checkout().join("tests/applications").join(script);
     if script.ends_with(".py") {
         Installed::find().python(package, &path)
     } else {

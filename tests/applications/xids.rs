@@ -2,10 +2,10 @@
 
 use crate::Deployment;
 use crate::haproxy::HaProxy;
-use crate::support::{PATIENCE, Stop, TestGroup, group};
+use local_group::server::wait_for;
 use postgres::{Client, NoTls};
-use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use support::{PATIENCE, Stop, TestGroup, group};
 
 /// A session on the next member.
 fn connect(balancer: &HaProxy) -> Result<Client, postgres::Error> {

@@ -1,9 +1,9 @@
 //! What the tunnel needs of every system. Real daemons are slow to start, so all cases share one
 //! group of three.
 
-use crate::daemons::Daemons;
 use crate::server::{PATIENCE, SHORT, Server, refusal, run_until};
-use postgres_r::transport::carrier::MESSAGE_BYTES_MAX;
+use pgr_core::transport::carrier::MESSAGE_BYTES_MAX;
+use support::daemons::Daemons;
 
 const GROUP: &str = "app";
 /// Messages of each server that are more than the sockets hold.

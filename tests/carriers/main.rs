@@ -1,15 +1,13 @@
 //! The carriers against fake daemons, and against the real ones that the environment names (see
-//! `tests/daemons`). Those need a network namespace: `unshare -n sh -c 'ip link set lo up && cargo
+//! `tests/support/daemons`). Those need a network namespace: `unshare -n sh -c 'ip link set lo up && cargo
 //! test --offline --test carriers'`.
 
 mod conformance;
-#[path = "../daemons/mod.rs"]
-mod daemons;
 mod refusals;
 mod server;
 
-use daemons::Daemons;
 use server::{Server, run_until};
+use support::daemons::Daemons;
 
 macro_rules! engines {
     ($($engine:ident),*) => {$(

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use nix::poll::{PollFd, PollFlags, poll};
-use postgres_r::gcs::options;
-use postgres_r::transport::carrier::{Arrival, Carrier, systems};
+use pgr_core::gcs::options;
+use pgr_core::transport::carrier::{Arrival, Carrier, systems};
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};

@@ -5,21 +5,16 @@
 //! `PGR_BINDIR` names the programs, `PGR_CLIENTS` the folder of `scripts/client-drivers`.
 //! `CLIENTS_SECONDS` (6).
 
-mod installed;
-#[allow(dead_code, reason = "shared with the tests of groups")]
-#[path = "../group/support.rs"]
-mod support;
 mod tokio;
 
-use installed::Installed;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
+use support::installed::Installed;
 use support::{PATIENCE, TestGroup, group};
 
 /// What a client says of one of its transactions: its name, the transaction's number, what came of
@@ -85,7 +80,7 @@ fn main() -> ExitCode {
 /// Clients that are programs of their own; `None` for one that can't be run here.
 fn others(ports: &[u16], seconds: f64) -> Vec<(&'static str, Option<Command>)> {
     let installed = Installed::find();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+    let source = support::checkout().join("tests/clients");
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     let python = |name| {
         let mut command = installed.python(name, &source.join("sessions.py"))?;

@@ -1,12 +1,12 @@
 //! The same through tokio-postgres, here by its blocking face.
 
 use super::Line;
-use super::support::PATIENCE;
+use local_group::server::wait_for;
 use postgres::{Client, Config, Error, NoTls};
-use postgres_r::local_group::server::wait_for;
 use std::sync::mpsc::Sender;
 use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
+use support::PATIENCE;
 
 const UNKNOWN: &str = "PR003";
 const CANCELLED: &str = "57014";

@@ -8,12 +8,7 @@ mod differences;
 mod placement;
 #[path = "../core_regress/report.rs"]
 mod report;
-#[path = "../group/support.rs"]
-#[allow(dead_code)]
-mod support;
 mod tester;
-#[path = "../isolation/wanted.rs"]
-mod wanted;
 
 use balancer::Balancer;
 use differences::Differences;
@@ -21,6 +16,7 @@ use placement::{HOME, Work};
 use report::Report;
 use std::time::Instant;
 use support::TestGroup;
+use support::wanted;
 use tester::Tester;
 
 /// A specification names it.

@@ -1,10 +1,10 @@
 //! Runs a specification with PostgreSQL's `isolationtester`, and compares what that prints.
 
-use crate::support;
 use std::fmt::Write;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use support;
 
 /// A specification that takes so many seconds hangs.
 const TIMEOUT: &str = "300";
@@ -28,10 +28,8 @@ pub struct Tester {
 
 impl Tester {
     pub fn new(scratch: &Path) -> Tester {
-        let source = std::env::var_os("PGR_SOURCE").map_or_else(
-            || Path::new(env!("CARGO_MANIFEST_DIR")).join("build/src"),
-            PathBuf::from,
-        );
+        let source = std::env::var_os("PGR_SOURCE")
+            .map_or_else(|| support::checkout().join("build/src"), PathBuf::from);
         Tester {
             source: source.join("src/test/isolation"),
             scratch: scratch.to_owned(),

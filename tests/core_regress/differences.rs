@@ -2,7 +2,7 @@
 //! such a file gives the reason. `tests/core_isolation` shares this.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// How an output differs.
 struct Difference {
@@ -22,9 +22,7 @@ pub struct Differences {
 impl Differences {
     /// Reads a folder below `tests`. Its subfolder `run` has what holds for this kind of run only.
     pub fn read(folder: &str, run: &str) -> Differences {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests")
-            .join(folder);
+        let folder = support::checkout().join("tests").join(folder);
         let files = [folder.clone(), folder.join(run)]
             .into_iter()
             .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten())

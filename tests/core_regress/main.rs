@@ -9,27 +9,20 @@ mod others;
 mod pg_regress;
 mod placement;
 mod report;
-#[path = "../sim/rng.rs"]
-#[allow(dead_code)]
-mod rng;
 mod suites;
-#[path = "../group/support.rs"]
-#[allow(dead_code)]
-mod support;
-#[path = "../isolation/wanted.rs"]
-mod wanted;
 
 use differences::Differences;
+use local_group::{LocalGroup, verify};
 use members::Checked;
 use members::checks::{self, Check};
 use others::Others;
 use pg_regress::PgRegress;
 use placement::{HOME, Work};
-use postgres_r::local_group::{LocalGroup, verify};
 use report::Report;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 use suites::{CORE, Suite};
+use support::wanted;
 use support::{PATIENCE, TestGroup};
 
 const SKIPPED: &str = include_str!("skipped.txt");
@@ -92,10 +85,7 @@ fn main() {
 
 /// A tree of the build, from the environment or below the checkout.
 fn tree(variable: &str, default: &str) -> PathBuf {
-    std::env::var_os(variable).map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join(default),
-        PathBuf::from,
-    )
+    std::env::var_os(variable).map_or_else(|| support::checkout().join(default), PathBuf::from)
 }
 
 fn start_group(configuration: &str) -> TestGroup {

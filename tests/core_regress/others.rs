@@ -5,7 +5,7 @@ use crate::members::Checked;
 use crate::members::past::{self, Past};
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler};
-use crate::support::{PATIENCE, TestGroup};
+use support::{PATIENCE, TestGroup};
 
 /// How many templates each member draws between two groups of scripts.
 const EVENTS: usize = 6;

@@ -1,7 +1,7 @@
 //! Runs scripts with PostgreSQL's `pg_regress`, and reads what it says.
 
 use crate::suites::Suite;
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

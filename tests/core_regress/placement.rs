@@ -1,8 +1,8 @@
 //! Where the sessions of a suite run, and the proof that they did. `tests/core_isolation` shares
 //! this.
 
-use crate::support::{TestGroup, away, watch};
 use std::fmt;
+use support::{TestGroup, away, watch};
 
 /// The member that leads, and is the home of all locks and sequences.
 pub const HOME: usize = 1;

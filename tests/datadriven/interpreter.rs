@@ -1,13 +1,13 @@
 //! The language of the transcripts; `README.md` describes it.
 
-use postgres_r::certifier::{Certifier, Config, Verdict};
-use postgres_r::ids::{Gid, MemberId};
-use postgres_r::writeset::hash::What;
-use postgres_r::writeset::key::{
+use pgr_core::certifier::{Certifier, Config, Verdict};
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::writeset::hash::What;
+use pgr_core::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_ORDER, KEY_READ, KEY_RELATION, KEY_UNIQUE, Key,
     LockMode,
 };
-use postgres_r::writeset::table_mode;
+use pgr_core::writeset::table_mode;
 use std::collections::HashMap;
 use std::fmt::Write;
 

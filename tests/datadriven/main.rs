@@ -87,7 +87,7 @@ fn run(file: &Path) -> Result<(), String> {
 
 #[test]
 fn transcripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/datadriven");
+    let folder = support::checkout().join("tests/datadriven");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the folder of the transcripts")
         .map(|entry| entry.expect("a folder's entry").path())

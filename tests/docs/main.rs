@@ -50,9 +50,9 @@ fn links(text: &str) -> Vec<String> {
 
 #[test]
 fn links_lead_to_pages_and_headings_that_are_there() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = support::checkout();
     let (mut all, mut wrong, mut count) = (Vec::new(), Vec::new(), 0);
-    pages(root, &mut all);
+    pages(&root, &mut all);
     for page in &all {
         let text = std::fs::read_to_string(page).expect("UTF-8");
         for link in links(&text).into_iter().filter(|l| !l.contains("://")) {

@@ -1,10 +1,10 @@
 //! A server with databases of its own takes the database of a group.
 
-use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group_with};
+use local_group::Server;
+use local_group::server::StopMode;
 use postgres::error::SqlState;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::StopMode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{PATIENCE, Stop, TestGroup, filled_first, group_with};
 
 const SCHEMA: &str = "
     CREATE ROLE shop LOGIN PASSWORD 'secret'; CREATE ROLE reader; GRANT reader TO shop WITH ADMIN OPTION;
@@ -287,7 +287,7 @@ fn a_server_that_accepts_a_default_group_has_its_ids_and_its_memberships() {
         .expect("a row");
     server.kill().expect("a crash");
     server.start(PATIENCE).expect("start");
-    postgres_r::local_group::status::wait_online(&server, PATIENCE).expect("online");
+    local_group::status::wait_online(&server, PATIENCE).expect("online");
     is_alike(versions);
     is_alike("SELECT pg_current_snapshot()::text");
 

@@ -1,9 +1,9 @@
 //! A member that is behind applies what waits together, and ends as the others.
 
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use local_group::group::query_one;
 use nix::sys::signal::Signal;
-use postgres_r::local_group::group::query_one;
 use std::time::Duration;
+use support::{PATIENCE, TestGroup, group, is_serialization_failure};
 
 const TABLES: &str = "
 CREATE EXTENSION pg_walinspect;
@@ -159,8 +159,7 @@ fn a_run_may_have_more_results_than_a_queue_has_places() {
     let server = group.member(2).expect("member");
     let log = std::fs::read_to_string(&server.log).expect("its log");
     assert!(!log.contains("does not take messages"), "{log}");
-    postgres_r::local_group::status::wait_pool_free(server, PATIENCE)
-        .unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
 }
 
 #[test]

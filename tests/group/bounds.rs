@@ -1,12 +1,12 @@
 //! Nothing grows without bound, and nobody takes everything: the group's log, memory for
 //! changesets, tables of helpers.
 
-use crate::support::{PATIENCE, TestGroup, group, group_with, options};
+use local_group::group::query_one;
+use local_group::server::{StopMode, wait_for};
+use local_group::status::wait_pool_free;
 use nix::sys::signal::Signal;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::status::wait_pool_free;
 use std::path::PathBuf;
+use support::{PATIENCE, TestGroup, group, group_with, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4, v text); CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other VALUES (1, 'x');
     ALTER TABLE t ALTER v SET STORAGE external;";

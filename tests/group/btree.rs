@@ -1,10 +1,8 @@
 //! What is applied puts entries into B-trees many at a time: the trees are those that PostgreSQL
 //! itself would accept, and WAL makes the same of them again.
 
-use crate::support::{
-    PATIENCE, TestGroup, check_trees, group_with, is_serialization_failure, options,
-};
-use postgres_r::local_group::group::query_one;
+use local_group::group::query_one;
+use support::{PATIENCE, TestGroup, check_trees, group_with, is_serialization_failure, options};
 
 const TABLES: &str = "
 CREATE EXTENSION amcheck;

@@ -1,9 +1,9 @@
 //! What is captured of a transaction, and what of it can't be.
 
-use crate::support::{PATIENCE, TestGroup, changesets, group};
 use bytes::Bytes;
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::header::FLAG_LOCAL_EFFECTS;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::header::FLAG_LOCAL_EFFECTS;
+use support::{PATIENCE, TestGroup, changesets, group};
 
 /// Changesets in a member's log that say that they have local effects, and all of them.
 fn local_effects(group: &TestGroup, number: usize) -> (usize, usize) {
@@ -68,9 +68,9 @@ fn a_primary_key_names_rows_whatever_the_replica_identity_says() {
 
 #[test]
 fn foreign_tables_and_partitions_change_beside_replicated_ones() {
-    let options = crate::support::options(1);
+    let options = support::options(1);
     let port = options.port;
-    let group = crate::support::group_with(
+    let group = support::group_with(
         "foreign",
         options,
         &format!(

@@ -1,7 +1,7 @@
 //! Rows of system catalogs that a superuser changes by hand.
 
-use crate::support::{Stop, group, group_with, options};
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{Stop, group, group_with, options};
 
 #[test]
 fn rows_of_catalogs_are_changed_everywhere() {

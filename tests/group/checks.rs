@@ -1,9 +1,9 @@
 //! Members compare their rows, and one that differs takes no part any more.
 
-use crate::support::{COMPARES_CHANGES, PATIENCE, TestGroup, group_with, options};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::status;
+use local_group::Server;
+use local_group::server::{StopMode, wait_for};
+use local_group::status;
+use support::{COMPARES_CHANGES, PATIENCE, TestGroup, group_with, options};
 
 const TABLES: &str = "CREATE TYPE colour AS ENUM ('red', 'blue');
     CREATE TABLE t (id int4 PRIMARY KEY, v text);
@@ -66,7 +66,7 @@ fn all_tables_are_compared_while_they_are_written() {
 fn plant_bit_flip(group: &TestGroup) {
     let third = group.member(3).expect("member");
     let file = "SELECT pg_relation_filepath('t')";
-    let file: String = postgres_r::local_group::group::query_one(third, "app", file).expect("path");
+    let file: String = local_group::group::query_one(third, "app", file).expect("path");
     third.stop(StopMode::Fast).expect("stop");
     let data = third.data.display().to_string();
     third

@@ -2,8 +2,8 @@
 //! library.
 
 use crate::libraries::{compile, restart_with};
-use crate::support::{PATIENCE, TestGroup, assert_refused, await_state, group};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup, assert_refused, await_state, group};
 
 /// Stands in for the libraries of a later operating system.
 const NEWER: &str = r#"#include <string.h>

@@ -1,14 +1,12 @@
 //! Changesets and fragments that are compressed, beside others that are not.
 
-use crate::support::{
-    TestGroup, changesets, group, is_serialization_failure, scale, until_committed,
-};
 use bytes::Bytes;
+use local_group::server::StopMode;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::limits::COMPRESSED_FROM_BYTES;
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::limits::COMPRESSED_FROM_BYTES;
-use postgres_r::local_group::server::StopMode;
+use support::{TestGroup, changesets, group, is_serialization_failure, scale, until_committed};
 
 const SCHEMA: &str = "
     CREATE TABLE wide (id int4 PRIMARY KEY, c1 int8, c2 int8, c3 int8, d1 text, d2 text, e timestamptz, f numeric, g uuid);

@@ -1,11 +1,11 @@
 //! What several members do to the same keys at the same time.
 
-use crate::storms::{self, Length, Storm};
-use crate::support::{
-    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure, scale,
-};
 use postgres::error::SqlState;
 use std::time::Duration;
+use support::storms::{self, Length, Storm};
+use support::{
+    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure, scale,
+};
 
 const STORM: Duration = Duration::from_secs(6);
 

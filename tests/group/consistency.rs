@@ -1,11 +1,11 @@
 //! `replication_consistency`: what a session sees of the others, and they of it.
 
 use crate::held::{Held, await_waiting};
-use crate::support::{TestGroup, group, group_with_local_locks};
 use crate::wire::Answer::Ready;
 use crate::wire::{Session, complete};
 use postgres::Client;
 use postgres::error::SqlState;
+use support::{TestGroup, group, group_with_local_locks};
 
 const TABLE: &str =
     "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY, v int4);";

@@ -1,8 +1,8 @@
 //! What fails where changes are applied costs its own effect, and nothing else of its member.
 
-use crate::support::{PATIENCE, group};
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
+use local_group::group::query_one;
+use local_group::server::wait_for;
+use support::{PATIENCE, group};
 
 /// A trigger that does where rows are applied what they say, for a role and for the superuser.
 const TRIGGERS: &str = "

@@ -1,12 +1,12 @@
 //! The end of a member's coordinator while sessions wait in COMMIT.
 
 use crate::processes::{Stopped, process_of, processes, signal};
-use crate::support::{PATIENCE, TestGroup, group_with, local_locks, options, watch};
+use local_group::Server;
+use local_group::UpOptions;
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::UpOptions;
-use postgres_r::local_group::server::wait_for;
 use std::thread::JoinHandle;
+use support::{PATIENCE, TestGroup, group_with, local_locks, options, watch};
 
 /// A session that is in the middle of its COMMIT: what it hears, and what must be true then.
 type Committing = (
@@ -138,8 +138,7 @@ fn keep_state(halted: Halted, keeps_locks: bool) {
         assert!(is_kept, "{kept}");
     }
     let server = group.member(1).expect("member");
-    postgres_r::local_group::status::wait_online(server, PATIENCE)
-        .unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
     group.execute(1, "INSERT INTO t VALUES (3, 0)");
     for server in &group.servers {
         group.await_value(server, "SELECT count(*) FROM t", 7);

@@ -1,11 +1,11 @@
 //! An empty, an outdated and a damaged server take their copies with only seeds and the secret.
 
 use crate::join_command::add;
-use crate::support::{PATIENCE, TestGroup, await_state, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::Server;
+use local_group::group::query_one;
+use local_group::server::{StopMode, wait_for};
 use std::fs;
+use support::{PATIENCE, TestGroup, await_state, group};
 
 const TABLES: &str = "CREATE EXTENSION injection_points; CREATE TABLE t AS SELECT 1 AS id;
     \\c postgres
@@ -182,9 +182,9 @@ fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespac
 
 #[test]
 fn a_witness_joins_beside_a_prepared_transaction_and_sends_all_clients_on() {
-    let mut options = crate::support::options(2);
+    let mut options = support::options(2);
     options.configuration += "max_prepared_transactions = 2\n";
-    let mut group = crate::support::group_with("copies-witness", options, TABLES);
+    let mut group = support::group_with("copies-witness", options, TABLES);
     group.execute(1, "BEGIN; UPDATE t SET id = 2; PREPARE TRANSACTION 'p'");
     let witness = empty_server(&mut group, "replication_member_role = witness\n");
     for _ in 0..2 {

@@ -1,12 +1,12 @@
 //! kill -9 under load: nothing acknowledged is lost, and the members agree.
 
-use crate::support::{
-    PATIENCE, Stop, TestGroup, group, group_with, is_serialization_failure, options, scale,
-};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use support::{
+    PATIENCE, Stop, TestGroup, group, group_with, is_serialization_failure, options, scale,
+};
 
 const LEDGER: &str = "CREATE TABLE ledger (id int8 PRIMARY KEY, member int4, note text); CREATE TABLE hot (id int4 PRIMARY KEY, n int8); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 4) i;";
 
@@ -68,8 +68,7 @@ impl Ledger {
     fn check(&self, group: &TestGroup) {
         group.assert_identical();
         for server in group.running() {
-            postgres_r::local_group::status::wait_pool_free(server, PATIENCE)
-                .unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
             let mut client = server
                 .connect(&group.database)
                 .unwrap_or_else(|e| panic!("{e}"));
@@ -185,7 +184,7 @@ fn a_killed_process_restarts_its_server_only() {
             let sql = format!(
                 "SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%{kind}%' LIMIT 1"
             );
-            let pid: i32 = postgres_r::local_group::group::query_one(server, "postgres", &sql)
+            let pid: i32 = local_group::group::query_one(server, "postgres", &sql)
                 .unwrap_or_else(|e| panic!("{e}"));
             nix::sys::signal::kill(
                 crate::processes::process_of(pid),
@@ -194,13 +193,12 @@ fn a_killed_process_restarts_its_server_only() {
             .expect("kill");
             let gone = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}");
             wait_for(PATIENCE, || {
-                postgres_r::local_group::group::query_one::<i64>(server, "postgres", &gone)
+                local_group::group::query_one::<i64>(server, "postgres", &gone)
                     .ok()
                     .filter(|n| *n == 0)
             })
             .expect("the killed process is gone");
-            postgres_r::local_group::status::wait_online(server, PATIENCE)
-                .unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
         }
         ledger.await_progress(50);
     });
@@ -216,7 +214,7 @@ fn orderly_stops_lose_nothing() {
             ledger.await_progress(40);
             let server = group.member(number).expect("member");
             server
-                .stop(postgres_r::local_group::server::StopMode::Fast)
+                .stop(local_group::server::StopMode::Fast)
                 .unwrap_or_else(|e| panic!("{e}"));
             ledger.await_progress(40);
             group.start(number);
@@ -231,7 +229,7 @@ fn process(group: &TestGroup, member: usize, kind: &str) -> nix::unistd::Pid {
     let sql =
         format!("SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%{kind}%' LIMIT 1");
     let pid = wait_for(PATIENCE, || {
-        postgres_r::local_group::group::query_one::<i32>(server, "postgres", &sql).ok()
+        local_group::group::query_one::<i32>(server, "postgres", &sql).ok()
     });
     crate::processes::process_of(pid.unwrap_or_else(|| panic!("member {member} has no {kind}")))
 }
@@ -256,8 +254,7 @@ fn a_coordinator_that_ends_in_order_takes_no_memory_with_it() {
             })
             .expect("another coordinator");
             let server = group.member(member).expect("member");
-            postgres_r::local_group::status::wait_online(server, PATIENCE)
-                .unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
         }
         ledger.await_progress(100);
     });
@@ -313,8 +310,7 @@ fn an_error_between_the_commit_turn_and_the_commit_record_is_a_crash() {
     })
     .expect("the session goes down with its server");
     let server = group.member(1).expect("member");
-    postgres_r::local_group::status::wait_online(server, PATIENCE)
-        .unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
     // The group had certified it, so it is there, and what comes after it too.
     group.execute(1, "INSERT INTO t VALUES (2)");
     for server in &group.servers {

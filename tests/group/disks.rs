@@ -1,10 +1,10 @@
 //! A member whose disk is full or stands still says so, ends its commits, and goes on afterwards.
 
 use crate::health::Health;
-use crate::support::{TestGroup, await_state, group, group_with, options};
+use local_group::server::StopMode;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::StopMode;
 use std::process::Command;
+use support::{TestGroup, await_state, group, group_with, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 

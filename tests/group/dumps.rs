@@ -1,8 +1,8 @@
 //! A replicated database moves out by pg_dump and pg_upgrade.
 
-use crate::support::{TestGroup, group, group_with, one_database};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::StopMode;
+use local_group::Server;
+use local_group::server::StopMode;
+use support::{TestGroup, group, group_with, one_database};
 
 const INIT: &str = "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES;";
 
@@ -72,7 +72,7 @@ fn pg_upgrade_takes_a_database_that_has_left_its_group() {
     .expect("copy");
     std::fs::remove_dir_all(&old.data).expect("remove");
     std::fs::rename(&new.data, &old.data).expect("rename");
-    old.start(crate::support::PATIENCE).expect("start");
+    old.start(support::PATIENCE).expect("start");
     group.execute(1, "ALTER DATABASE app START REPLICATION IN GROUP again");
     group.await_online(1);
     assert_restores(&group, 1, "restored");

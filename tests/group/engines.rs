@@ -1,16 +1,16 @@
 //! Groups on other engines, and `ALTER DATABASE ... SET REPLICATION GCS`.
 
-use crate::corosync::Corosync;
-use crate::daemons::Daemons;
 use crate::load::pgbench;
-use crate::support::{PATIENCE, Stop, TestGroup, group, group_with, options};
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
-use postgres_r::local_group::{Server, network};
+use local_group::group::query_one;
+use local_group::server::wait_for;
+use local_group::{Server, network};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use support::daemons::Daemons;
+use support::daemons::corosync::Corosync;
+use support::{PATIENCE, Stop, TestGroup, group, group_with, options};
 
 pub const TABLE: &str = "CREATE TABLE t (member int4, n int8)";
 

@@ -1,12 +1,12 @@
 //! A long transaction against a stream of short ones of another member, which change the same rows
 //! and are always ordered before it.
 
-use crate::support::{PATIENCE, Stop, TestGroup, group_with_local_locks, is_serialization_failure};
+use local_group::server::wait_for;
+use pgr_core::limits::LOSSES_BEFORE_RESERVATION;
 use postgres::error::SqlState;
 use postgres::{Client, Error};
-use postgres_r::limits::LOSSES_BEFORE_RESERVATION;
-use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use support::{PATIENCE, Stop, TestGroup, group_with_local_locks, is_serialization_failure};
 
 const SCHEMA: &str = "CREATE TABLE hot (id int4 PRIMARY KEY, v int4 NOT NULL); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 50) i;
                       CREATE TABLE cold (id int4 PRIMARY KEY);";

@@ -1,7 +1,7 @@
 //! What Debian's PostgreSQL is built with works in a group.
 
-use crate::support::group;
-use postgres_r::local_group::group::query_one;
+use local_group::group::query_one;
+use support::group;
 
 #[test]
 fn xml_uuids_and_procedural_languages_are_replicated() {

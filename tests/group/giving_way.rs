@@ -2,16 +2,16 @@
 //! clients are silent, and are counted.
 
 use crate::processes::{Stopped, processes};
-use crate::support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
 use bytes::BytesMut;
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use postgres_protocol::message::frontend;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
+use support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
 
 /// Twenty rows; a table without any; one whose index waits for the advisory lock 77 when
 /// maintenance builds it.

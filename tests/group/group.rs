@@ -1,8 +1,8 @@
 //! A group grows and shrinks while it works.
 
-use crate::support::{PATIENCE, Stop, group};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{PATIENCE, Stop, group};
 
 #[test]
 fn members_join_under_load() {
@@ -142,7 +142,7 @@ fn a_copy_is_closed_to_clients_until_it_has_joined() {
     group
         .member(1)
         .expect("member")
-        .stop(postgres_r::local_group::server::StopMode::Fast)
+        .stop(local_group::server::StopMode::Fast)
         .unwrap_or_else(|e| panic!("{e}"));
     copy.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
     let error = copy
@@ -151,7 +151,7 @@ fn a_copy_is_closed_to_clients_until_it_has_joined() {
         .expect("it has not joined");
     assert!(error.cause.contains("57P03"), "{error}");
     group.start(1);
-    postgres_r::local_group::status::wait_online(&copy, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(&copy, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "INSERT INTO t VALUES (2)");
     group.assert_identical();
 }

@@ -1,11 +1,11 @@
 //! Members that can't apply a changeset go on voting, and take a new copy by themselves.
 
 use crate::manual::{MORE_DATABASES, assert_replicates, psql, recipe};
-use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group, group_with};
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Server, status};
+use local_group::group::query_one;
+use local_group::server::{StopMode, wait_for};
+use local_group::{Server, status};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use support::{PATIENCE, Stop, TestGroup, filled_first, group, group_with};
 
 /// A helper that applies a row of `poison` meets an error at the injection point that the row
 /// names. So the fault outlives restarts, and spares the origin's session. An error at the commit

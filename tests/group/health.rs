@@ -1,12 +1,12 @@
 //! What clients and load balancers learn of a member before they use it.
 
-use crate::support::{PATIENCE, TestGroup, bin_dir, group};
+use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
+use support::{PATIENCE, TestGroup, bin_dir, group};
 
 /// `pgr health` for a member.
 pub struct Health {

@@ -1,7 +1,7 @@
 //! Processes of a member that wait at an injection point. The database has that extension.
 
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
+use support::{PATIENCE, TestGroup};
 
 /// Whoever comes to the point waits there, until this is dropped. Somebody must come.
 pub struct Held<'a> {

@@ -1,13 +1,13 @@
 //! Indexes that members build from their own rows, outside of the order of commits.
 
 use crate::held::await_waiting;
-use crate::support::{
-    PATIENCE, Stop, TestGroup, check_trees, group, group_with, group_with_local_locks,
-    is_serialization_failure, local_locks, until_committed,
-};
 use postgres::Client;
 use postgres::error::SqlState;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{
+    PATIENCE, Stop, TestGroup, check_trees, group, group_with, group_with_local_locks,
+    is_serialization_failure, local_locks, until_committed,
+};
 
 /// Whether an index is valid on a member: 1 or 0.
 fn valid(index: &str) -> String {

@@ -1,9 +1,9 @@
 //! Entries of indexes with expressions or a predicate are those of the origin, on all members; and
 //! what a member computes of a table, it computes as the table's owner.
 
-use crate::support::{PATIENCE, TestGroup, group};
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::verify;
+use local_group::server::StopMode;
+use local_group::verify;
+use support::{PATIENCE, TestGroup, group};
 
 /// Indexes whose functions need what only a session has: its `search_path`, a setting, a time zone,
 /// a privilege.

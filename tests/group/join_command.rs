@@ -1,10 +1,10 @@
 //! `pgr join --from` and `pgr witness` make a member, or say what is wrong, and early.
 
 use crate::pgr_command::{contains, pgr};
-use crate::support::{PATIENCE, TestGroup, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::Server;
+use local_group::server::{StopMode, wait_for};
 use std::fs;
+use support::{PATIENCE, TestGroup, group};
 
 /// Runs a command that makes the group's next server from member 1. The group stops that server at
 /// its end.

@@ -1,12 +1,10 @@
 //! Transactions whose changes go ahead of their commit, among small ones.
 
-use crate::support::{
-    Stop, TestGroup, changesets, group, is_serialization_failure, until_committed,
-};
 use bytes::Bytes;
 use postgres::Client;
 use postgres::error::SqlState;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use support::{Stop, TestGroup, changesets, group, is_serialization_failure, until_committed};
 
 pub const SCHEMA: &str = "CREATE TABLE big (id int4 PRIMARY KEY, v text NOT NULL);
      CREATE TABLE small (id int4 PRIMARY KEY, v int8 NOT NULL);
@@ -297,7 +295,7 @@ fn largest_process_kb(group: &TestGroup) -> u64 {
 
 /// `PGR_LARGE_ROWS` rows of 400 bytes in one transaction, 2 million without it.
 #[test]
-#[ignore = "minutes: cargo test --features cli --test group -- --ignored memory_is_flat"]
+#[ignore = "minutes: cargo test --test group -- --ignored memory_is_flat"]
 fn memory_is_flat_however_large_the_transaction() {
     let rows: u32 = std::env::var("PGR_LARGE_ROWS").map_or(2_000_000, |v| {
         v.parse().expect("PGR_LARGE_ROWS is a number")

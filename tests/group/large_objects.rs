@@ -1,10 +1,10 @@
 //! Large objects are the same on all members: pages, owners, privileges.
 
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use local_group::verify;
 use postgres::Client;
-use postgres_r::local_group::verify;
 use std::collections::BTreeSet;
 use std::thread;
+use support::{PATIENCE, TestGroup, group, is_serialization_failure};
 
 /// What belongs to a large object in other catalogs.
 const BESIDE: &str = "SELECT (SELECT count(*) FROM pg_description WHERE classoid = 'pg_largeobject'::regclass AND objoid = $1)
@@ -184,7 +184,7 @@ fn restored(group: &TestGroup) {
     );
     let file = first.data.join("dump");
     let file = file.to_str().expect("a name");
-    let run = |server: &postgres_r::local_group::Server, program, more: &[&str]| {
+    let run = |server: &local_group::Server, program, more: &[&str]| {
         let url = server.url(&group.database);
         let args = [&["-d", url.as_str()], more].concat();
         server

@@ -1,9 +1,9 @@
 //! The leader is visible, can be moved, and hands over before it stops.
 
-use crate::support::{PATIENCE, TestGroup, group, group_with, options};
+use local_group::server::{StopMode, wait_for};
 use postgres::error::SqlState;
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::time::Duration;
+use support::{PATIENCE, TestGroup, group, group_with, options};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 

@@ -1,13 +1,13 @@
 //! A server that leaves its group loses nothing: its database takes no writes until that is what
 //! its owner wants.
 
-use crate::support::{PATIENCE, TestGroup, group};
+use local_group::Server;
+use local_group::group::query_one;
+use local_group::server::StopMode;
 use nix::sys::signal::Signal;
 use postgres::Client;
 use postgres::error::DbError;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::StopMode;
+use support::{PATIENCE, TestGroup, group};
 
 pub const TABLES: &str =
     "CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'x');
@@ -114,7 +114,7 @@ fn pgr_says_whom_it_did_not_reach() {
     let group = group("unreached", 3, TABLES);
     let pgr = |command: &str| {
         let mut words = command.split(' ');
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_pgr"))
+        let output = std::process::Command::new(support::bin_dir().join("pgr"))
             .args([words.next().expect("a command"), "-D"])
             .arg(&group.dir)
             .args(words)

@@ -1,10 +1,10 @@
 //! Libraries that tests compile for their servers.
 
-use crate::support::{TestGroup, bin_dir};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::StopMode;
+use local_group::Server;
+use local_group::server::StopMode;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use support::{TestGroup, bin_dir};
 
 /// Compiles C with the server's headers.
 pub fn compile(group: &TestGroup, name: &str, text: &str) -> PathBuf {

@@ -1,11 +1,9 @@
 //! pgbench and other loads on all members at the same time.
 
-use crate::support::{
-    PATIENCE, Stop, TestGroup, group, group_with, options, scale, until_committed,
-};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use support::{PATIENCE, Stop, TestGroup, group, group_with, options, scale, until_committed};
 
 /// pgbench on each of the given members at once; every client must end well.
 pub fn pgbench(group: &TestGroup, members: &[usize], seconds: u32, arguments: &[&str]) {

@@ -1,10 +1,10 @@
 //! LOCK TABLE as a mutual exclusion over all members.
 
-use crate::support::{
+use postgres::{Error, Transaction};
+use support::{
     PATIENCE, TestGroup, group_with, group_with_local_locks, local_locks, options, scale,
     until_committed,
 };
-use postgres::{Error, Transaction};
 
 /// Of each of two sessions a member.
 const TURNS: i32 = 20;

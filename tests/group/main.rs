@@ -3,7 +3,6 @@
 //! `PGR_BINDIR` names the programs (`make test` sets it to the build with assertions).
 
 mod accepting;
-mod archive;
 mod behind;
 mod bounds;
 mod btree;
@@ -17,11 +16,7 @@ mod consistency;
 mod contained;
 mod coordinator;
 mod copies;
-#[path = "../daemons/corosync.rs"]
-mod corosync;
 mod crash;
-#[path = "../daemons/mod.rs"]
-mod daemons;
 mod disks;
 mod dumps;
 mod engines;
@@ -78,14 +73,9 @@ mod sequences;
 mod serializable;
 mod sessions;
 mod start;
-mod stock;
-#[path = "../storms/mod.rs"]
-#[allow(dead_code, unused_imports)]
-mod storms;
 mod streaming;
 mod subscription;
 mod subscription_statements;
-mod support;
 mod timelines;
 mod triggers;
 mod truncate;

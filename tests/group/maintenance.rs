@@ -1,9 +1,7 @@
 //! REINDEX and CLUSTER in a transaction that does more, and locks that they keep until its end.
 
 use crate::held::Held;
-use crate::support::{
-    group, group_with, group_with_local_locks, is_serialization_failure, options,
-};
+use support::{group, group_with, group_with_local_locks, is_serialization_failure, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4); CREATE INDEX t_v ON t (v); CREATE TABLE done (what text);
     INSERT INTO t SELECT i, -i FROM generate_series(1, 100) i;";

@@ -1,8 +1,8 @@
 //! A member without a majority ends its waits, and answers reads also after a restart.
 
-use crate::support::{await_state, group};
 use nix::sys::signal::Signal;
 use postgres::error::SqlState;
+use support::{await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 

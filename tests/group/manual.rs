@@ -2,15 +2,15 @@
 //! addresses, folders and numbers of the examples are replaced.
 
 use crate::accepting::other_server;
-use crate::stock::stock;
-use crate::support::{PATIENCE, TestGroup, await_state, filled_first, group, group_with, options};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
+use local_group::Server;
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use support::stock::stock;
+use support::{PATIENCE, TestGroup, await_state, filled_first, group, group_with, options};
 
 /// Ends an init file that has created table `t`.
 pub const MORE_DATABASES: &str = "\n\\c postgres
@@ -40,7 +40,7 @@ const DEPLOYED: [&str; 7] = [
 ];
 
 fn docs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")
+    support::checkout().join("docs")
 }
 
 /// The blocks of SQL and shell commands of a page, each with its heading.

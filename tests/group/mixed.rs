@@ -6,14 +6,14 @@ mod faults;
 
 use crate::copies::empty_server;
 use crate::processes::processes;
-use crate::storms::rng::Rng;
-use crate::support::{PATIENCE, Stop, TestGroup, await_state, group_with, options};
 use client::{Ledger, Session, Told};
-use postgres_r::local_group::network;
-use postgres_r::local_group::server::wait_for;
+use local_group::network;
+use local_group::server::wait_for;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
+use support::rng::Rng;
+use support::{PATIENCE, Stop, TestGroup, await_state, group_with, options};
 
 const DATABASES: [&str; 2] = ["app", "second"];
 

@@ -2,9 +2,9 @@
 //! installs them.
 
 use crate::health::Health;
-use crate::support::{TestGroup, group_with, options};
 use std::fs::{self, File};
 use std::process::Command;
+use support::{TestGroup, group_with, options};
 
 const NAME: &str = "<img src=x onerror=document.write(1)>&amp;\"</title><b>";
 
@@ -29,8 +29,11 @@ fn prometheus_takes_the_metrics_and_the_rules() {
     if !is_installed("promtool") {
         return eprintln!("skipped: promtool is not installed");
     }
-    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/postgres-r.rules.yml");
-    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/alerts.yml");
+    let rules = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../scripts/postgres-r.rules.yml"
+    );
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/group/alerts.yml");
     output(Command::new("promtool").args(["check", "rules", rules]));
     output(Command::new("promtool").args(["test", "rules", cases]));
 

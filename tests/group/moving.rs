@@ -1,8 +1,8 @@
 //! Members move to other addresses while clients write.
 
 use crate::engines::{TABLE, while_writing};
-use crate::support::{PATIENCE, TestGroup, group};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
+use support::{PATIENCE, TestGroup, group};
 
 /// Has a running member listen on another address of this machine.
 fn relocate(group: &TestGroup, member: usize, host: &str) {

@@ -1,9 +1,9 @@
 //! A cut network.
 
-use crate::support::{PATIENCE, group_with, options};
+use local_group::network;
+use local_group::server::wait_for;
 use postgres::error::SqlState;
-use postgres_r::local_group::network;
-use postgres_r::local_group::server::wait_for;
+use support::{PATIENCE, group_with, options};
 
 #[test]
 fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {

@@ -1,13 +1,13 @@
 //! LISTEN and NOTIFY: listeners on every member hear the same, in commit order, once.
 
-use crate::support::{PATIENCE, TestGroup, group_with, options, until_committed};
+use local_group::server::wait_for;
 use postgres::Client;
 use postgres::error::SqlState;
 use postgres::fallible_iterator::FallibleIterator;
-use postgres_r::local_group::server::wait_for;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use support::{PATIENCE, TestGroup, group_with, options, until_committed};
 
 /// Each fills a page of the queue.
 const PAGE: &str = "repeat('x', 7900)";

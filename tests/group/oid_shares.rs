@@ -1,8 +1,8 @@
 //! Members choose different OIDs, and an object of one member gives way to an OID of the group.
 
-use crate::support::{TestGroup, group_with, options};
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
 use std::collections::BTreeSet;
+use support::{TestGroup, group_with, options};
 
 fn quiet_group(name: &str, init: &str) -> TestGroup {
     let mut options = options(2);

@@ -1,11 +1,11 @@
 //! Commits become visible in one order on every member.
 
 use crate::held::await_waiting;
-use crate::support::{PATIENCE, group};
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
-use postgres_r::local_group::server::wait_for;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{PATIENCE, group};
 
 #[test]
 fn readers_on_all_members_see_commits_in_one_order() {

@@ -1,7 +1,7 @@
 //! A replicated database is changed by sessions of a local one.
 
-use crate::support::{PATIENCE, assert_refused, group};
-use postgres_r::local_group::group::query_one;
+use local_group::group::query_one;
+use support::{PATIENCE, assert_refused, group};
 
 const FACTS: &str =
     "SELECT concat_ws(' ', datdba::regrole, datacl, datconnlimit, datallowconn, datistemplate,

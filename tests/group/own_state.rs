@@ -11,9 +11,9 @@ mod storm;
 mod temporary;
 mod unlogged;
 
-use crate::support::{TestGroup, group_with, options};
 use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
+use support::{TestGroup, group_with, options};
 
 /// A group in which unlogged tables and maintenance stay local. Only statements give members a
 /// past.

@@ -1,9 +1,9 @@
 //! `pgr` with connection strings, and `pgr log`.
 
-use crate::support::{PATIENCE, TestGroup, bin_dir, group};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
 use std::fs;
 use std::process::Command;
+use support::{PATIENCE, TestGroup, bin_dir, group};
 
 /// Runs `pgr` in the group's folder. Returns whether it succeeded, and all output.
 pub fn pgr(group: &TestGroup, arguments: &[&str], environment: &[(&str, &str)]) -> (bool, String) {

@@ -1,10 +1,10 @@
 //! Victims whose clients speak the extended protocol, message by message: what they hear, and in
 //! which state their sessions are.
 
-use crate::support::{PATIENCE, TestGroup, group_with_local_locks};
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready};
 use crate::wire::{Answer, Session, complete, lost};
 use std::time::Duration;
+use support::{PATIENCE, TestGroup, group_with_local_locks};
 
 /// Three members with a table of ten rows.
 pub fn ten_rows(name: &str) -> TestGroup {

@@ -2,11 +2,11 @@
 
 mod disk;
 
-use crate::support::{PATIENCE, Stop, TestGroup, check_trees, group, scale};
 use disk::Disk;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use support::{PATIENCE, Stop, TestGroup, check_trees, group, scale};
 
 const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE t (id int8 PRIMARY KEY, v text);
     ALTER TABLE t ALTER v SET STORAGE EXTERNAL";

@@ -1,9 +1,9 @@
 //! Statements that a client prepares in a transaction block that loses.
 
 use crate::pipeline::{assert_usable, change_elsewhere, ten_rows, update};
-use crate::support::TestGroup;
 use crate::wire::Answer::{Bound, Error, Parsed, Ready};
 use crate::wire::{Session, complete, lost};
+use support::TestGroup;
 
 const INSERT: &str = "INSERT INTO t VALUES (11, 0) RETURNING id";
 

@@ -1,10 +1,10 @@
 //! Processes of a member: which there are, and some that stand still.
 
-use crate::support::{PATIENCE, watch};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use support::{PATIENCE, watch};
 
-use postgres_r::local_group::server::{Server, wait_for};
+use local_group::server::{Server, wait_for};
 
 /// The process that a member shows by this PID.
 pub fn process_of(pid: i32) -> Pid {

@@ -1,7 +1,7 @@
 //! Members whose data doesn't fit into shared buffers read pages ahead.
 
-use crate::support::{TestGroup, group_with, options};
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
+use support::{TestGroup, group_with, options};
 
 const INIT: &str = "CREATE TABLE t (id int4 PRIMARY KEY, code text UNIQUE, n int4, wide text);
     INSERT INTO t SELECT i, md5(i::text), nullif(i % 7, 0), repeat('x', 200) FROM generate_series(1, 30000) i;

@@ -1,9 +1,9 @@
 //! What is not covered yet is refused at the origin, and what must work works.
 
-use crate::support::{PATIENCE, group, group_with, one_database};
+use local_group::server::wait_for;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::wait_for;
 use std::io::Write;
+use support::{PATIENCE, group, group_with, one_database};
 
 const REFUSED: &[&str] = &[
     "UPDATE pg_largeobject SET pageno = 1",
@@ -170,7 +170,7 @@ const ALLOWED: &[&[&str]] = &[
 
 #[test]
 fn what_is_not_covered_is_refused_and_the_rest_works() {
-    let mut options = crate::support::options(2);
+    let mut options = support::options(2);
     options
         .configuration
         .push_str("max_prepared_transactions = 5\n");
@@ -222,7 +222,7 @@ fn what_is_not_covered_is_refused_and_the_rest_works() {
 
 #[test]
 fn a_row_beyond_the_pool_fails_alone() {
-    let mut options = crate::support::options(2);
+    let mut options = support::options(2);
     options
         .configuration
         .push_str("replication_imessage_buffers = 4MB\n");
@@ -334,7 +334,7 @@ fn settings_and_commands_are_checked() {
 /// truncates and prepares where no statement is.
 #[test]
 fn nothing_slips_past_by_another_way_than_statements() {
-    let mut options = crate::support::options(1);
+    let mut options = support::options(1);
     options
         .configuration
         .push_str("max_prepared_transactions = 5\nwal_level = logical\n");

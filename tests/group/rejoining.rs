@@ -1,8 +1,8 @@
 //! A member that can't take part says so, and comes back by itself when the cause is gone.
 
-use crate::support::{PATIENCE, await_state, group};
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
 use std::net::TcpListener;
+use support::{PATIENCE, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 

@@ -3,9 +3,9 @@
 
 use crate::large::{SCHEMA, check, insert, large};
 use crate::streaming::{at_work, await_given_up};
-use crate::support::{TestGroup, group, group_with_local_locks, is_serialization_failure};
 use postgres::Client;
 use postgres::error::SqlState;
+use support::{TestGroup, group, group_with_local_locks, is_serialization_failure};
 
 /// Helpers that have truncated `big`.
 const TRUNCATED: &str = "SELECT count(DISTINCT pid) FROM pg_locks

@@ -1,13 +1,13 @@
 //! A member that has lost its log, or its address, comes back by itself. It never votes again under
 //! its old number.
 
-use crate::support::{PATIENCE, TestGroup, await_state, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::StopMode;
+use local_group::Server;
+use local_group::server::StopMode;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use support::{PATIENCE, TestGroup, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY)";
 

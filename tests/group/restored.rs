@@ -2,10 +2,10 @@
 //! servers without `replication_gcs`.
 
 use crate::leaving::takes_no_writes;
-use crate::support::{PATIENCE, TestGroup, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::StopMode;
+use local_group::Server;
+use local_group::group::query_one;
+use local_group::server::StopMode;
+use support::{PATIENCE, TestGroup, group};
 
 const ROWS: &str = "SELECT count(*) FROM t";
 

@@ -1,11 +1,11 @@
 //! `replication_retry`: single statements that lost are run again, and nobody hears of it.
 
-use crate::support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
+use local_group::server::wait_for;
 use postgres::error::SqlState;
 use postgres::{Client, Error, SimpleQueryMessage};
-use postgres_r::local_group::server::wait_for;
 use std::process::Stdio;
 use std::thread::JoinHandle;
+use support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
 
 /// A counter, rows, and a function that waits until nobody has the advisory lock 77.
 pub const TABLES: &str = "

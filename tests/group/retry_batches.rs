@@ -1,11 +1,11 @@
 //! `replication_retry` for batches of the extended query protocol, message by message.
 
 use crate::retry::{TABLES, change_elsewhere, retries};
-use crate::support::{TestGroup, group_with_local_locks};
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready, Suspended};
 use crate::wire::{Answer, Session, complete, lost};
 use postgres::Client;
 use std::thread::JoinHandle;
+use support::{TestGroup, group_with_local_locks};
 
 /// A session of member 1 that retries, and another that lets it through the gate.
 struct Scene {

@@ -1,9 +1,9 @@
 //! `regrole` and `aclitem` values mean the same role on every member, or are refused.
 
 use crate::accepting::other_server;
-use crate::support::{assert_refused, filled_first, group_with, one_database};
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::StopMode;
+use local_group::group::query_one;
+use local_group::server::StopMode;
+use support::{assert_refused, filled_first, group_with, one_database};
 
 const ACCEPT: &str = "ALTER DATABASE app ACCEPT REPLICATION FROM GROUP app";
 

@@ -1,9 +1,9 @@
 //! Savepoints: what is rolled back to one was never there, on no member and in no changeset.
 
-use crate::support::{changesets, group};
+use pgr_core::changeset::decode::Changeset;
 use postgres::Client;
-use postgres_r::changeset::decode::Changeset;
 use std::collections::BTreeMap;
+use support::{changesets, group};
 
 /// Memory of a session's process that it shares with nobody.
 fn memory_kb(client: &mut Client) -> i64 {
@@ -37,9 +37,9 @@ fn iterate(client: &mut Client, from: i32, to: i32, fails: &str) {
 #[test]
 fn a_loop_of_100000_exception_blocks_takes_no_memory_for_what_it_rolled_back() {
     // The members' comparison of changed rows sends a changeset every minute.
-    let mut options = crate::support::options(3);
+    let mut options = support::options(3);
     options.configuration += "replication_check_interval = 0\n";
-    let group = crate::support::group_with(
+    let group = support::group_with(
         "exceptions",
         options,
         "CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE TABLE u (id int4 PRIMARY KEY, v int4 NOT NULL);

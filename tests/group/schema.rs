@@ -1,12 +1,12 @@
 //! Schema changes are transactions, and leave the same catalogs on all members.
 
-use crate::support::{
-    PATIENCE, Stop, TestGroup, group, group_with_local_locks, is_serialization_failure,
-    until_committed,
-};
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use support::{
+    PATIENCE, Stop, TestGroup, group, group_with_local_locks, is_serialization_failure,
+    until_committed,
+};
 
 /// Each is run on the next member. What follows sees what came before.
 const CHANGES: &[&str] = &[
@@ -275,7 +275,7 @@ fn a_migration_gets_through_under_load() {
             let retries = tried.unwrap_or_else(|e| panic!("{step}: {e:?}"));
             println!("{step}: {retries} retries");
             let goes_on = || (commits.load(Ordering::Relaxed) > before + 20).then_some(());
-            postgres_r::local_group::server::wait_for(PATIENCE, goes_on).expect("the load goes on");
+            local_group::server::wait_for(PATIENCE, goes_on).expect("the load goes on");
         }
     });
     group.assert_identical();

@@ -3,8 +3,8 @@
 
 use crate::large::{SCHEMA, check, insert};
 use crate::streaming::at_work;
-use crate::support::{group, group_with, is_serialization_failure, local_locks};
 use postgres::error::SqlState;
+use support::{group, group_with, is_serialization_failure, local_locks};
 
 /// An index on it is not built where the stop point is attached.
 const SLOW: &str = "CREATE EXTENSION injection_points;

@@ -1,6 +1,6 @@
 //! nextval and setval while a transaction has locked the sequence, or waits for its lock.
 
-use crate::support::group;
+use support::group;
 
 #[test]
 fn locks_of_a_sequence_do_not_stop_requests_for_values() {

@@ -1,18 +1,18 @@
 //! One sequence for the whole group: no value twice, whoever asks for it, and where it was set
 //! everybody goes on from there.
 
-use crate::support::{
-    PATIENCE, Stop, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
-    options,
-};
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{
+    PATIENCE, Stop, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
+    options,
+};
 
 const RANGES: &str = "replication_sequence_range = 32\n";
 

@@ -1,7 +1,7 @@
 //! SERIALIZABLE transactions that search by parts of indexes, and who writes there meanwhile.
 
-use crate::support::{TestGroup, group, is_serialization_failure};
 use postgres::Error;
+use support::{TestGroup, group, is_serialization_failure};
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
 const TABLES: &str = "CREATE TABLE visit (id int4 PRIMARY KEY, who int4, at int8);

@@ -2,13 +2,13 @@
 
 use crate::held::Held;
 use crate::processes::{Stopped, processes};
-use crate::support::{
+use local_group::group::query_one;
+use postgres::Client;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use support::{
     PATIENCE, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
     local_locks, options,
 };
-use postgres::Client;
-use postgres_r::local_group::group::query_one;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 const ROWS: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int4 DEFAULT 0); INSERT INTO t SELECT generate_series(1, 3);";
 

@@ -1,13 +1,13 @@
 //! START REPLICATION: what it waits for, what it refuses, and that it leaves nothing behind when it
 //! fails.
 
-use crate::support::{PATIENCE, Stop, TestGroup, filled_first, group_with, options, scale};
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use postgres::error::SqlState;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
+use support::{PATIENCE, Stop, TestGroup, filled_first, group_with, options, scale};
 
 const START: &str = "ALTER SYSTEM START REPLICATION IN GROUP app";
 
@@ -27,34 +27,32 @@ fn configured(name: &str, configuration: &str, init: &str) -> TestGroup {
 /// Refused in a replicated database only.
 const REFUSED: &str = "UPDATE pg_largeobject SET pageno = 1";
 
-impl TestGroup {
-    fn is_formed(&self) -> bool {
-        let sql = "SELECT FROM pg_stat_get_replication_group()";
-        !self.client(1).query(sql, &[]).expect("state").is_empty()
-    }
+fn is_formed(group: &TestGroup) -> bool {
+    let sql = "SELECT FROM pg_stat_get_replication_group()";
+    !group.client(1).query(sql, &[]).expect("state").is_empty()
+}
 
-    /// Nothing is captured or refused.
-    fn assert_ordinary(&self) {
-        assert!(!self.is_formed());
-        self.execute(1, &format!("BEGIN; {REFUSED}; ROLLBACK"));
-    }
+/// Nothing is captured or refused.
+fn assert_ordinary(group: &TestGroup) {
+    assert!(!is_formed(group));
+    group.execute(1, &format!("BEGIN; {REFUSED}; ROLLBACK"));
+}
 
-    fn begin(&self, sql: &str) -> postgres::Client {
-        let mut client = self.client(1);
-        client
-            .batch_execute(&format!("BEGIN; {sql}"))
-            .unwrap_or_else(|e| panic!("{sql}: {e:?}"));
-        client
-    }
+fn begin(group: &TestGroup, sql: &str) -> postgres::Client {
+    let mut client = group.client(1);
+    client
+        .batch_execute(&format!("BEGIN; {sql}"))
+        .unwrap_or_else(|e| panic!("{sql}: {e:?}"));
+    client
+}
 
-    fn refuses(&self, sql: &str) {
-        let error = self.client(1).batch_execute(sql).expect_err(sql);
-        assert_eq!(
-            error.code(),
-            Some(&SqlState::FEATURE_NOT_SUPPORTED),
-            "{sql}: {error:?}"
-        );
-    }
+fn refuses(group: &TestGroup, sql: &str) {
+    let error = group.client(1).batch_execute(sql).expect_err(sql);
+    assert_eq!(
+        error.code(),
+        Some(&SqlState::FEATURE_NOT_SUPPORTED),
+        "{sql}: {error:?}"
+    );
 }
 
 /// A statement in a session of its own.
@@ -91,26 +89,26 @@ fn start_waits_for_all_that_it_does_not_capture() {
         "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE w (id int4 PRIMARY KEY); CREATE SEQUENCE s;",
     );
     let mut idle = group.client(1);
-    let mut writer = group.begin("INSERT INTO w VALUES (1)");
+    let mut writer = begin(&group, "INSERT INTO w VALUES (1)");
     // The ALTER TABLE has been let through, and gets its XID later.
-    let mut reader = group.begin("SELECT FROM t");
+    let mut reader = begin(&group, "SELECT FROM t");
     let alter = Running::until_it_waits(&group, "ALTER TABLE t ADD COLUMN late int4", "relation");
     let start = Running::until_it_waits(&group, START, "virtualxid");
-    assert!(!group.is_formed(), "uncaptured writers are at work");
+    assert!(!is_formed(&group), "uncaptured writers are at work");
 
     // What begins now is captured, and commits without a group, or with one once it is there.
     idle.batch_execute(REFUSED)
         .expect_err("a captured transaction");
     idle.batch_execute("INSERT INTO w VALUES (2)")
         .expect("an ordinary commit");
-    group.refuses(REFUSED);
+    refuses(&group, REFUSED);
     group.execute(1, "SELECT nextval('s')");
-    let mut late = group.begin("INSERT INTO w VALUES (3)");
+    let mut late = begin(&group, "INSERT INTO w VALUES (3)");
 
     writer
         .batch_execute("INSERT INTO w VALUES (4); COMMIT")
         .expect("an ordinary commit");
-    assert!(!group.is_formed(), "the ALTER TABLE still waits");
+    assert!(!is_formed(&group), "the ALTER TABLE still waits");
     reader.batch_execute("COMMIT").expect("commit");
     alter.end().expect("ALTER TABLE began before START");
     start.end().expect("START");
@@ -174,10 +172,10 @@ fn a_group_is_formed_under_load() {
 fn a_start_that_ends_early_leaves_nothing_behind() {
     let mut group = ordinary("cancel", "CREATE TABLE t (id int4 PRIMARY KEY, v int4);");
     for end in ["pg_cancel_backend", "pg_terminate_backend"] {
-        let mut writer = group.begin("INSERT INTO t VALUES (1)");
+        let mut writer = begin(&group, "INSERT INTO t VALUES (1)");
         let start = Running::until_it_waits(&group, START, "virtualxid");
-        let mut captured = group.begin("INSERT INTO t VALUES (2)");
-        group.refuses(REFUSED);
+        let mut captured = begin(&group, "INSERT INTO t VALUES (2)");
+        refuses(&group, REFUSED);
         let pid = start.pid;
         let sql = format!("SELECT {end}({pid})");
         group.execute(1, &sql);
@@ -185,7 +183,7 @@ fn a_start_that_ends_early_leaves_nothing_behind() {
         let gone =
             format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND state = 'active'");
         group.await_value(group.member(1).expect("member"), &gone, 0);
-        group.assert_ordinary();
+        assert_ordinary(&group);
         for (client, table) in [(&mut writer, "one"), (&mut captured, "two")] {
             client.batch_execute("COMMIT").expect("an ordinary commit");
             client
@@ -198,7 +196,7 @@ fn a_start_that_ends_early_leaves_nothing_behind() {
     }
 
     // What a transaction makes that began before is seen, however late it commits.
-    let mut maker = group.begin("CREATE UNLOGGED TABLE u (id int4 REFERENCES t)");
+    let mut maker = begin(&group, "CREATE UNLOGGED TABLE u (id int4 REFERENCES t)");
     let start = Running::until_it_waits(&group, START, "virtualxid");
     maker.batch_execute("COMMIT").expect("an ordinary commit");
     let error = start
@@ -209,7 +207,7 @@ fn a_start_that_ends_early_leaves_nothing_behind() {
         Some(&SqlState::FEATURE_NOT_SUPPORTED),
         "{error:?}"
     );
-    group.assert_ordinary();
+    assert_ordinary(&group);
     group.execute(1, "DROP TABLE u");
 
     // The coordinator can't form the group.
@@ -217,7 +215,7 @@ fn a_start_that_ends_early_leaves_nothing_behind() {
     let busy = TcpListener::bind(group.group_address(member)).expect("the port of the group");
     let error = group.client(1).batch_execute(START).expect_err("no port");
     assert_eq!(error.code(), Some(&SqlState::SYSTEM_ERROR), "{error:?}");
-    group.assert_ordinary();
+    assert_ordinary(&group);
     drop(busy);
 
     group.execute(1, START);
@@ -280,7 +278,7 @@ fn start_refuses_what_would_not_be_replicated() {
     group.execute(1, "DROP INDEX i");
     // By the extended protocol, too.
     group.client(1).execute(START, &[]).expect("START");
-    assert!(group.is_formed());
+    assert!(is_formed(&group));
 }
 
 #[test]
@@ -301,19 +299,22 @@ fn start_waits_for_prepared_transactions_or_names_them() {
     assert!(detail.ends_with("There are 'it''s', 'x'."), "{detail}");
     let hint = db.hint().expect("a hint");
     assert!(hint.contains("ROLLBACK PREPARED"), "{hint}");
-    group.assert_ordinary();
+    assert_ordinary(&group);
     group.execute(1, "COMMIT PREPARED 'x'");
     group.execute(1, "ROLLBACK PREPARED 'it''s'");
 
     // One that has begun before is prepared while START waits for it.
-    let mut writer = group.begin("INSERT INTO t VALUES (10)");
+    let mut writer = begin(&group, "INSERT INTO t VALUES (10)");
     let start = Running::until_it_waits(&group, START, "virtualxid");
     // Of those that begin now it is known what they change.
-    let mut captured = group.begin("INSERT INTO u VALUES (1)");
+    let mut captured = begin(&group, "INSERT INTO u VALUES (1)");
     captured
         .batch_execute("PREPARE TRANSACTION 'captured'")
         .expect("nothing that will be replicated");
-    group.refuses("BEGIN; INSERT INTO t VALUES (11); PREPARE TRANSACTION 'y'");
+    refuses(
+        &group,
+        "BEGIN; INSERT INTO t VALUES (11); PREPARE TRANSACTION 'y'",
+    );
     writer
         .batch_execute("PREPARE TRANSACTION 'x'")
         .expect("it is not captured");
@@ -322,7 +323,7 @@ fn start_waits_for_prepared_transactions_or_names_them() {
         start.pid
     );
     group.await_value(group.member(1).expect("member"), &waits, 1);
-    assert!(!group.is_formed(), "a prepared transaction is not captured");
+    assert!(!is_formed(&group), "a prepared transaction is not captured");
     group.execute(1, "COMMIT PREPARED 'x'");
     start.end().expect("START");
     group.execute(1, "INSERT INTO t VALUES (12)");
@@ -350,7 +351,7 @@ fn assert_refused(group: &TestGroup, made: &str, code: &SqlState) {
         db.detail().is_some() && db.hint().is_some(),
         "{made}: {db:?}"
     );
-    group.assert_ordinary();
+    assert_ordinary(&group);
 }
 
 /// Data of stock PostgreSQL 18 has neither the views nor the functions behind them.

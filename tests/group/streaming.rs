@@ -1,10 +1,8 @@
 //! Large transactions that other members apply before they commit, and that give way meanwhile.
 
 use crate::large::{SCHEMA, check, insert, large};
-use crate::support::{
-    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure,
-};
 use postgres::Client;
+use support::{PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure};
 
 /// Helpers that have begun to apply something on `big`.
 const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -197,7 +195,7 @@ fn what_is_left_after_a_rollback_at_the_origin_is_applied_before_it_commits() {
         .expect("rollback");
     let mut anew = Vec::new();
     for (number, before) in (2..=3).zip(before) {
-        let begun = postgres_r::local_group::server::wait_for(PATIENCE, || {
+        let begun = local_group::server::wait_for(PATIENCE, || {
             applying(&group, number).filter(|xid| before.as_ref() != Some(xid))
         });
         anew.push((number, begun.expect("it is begun anew")));

@@ -2,13 +2,11 @@
 //! gone, and every transaction of the publisher is in the group once.
 
 use crate::processes::{Stopped, processes, signal};
-use crate::support::{
-    PATIENCE, Stop, TestGroup, group_with, is_serialization_failure, options, scale,
-};
+use local_group::server::{StopMode, wait_for};
+use local_group::{Server, network};
 use nix::sys::signal::Signal;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Server, network};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use support::{PATIENCE, Stop, TestGroup, group_with, is_serialization_failure, options, scale};
 
 const TABLES: &str = "CREATE TABLE keyed (id int8 PRIMARY KEY, note text);
     CREATE TABLE plain (a int8, note text);

@@ -3,12 +3,12 @@
 
 use crate::processes::{Stopped, processes};
 use crate::subscription::{Fed, HOT, UNREADY, text};
-use crate::support::{PATIENCE, Stop};
+use local_group::Server;
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use postgres::error::SqlState;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
 use std::sync::atomic::AtomicBool;
+use support::{PATIENCE, Stop};
 
 /// What all members must have in common about subscriptions. `verify` compares
 /// `pg_subscription_rel`.

@@ -1,10 +1,10 @@
 //! Every member writes its WAL on a timeline of its own.
 
-use crate::archive::{self, Restored, await_archived, base_backup, restored_value, timeline};
-use crate::support::{PATIENCE, TestGroup, group_with, options};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::Server;
+use local_group::server::{StopMode, wait_for};
 use std::collections::BTreeSet;
+use support::archive::{self, Restored, await_archived, base_backup, restored_value, timeline};
+use support::{PATIENCE, TestGroup, group_with, options};
 
 fn archiving_group(name: &str, members: usize) -> TestGroup {
     let mut options = options(members);
@@ -118,7 +118,7 @@ fn each_new_copy_has_a_later_timeline() {
 
     group.name_providers();
     server.stop(StopMode::Fast).expect("stop");
-    postgres_r::datadir::diverged::write(&server.data, "a test says so").expect("write");
+    pgr_core::datadir::diverged::write(&server.data, "a test says so").expect("write");
     group.start_quietly(3);
     group.await_new_copy(server, 4);
     assert!(first < second && second < timeline(server));

@@ -1,9 +1,9 @@
 //! Triggers: those of the origin fire there, ENABLE ALWAYS and ENABLE REPLICA ones where it is
 //! applied.
 
-use crate::support::{PATIENCE, TestGroup, group, until_committed};
 use postgres::Client;
 use std::collections::BTreeMap;
+use support::{PATIENCE, TestGroup, group, until_committed};
 
 /// A table of each kind with triggers of each kind, that say in an unlogged table that they have
 /// fired. Their names begin with how they are enabled.

@@ -1,6 +1,6 @@
 //! TRUNCATE on one member empties the table on all.
 
-use crate::support::{PATIENCE, TestGroup, group, group_with, options};
+use support::{PATIENCE, TestGroup, group, group_with, options};
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE INDEX t_lower ON t (lower(v)); CREATE INDEX ON t USING hash (v);
@@ -253,10 +253,10 @@ fn a_lock_may_be_long_before_the_change() {
 
 #[test]
 fn every_member_decodes_the_options() {
-    let mut options = crate::support::options(2);
+    let mut options = support::options(2);
     options.configuration.push_str("wal_level = logical\n");
     let init = "CREATE TABLE a (id serial PRIMARY KEY); CREATE TABLE b (a int4 REFERENCES a);";
-    let group = crate::support::group_with("truncate-decoded", options, init);
+    let group = support::group_with("truncate-decoded", options, init);
     for number in 1..=2 {
         group.execute(
             number,

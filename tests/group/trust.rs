@@ -1,12 +1,12 @@
 //! The group's secret and certificates, changed while the group runs.
 
-use crate::support::{PATIENCE, TestGroup, group};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::Server;
+use local_group::server::{StopMode, wait_for};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
+use support::{PATIENCE, TestGroup, group};
 
 fn reload(group: &TestGroup) {
     for number in 1..=3 {

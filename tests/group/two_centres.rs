@@ -1,8 +1,8 @@
 //! A witness without data, and a member without a vote.
 
 use crate::join_command::add;
-use crate::support::{PATIENCE, TestGroup, await_state, group};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, v int4)";
 

@@ -1,10 +1,10 @@
 //! PREPARE TRANSACTION with local locks, and beside what only one member has.
 //! `one_server/two_phase.rs` has the defaults.
 
-use crate::support::{PATIENCE, TestGroup, group_with, options};
+use local_group::server::{StopMode, wait_for};
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup, group_with, options};
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;

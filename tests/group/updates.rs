@@ -1,11 +1,11 @@
 //! Consecutive updates are applied together. The pages are sound, WAL makes the same of them again,
 //! and sessions that have a row locked are waited for or aborted.
 
-use crate::support::{PATIENCE, TestGroup, check_trees, group_with, options};
+use local_group::group::query_one;
+use local_group::server::{Server, StopMode};
 use nix::sys::signal::Signal;
 use postgres::Client;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::{Server, StopMode};
+use support::{PATIENCE, TestGroup, check_trees, group_with, options};
 
 const ROWS: i64 = 3000;
 

@@ -1,8 +1,8 @@
 //! Comparisons find what is wrong, and nothing else.
 
-use crate::support::{PATIENCE, group, group_with, options};
-use postgres_r::local_group::server::wait_for;
-use postgres_r::local_group::verify::verify;
+use local_group::server::wait_for;
+use local_group::verify::verify;
+use support::{PATIENCE, group, group_with, options};
 
 #[test]
 fn settings_and_names_of_one_member_raise_no_alarm() {

@@ -3,12 +3,12 @@
 
 use crate::held::{Held, await_waiting};
 use crate::processes::process_of;
-use crate::support::{PATIENCE, TestGroup, group, group_with_local_locks};
+use local_group::group::query_one;
+use local_group::server::wait_for;
 use nix::sys::signal::{Signal, kill};
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
+use support::{PATIENCE, TestGroup, group, group_with_local_locks};
 
 const TABLES: &str = "CREATE TABLE t (id int4 GENERATED ALWAYS AS IDENTITY PRIMARY KEY, x text); INSERT INTO t (x) SELECT 'x' FROM generate_series(1, 100);
     CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other SELECT i, 'x' FROM generate_series(1, 100) i;
@@ -108,7 +108,7 @@ fn autovacuum_gives_way_as_on_one_server() {
 
 #[test]
 fn a_question_to_other_members_names_its_wait_and_can_be_cancelled() {
-    let group = crate::support::group(
+    let group = support::group(
         "asking",
         3,
         "CREATE EXTENSION injection_points; CREATE TABLE t ()",

@@ -1,7 +1,7 @@
 //! Tables in which nothing but all that a row holds names it.
 
-use crate::support::{PATIENCE, TestGroup, group, is_serialization_failure, until_committed};
-use postgres_r::local_group::group::query_one;
+use local_group::group::query_one;
+use support::{PATIENCE, TestGroup, group, is_serialization_failure, until_committed};
 
 /// `name` is a table of columns `a` and `b` in each of these.
 const TABLES: &str = "

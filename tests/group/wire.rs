@@ -1,6 +1,5 @@
 //! A client that speaks the protocol itself, message by message.
 
-use crate::support::{PATIENCE, TestGroup};
 use bytes::{BufMut, BytesMut};
 use postgres::fallible_iterator::FallibleIterator;
 use postgres_protocol::IsNull;
@@ -10,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
+use support::{PATIENCE, TestGroup};
 
 /// What a server answers, as far as it matters here. Rows are in [`Session::rows`].
 #[derive(Debug, PartialEq, Eq)]

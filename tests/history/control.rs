@@ -3,8 +3,8 @@
 
 use crate::PATIENCE;
 use crate::members::{CONFIGURATION, folder, programs, schema};
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{Account, LocalGroupError, Server};
+use local_group::server::StopMode;
+use local_group::{Account, LocalGroupError, Server};
 use std::path::PathBuf;
 
 pub const DATABASE: &str = "app";

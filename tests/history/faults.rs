@@ -5,13 +5,13 @@
 use crate::PATIENCE;
 use crate::load::Load;
 use crate::members::Group;
-use crate::rng::Rng;
+use local_group::group::query_one;
+use local_group::server::wait_for;
+use local_group::{LocalGroupError, Server, network, status};
 use nix::sys::signal::Signal;
-use postgres_r::local_group::group::query_one;
-use postgres_r::local_group::server::wait_for;
-use postgres_r::local_group::{LocalGroupError, Server, network, status};
 use std::collections::BTreeMap;
 use std::fmt;
+use support::rng::Rng;
 
 /// What happens to one member.
 #[derive(Clone, Copy)]

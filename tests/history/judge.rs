@@ -16,7 +16,7 @@ const SEARCH_MS: &str = "120000";
 
 fn adya() -> PathBuf {
     std::env::var_os("ADYA").map_or_else(
-        || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/tools/bin/adya"),
+        || support::checkout().join("build/tools/bin/adya"),
         PathBuf::from,
     )
 }

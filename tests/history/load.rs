@@ -4,17 +4,17 @@ use crate::PATIENCE;
 use crate::client::Client;
 use crate::level::Level;
 use crate::recorder::{Outcome, Process, Recorder, Tally};
-use crate::rng::{Rng, mix};
 use crate::sequence::Values;
 use crate::wire::{Failure, Session};
 use crate::workload::{Keys, Step};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
+use local_group::Server;
+use local_group::server::wait_for;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use support::rng::{Rng, mix};
 
 /// Clients that stay with a member, of each member.
 const SETTLED: usize = 2;

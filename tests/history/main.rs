@@ -6,8 +6,6 @@
 
 mod client;
 mod control;
-#[path = "../daemons/corosync.rs"]
-mod corosync;
 mod faults;
 mod judge;
 mod level;
@@ -16,8 +14,6 @@ mod members;
 mod plants;
 mod recorder;
 mod reload;
-#[path = "../sim/rng.rs"]
-mod rng;
 mod sequence;
 mod session_state;
 mod wire;
@@ -27,10 +23,11 @@ use faults::Faults;
 use judge::{Verdict, judge};
 use level::{ISOLATIONS, Level};
 use load::Load;
+use local_group::network;
 use members::Group;
-use postgres_r::local_group::network;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use support::daemons::corosync;
 
 /// Long enough for a loaded machine; what needs it all has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -56,7 +53,7 @@ fn seed() -> u64 {
 
 /// Where histories are kept.
 fn file(name: &str, level: Level) -> PathBuf {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("build/history");
+    let folder = support::checkout().join("build/history");
     std::fs::create_dir_all(&folder).expect("folder of the histories");
     folder.join(format!("{name}-{level}.jsonl"))
 }

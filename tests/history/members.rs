@@ -1,13 +1,13 @@
 //! The group whose history is recorded.
 
-use crate::corosync::Corosync;
 use crate::level::Level;
 use crate::{PATIENCE, reload, sequence};
-use postgres_r::local_group::group::Beginning;
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions, verify};
+use local_group::group::Beginning;
+use local_group::server::StopMode;
+use local_group::{LocalGroup, Result, Server, UpOptions, verify};
 use std::ops::Deref;
 use std::path::PathBuf;
+use support::daemons::corosync::Corosync;
 
 /// The lists, as rows, and what other steps use.
 pub fn schema() -> String {
@@ -22,12 +22,7 @@ pub const CONFIGURATION: &str = "shared_buffers = 64MB\nmax_connections = 60\nde
 /// The programs that a variable names, or those of a build here.
 pub fn programs(variable: &str, build: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(
-        || {
-            PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-                .join("build")
-                .join(build)
-                .join("bin")
-        },
+        || support::checkout().join("build").join(build).join("bin"),
         PathBuf::from,
     )
 }

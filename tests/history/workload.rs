@@ -1,9 +1,9 @@
 //! Which transactions are tried: reads of lists, appends to them, and other things that sessions
 //! do, chosen at random.
 
-use crate::rng::Rng;
 use crate::{reload, sequence, session_state};
 use std::sync::atomic::{AtomicU64, Ordering};
+use support::rng::Rng;
 
 /// Lists that are in use at a time: few, so that transactions meet.
 const HOT: u64 = 12;

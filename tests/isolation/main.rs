@@ -8,20 +8,15 @@ mod placement;
 mod run;
 mod session;
 mod spec;
-#[path = "../storms/mod.rs"]
-#[allow(dead_code, unused_imports)]
-mod storms;
-#[path = "../group/support.rs"]
-#[allow(dead_code)]
-mod support;
 mod tester;
-mod wanted;
 
 use members::Members;
 use spec::Locks;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
-use storms::{Length, Storm};
+use support::storms;
+use support::storms::{Length, Storm};
+use support::wanted;
 
 /// Of each session of a storm.
 const COMMITS: u64 = 30;
@@ -51,7 +46,7 @@ const SHORT_WITH_LOCAL_LOCKS: [&str; 6] = [
 
 /// The specifications, by name.
 fn specs() -> Vec<spec::Spec> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/isolation/specs");
+    let folder = support::checkout().join("tests/isolation/specs");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the folder of the specifications")
         .map(|entry| entry.expect("a folder's entry").path())

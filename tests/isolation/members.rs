@@ -2,10 +2,10 @@
 
 use crate::session::{Answer, Session, ask};
 use crate::spec::Locks;
-use crate::support::{PATIENCE, TestGroup};
 use postgres::Client;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
+use support::{PATIENCE, TestGroup};
 
 /// Between two looks at something that nobody tells us of.
 pub const LOOK: Duration = Duration::from_millis(1);

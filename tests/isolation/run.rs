@@ -5,10 +5,10 @@ use crate::members::Members;
 use crate::placement::Placement;
 use crate::session::{Answer, Session};
 use crate::spec::{Level, Locks, Move, Permutation, Spec};
-use crate::support::PATIENCE;
 use std::collections::VecDeque;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
+use support::PATIENCE;
 
 /// How long a step may be silent before we look whether it waits for a lock.
 const SILENCE: Duration = Duration::from_millis(5);

@@ -5,8 +5,8 @@ use crate::members::Members;
 use crate::placement::Placement;
 use crate::run::run;
 use crate::spec::{Level, Locks, Permutation, Spec};
-use crate::support::scale;
 use std::fmt::Write;
+use support::scale;
 
 /// A specification is given up after so many runs that went wrong.
 const ENOUGH: usize = 3;

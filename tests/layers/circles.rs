@@ -7,11 +7,11 @@ use std::path::Path;
 /// Types whose methods lie in several files, by the module that defines them. Such a file is a part
 /// of that module, so it may use it.
 const SPREAD: [(&str, &str); 5] = [
-    ("coordinator::dispatch", "impl Dispatch {"),
-    ("coordinator::step", "impl Coordinator {"),
+    ("core::coordinator::dispatch", "impl Dispatch {"),
+    ("core::coordinator::step", "impl Coordinator {"),
     ("member::host", "impl PgHost {"),
-    ("gcs::egcs::node", "impl Node {"),
-    ("locks::manager", "impl<S: Server> Manager<S> {"),
+    ("core::gcs::egcs::node", "impl Node {"),
+    ("core::locks::manager", "impl<S: Server> Manager<S> {"),
 ];
 
 /// For each module, the modules that it imports.
@@ -43,7 +43,8 @@ fn target(from: &str, path: &str, modules: &BTreeMap<String, String>) -> Option<
     let mut full: Vec<&str> = from.split("::").collect();
     for name in path.split("::") {
         match name {
-            "crate" if from.starts_with("bin::") => full.truncate(2),
+            "crate" if from.starts_with("pgr::local_group") => full.truncate(2),
+            "crate" if from.starts_with("pgr") || from.starts_with("core") => full.truncate(1),
             "crate" => full.clear(),
             "super" => drop(full.pop()),
             "self" => {}
@@ -110,6 +111,7 @@ fn module(path: &Path) -> (String, String) {
     (
         name.trim_end_matches("/mod")
             .trim_end_matches("/main")
+            .trim_end_matches("/lib")
             .replace('/', "::"),
         code(&text),
     )

@@ -4,8 +4,8 @@ mod circles;
 
 use std::path::{Path, PathBuf};
 
-/// From the bottom up. What stands on one line does not use each other either, but for files of the
-/// crate itself.
+/// From the bottom up: those of `src/core`, and then those of the server's library. The compiler
+/// keeps the order between the crates.
 const LAYERS: &[&str] = &[
     "ids",
     "codec",
@@ -22,6 +22,7 @@ const LAYERS: &[&str] = &[
     "datadir",
     "failover",
     "shmem",
+    "session",
     "certifier",
     "coordinator",
     "runtime",
@@ -33,9 +34,8 @@ const LAYERS: &[&str] = &[
     "commands",
     "utility",
     "apply",
+    "hooks",
 ];
-/// What PostgreSQL calls, and the command, stand on top of all.
-const TOP: [&str; 3] = ["hooks", "local_group", "bin"];
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("a folder");
@@ -53,7 +53,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn source() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+    support::checkout().join("src")
 }
 
 /// Whether the file with this name below `src` has only tests.
@@ -99,17 +99,18 @@ fn no_layer_uses_one_above_it() {
     let (mut wrong, mut seen) = (Vec::new(), 0);
     for path in files(&source) {
         let name = path.strip_prefix(&source).expect("below it");
-        let layer = name.components().next().expect("a name");
+        let within = name.strip_prefix("core").unwrap_or(name);
+        let layer = within.components().next().expect("a name");
         let layer = layer.as_os_str().to_str().expect("UTF-8");
         let layer = layer.trim_end_matches(".rs");
-        if TOP.contains(&layer) || layer == "lib" || is_test(name) {
+        if ["pgr", "lib"].contains(&layer) || is_test(name) {
             continue;
         }
         let mine = height(layer).unwrap_or_else(|| panic!("{layer} has no place among the layers"));
         let text = std::fs::read_to_string(&path).expect("UTF-8");
         for used in uses(&text) {
             seen += 1;
-            if TOP.contains(&&*used) || height(&used).is_some_and(|h| h > mine) {
+            if height(&used).is_some_and(|h| h > mine) {
                 wrong.push(format!("{} uses {used}", name.display()));
             }
         }

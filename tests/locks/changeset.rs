@@ -1,13 +1,13 @@
 //! What a transaction sends into the order, and the keys that capture would make of it.
 
-use postgres_r::certifier::pins::Step;
-use postgres_r::changeset::{Key, LockMode};
-use postgres_r::ids::Gid;
-use postgres_r::locks::directory::Claim;
-use postgres_r::locks::key::{Lock, Mode};
-use postgres_r::writeset::hash::{KeyHash, What};
-use postgres_r::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
-use postgres_r::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
+use pgr_core::certifier::pins::Step;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::Gid;
+use pgr_core::locks::directory::Claim;
+use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
+use pgr_core::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
 use std::collections::BTreeMap;
 
 /// A transaction has locked or written a row, when its member showed GID `since`.

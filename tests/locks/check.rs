@@ -2,8 +2,8 @@
 
 use crate::changeset::Changeset;
 use crate::reference::Reference;
-use postgres_r::ids::Gid;
-use postgres_r::locks::key::{Lock, Space};
+use pgr_core::ids::Gid;
+use pgr_core::locks::key::{Lock, Space};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often each kind of thing has happened.

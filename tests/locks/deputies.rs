@@ -2,10 +2,10 @@
 
 use crate::check::Check;
 use crate::member::{Machine, SLOTS};
-use crate::rng::Rng;
-use postgres_r::locks::desks::{Deputy, Desk};
-use postgres_r::locks::job::Failure;
-use postgres_r::locks::server::Server;
+use pgr_core::locks::desks::{Deputy, Desk};
+use pgr_core::locks::job::Failure;
+use pgr_core::locks::server::Server;
+use support::rng::Rng;
 
 /// A job whose id is a multiple of this lasts until it is dismissed.
 pub const ENDLESS: u64 = 5;

@@ -1,14 +1,14 @@
 //! Three managers at the limits of locks and sessions. Each test prints its longest turn.
 
 use crate::member::Machine;
-use postgres_r::ids::{Gid, Incarnation, MemberId};
-use postgres_r::limits::LOCKS_IN_SLICE;
-use postgres_r::locks::directory::{Claim, Directory, Order};
-use postgres_r::locks::frame::Ticket;
-use postgres_r::locks::key::{Lock, Mode, Space};
-use postgres_r::locks::manager::{Manager, Output};
-use postgres_r::locks::request::{Acquire, Answer, KEYS_MAX, Locks, Patience, Question};
-use postgres_r::locks::server::Server;
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::limits::LOCKS_IN_SLICE;
+use pgr_core::locks::directory::{Claim, Directory, Order};
+use pgr_core::locks::frame::Ticket;
+use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::manager::{Manager, Output};
+use pgr_core::locks::request::{Acquire, Answer, KEYS_MAX, Locks, Patience, Question};
+use pgr_core::locks::server::Server;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};

@@ -6,9 +6,6 @@ mod deputies;
 mod limits;
 mod member;
 mod reference;
-#[path = "../sim/rng.rs"]
-#[allow(dead_code, reason = "shared with the simulation of the order")]
-mod rng;
 mod session;
 mod verdicts;
 mod world;

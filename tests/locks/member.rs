@@ -2,13 +2,13 @@
 
 use crate::deputies::Deputies;
 use crate::session::Session;
-use postgres_r::ids::{Gid, Incarnation, MemberId};
-use postgres_r::locks::board::{Board, Seat};
-use postgres_r::locks::key::{Lock, Space};
-use postgres_r::locks::manager::Manager;
-use postgres_r::locks::request::KEYS_MAX;
-use postgres_r::locks::server::{Server, Transaction};
-use postgres_r::locks::table::{Head, Lists, Record, Table};
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::locks::board::{Board, Seat};
+use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::manager::Manager;
+use pgr_core::locks::request::KEYS_MAX;
+use pgr_core::locks::server::{Server, Transaction};
+use pgr_core::locks::table::{Head, Lists, Record, Table};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ impl Server for Machine {
         Vec::new()
     }
 
-    fn exports(&self) -> Vec<postgres_r::locks::server::Exported> {
+    fn exports(&self) -> Vec<pgr_core::locks::server::Exported> {
         Vec::new()
     }
 
@@ -187,7 +187,7 @@ impl Server for Machine {
         None
     }
 
-    fn activity(&self) -> Vec<(u32, postgres_r::locks::survey::Activity)> {
+    fn activity(&self) -> Vec<(u32, pgr_core::locks::survey::Activity)> {
         Vec::new()
     }
 }

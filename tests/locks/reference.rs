@@ -4,8 +4,8 @@
 //! commit in between, and none while the transaction is prepared.
 
 use crate::changeset::{Changeset, RowUse};
-use postgres_r::certifier::pins::Step;
-use postgres_r::ids::Gid;
+use pgr_core::certifier::pins::Step;
+use pgr_core::ids::Gid;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

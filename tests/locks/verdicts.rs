@@ -3,11 +3,11 @@
 use crate::changeset::{Changeset, Grain};
 use crate::check::Check;
 use crate::world::Plant;
-use postgres_r::certifier::Verdict;
-use postgres_r::certifier::pins::{Refusal, Step};
-use postgres_r::changeset::header::{FLAG_DETACHED, FLAG_STRICT, Header};
-use postgres_r::coordinator::{GroupParameters, Replicated, birth_with_locks};
-use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use pgr_core::certifier::Verdict;
+use pgr_core::certifier::pins::{Refusal, Step};
+use pgr_core::changeset::header::{FLAG_DETACHED, FLAG_STRICT, Header};
+use pgr_core::coordinator::{GroupParameters, Replicated, birth_with_locks};
+use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
 
 pub struct Verdicts {
     pub state: Replicated,

@@ -3,19 +3,19 @@
 use crate::changeset::Changeset;
 use crate::check::{Check, Counts};
 use crate::member::{Member, SLOTS};
-use crate::rng::Rng;
 use crate::session::Context;
 use crate::verdicts::Verdicts;
-use postgres_r::ids::{Gid, Incarnation, MemberId};
-use postgres_r::locks::directory::{Directory, Order};
-use postgres_r::locks::frame::Frame;
-use postgres_r::locks::key::{Lock, Space};
-use postgres_r::locks::manager::{Output, Surroundings};
-use postgres_r::locks::server::Server;
-use postgres_r::sequence::Range;
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::locks::directory::{Directory, Order};
+use pgr_core::locks::frame::Frame;
+use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::manager::{Output, Surroundings};
+use pgr_core::locks::server::Server;
+use pgr_core::sequence::Range;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use support::rng::Rng;
 
 const STEP: u64 = 5_000;
 const TICK: u64 = 100_000;

@@ -2,17 +2,17 @@
 
 use crate::server::{HELPERS, Row, Server, Shared};
 use nix::time::{ClockId, clock_gettime};
-use postgres_r::coordinator::message::{Capabilities, feature};
-use postgres_r::coordinator::{GroupParameters, Stats};
-use postgres_r::gcs::egcs::Node;
-use postgres_r::gcs::egcs::tls::Trust;
-use postgres_r::group_state::GroupState;
-use postgres_r::ids::{Gid, GroupId, MemberId};
-use postgres_r::runtime::choice::Choice;
-use postgres_r::runtime::event_loop::{End, Loop, Parts};
-use postgres_r::runtime::join::{JoinError, join};
-use postgres_r::runtime::places::Place;
-use postgres_r::runtime::start::{Site, bootstrap, restart, settle};
+use pgr_core::coordinator::message::{Capabilities, feature};
+use pgr_core::coordinator::{GroupParameters, Stats};
+use pgr_core::gcs::egcs::Node;
+use pgr_core::gcs::egcs::tls::Trust;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, GroupId, MemberId};
+use pgr_core::runtime::choice::Choice;
+use pgr_core::runtime::event_loop::{End, Loop, Parts};
+use pgr_core::runtime::join::{JoinError, join};
+use pgr_core::runtime::places::Place;
+use pgr_core::runtime::start::{Site, bootstrap, restart, settle};
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -1,8 +1,8 @@
 //! Whether members, and one server beside them, hold the same rows.
 
-use crate::support::TestGroup;
 use postgres::Client;
 use std::collections::{BTreeMap, BTreeSet};
+use support::TestGroup;
 
 /// Most rows that are shown of a table.
 const SHOWN: usize = 4;

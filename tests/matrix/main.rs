@@ -10,9 +10,6 @@ mod kinds;
 mod manual;
 mod report;
 mod script;
-#[path = "../group/support.rs"]
-#[allow(dead_code)]
-mod support;
 mod types;
 
 use away::Writes;

@@ -3,7 +3,6 @@
 use crate::report::Report;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::Path;
 
 const HEAD: &str = "| what | SQLSTATE | what the server says to do |\n|---|---|---|\n";
 
@@ -24,7 +23,7 @@ pub fn text(report: &Report) -> Result<(), String> {
         let hints: Vec<&str> = hints.into_iter().collect();
         let _ = writeln!(text, "| {what} | {code} | {} |", hints.join("<br>"));
     }
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/differences.md");
+    let file = support::checkout().join("docs/differences.md");
     let mut page =
         std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
     let start = page.find(HEAD).ok_or("the manual lacks the table")?;

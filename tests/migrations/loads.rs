@@ -1,10 +1,10 @@
 //! Loads and restores with PostgreSQL's own programs.
 
-use crate::support::TestGroup;
 use crate::tools::at_once;
 use crate::{SINGLE, execute, same_schema};
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::process::Stdio;
+use support::TestGroup;
 
 /// What a member makes, in a schema of its own.
 struct Load {

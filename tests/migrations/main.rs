@@ -1,21 +1,15 @@
 //! Deployments on a running group: tools that migrate a schema, on three members at once, and loads
 //! and restores. What they make is what they make on one server. See README.md.
 
-#[allow(dead_code, reason = "shared with the tests of clients")]
-#[path = "../clients/installed.rs"]
-mod installed;
 mod loads;
 mod roles;
-#[allow(dead_code, reason = "shared with the tests of groups")]
-#[path = "../group/support.rs"]
-mod support;
 mod tools;
 
-use installed::Installed;
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Instant;
+use support::installed::Installed;
 use support::{PATIENCE, TestGroup, group_with, options};
 use tools::TOOLS;
 

@@ -1,8 +1,8 @@
 //! Roles that a deployment has made in a transaction block of a local database, so that one member
 //! has them alone.
 
-use crate::support::TestGroup;
 use crate::{SINGLE, execute, in_step};
+use support::TestGroup;
 
 /// Such a role can be dropped when others have changed or dropped what was granted to it.
 pub fn of_one_member(group: &TestGroup) -> Result<&'static str, String> {

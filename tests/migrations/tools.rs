@@ -1,14 +1,13 @@
 //! Tools that migrate a schema: two releases of an application, each deployed to three members at
 //! once.
 
-use crate::installed::Installed;
-use crate::support::TestGroup;
 use crate::{SINGLE, execute, same_schema};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::query_one;
-use std::path::Path;
+use local_group::Server;
+use local_group::group::query_one;
 use std::process::Command;
 use std::thread;
+use support::TestGroup;
+use support::installed::Installed;
 
 /// How often a supervisor starts a tool without a lock. Its processes collide on one server, too.
 const STARTS_WITHOUT_LOCK: usize = 6;
@@ -66,7 +65,7 @@ pub const TOOLS: [Tool; 4] = [
 impl Tool {
     /// The program that migrates; `None` if the tool is not installed.
     pub fn command(&self, installed: &Installed) -> Option<Command> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/migrations");
+        let folder = support::checkout().join("tests/migrations");
         let folder = folder.join(self.name);
         let mut command = match self.runtime {
             Runtime::Python => installed.python(self.name, &folder.join("migrate.py")),

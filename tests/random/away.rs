@@ -1,6 +1,6 @@
 //! Runs statements away from their locks, and checks that they were. `tests/matrix` shares this.
 
-pub use crate::support::away::{is_on, row_trips};
+pub use support::away::{is_on, row_trips};
 
 /// With fewer writes, their share says nothing.
 const MIN_WRITES: u64 = 20;

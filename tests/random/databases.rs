@@ -4,11 +4,11 @@
 use crate::away::{self, Writes};
 use crate::members::session::{Outcome, Output, Session};
 use crate::members::{Checked, checks};
-use crate::rng::Rng;
-use crate::stock::stock;
-use crate::support::{TestGroup, group_with, options};
 use crate::{COMMAND, HOME, Tap, number, show, trips};
-use postgres_r::local_group::Server;
+use local_group::Server;
+use support::rng::Rng;
+use support::stock::stock;
+use support::{TestGroup, group_with, options};
 
 const SEEDS: u64 = 1;
 const STEPS: u64 = 200;

@@ -10,23 +10,14 @@ mod evaluation;
 mod members;
 mod outage;
 mod overlap;
-#[path = "../sim/rng.rs"]
-#[allow(dead_code)]
-mod rng;
 mod scripts;
-#[path = "../group/stock.rs"]
-mod stock;
 mod stored;
-#[path = "../group/support.rs"]
-#[allow(dead_code)]
-mod support;
-#[path = "../isolation/wanted.rs"]
-mod wanted;
 
 use std::time::Instant;
+use support::wanted;
 
 /// Runs the part of this suite whose name follows.
-const COMMAND: &str = "cargo test --features cli --test random --";
+const COMMAND: &str = "cargo test --test random --";
 /// The member that has the lead and all locks, unless `PGR_ON_LEADER` is set.
 const HOME: usize = 1;
 

@@ -2,7 +2,7 @@
 
 use crate::away;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// With one of these variables, a seed makes another script or runs on another group.
 const VARIATIONS: [&str; 3] = ["WITHOUT", "STEPS", "ACCEPTED"];
@@ -19,7 +19,7 @@ pub struct Stored {
 impl Stored {
     /// Reads a file of this folder, which has the seeds from 1 to `seeds`.
     pub fn read(file: &str, seeds: u64) -> Stored {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/random");
+        let path = support::checkout().join("tests/random");
         let path = path.join(file);
         let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path:?}: {e}"));
         let (heading, lines): (Vec<_>, Vec<_>) =

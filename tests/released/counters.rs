@@ -4,14 +4,14 @@
 //! takes away from the others, and one that commits twice adds to its own. Each statement returns
 //! the client's counts, and the client knows what they must be.
 
-use crate::support::{PATIENCE, TestGroup};
+use local_group::Server;
+use local_group::server::wait_for;
 use postgres::{Client, Error};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
+use support::{PATIENCE, TestGroup};
 
 /// All clients use rows 1 to 3, and each has one of its own.
 const SCHEMA: &str = "

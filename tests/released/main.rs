@@ -1,28 +1,24 @@
 //! Data that earlier releases stored opens, is whole, and goes on as a group. See `README.md`.
 
-#[path = "../group/archive.rs"]
-mod archive;
 mod counters;
 mod stamps;
-#[path = "../group/support.rs"]
-#[allow(dead_code, reason = "shared with the tests of groups")]
-mod support;
 mod upgrade;
 
-use archive::{await_archived, base_backup, restored_value, timeline};
+use local_group::group::{query_one, reachable_programs};
+use local_group::server::{StopMode, wait_for};
+use local_group::{Account, LocalGroup, network};
 use postgres::error::SqlState;
-use postgres_r::local_group::group::{query_one, reachable_programs};
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Account, LocalGroup, network};
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use support::archive;
+use support::archive::{await_archived, base_backup, restored_value, timeline};
 use support::{PATIENCE, TestGroup};
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
+    support::checkout().join("tests/released")
 }
 
 fn read(name: &str) -> String {

@@ -5,16 +5,16 @@
 //! stamps. Clients see none of this, so the group log must show that it has happened.
 
 use crate::counters::{Counters, KINDS, Write};
-use crate::support::{PATIENCE, TestGroup, watch};
-use postgres_r::coordinator::message;
-use postgres_r::coordinator::stamp::Stamp;
-use postgres_r::gcs::egcs::disk::{Disk, FileDisk};
-use postgres_r::gcs::egcs::log::{EntryKind, Record};
-use postgres_r::gcs::egcs::segment::{Header, Scan};
-use postgres_r::gcs::egcs::wire::decode_batch;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
+use local_group::Server;
+use local_group::server::wait_for;
+use pgr_core::coordinator::message;
+use pgr_core::coordinator::stamp::Stamp;
+use pgr_core::gcs::egcs::disk::{Disk, FileDisk};
+use pgr_core::gcs::egcs::log::{EntryKind, Record};
+use pgr_core::gcs::egcs::segment::{Header, Scan};
+use pgr_core::gcs::egcs::wire::decode_batch;
 use std::collections::{BTreeMap, BTreeSet};
+use support::{PATIENCE, TestGroup, watch};
 
 /// The only member that is upgraded.
 pub const NEW: usize = 1;

@@ -1,18 +1,18 @@
 //! A group of an earlier release is upgraded member by member, while clients write.
 
-use crate::archive::timeline;
 use crate::counters::Counters;
-use crate::support::{PATIENCE, Stop, TestGroup, bin_dir};
 use crate::{
     RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, creates_later_views,
     finishes_what_was_open, keeps_group_ids, open, stamps,
 };
+use local_group::Server;
+use local_group::group::{query_one, reachable_programs};
+use local_group::server::{StopMode, wait_for};
 use postgres::Client;
-use postgres_r::local_group::Server;
-use postgres_r::local_group::group::{query_one, reachable_programs};
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use support::archive::timeline;
+use support::{PATIENCE, Stop, TestGroup, bin_dir};
 
 const WRITERS: i32 = 3;
 /// Numbers of writers in the table, above those of clients that wrote to the stored group.

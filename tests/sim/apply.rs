@@ -7,9 +7,9 @@ use crate::model::{Change, Row, Table, unkeyed_lock};
 use crate::scenario::Plant;
 use crate::server::Server;
 use crate::world::Context;
-use postgres_r::changeset::LockMode;
-use postgres_r::coordinator::{Event, Failure};
-use postgres_r::ids::Gid;
+use pgr_core::changeset::LockMode;
+use pgr_core::coordinator::{Event, Failure};
+use pgr_core::ids::Gid;
 
 impl Server {
     /// A helper's next move.

@@ -7,14 +7,14 @@ use crate::scenario::Plant;
 use crate::server::Server;
 use crate::session::{Phase, Statement, Transaction, Tried};
 use crate::world::Context;
-use postgres_r::changeset::encode::{Builder, Mark};
-use postgres_r::changeset::fragment::FragmentsOf;
-use postgres_r::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED};
-use postgres_r::coordinator::message::Relations;
-use postgres_r::coordinator::{Event, Outcome};
-use postgres_r::group_state::GroupState;
-use postgres_r::ids::{Gid, Incarnation};
-use postgres_r::writeset::key::KEY_READ;
+use pgr_core::changeset::encode::{Builder, Mark};
+use pgr_core::changeset::fragment::FragmentsOf;
+use pgr_core::changeset::header::{FLAG_AWAITED, FLAG_LOCAL_EFFECTS, FLAG_RESERVED};
+use pgr_core::coordinator::message::Relations;
+use pgr_core::coordinator::{Event, Outcome};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, Incarnation};
+use pgr_core::writeset::key::KEY_READ;
 
 /// Tries for a lock before a client gives up (lock_timeout), which also ends local deadlocks.
 const LOCK_TRIES: u32 = 12;

@@ -8,13 +8,13 @@ use crate::group_xids::is_counted;
 use crate::model::{self, Change, Counted, Row, Table};
 use crate::reference::Reference;
 use bytes::Bytes;
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::fragment::{self, FragmentsOf};
-use postgres_r::coordinator::message::{self, Message};
-use postgres_r::gcs::{Delivery, View};
-use postgres_r::ids::{Gid, Incarnation, MemberId, MessageId};
-use postgres_r::limits::HELPER_RUN_MAX;
-use postgres_r::xact_log::id::Number;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::fragment::{self, FragmentsOf};
+use pgr_core::coordinator::message::{self, Message};
+use pgr_core::gcs::{Delivery, View};
+use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
+use pgr_core::limits::HELPER_RUN_MAX;
+use pgr_core::xact_log::id::Number;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a client knows of its transaction.

@@ -2,13 +2,13 @@
 
 use crate::group_xids::GroupXids;
 use crate::model::{Change, GROUP, Row, initial, row_hash};
-use crate::rng::{Rng, mix};
 use crate::scenario::Plant;
-use postgres_r::changeset::LockMode;
-use postgres_r::ids::{Gid, GroupId};
-use postgres_r::writeset::read_set::Detail;
-use postgres_r::xact_log::id::Number;
+use pgr_core::changeset::LockMode;
+use pgr_core::ids::{Gid, GroupId};
+use pgr_core::writeset::read_set::Detail;
+use pgr_core::xact_log::id::Number;
 use std::collections::BTreeMap;
+use support::rng::{Rng, mix};
 
 /// Who holds a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,12 +1,12 @@
 //! A directory in memory. A crash loses what was not synced, sector by sector, as a disk may.
 //! Files are mostly zeros behind their end, so only what was written is stored.
 
-use crate::rng::Rng;
-use postgres_r::gcs::egcs::disk::Disk;
+use pgr_core::gcs::egcs::disk::Disk;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
+use support::rng::Rng;
 
 const SECTOR: usize = 512;
 

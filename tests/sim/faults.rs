@@ -2,8 +2,8 @@
 
 use crate::server::Server;
 use crate::world::{Happening, World};
-use postgres_r::coordinator::Event;
-use postgres_r::group_state::GroupState;
+use pgr_core::coordinator::Event;
+use pgr_core::group_state::GroupState;
 
 /// Servers that there ever are.
 const SERVERS_MAX: usize = 7;

@@ -1,11 +1,11 @@
-//! The group ids of one copy of the data, counted by the production log (`src/xact_log`).
+//! The group ids of one copy of the data, counted by the production log (`src/core/xact_log`).
 
 use crate::model::GROUP;
-use crate::rng::mix;
-use postgres_r::ids::{Gid, GroupId};
-use postgres_r::xact_log::id::Number;
-use postgres_r::xact_log::in_memory::Words;
-use postgres_r::xact_log::log::Log;
+use pgr_core::ids::{Gid, GroupId};
+use pgr_core::xact_log::id::Number;
+use pgr_core::xact_log::in_memory::Words;
+use pgr_core::xact_log::log::Log;
+use support::rng::mix;
 
 /// Whether the changeset with this GID gets a group id. Messages of a real group get none.
 pub fn is_counted(gid: Gid) -> bool {

@@ -3,11 +3,11 @@
 use crate::database::Owner;
 use crate::model::{self, Change};
 use bytes::Bytes;
-use postgres_r::changeset::fragment::{Counted, fragment_head};
-use postgres_r::ids::Gid;
-use postgres_r::limits::HELPER_RUN_MAX;
-use postgres_r::shmem::imsg::message::{self, ToHelper};
-use postgres_r::xact_log::log::TOGETHER_MAX;
+use pgr_core::changeset::fragment::{Counted, fragment_head};
+use pgr_core::ids::Gid;
+use pgr_core::limits::HELPER_RUN_MAX;
+use pgr_core::shmem::imsg::message::{self, ToHelper};
+use pgr_core::xact_log::log::TOGETHER_MAX;
 use std::collections::VecDeque;
 
 /// A helper process.

@@ -1,20 +1,20 @@
 //! The loop round one server's engine and coordinator: what goes in, and what comes out carried
-//! out. It keeps the contract of the real one (`src/coordinator/README.md`).
+//! out. It keeps the contract of the real one (`src/core/coordinator/README.md`).
 
 use crate::scenario::Plant;
 use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
 use crate::world::{Context, Happening};
 use bytes::Bytes;
-use postgres_r::coordinator::{Effect, Event, GcsCommand, Outcome};
-use postgres_r::gcs::egcs::disk::Disk;
-use postgres_r::gcs::egcs::members::JoinReply;
-use postgres_r::gcs::egcs::{recover, segment};
-use postgres_r::gcs::{self, Gcs, Input, Output};
-use postgres_r::group_state::GroupState;
-use postgres_r::ids::Gid;
-use postgres_r::shmem::imsg::message::ToHelper;
-use postgres_r::writeset::read_set::Detail;
+use pgr_core::coordinator::{Effect, Event, GcsCommand, Outcome};
+use pgr_core::gcs::egcs::disk::Disk;
+use pgr_core::gcs::egcs::members::JoinReply;
+use pgr_core::gcs::egcs::{recover, segment};
+use pgr_core::gcs::{self, Gcs, Input, Output};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
+use pgr_core::shmem::imsg::message::ToHelper;
+use pgr_core::writeset::read_set::Detail;
 use std::collections::VecDeque;
 
 impl Server {

@@ -3,8 +3,8 @@
 //! asked answers by the rule of the product; the lowest GID must always get on, and no session may
 //! lose its own effects but for what only a helper can put right.
 
-use crate::rng::Rng;
-use postgres_r::process::wait_rule::{Answer, answer};
+use pgr_core::session::wait_rule::{Answer, answer};
+use support::rng::Rng;
 
 /// Tables, a sequence, an unlogged table.
 const TABLES: usize = 4;

@@ -14,7 +14,6 @@ mod locks;
 mod model;
 mod network;
 mod reference;
-mod rng;
 mod scenario;
 mod server;
 mod session;

@@ -7,19 +7,19 @@
 //! | PARENT, CHILD | come and go | every child's parent is there |
 //! | MIRROR | a few | a write is the value that a counter, locked FOR SHARE, has at that point, or how many children there are |
 
-use crate::rng::{Rng, mix};
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::encode::Builder;
-use postgres_r::changeset::entry::{Entries, Entry};
-use postgres_r::changeset::fragment::{self, FragmentsOf};
-use postgres_r::changeset::header::Header;
-use postgres_r::changeset::{Key, LockMode};
-use postgres_r::gcs::Chunks;
-use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
-use postgres_r::row::tuple::TupleBytes;
-use postgres_r::writeset::hash::{KeyHash, What};
-use postgres_r::writeset::range::Image;
-use postgres_r::writeset::read_set::Detail;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::encode::Builder;
+use pgr_core::changeset::entry::{Entries, Entry};
+use pgr_core::changeset::fragment::{self, FragmentsOf};
+use pgr_core::changeset::header::Header;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::gcs::Chunks;
+use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use pgr_core::row::tuple::TupleBytes;
+use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::range::Image;
+use pgr_core::writeset::read_set::Detail;
+use support::rng::{Rng, mix};
 
 pub const GROUP: GroupId = GroupId(0x513);
 

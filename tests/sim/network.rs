@@ -2,9 +2,9 @@
 
 use crate::world::{Happening, JOIN_ANSWER_TICKS, World};
 use bytes::Bytes;
-use postgres_r::gcs::egcs::members::JoinReply;
-use postgres_r::gcs::{Input, TICK_MS};
-use postgres_r::ids::MemberId;
+use pgr_core::gcs::egcs::members::JoinReply;
+use pgr_core::gcs::{Input, TICK_MS};
+use pgr_core::ids::MemberId;
 
 impl World {
     pub fn site_of(&self, member: MemberId) -> Option<usize> {

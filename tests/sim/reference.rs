@@ -1,12 +1,12 @@
 //! Certification as its rules say it, slow and on its own: everything that ever passed is kept, and
 //! every changeset is held against all of it.
 
-use postgres_r::changeset::Key;
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::header::FLAG_RESERVED;
-use postgres_r::coordinator::message::Relations;
-use postgres_r::ids::{Gid, MemberId};
-use postgres_r::writeset::key::{
+use pgr_core::changeset::Key;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::header::FLAG_RESERVED;
+use pgr_core::coordinator::message::Relations;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::writeset::key::{
     KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -139,10 +139,10 @@ fn collide(mine: &Key, snapshot: Gid, (gid, theirs): &(Gid, Key)) -> bool {
 mod tests {
     use super::*;
     use crate::model::{Outgoing, encode};
-    use postgres_r::changeset::LockMode::{self, KeyShare, NoKeyUpdate, Share, Update};
-    use postgres_r::changeset::encode::Builder;
-    use postgres_r::changeset::fragment::FragmentsOf;
-    use postgres_r::ids::Incarnation;
+    use pgr_core::changeset::LockMode::{self, KeyShare, NoKeyUpdate, Share, Update};
+    use pgr_core::changeset::encode::Builder;
+    use pgr_core::changeset::fragment::FragmentsOf;
+    use pgr_core::ids::Incarnation;
 
     /// A changeset of this member with one key.
     fn of_key(origin: u16, key: Key) -> Vec<u8> {

@@ -1,8 +1,8 @@
 //! What a seed decides before the first event: size, pace, faults.
 
-use crate::rng::Rng;
 use crate::system::{Flaws, SYSTEMS};
-use postgres_r::coordinator::GroupParameters;
+use pgr_core::coordinator::GroupParameters;
+use support::rng::Rng;
 
 /// A bug put in on purpose, to show that the checkers see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

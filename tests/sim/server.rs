@@ -1,5 +1,5 @@
 //! One simulated server: the production engine and coordinator, over a simulated log, database,
-//! backends and helpers. It keeps the contract of the event loop (`src/coordinator/README.md`).
+//! backends and helpers. It keeps the contract of the event loop (`src/core/coordinator/README.md`).
 
 use crate::check::Told;
 use crate::database::Database;
@@ -10,14 +10,14 @@ use crate::session::{Phase, Session};
 use crate::supervision::Supervision;
 use crate::world::{Context, Happening};
 use bytes::Bytes;
-use postgres_r::coordinator::{self, Coordinator, Event};
-use postgres_r::gcs::egcs::members::JoinRequest;
-use postgres_r::gcs::egcs::reader::DiskReader;
-use postgres_r::gcs::egcs::recover::LogError;
-use postgres_r::gcs::egcs::writer::{Step, Writer};
-use postgres_r::gcs::egcs::{self, Node, StartError, recover};
-use postgres_r::group_state::GroupState;
-use postgres_r::ids::{Gid, Incarnation, MemberId};
+use pgr_core::coordinator::{self, Coordinator, Event};
+use pgr_core::gcs::egcs::members::JoinRequest;
+use pgr_core::gcs::egcs::reader::DiskReader;
+use pgr_core::gcs::egcs::recover::LogError;
+use pgr_core::gcs::egcs::writer::{Step, Writer};
+use pgr_core::gcs::egcs::{self, Node, StartError, recover};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, VecDeque};
 
 pub const FINGERPRINT: &str = "sim";

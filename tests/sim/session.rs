@@ -5,18 +5,18 @@ use crate::model::{
     self, COUNTERS, Change, Counted, MIRRORS, PARENTS, Row, Table, UNIQUE_VALUES, child_entries,
     mirrored, relation_hash, row, row_hash, unique_hash, unranged_hash,
 };
-use crate::rng::Rng;
 use crate::scenario::Plant;
-use postgres_r::changeset::encode::{Builder, Mark, Taken};
-use postgres_r::changeset::fragment::{FragmentsOf, fragment_header};
-use postgres_r::changeset::header::ISOLATION_SERIALIZABLE;
-use postgres_r::changeset::{Key, LockMode};
-use postgres_r::ids::Gid;
-use postgres_r::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_UNIQUE};
-use postgres_r::writeset::range::{ENTRY, SEARCH};
-use postgres_r::writeset::read_set::Detail;
-use postgres_r::writeset::read_set::ReadSet;
+use pgr_core::changeset::encode::{Builder, Mark, Taken};
+use pgr_core::changeset::fragment::{FragmentsOf, fragment_header};
+use pgr_core::changeset::header::ISOLATION_SERIALIZABLE;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::Gid;
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_READ, KEY_RELATION, KEY_UNIQUE};
+use pgr_core::writeset::range::{ENTRY, SEARCH};
+use pgr_core::writeset::read_set::Detail;
+use pgr_core::writeset::read_set::ReadSet;
 use std::collections::BTreeSet;
+use support::rng::Rng;
 
 /// A statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,15 +2,15 @@
 
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
-use postgres_r::coordinator::cancel::{Forwarder, PATIENCE};
-use postgres_r::coordinator::supervisor::{Duty, Situation, Supervisor};
-use postgres_r::coordinator::vitals::Vitals;
-use postgres_r::gcs::side::Side;
-use postgres_r::gcs::{Gcs, Input};
-use postgres_r::group_state::{GroupState, MemberRole};
-use postgres_r::ids::MemberId;
-use postgres_r::shmem::cancels::{Cancels, Request};
-use postgres_r::shmem::control::Reports;
+use pgr_core::coordinator::cancel::{Forwarder, PATIENCE};
+use pgr_core::coordinator::supervisor::{Duty, Situation, Supervisor};
+use pgr_core::coordinator::vitals::Vitals;
+use pgr_core::gcs::side::Side;
+use pgr_core::gcs::{Gcs, Input};
+use pgr_core::group_state::{GroupState, MemberRole};
+use pgr_core::ids::MemberId;
+use pgr_core::shmem::cancels::{Cancels, Request};
+use pgr_core::shmem::control::Reports;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

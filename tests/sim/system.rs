@@ -5,8 +5,8 @@
 use crate::server::lane;
 use crate::world::{Happening, World};
 use bytes::Bytes;
-use postgres_r::gcs::streams::Node;
-use postgres_r::transport::carrier::Arrival;
+use pgr_core::gcs::streams::Node;
+use pgr_core::transport::carrier::Arrival;
 use std::collections::BTreeMap;
 
 /// What else is wrong with a system while faults happen.

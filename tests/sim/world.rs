@@ -4,21 +4,21 @@ use crate::check::Checker;
 use crate::database::Database;
 use crate::link::Link;
 use crate::model::GROUP;
-use crate::rng::Rng;
 use crate::scenario::{Plant, Scenario, Transport};
 use crate::server::Server;
 use crate::tunnel::Tunnel;
 use bytes::Bytes;
-use postgres_r::coordinator::{Event, Outcome};
-use postgres_r::gcs::egcs::log::{Checkpoint, Member};
-use postgres_r::gcs::egcs::members::JoinReply;
-use postgres_r::gcs::egcs::recover;
-use postgres_r::gcs::{Gcs, Input, TICK_MS};
-use postgres_r::group_state::GroupState;
-use postgres_r::ids::{Gid, MemberId};
-use postgres_r::transport::carrier::Arrival;
+use pgr_core::coordinator::{Event, Outcome};
+use pgr_core::gcs::egcs::log::{Checkpoint, Member};
+use pgr_core::gcs::egcs::members::JoinReply;
+use pgr_core::gcs::egcs::recover;
+use pgr_core::gcs::{Gcs, Input, TICK_MS};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::transport::carrier::Arrival;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use support::rng::Rng;
 
 /// Ticks in which a healed group must serve again, and then come to rest.
 const RECOVERY_TICKS_MAX: u64 = 600;
@@ -214,7 +214,7 @@ impl Context {
     fn pop(&mut self) -> Happening {
         let Reverse((time, number)) = self.queue.pop().expect("ticks never end");
         self.now = time;
-        self.hash = crate::rng::mix(&[self.hash, time, number]);
+        self.hash = support::rng::mix(&[self.hash, time, number]);
         self.happenings.remove(&number).expect("queued once")
     }
 }

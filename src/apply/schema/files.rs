@@ -8,7 +8,7 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, File};
 use crate::pg::{catalog, local, rebuild, sequence, sys, transaction};
-use crate::sequence::State;
+use pgr_core::sequence::State;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 #[derive(Clone, Copy)]

@@ -5,14 +5,14 @@ use crate::apply::applier::Applier;
 use crate::apply::set_aside::{self, Failed};
 use crate::apply::{current, postponed};
 use crate::capture::maintenance::Message;
-use crate::codec::Codec;
-use crate::ids::MemberId;
-use crate::locks::job::Work;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{Result, internal};
 use crate::pg::schema::Object;
 use crate::pg::{catalog, deputy, elog, local, rebuild, relation, shmem, statistics, sys};
 use crate::worker::abort_request;
+use pgr_core::codec::Codec;
+use pgr_core::ids::MemberId;
+use pgr_core::locks::job::Work;
 
 impl Applier<'_> {
     /// Handles a message. `origin` is not known while its transaction has no place in the order.

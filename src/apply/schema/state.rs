@@ -8,7 +8,7 @@ use crate::pg::guard::Result;
 use crate::pg::schema::{File, Object};
 use crate::pg::settings::Settings;
 use crate::pg::sys;
-use crate::row::layout::Attrs;
+use pgr_core::row::layout::Attrs;
 use std::collections::HashSet;
 
 /// The schema change of the transaction that is being applied.

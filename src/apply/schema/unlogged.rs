@@ -1,11 +1,11 @@
 //! Answers which rows this member has in an unlogged table.
 
-use crate::changeset::schema::SchemaStep;
 use crate::pg::guard::Result;
 use crate::pg::unlogged::{Digest, Heap};
 use crate::pg::victim::Cause;
 use crate::pg::{relation, shmem, sys};
 use crate::worker::{detached, unlogged};
+use pgr_core::changeset::schema::SchemaStep;
 
 /// Answers [`SchemaStep::AskRows`].
 pub(super) fn answer(question: Cause, table: u32, limit: u64, is_binding: bool) -> Result<()> {

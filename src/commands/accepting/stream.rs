@@ -1,12 +1,12 @@
 //! Reads what the provider sends.
 
-use crate::codec::Codec;
 use crate::commands::provider;
 use crate::pg::copy::Remote;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;
 use crate::pg::{guc, query};
-use crate::row::packed::{self, Rows};
+use pgr_core::codec::Codec;
+use pgr_core::row::packed::{self, Rows};
 
 pub(super) fn damaged() -> PgError {
     PgError::new("XX001", "a member has sent damaged rows")

@@ -1,13 +1,6 @@
 //! How a server without usable data gets into its group.
 
 use super::requests;
-use crate::coordinator::message::feature;
-use crate::datadir::database_list::{Entry, List};
-use crate::datadir::group_file::{DIR, INVITATION, State};
-use crate::datadir::new_copy::{self, Successor};
-use crate::gcs::options::{Network, Options};
-use crate::group_state::MemberRole;
-use crate::ids::{GroupId, Oid};
 use crate::member::admission::enter;
 use crate::member::healing::guest::{self, GoOn};
 use crate::member::healing::own_data::Search;
@@ -18,8 +11,15 @@ use crate::member::{backup, no_data, rejoin};
 use crate::pg::guard::Result;
 use crate::pg::{self, backend, elog, guc, shmem, sys};
 use crate::process::{databases, left};
-use crate::runtime::{join, start};
-use crate::shmem::SlotNo;
+use pgr_core::coordinator::message::feature;
+use pgr_core::datadir::database_list::{Entry, List};
+use pgr_core::datadir::group_file::{DIR, INVITATION, State};
+use pgr_core::datadir::new_copy::{self, Successor};
+use pgr_core::gcs::options::{Network, Options};
+use pgr_core::group_state::MemberRole;
+use pgr_core::ids::{GroupId, Oid};
+use pgr_core::runtime::{join, start};
+use pgr_core::shmem::SlotNo;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};

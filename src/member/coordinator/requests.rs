@@ -2,9 +2,9 @@
 
 use crate::member::admission::abandon_membership;
 use crate::pg::{latch, shmem};
-use crate::shmem::SlotNo;
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::imsg::wake;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::imsg::wake;
 use std::sync::atomic::Ordering;
 
 pub(super) fn answer(to: SlotNo, message: ToWorker) {

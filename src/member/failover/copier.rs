@@ -1,14 +1,14 @@
 //! The process that makes this member's copy of a failover slot. It waits for open transactions,
 //! as the creation of any logical slot does, so the keeper can't do that itself.
 
-use crate::failover::mark::Mark;
-use crate::failover::registry::{NO_TWO_PHASE, Slot};
-use crate::ids::Oid;
 use crate::pg::guard::Result;
 use crate::pg::text::c_string;
 use crate::pg::{self, elog, latch, shmem, slots, sys, transaction};
 use crate::process::failover;
 use crate::worker::inquiry;
+use pgr_core::failover::mark::Mark;
+use pgr_core::failover::registry::{NO_TWO_PHASE, Slot};
+use pgr_core::ids::Oid;
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
 

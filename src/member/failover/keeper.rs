@@ -5,11 +5,6 @@
 //! server's slots, so it can end at any time.
 
 use super::{can_hold, post};
-use crate::failover::mark::Mark;
-use crate::failover::position::Lsn;
-use crate::failover::registry::{Hold, Request, Slot};
-use crate::group_state::GroupState;
-use crate::ids::Gid;
 use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::slots::{self, LocalSlot};
@@ -17,6 +12,11 @@ use crate::pg::{self, decoding, elog, group_locks, guc, schema, shmem, sys, tran
 use crate::process::wait::{self, Topic, Wait};
 use crate::process::{databases, disks, failover};
 use crate::worker::detached::Sent;
+use pgr_core::failover::mark::Mark;
+use pgr_core::failover::position::Lsn;
+use pgr_core::failover::registry::{Hold, Request, Slot};
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::Gid;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::ffi::c_int;

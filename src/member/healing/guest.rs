@@ -5,15 +5,15 @@
 
 use super::own_data::{Search, Verdict};
 use super::transfers::{End, Transfers};
-use crate::coordinator::transfer::Frame;
-use crate::datadir::group_file::State;
-use crate::datadir::new_copy::{self, Successor, Terms};
-use crate::gcs::TICK_MS;
-use crate::ids::{Gid, GroupId};
 use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
-use crate::runtime::join::Guest;
-use crate::runtime::start::Site;
+use pgr_core::coordinator::transfer::Frame;
+use pgr_core::datadir::group_file::State;
+use pgr_core::datadir::new_copy::{self, Successor, Terms};
+use pgr_core::gcs::TICK_MS;
+use pgr_core::ids::{Gid, GroupId};
+use pgr_core::runtime::join::Guest;
+use pgr_core::runtime::start::Site;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -3,12 +3,12 @@
 //! WAL concerns all databases, so a copy can't leave one out. The member drops them before it
 //! opens. Otherwise their subscriptions would run twice, and they would bar its next copy.
 
-use crate::datadir::new_copy;
 use crate::member::databases::close;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
 use crate::pg::{self, elog, query, shmem, sys, transaction};
 use crate::process::databases;
+use pgr_core::datadir::new_copy;
 use std::path::Path;
 
 /// Whether this is such a database.

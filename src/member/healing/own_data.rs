@@ -5,12 +5,12 @@
 //! databases take no commits any more.
 
 use super::socket::{ToCoordinator, ToProcess};
-use crate::datadir::new_copy;
-use crate::group_state::MemberRole;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{self, backend, guc, healing, query, shmem, transaction};
 use crate::process::databases;
+use pgr_core::datadir::new_copy;
+use pgr_core::group_state::MemberRole;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;

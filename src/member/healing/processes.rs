@@ -1,13 +1,13 @@
 //! The processes that read and write the files of a new copy, while the coordinators go on voting.
 
 use super::socket::ToCoordinator;
-use crate::coordinator::transfer::CHUNK_BYTES;
-use crate::datadir::new_copy::archive::{self, Packer, Tablespaces};
-use crate::datadir::new_copy::{self, TABLESPACES};
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, healing, latch, query, shmem, transaction};
 use crate::process::databases;
+use pgr_core::coordinator::transfer::CHUNK_BYTES;
+use pgr_core::datadir::new_copy::archive::{self, Packer, Tablespaces};
+use pgr_core::datadir::new_copy::{self, TABLESPACES};
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;

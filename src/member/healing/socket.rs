@@ -1,12 +1,12 @@
 //! The socket between the coordinator and the process that reads or writes the files of a new copy.
 //! The coordinator never waits on it. Each end learns from it that the other one has ended.
 
-use crate::coordinator::transfer::CHUNK_BYTES;
-use crate::datadir::group_file::DIR;
 use crate::member::interrupts::serve_interrupts;
 use crate::pg::background::Background;
 use crate::pg::{databases, shmem};
-use crate::shmem::imsg::wake;
+use pgr_core::coordinator::transfer::CHUNK_BYTES;
+use pgr_core::datadir::group_file::DIR;
+use pgr_core::shmem::imsg::wake;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -1,14 +1,14 @@
 //! The copies that this member gives and takes: bytes between a process here and another member.
 
 use super::socket::ToProcess;
-use crate::coordinator::transfer::{Frame, Receiving, Sending};
-use crate::datadir::group_file::State;
-use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId, Oid};
-use crate::limits::COPIES_MAX;
 use crate::pg::background::Background;
 use crate::pg::{backend, elog, shmem, sys};
 use bytes::Bytes;
+use pgr_core::coordinator::transfer::{Frame, Receiving, Sending};
+use pgr_core::datadir::group_file::State;
+use pgr_core::group_state::GroupState;
+use pgr_core::ids::{Gid, MemberId, Oid};
+use pgr_core::limits::COPIES_MAX;
 use std::fmt;
 use std::sync::atomic::Ordering::SeqCst;
 

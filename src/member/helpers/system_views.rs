@@ -6,12 +6,12 @@
 
 use crate::capture::message;
 use crate::capture::scope::{self, Scope};
-use crate::coordinator::message::feature;
 use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{self, elog, names, query, rebuild, shmem, sys, transaction};
 use crate::process::databases;
+use pgr_core::coordinator::message::feature;
 use std::ffi::{CStr, CString, c_int};
 use std::sync::atomic::Ordering;
 

@@ -1,16 +1,16 @@
 //! Tells the supervisor what this server knows, and does what that decides.
 
 use super::{PgHost, own_dir};
-use crate::coordinator::supervisor::{Duty, Situation};
-use crate::coordinator::vitals::Vitals;
-use crate::coordinator::{Event, Stats};
-use crate::ids::{Gid, Incarnation, MemberId};
 use crate::member::collations;
 use crate::pg::victim::{self, Cause, Local};
 use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
 use crate::process::{disks, lag_bound, singleton};
-use crate::runtime::rejoin;
-use crate::shmem::{SlotNo, clock};
+use pgr_core::coordinator::supervisor::{Duty, Situation};
+use pgr_core::coordinator::vitals::Vitals;
+use pgr_core::coordinator::{Event, Stats};
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::runtime::rejoin;
+use pgr_core::shmem::{SlotNo, clock};
 use std::sync::atomic::Ordering;
 
 impl PgHost {

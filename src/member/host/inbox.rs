@@ -1,18 +1,18 @@
 //! Turns the messages of this server's processes into events of the core.
 
 use super::PgHost;
-use crate::codec::Codec;
-use crate::coordinator::{Event, Failure};
-use crate::datadir::crashes::CRASHES_MAX;
-use crate::datadir::diverged;
-use crate::gcs::Chunks;
-use crate::locks::ahead::Ahead;
-use crate::locks::frame::Ticket;
 use crate::member::healing::has_crashed_on;
 use crate::pg::{guard, shmem};
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::imsg::queue::Words;
-use crate::shmem::{Chain, SlotNo, clock};
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::{Event, Failure};
+use pgr_core::datadir::crashes::CRASHES_MAX;
+use pgr_core::datadir::diverged;
+use pgr_core::gcs::Chunks;
+use pgr_core::locks::ahead::Ahead;
+use pgr_core::locks::frame::Ticket;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::imsg::queue::Words;
+use pgr_core::shmem::{Chain, SlotNo, clock};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::Ordering;

@@ -1,18 +1,18 @@
 //! Tries a network before a member moves there.
 
-use crate::coordinator::swap::message::{Settings, SwapId};
-use crate::coordinator::swap::{Attempt, Server, plan};
-use crate::gcs::TICK_MS;
-use crate::gcs::options::Network;
-use crate::ids::{GroupId, MemberId};
-use crate::limits::SWAP_TICKS;
 use crate::member::site;
 use crate::pg::{guc, shmem};
-use crate::runtime::places::Places;
-use crate::runtime::start::Site;
-use crate::runtime::{join, resolve};
-use crate::transport;
-use crate::transport::quiet_thread::Task;
+use pgr_core::coordinator::swap::message::{Settings, SwapId};
+use pgr_core::coordinator::swap::{Attempt, Server, plan};
+use pgr_core::gcs::TICK_MS;
+use pgr_core::gcs::options::Network;
+use pgr_core::ids::{GroupId, MemberId};
+use pgr_core::limits::SWAP_TICKS;
+use pgr_core::runtime::places::Places;
+use pgr_core::runtime::start::Site;
+use pgr_core::runtime::{join, resolve};
+use pgr_core::transport;
+use pgr_core::transport::quiet_thread::Task;
 use std::collections::BTreeMap;
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 /*
- * The store of src/xact_log: a sparse array of words, in an SLRU with WAL.  A
+ * The store of src/core/xact_log: a sparse array of words, in an SLRU with WAL.  A
  * server without a group has it, too, because it may redo or freeze what a
  * member has written.  The folder is there from the first write on.
  */

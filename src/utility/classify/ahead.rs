@@ -3,11 +3,8 @@
 
 use super::nodes::{node, nodes};
 use super::targets::named_relation;
+use crate::capture::catalog_locks;
 use crate::capture::row_locks::{self, Use};
-use crate::capture::{catalog_locks, relation as captured};
-use crate::ids::FIRST_NORMAL_OID;
-use crate::locks::ahead::EARLY_MAX;
-use crate::locks::key::{Lock, Mode, Space, object};
 use crate::pg::guard::Result;
 use crate::pg::names::{self, Name};
 use crate::pg::schema::Object;
@@ -15,6 +12,9 @@ use crate::pg::{catalog, guess, relation, sys};
 use crate::process::membership;
 use crate::worker::locks::session::Asker;
 use crate::worker::locks::{early, objects, rows};
+use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::locks::ahead::EARLY_MAX;
+use pgr_core::locks::key::{Lock, Mode, Space, object};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
 

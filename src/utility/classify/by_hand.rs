@@ -3,10 +3,10 @@
 
 use super::nodes::{cells, node};
 use crate::capture::scope::{self, Scope};
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{PgError, Result, boundary, boundary_nofail};
 use crate::pg::sys;
 use crate::process::membership;
+use pgr_core::ids::FIRST_NORMAL_OID;
 
 /// Sets `ExecutorRun_hook`. Runs in the postmaster before any library can set it.
 pub(super) fn install() {

@@ -1,8 +1,8 @@
 //! Recognizes the statements of Postgres-R, which the grammar makes options of ALTER DATABASE.
 
 use super::nodes::{node, nodes};
-use crate::coordinator::swap::plan::Value;
 use crate::pg::sys;
+use pgr_core::coordinator::swap::plan::Value;
 use std::ffi::CStr;
 
 /// An ALTER DATABASE, unless it is START REPLICATION.

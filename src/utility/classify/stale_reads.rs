@@ -2,10 +2,10 @@
 //! stay readable, so that an administrator can see what is wrong.
 
 use super::nodes::{node, nodes};
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{Result, boundary};
 use crate::pg::{relation, sys};
 use crate::worker::{consistency, errors, fresh};
+use pgr_core::ids::FIRST_NORMAL_OID;
 
 /// Sets `ExecutorCheckPerms_hook`, which COPY calls too. Runs in the postmaster before any library
 /// can set it.

@@ -6,11 +6,11 @@ use super::targets::{
     object_persistence, persistence,
 };
 use crate::capture::transaction;
-use crate::ids::FIRST_NORMAL_OID;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
 use crate::worker::{consistency, fairness};
 use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::CStr;
 
 const COPY_HINT: &str = "Use INSERT to change a system catalog.";

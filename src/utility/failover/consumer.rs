@@ -5,13 +5,6 @@ use super::{
     ANNOUNCED, await_free, await_keeper, catch_up, copy_id, does_not_exist, has_slots,
     has_stale_copy, is_shared, lsns, share, title,
 };
-use crate::failover::mark::Mark;
-use crate::failover::position::{self, Lsn, Reading};
-use crate::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
-use crate::failover::table_sync;
-use crate::failover::trail::Trail;
-use crate::failover::wal::Place;
-use crate::ids::{Gid, GroupId};
 use crate::member::failover::{make, send};
 use crate::pg::decoding::{self, RawRecord};
 use crate::pg::guard::{PgError, Result};
@@ -19,6 +12,13 @@ use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{elog, query, shmem, sys};
 use crate::process::failover;
 use crate::process::wait::{self, Topic};
+use pgr_core::failover::mark::Mark;
+use pgr_core::failover::position::{self, Lsn, Reading};
+use pgr_core::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
+use pgr_core::failover::table_sync;
+use pgr_core::failover::trail::Trail;
+use pgr_core::failover::wal::Place;
+use pgr_core::ids::{Gid, GroupId};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 

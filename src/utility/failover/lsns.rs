@@ -3,15 +3,15 @@
 //! An LSN does not say whose it is. So it counts only if the consumer's role has read exactly this
 //! one on some member, which has noted the GID that it stood for.
 
-use crate::codec::Codec;
-use crate::coordinator::message::feature;
-use crate::failover::position::{Lsn, Reading};
-use crate::ids::Gid;
-use crate::locks::survey::Scope;
 use crate::pg::guard::Result;
 use crate::pg::{decoding, group_locks, shmem, transaction};
 use crate::process::failover;
 use crate::worker::locks::ask;
+use pgr_core::codec::Codec;
+use pgr_core::coordinator::message::feature;
+use pgr_core::failover::position::{Lsn, Reading};
+use pgr_core::ids::Gid;
+use pgr_core::locks::survey::Scope;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 

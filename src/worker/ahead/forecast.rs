@@ -2,9 +2,6 @@
 
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Use};
-use crate::changeset::LockMode;
-use crate::locks::ahead::EARLY_MAX;
-use crate::locks::key::Lock;
 use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
@@ -14,6 +11,9 @@ use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sys, transaction};
 use crate::worker::locks::early;
+use pgr_core::changeset::LockMode;
+use pgr_core::locks::ahead::EARLY_MAX;
+use pgr_core::locks::key::Lock;
 use std::cell::Cell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

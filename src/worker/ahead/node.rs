@@ -4,8 +4,6 @@ use super::forecast;
 use super::values;
 use super::window::Window;
 use crate::capture::row_locks::{self, Locks};
-use crate::locks::ahead::{Ahead, Choice, EARLY_MAX, SerialKey};
-use crate::locks::key::{Lock, Space};
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
@@ -13,6 +11,8 @@ use crate::process::membership;
 use crate::worker::locks::early;
 use crate::worker::locks::session::{self, Asker};
 use crate::worker::sequence;
+use pgr_core::locks::ahead::{Ahead, Choice, EARLY_MAX, SerialKey};
+use pgr_core::locks::key::{Lock, Space};
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 

@@ -1,8 +1,5 @@
 //! Requests that include values of sequences.
 
-use crate::ids::Gid;
-use crate::locks::ahead::{Ahead, Draw, Grant, SerialKey};
-use crate::locks::key::Space;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{locks, sys};
@@ -10,6 +7,9 @@ use crate::process::membership;
 use crate::worker::locks::early;
 use crate::worker::locks::session::Asker;
 use crate::worker::sequence;
+use pgr_core::ids::Gid;
+use pgr_core::locks::ahead::{Ahead, Draw, Grant, SerialKey};
+use pgr_core::locks::key::Space;
 
 pub(super) fn space(sequence: u32) -> Space {
     Space(sequence, membership::number())

@@ -6,11 +6,11 @@
 
 use super::forecast::{Forecast, Foreseen};
 use super::values;
-use crate::locks::key::Lock;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Query, Rows, Serial};
 use crate::pg::relation::Tuple;
 use crate::worker::locks::early;
+use pgr_core::locks::key::Lock;
 use std::collections::VecDeque;
 
 pub(super) struct Window {

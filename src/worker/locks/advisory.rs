@@ -1,11 +1,11 @@
 //! Advisory locks also guard things outside the database. So a session that may have lost one is
 //! ended, by a timer of its own, before the home gives the lock to another one.
 
-use crate::limits::ADVISORY_CHECK_INTERVAL;
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem};
 use crate::process::{databases, left};
-use crate::shmem::clock::since_boot;
+use pgr_core::limits::ADVISORY_CHECK_INTERVAL;
+use pgr_core::shmem::clock::since_boot;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The tenure of the session's advisory locks; 0 while it has none. A signal handler reads it.

@@ -1,22 +1,22 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
 use super::session::{Session, is_away, me, with};
-use crate::codec::Codec;
-use crate::ids::{Gid, MemberId};
-use crate::locks::ahead::{Ahead, Grant};
-use crate::locks::key::{Lock, Mode, Space};
-use crate::locks::request::{Acquire, Answer, Patience, Question};
-use crate::locks::survey::{Findings, Scope};
-use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
 use crate::process::wait::{Standing, Wait};
-use crate::shmem::imsg::message::{ToCoordinator, ToWorker};
-use crate::shmem::trips::Purpose;
 use crate::worker::errors::{busy, serialization, unavailable};
 use crate::worker::{abort_request, barrier, trips};
+use pgr_core::codec::Codec;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::locks::ahead::{Ahead, Grant};
+use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::request::{Acquire, Answer, Patience, Question};
+use pgr_core::locks::survey::{Findings, Scope};
+use pgr_core::locks::table::Released;
+use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
+use pgr_core::shmem::trips::Purpose;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

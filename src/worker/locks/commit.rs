@@ -4,17 +4,17 @@ use super::session::{Cover, check, me, takes_part, with};
 use super::{ask, early, objects, prepared, rows, turns};
 use crate::capture::prepare;
 use crate::capture::relation::described;
-use crate::locks::directory::Claim;
-use crate::locks::key::{COMMIT_GATE, Lock, Mode, Space};
-use crate::locks::request::Patience;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::channel::slot;
 use crate::process::membership;
 use crate::process::wait::{Standing, Topic, Wait};
-use crate::shmem::conflicts::Kind;
 use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
+use pgr_core::locks::directory::Claim;
+use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode, Space};
+use pgr_core::locks::request::Patience;
+use pgr_core::shmem::conflicts::Kind;
 use std::sync::atomic::Ordering;
 
 /// Takes the last locks before the multicast of a changeset with keys of these `relations`. For

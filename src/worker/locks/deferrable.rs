@@ -6,10 +6,10 @@
 //! keys wait for COMMIT, as far as there is room.
 
 use crate::capture::row_locks::DEFERRABLE;
-use crate::capture::savepoints::Savepoints;
-use crate::changeset::Key;
-use crate::ids::Gid;
-use crate::locks::key;
+use pgr_core::changeset::Key;
+use pgr_core::ids::Gid;
+use pgr_core::locks::key;
+use pgr_core::session::savepoints::Savepoints;
 use std::collections::BTreeMap;
 
 /// Further values get their keys at once.

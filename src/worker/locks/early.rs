@@ -1,4 +1,4 @@
-//! The locks and sequence values that a session has got ahead of their use (`src/locks/ahead.rs`).
+//! The locks and sequence values that a session has got ahead of their use (`src/core/locks/ahead.rs`).
 //!
 //! They rest on guesses. So the session gives back what it has not used before it waits for any
 //! lock, and when the statement ends that has asked first.
@@ -6,16 +6,16 @@
 use super::ask::{self, StatementCount};
 use super::session::{Asker, Session, begin, me, takes_part, with};
 use crate::capture::row_locks::Locks;
-use crate::ids::Gid;
-use crate::locks::ahead::{Ahead, EARLY_MAX, Grant};
-use crate::locks::key::{Lock, Space};
-use crate::locks::table::{Released, Table};
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{plan_rows, shmem, transaction};
 use crate::process::channel;
-use crate::process::phase::Phase;
 use crate::process::wait::Standing;
+use pgr_core::ids::Gid;
+use pgr_core::locks::ahead::{Ahead, EARLY_MAX, Grant};
+use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::table::{Released, Table};
+use pgr_core::session::phase::Phase;
 use std::collections::BTreeSet;
 
 thread_local! {

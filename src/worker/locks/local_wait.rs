@@ -2,14 +2,14 @@
 
 use super::session::TAKES_PART;
 use super::{ask, early};
-use crate::locks::key::Mode;
-use crate::locks::request::{Answer, Question};
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem, sys, victim};
 use crate::process::channel;
-use crate::process::phase::Phase;
-use crate::shmem::SlotNo;
-use crate::shmem::part::Part;
+use pgr_core::locks::key::Mode;
+use pgr_core::locks::request::{Answer, Question};
+use pgr_core::session::phase::Phase;
+use pgr_core::shmem::SlotNo;
+use pgr_core::shmem::part::Part;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A session's side of the locks that span the group (`src/locks`).
+//! A session's side of the locks that span the group (`src/core/locks`).
 //!
 //! The session takes the group's lock first, then waits until its member shows the GID of the
 //! grant, and then takes the lock of this server. In any other order it could block the helper that
@@ -19,11 +19,11 @@ pub mod turns;
 
 pub use advisory::end_if_lost;
 
-use crate::changeset::Key;
-use crate::locks::key::Lock;
-use crate::locks::table::Released;
 use crate::pg::group_locks::{self, with_table};
 use crate::process::channel::slot;
+use pgr_core::changeset::Key;
+use pgr_core::locks::key::Lock;
+use pgr_core::locks::table::Released;
 use session::{Session, TAKES_PART, Transaction, me, with};
 use std::sync::atomic::Ordering;
 

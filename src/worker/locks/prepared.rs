@@ -5,16 +5,16 @@
 //! verdict depends on these waits.
 
 use crate::capture::{prepare, role_names};
-use crate::changeset::LockMode;
-use crate::ids::Gid;
-use crate::locks::key::Lock;
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
 use crate::pg::{sys, two_phase};
 use crate::process::membership;
 use crate::worker::barrier;
-use crate::writeset::database::scoped_hash;
-use crate::writeset::hash::{KeyHash, What};
+use pgr_core::changeset::LockMode;
+use pgr_core::ids::Gid;
+use pgr_core::locks::key::Lock;
+use pgr_core::writeset::database::scoped_hash;
+use pgr_core::writeset::hash::{KeyHash, What};
 
 /// A key of this database that a session is going to use.
 #[derive(Clone, Copy)]

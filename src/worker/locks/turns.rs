@@ -9,11 +9,11 @@
 use super::session::{Turn, with};
 use crate::capture::prepare;
 use crate::capture::transaction::{self as captured, KeyUse};
-use crate::changeset::Key;
-use crate::locks::key::Lock;
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, shmem};
-use crate::writeset::key::KEY_CHECK_FROM_LOCK;
+use pgr_core::changeset::Key;
+use pgr_core::locks::key::Lock;
+use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 
 /// Called before the first index entries of the transaction in such a table, with the group's lock.
 pub(super) fn begin(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Result<()> {

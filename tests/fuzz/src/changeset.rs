@@ -1,24 +1,24 @@
 //! Changesets and their fragments. The first byte of an input says which of the two follows.
 
 use crate::allocation::at_most;
-use postgres_r::changeset::compress::Opened;
-use postgres_r::changeset::decode::Changeset;
-use postgres_r::changeset::encode::Builder;
-use postgres_r::changeset::entry::{
+use pgr_core::changeset::compress::Opened;
+use pgr_core::changeset::decode::Changeset;
+use pgr_core::changeset::encode::Builder;
+use pgr_core::changeset::entry::{
     Entry, IndexEntries, ReplOrigin, SequenceChange, TruncateOptions, Update,
 };
-use postgres_r::changeset::error::DecodeError;
-use postgres_r::changeset::fragment::{
+use pgr_core::changeset::error::DecodeError;
+use pgr_core::changeset::fragment::{
     self, COUNTED_BYTES, Counted, FRAGMENT_HEADER_BYTES, FragmentsOf,
 };
-use postgres_r::changeset::header::{FLAG_SCHEMA, Header};
-use postgres_r::changeset::outline::Outline;
-use postgres_r::changeset::schema::SchemaStep;
-use postgres_r::changeset::sink::Full;
-use postgres_r::changeset::{Key, LockMode};
-use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
-use postgres_r::row::tuple::{Bitmap, TupleBytes};
-use postgres_r::writeset::key::{KEY_LOCK_ONLY, KEY_RELATION, KEY_UNIQUE};
+use pgr_core::changeset::header::{FLAG_SCHEMA, Header};
+use pgr_core::changeset::outline::Outline;
+use pgr_core::changeset::schema::SchemaStep;
+use pgr_core::changeset::sink::Full;
+use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use pgr_core::row::tuple::{Bitmap, TupleBytes};
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_RELATION, KEY_UNIQUE};
 use std::ops::Range;
 
 const CHANGESET: u8 = 0;

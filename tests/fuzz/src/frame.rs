@@ -3,20 +3,20 @@
 
 use crate::allocation::at_most;
 use bytes::Bytes;
-use postgres_r::coordinator::cancel;
-use postgres_r::coordinator::message::{self, DigestPoint, Report};
-use postgres_r::gcs::Chunks;
-use postgres_r::gcs::egcs::codec::CodecError;
-use postgres_r::gcs::egcs::log::{Checkpoint, Entry, EntryKind, Seen};
-use postgres_r::gcs::egcs::members::{JoinReply, JoinRequest};
-use postgres_r::gcs::egcs::store;
-use postgres_r::gcs::egcs::wire::{Assembly, Change, Frame, decode_batch, encode_batch};
-use postgres_r::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
-use postgres_r::locks::ahead::{Ahead, Choice, Draw, Grant};
-use postgres_r::locks::directory::Order;
-use postgres_r::locks::frame as locks;
-use postgres_r::locks::key::{Lock, Mode, Space};
-use postgres_r::locks::survey::Findings;
+use pgr_core::coordinator::cancel;
+use pgr_core::coordinator::message::{self, DigestPoint, Report};
+use pgr_core::gcs::Chunks;
+use pgr_core::gcs::egcs::codec::CodecError;
+use pgr_core::gcs::egcs::log::{Checkpoint, Entry, EntryKind, Seen};
+use pgr_core::gcs::egcs::members::{JoinReply, JoinRequest};
+use pgr_core::gcs::egcs::store;
+use pgr_core::gcs::egcs::wire::{Assembly, Change, Frame, decode_batch, encode_batch};
+use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
+use pgr_core::locks::ahead::{Ahead, Choice, Draw, Grant};
+use pgr_core::locks::directory::Order;
+use pgr_core::locks::frame as locks;
+use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::survey::Findings;
 use raft::eraftpb::{Message, MessageType};
 
 /// First bytes of pieces.

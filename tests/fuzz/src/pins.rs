@@ -2,8 +2,8 @@
 //! which of the two follows.
 
 use crate::allocation::at_most;
-use postgres_r::certifier::pins::{Pins, Step};
-use postgres_r::codec::Codec;
+use pgr_core::certifier::pins::{Pins, Step};
+use pgr_core::codec::Codec;
 use std::fmt::Debug;
 
 const STEP: u8 = 0;

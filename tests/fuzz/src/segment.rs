@@ -2,15 +2,15 @@
 
 use crate::allocation::at_most;
 use bytes::Bytes;
-use postgres_r::gcs::egcs::disk::Disk;
-use postgres_r::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Record};
-use postgres_r::gcs::egcs::mem_disk::MemDisk;
-use postgres_r::gcs::egcs::recover::{self, LogError, Recovered};
-use postgres_r::gcs::egcs::segment::{
+use pgr_core::gcs::egcs::disk::Disk;
+use pgr_core::gcs::egcs::log::{Checkpoint, Entry, EntryKind, HardState, Record};
+use pgr_core::gcs::egcs::mem_disk::MemDisk;
+use pgr_core::gcs::egcs::recover::{self, LogError, Recovered};
+use pgr_core::gcs::egcs::segment::{
     self, End, Found, HEADER_BYTES, Header, RECORD_HEADER_BYTES, Salt,
 };
-use postgres_r::gcs::egcs::writer::Writer;
-use postgres_r::ids::{Gid, GroupId, MemberId};
+use pgr_core::gcs::egcs::writer::Writer;
+use pgr_core::ids::{Gid, GroupId, MemberId};
 use std::ops::Range;
 
 const GROUP: GroupId = GroupId(77);

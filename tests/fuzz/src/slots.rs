@@ -2,9 +2,9 @@
 //! byte of an input says which of the two follows.
 
 use crate::pins::decoded;
-use postgres_r::codec::Codec;
-use postgres_r::failover::registry::{self, Hold, NO_TWO_PHASE, Request, Slot};
-use postgres_r::ids::{Gid, MemberId};
+use pgr_core::codec::Codec;
+use pgr_core::failover::registry::{self, Hold, NO_TWO_PHASE, Request, Slot};
+use pgr_core::ids::{Gid, MemberId};
 
 const REQUESTS: u8 = 0;
 const SLOT: u8 = 1;

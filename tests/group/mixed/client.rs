@@ -1,13 +1,13 @@
 //! What the clients do, and what each of them checks at once.
 
-use crate::storms::rng::Rng;
-use crate::support::{PATIENCE, TestGroup};
+use local_group::server::wait_for;
 use postgres::{Client, Config, Error, NoTls};
-use postgres_r::local_group::server::wait_for;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use support::rng::Rng;
+use support::{PATIENCE, TestGroup};
 
 /// Between two steps of a client, so that the load leaves the machine to the members.
 const THINK_TIME: Duration = Duration::from_millis(100);

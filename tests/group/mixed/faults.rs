@@ -1,10 +1,10 @@
 //! The faults, one at a time. None ends the coordinator of member 1, so that a leak would show.
 
-use crate::storms::rng::Rng;
-use crate::support::{PATIENCE, TestGroup, await_state};
+use local_group::server::{StopMode, wait_for};
+use local_group::{Server, network};
 use nix::sys::signal::Signal;
-use postgres_r::local_group::server::{StopMode, wait_for};
-use postgres_r::local_group::{Server, network};
+use support::rng::Rng;
+use support::{PATIENCE, TestGroup, await_state};
 
 /// Waits until the clients of these members have committed more.
 type GoesOn<'a> = &'a dyn Fn(&[usize]);

@@ -2,8 +2,8 @@
 
 use super::failover_slots::text;
 use super::{TABLE, Waiting, connect, fails, number, run, session, whole};
-use crate::support::{PATIENCE, group_with, one_database};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
+use support::{PATIENCE, group_with, one_database};
 
 const MINE: &str = "SET application_name = 'mine'";
 const COUNT: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mine'";

@@ -1,10 +1,10 @@
 //! Advisory locks.
 
 use super::{TABLE, Waiting, code, number, run, session, three};
-use crate::support::PATIENCE;
+use local_group::network;
+use local_group::server::wait_for;
 use postgres::Client;
-use postgres_r::local_group::network;
-use postgres_r::local_group::server::wait_for;
+use support::PATIENCE;
 
 fn tries(client: &mut Client, function: &str) -> bool {
     number(client, &format!("SELECT pg_try_advisory_{function}::int4")) == 1

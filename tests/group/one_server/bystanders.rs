@@ -5,7 +5,7 @@ use super::{
     stop_at, three, watcher, whole,
 };
 use crate::held::await_waiting;
-use crate::support::{PATIENCE, TestGroup};
+use support::{PATIENCE, TestGroup};
 
 /// Has `second` wait on member 3 for `first` on member 2, and expects its SQLSTATE.
 fn waits(group: &TestGroup, first: &str, second: &str, wanted: &str) {

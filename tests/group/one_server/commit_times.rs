@@ -1,11 +1,10 @@
 //! A commit has one time on all members, and a restore gives the same rows from each.
 
 use super::{number, on_each, run, text, whole};
-use crate::archive::{self, await_archived, base_backup, restored_value};
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::{StopMode, wait_for};
-use std::path::Path;
+use local_group::server::{StopMode, wait_for};
 use std::process::Command;
+use support::archive::{self, await_archived, base_backup, restored_value};
+use support::{PATIENCE, TestGroup};
 
 const ITEMS: &str = "CREATE TABLE items (id int4 PRIMARY KEY)";
 const COUNT: &str = "SELECT count(*) FROM items";
@@ -124,7 +123,7 @@ fn start_ahead(group: &TestGroup, member: usize, others: i64) {
         group.member(member).expect("member"),
         group.dir.join("clock.so"),
     );
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/group/one_server/clock.c");
+    let source = support::checkout().join("tests/group/one_server/clock.c");
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
     assert!(

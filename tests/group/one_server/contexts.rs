@@ -1,9 +1,9 @@
 //! Work that other members do for a session has that session's settings, and no role of a database.
 
 use super::{await_any, code, on_each, run, session, text, three};
-use crate::support::{TestGroup, bin_dir};
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
 use std::process::Command;
+use support::{TestGroup, bin_dir};
 
 /// `seen` gives an index what its builder's settings are. `fussy` fails on the member with the port
 /// in `test.port`, unless that is 0.

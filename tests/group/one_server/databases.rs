@@ -1,8 +1,8 @@
 //! Statements about databases, and work in several of them.
 
 use super::{code, connect, crash, everywhere, fails, number, run, session, stop_at, whole};
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, v int4); INSERT INTO t (v) VALUES (1)";
 

@@ -4,9 +4,9 @@
 use super::{connect, crash, fails, number, run, stop_at, text, whole};
 use crate::accepting::other_server;
 use crate::pgr_command::pgr;
-use crate::support::{TestGroup, await_state, group_with, one_database, options};
-use postgres_r::local_group::group::Beginning;
-use postgres_r::local_group::server::StopMode;
+use local_group::group::Beginning;
+use local_group::server::StopMode;
+use support::{TestGroup, await_state, group_with, one_database, options};
 
 const TABLE: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES;";
 const REPLICATED: &str =

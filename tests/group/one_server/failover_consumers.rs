@@ -2,13 +2,13 @@
 
 use super::failover_slots::{CREATE, LOGICAL, await_shown, shown, text};
 use super::{crash, fails, number, run, session, whole};
-use crate::stock::{Stock, stock};
-use crate::support::{PATIENCE, Stop, TestGroup};
+use local_group::server::{Server, StopMode, wait_for};
 use nix::sys::signal::Signal;
 use postgres::Client;
-use postgres_r::local_group::server::{Server, StopMode, wait_for};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use support::stock::{Stock, stock};
+use support::{PATIENCE, Stop, TestGroup};
 
 /// Rows without a key show a change that came twice.
 const TABLES: &str = "CREATE TABLE events (id int8, text text); CREATE TABLE later (id int8);";

@@ -1,9 +1,9 @@
 //! The life of logical slots that all members have, and their SQL functions.
 
 use super::{code, connect, crash, fails, log_in, number, on_each, run, session, stop_at, whole};
-use crate::support::{PATIENCE, TestGroup, group_with, one_database};
+use local_group::server::{StopMode, wait_for};
 use postgres::Client;
-use postgres_r::local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup, group_with, one_database};
 
 pub(super) const LOGICAL: &str = "wal_level = logical\nwal_writer_delay = 10ms\n";
 const INIT: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY)";

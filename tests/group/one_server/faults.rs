@@ -1,14 +1,14 @@
 //! Histories while members are killed, paused and cut off.
 
 use super::{TABLE, code, number, three};
-use crate::support::{PATIENCE, Stop, TestGroup, scale};
+use local_group::network;
+use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use postgres::{Client, Error};
-use postgres_r::local_group::network;
-use postgres_r::local_group::server::wait_for;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI64};
+use support::{PATIENCE, Stop, TestGroup, scale};
 
 thread_local! {
     /// Whether the session of this thread was warned of old data.

@@ -1,9 +1,9 @@
 //! Writes to foreign tables.
 
 use super::{code, fails, number, run, session};
-use crate::stock::{Stock, stock};
-use crate::support::{PATIENCE, TestGroup, group_with, local_locks, options};
-use postgres_r::local_group::UpOptions;
+use local_group::UpOptions;
+use support::stock::{Stock, stock};
+use support::{PATIENCE, TestGroup, group_with, local_locks, options};
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
     let group = group_with(

@@ -1,11 +1,11 @@
 //! Transaction ids and `xmin` mean the same on all members.
 
 use super::{TABLE, await_any, crash, fails, number, run, session, text, whole};
-use crate::support::{PATIENCE, TestGroup};
+use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
 use postgres::Client;
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::collections::BTreeSet;
+use support::{PATIENCE, TestGroup};
 
 const VERSIONS: &str = "SELECT string_agg(id || ':' || xmin, ' ' ORDER BY id) FROM t";
 const SNAPSHOT: &str = "pg_current_snapshot()";
@@ -17,9 +17,7 @@ fn shared(name: &str, configuration: &str) -> TestGroup {
 
 /// The value of a query, which all running members must give alike.
 fn alike(group: &TestGroup, sql: &str) -> String {
-    let of = |server: &postgres_r::local_group::server::Server| {
-        text(&mut group.client(server.number), sql)
-    };
+    let of = |server: &local_group::server::Server| text(&mut group.client(server.number), sql);
     let values = BTreeSet::from_iter(group.running().map(of));
     assert_eq!(values.len(), 1, "{sql}: {values:?}");
     values.into_iter().next().expect("one")

@@ -3,10 +3,10 @@
 
 use super::trips::{AWAY, trips, with_home};
 use super::{TABLE, Waiting, await_any, code, fails, number, run, session, text};
-use crate::stock::stock;
 use postgres::{Client, NoTls, SimpleQueryMessage};
 use std::io::Write;
 use std::sync::{Arc, Mutex};
+use support::stock::stock;
 
 /// The rows, notices and errors of statements, each sent by itself in one new session.
 fn transcript(url: &str, statements: &[&str]) -> (Vec<String>, Client) {

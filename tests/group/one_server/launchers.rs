@@ -1,18 +1,18 @@
 //! A scheduler that its launcher starts only once runs on one member, and moves only if it must.
 
 use super::{await_any, connect, crash, number, run, whole};
-use crate::support::{PATIENCE, TestGroup, bin_dir};
+use local_group::server::{Server, StopMode, wait_for};
 use postgres::Client;
-use postgres_r::local_group::server::{Server, StopMode, wait_for};
 use std::path::Path;
 use std::process::Command;
+use support::{PATIENCE, TestGroup, bin_dir};
 
 const NEWEST: &str = "SELECT coalesce((SELECT port FROM runs ORDER BY nth DESC LIMIT 1), 0)";
 
 /// Builds `launcher.c` as the extension `jobs` in a folder. Returns the lines that load it.
 fn install(folder: &Path) -> String {
     let library = folder.join("jobs").display().to_string();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/group/one_server/launcher.c");
+    let source = support::checkout().join("tests/group/one_server/launcher.c");
     let mut config = Command::new(bin_dir().join("pg_config"));
     let headers = config.arg("--includedir-server").output();
     let headers = String::from_utf8(headers.expect("pg_config").stdout).expect("a path");

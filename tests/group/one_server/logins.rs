@@ -2,8 +2,8 @@
 //! the sessions of all members.
 
 use super::{TABLE, await_any, code, crash, go_on, log_in, run, shop, stop_at, text, watcher};
-use crate::support::PATIENCE;
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
+use support::PATIENCE;
 
 const APPLY: &str = "replication-apply";
 const WAITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE state = 'starting' AND wait_event = 'ReplicationConsistency'";

@@ -5,8 +5,8 @@ use super::{
     three, watcher,
 };
 use crate::held::await_waiting;
-use crate::support::TestGroup;
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
+use support::TestGroup;
 
 const FILE: &str = "SELECT pg_relation_filenode('t_pkey')";
 const VISIBLE: &str = "SELECT relallvisible FROM pg_class WHERE oid = 't'::regclass";

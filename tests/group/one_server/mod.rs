@@ -44,10 +44,10 @@ mod whole_server;
 mod without_begin;
 mod xids;
 
-use crate::support::{PATIENCE, TestGroup, group_with, options};
+use local_group::server::wait_for;
 use postgres::{Client, Error};
-use postgres_r::local_group::server::wait_for;
 use std::thread::JoinHandle;
+use support::{PATIENCE, TestGroup, group_with, options};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int8 NOT NULL DEFAULT 0);
     INSERT INTO t SELECT generate_series(1, 10);";

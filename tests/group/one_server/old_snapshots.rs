@@ -1,8 +1,8 @@
 //! What an older snapshot sees after a statement that is not MVCC-safe.
 
 use super::{crash, on_each, run, session, text, whole};
-use crate::stock::stock;
 use postgres::Client;
+use support::stock::stock;
 
 const OBJECTS: &str = "CREATE TABLE t (id int4 PRIMARY KEY, pad text); INSERT INTO t SELECT generate_series(1, 10);
     CREATE MATERIALIZED VIEW m AS TABLE t; CREATE UNIQUE INDEX ON m (id);

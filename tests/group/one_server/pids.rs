@@ -2,7 +2,7 @@
 
 use super::{TABLE, Waiting, code, fails, log_in, number, on_each, run, session, text, three};
 use crate::processes::process_of;
-use crate::support::{group_with, one_database, options};
+use support::{group_with, one_database, options};
 
 const OWN: &str = "SELECT pg_backend_pid()";
 

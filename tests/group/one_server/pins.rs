@@ -3,7 +3,7 @@
 use super::{
     Waiting, await_any, connect, crash, fails, go_on, number, prepare, run, shop, stop_at,
 };
-use crate::support::TestGroup;
+use support::TestGroup;
 
 const ROOM: &str = "max_prepared_transactions = 4\n";
 

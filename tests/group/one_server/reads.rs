@@ -1,9 +1,9 @@
 //! Fresh reads.
 
 use super::{TABLE, Waiting, number, run, session, three};
-use crate::support::PATIENCE;
 use nix::sys::signal::Signal;
 use postgres::fallible_iterator::FallibleIterator;
+use support::PATIENCE;
 
 #[test]
 fn a_statement_sees_what_was_acknowledged_on_another_member() {

@@ -1,10 +1,10 @@
 //! A statement about a database that one member can't carry out fails alone, and changes nothing.
 
 use super::{TABLE, await_any, code, connect, fails, log_in, number, run, shop, watcher};
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use support::{PATIENCE, TestGroup};
 
 /// A file system of member 3 with the tablespace `small`. Other members have much room there.
 struct Small(PathBuf);

@@ -2,9 +2,9 @@
 
 use super::shop;
 use crate::pgr_command::pgr;
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::wait_for;
-use postgres_r::local_group::verify::verify;
+use local_group::server::wait_for;
+use local_group::verify::verify;
+use support::{PATIENCE, TestGroup};
 
 /// `f` tries to become the session's user. Another function hides one of the system.
 const OBJECTS: &str = r"CREATE ROLE dev; CREATE ROLE auditor LOGIN IN ROLE pg_read_all_data, pg_monitor;

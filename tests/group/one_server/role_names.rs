@@ -2,7 +2,7 @@
 
 use super::{TABLE, Waiting, code, connect, fails, log_in, number, run, shop, text};
 use crate::accepting::other_server;
-use crate::support::{group_with, one_database};
+use support::{group_with, one_database};
 
 /// Statements that name the role `clerk`, and queries for the role that they have meant.
 const USES: [(&str, &str); 7] = [

@@ -1,7 +1,7 @@
 //! Rows and keys.
 
 use super::{TABLE, Waiting, code, everywhere, fails, number, run, session, text, three};
-use crate::support::{group_with, options};
+use support::{group_with, options};
 
 const FAMILY: &str = "CREATE TABLE parent (id int4 PRIMARY KEY, name text UNIQUE, v int4);
     CREATE TABLE child (id int4 PRIMARY KEY, parent int4 REFERENCES parent);

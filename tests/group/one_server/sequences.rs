@@ -1,8 +1,8 @@
 //! Sequences.
 
 use super::{number, run, session, text, three};
-use crate::support::PATIENCE;
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
+use support::PATIENCE;
 
 const NEXT: &str = "SELECT nextval('s')";
 

@@ -1,8 +1,8 @@
 //! SERIALIZABLE transactions fail only for each other, and not for ever.
 
 use super::{TABLE, Waiting, code, fails, number, run, session, three, whole};
-use crate::support::group_with_local_locks;
-use postgres_r::limits::LOSSES_BEFORE_LOCKS;
+use pgr_core::limits::LOSSES_BEFORE_LOCKS;
+use support::group_with_local_locks;
 
 const LOG: &str = "CREATE TABLE log (v int8)";
 const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";

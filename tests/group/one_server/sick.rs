@@ -2,8 +2,8 @@
 
 use super::{TABLE, await_any, fails, number, run, session, three, watcher};
 use crate::held::Held;
-use crate::support::await_state;
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
+use support::await_state;
 
 const OTHER_LEADS: &str =
     "SELECT count(*) FROM pg_stat_replication_health WHERE is_leader AND member_id <> 1";

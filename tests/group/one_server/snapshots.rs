@@ -5,14 +5,14 @@ mod balancer;
 
 use super::failover_slots::LOGICAL;
 use super::{TABLE, code, crash, fails, number, run, session, shop, text, three, watcher, whole};
-use crate::support::{PATIENCE, Stop, TestGroup, await_state};
 use balancer::Balancer;
+use local_group::server::wait_for;
+use pgr_core::limits::EXPORTS_MAX;
 use postgres::{Client, Error};
-use postgres_r::limits::EXPORTS_MAX;
-use postgres_r::local_group::server::wait_for;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
+use support::{PATIENCE, Stop, TestGroup, await_state};
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ";
 const SUM: &str = "SELECT sum(v) FROM t";

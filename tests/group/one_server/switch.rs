@@ -1,8 +1,8 @@
 //! A group begins or ceases to lock across members while it runs.
 
 use super::{TABLE, Waiting, code, everywhere, number, run, session};
-use crate::support::{Stop, group_with, options};
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::{Stop, group_with, options};
 
 const INCREMENT: &str = "UPDATE t SET v = v + 1 WHERE id = 1";
 

@@ -55,7 +55,7 @@ fn writers_do_not_fail_beside_migrations() {
     let done = std::sync::atomic::AtomicBool::new(false);
     let counts = everywhere(&group, 2, |session, client| {
         if session == 0 {
-            let _stop = crate::support::Stop(&done);
+            let _stop = support::Stop(&done);
             for sql in [
                 "CREATE UNIQUE INDEX CONCURRENTLY one ON t (v)",
                 "DROP INDEX CONCURRENTLY one",

@@ -2,9 +2,9 @@
 
 use super::{assert_bystanders_go_on, await_any, code, connect, crash, go_on, number, run};
 use super::{session, stop_at, watcher, whole};
-use crate::support::TestGroup;
 use postgres::Error;
 use std::path::PathBuf;
+use support::TestGroup;
 
 const POINT: &str = "replication-template-copy";
 const OID: u32 = 70_000;

@@ -4,11 +4,11 @@ use super::{
     TABLE, Waiting, await_any, connect, fails, log_in, number, on_each, run, session, text, three,
     whole,
 };
-use crate::support::{PATIENCE, bin_dir};
+use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::process::{Command, Stdio};
+use support::{PATIENCE, bin_dir};
 
 #[test]
 fn sessions_of_other_members_are_watched_and_ended_as_local_ones() {

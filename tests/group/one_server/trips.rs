@@ -1,10 +1,10 @@
 //! A statement takes one round trip for all its locks, and behaves as if it took them one by one.
 
 use super::{TABLE, Waiting, fails, number, run, session, text, three};
-use crate::support::{PATIENCE, TestGroup};
+use local_group::server::wait_for;
 use postgres::Client;
-use postgres_r::local_group::server::wait_for;
 use std::io::Write;
+use support::{PATIENCE, TestGroup};
 
 const SHOP: &str = "
     CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE, seen int4 DEFAULT 0);

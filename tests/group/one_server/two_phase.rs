@@ -1,10 +1,10 @@
 //! Two-phase commit.
 
 use super::{code, connect, crash, fails, number, run, session, stop_at, whole};
-use crate::support::{PATIENCE, TestGroup};
+use local_group::server::{StopMode, wait_for};
 use postgres::Client;
-use postgres_r::local_group::server::{StopMode, wait_for};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use support::{PATIENCE, TestGroup};
 
 const ROOM: &str = "max_prepared_transactions = 10\n";
 const INIT: &str = "CREATE EXTENSION injection_points; CREATE ROLE other;
@@ -197,7 +197,7 @@ fn transfer(member: &mut Client, stock: &mut Client, name: &str, account: u32) -
 #[test]
 fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
     let group = whole("2pc-transfers", 3, ROOM, INIT);
-    let bank = crate::stock::stock(
+    let bank = support::stock::stock(
         &group,
         ROOM,
         "CREATE TABLE t AS SELECT id, 0 v FROM generate_series(1, 10) id",

@@ -1,8 +1,8 @@
 //! How a group comes to replicate the whole server, and what else that brings.
 
 use super::{connect, crash, fails, number, run, session, whole};
-use crate::support::{PATIENCE, TestGroup, filled_first, group_with, one_database};
-use postgres_r::local_group::server::{StopMode, wait_for};
+use local_group::server::{StopMode, wait_for};
+use support::{PATIENCE, TestGroup, filled_first, group_with, one_database};
 
 const REPLICATED: &str = "SELECT count(*) FROM pg_stat_replication_databases";
 

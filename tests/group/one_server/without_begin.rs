@@ -3,9 +3,9 @@
 use super::trips::{AWAY, with_home};
 use super::{TABLE, Waiting, assert_bystanders_go_on, await_any, code, everywhere, fails};
 use super::{go_on, number, run, session, text, three};
-use crate::support::TestGroup;
 use postgres::NoTls;
 use std::sync::{Arc, Mutex};
+use support::TestGroup;
 
 const FUNCTIONS: &str = "CREATE SEQUENCE s;
     CREATE TABLE log (id int4 PRIMARY KEY);

@@ -1,8 +1,8 @@
 //! A session that relies on transaction ids is told that members don't share them.
 
 use super::{TABLE, run, three};
-use crate::support::TestGroup;
 use std::sync::mpsc;
+use support::TestGroup;
 
 const TABLES: &str = "CREATE TABLE outbox (id serial, tx xid8 DEFAULT pg_current_xact_id());
     CREATE VIEW versioned AS SELECT id, xmin AS version FROM t;

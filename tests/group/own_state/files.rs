@@ -1,7 +1,7 @@
 //! Files, their XID horizons, and their locks.
 
 use super::{assert_sound, group, run, values};
-use postgres_r::local_group::server::StopMode;
+use local_group::server::StopMode;
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v varchar(9), w text); CREATE INDEX t_v ON t (v);
     INSERT INTO t SELECT i, i FROM generate_series(1, 50) i;";
@@ -53,10 +53,7 @@ fn a_moved_file_keeps_its_horizons_and_all_its_entries() {
     let error = mover
         .batch_execute("SELECT; COMMIT")
         .expect_err("the helper needs the index");
-    assert!(
-        crate::support::is_serialization_failure(&error),
-        "{error:?}"
-    );
+    assert!(support::is_serialization_failure(&error), "{error:?}");
     assert_sound(&group);
 }
 

@@ -2,7 +2,7 @@
 
 use super::{assert_refused, assert_sound, group, values};
 use crate::libraries::compile;
-use crate::support::TestGroup;
+use support::TestGroup;
 
 /// Compiles `functions.c`, and creates its functions.
 fn install(group: &TestGroup) {

@@ -1,8 +1,8 @@
 //! The copies of indexes that a cancelled REINDEX CONCURRENTLY leaves on its member.
 
 use super::{assert_refused, assert_sound, group, run, value, values};
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
+use support::{PATIENCE, TestGroup};
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1');
     CREATE OR REPLACE FUNCTION f(int4) RETURNS int4 IMMUTABLE RETURN $1;

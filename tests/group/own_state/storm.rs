@@ -1,9 +1,9 @@
 //! Writers, schema changes and maintenance meet on one table, from all members at once.
 
 use super::{assert_sound, group, values};
-use crate::support::{TestGroup, scale};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use support::{TestGroup, scale};
 
 const STATEMENTS: &[&str] = &[
     "ALTER TABLE t ALTER v TYPE int8 USING v::int8",

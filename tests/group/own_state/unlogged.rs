@@ -1,9 +1,9 @@
 //! Rows of unlogged tables, and values of unlogged sequences.
 
 use super::{assert_refused, assert_sound, group, run, value, values};
-use crate::support::is_serialization_failure;
+use local_group::server::StopMode;
 use postgres::error::SqlState;
-use postgres_r::local_group::server::StopMode;
+use support::is_serialization_failure;
 
 const HAS_ROWS: &str = "another member has rows";
 const COUNT: &str = "SELECT count(*) FROM t";

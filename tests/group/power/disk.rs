@@ -1,7 +1,7 @@
 //! A disk with a volatile cache: ext4 on a loop device, whose file a thread serves by FUSE (see
 //! `linux/fuse.h`).
 
-use postgres_r::local_group::server::wait_for;
+use local_group::server::wait_for;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -191,7 +191,7 @@ impl Disk {
             let devices = run(Command::new("losetup").arg("-j").arg(&self.image));
             devices.is_empty().then_some(())
         };
-        wait_for(crate::support::PATIENCE, is_gone).expect("nobody uses the disk");
+        wait_for(support::PATIENCE, is_gone).expect("nobody uses the disk");
         self.medium.lock().expect("a disk").has_power = true;
         self.mount();
     }

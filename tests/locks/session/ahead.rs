@@ -2,14 +2,14 @@
 
 use super::{Context, SEQUENCE, Session, State, bar, choose};
 use crate::world::Plant;
-use postgres_r::ids::Gid;
-use postgres_r::locks::ahead::{Ahead, Choice, Draw, SerialKey};
-use postgres_r::locks::frame::Ticket;
-use postgres_r::locks::key::{Lock, Space};
-use postgres_r::locks::request::Question;
-use postgres_r::locks::server::Server;
-use postgres_r::locks::table::Released;
-use postgres_r::writeset::hash::{KeyHash, What};
+use pgr_core::ids::Gid;
+use pgr_core::locks::ahead::{Ahead, Choice, Draw, SerialKey};
+use pgr_core::locks::frame::Ticket;
+use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::request::Question;
+use pgr_core::locks::server::Server;
+use pgr_core::locks::table::Released;
+use pgr_core::writeset::hash::{KeyHash, What};
 
 const SERIAL: SerialKey = SerialKey {
     space: Space(20, 0),

@@ -6,8 +6,6 @@ mod serialization;
 mod statement;
 
 use crate::away::{self, Writes};
-use crate::rng::Rng;
-use crate::support::{self, TestGroup};
 use crate::{COMMAND, HOME, Tap, number};
 use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
@@ -16,6 +14,8 @@ use sequence::Taken;
 use statement::Work;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use support::rng::Rng;
+use support::{self, TestGroup};
 
 /// Transactions of a seed, if LENGTH does not say.
 const LENGTH: u64 = 1200;

@@ -1,8 +1,8 @@
 //! Random tables.
 
 use super::sequence::Sequence;
-use crate::rng::Rng;
 use std::fmt::Write as _;
+use support::rng::Rng;
 
 /// What a column can hold, and expressions for it; few values, so that keys meet.
 const TYPES: &[(&str, &[&str])] = &[

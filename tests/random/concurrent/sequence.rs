@@ -1,7 +1,7 @@
 //! Random sequences, of their own and of columns.
 
-use crate::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use support::rng::Rng;
 
 /// A sequence.
 pub struct Sequence {

@@ -1,7 +1,7 @@
 //! When READ COMMITTED may fail with 40001.
 
-use crate::support::TestGroup;
 use postgres::error::DbError;
+use support::TestGroup;
 
 /// What one server says, too, if a row that it has waited for has left its partition.
 const MOVED: &str = "was already moved to another partition due to concurrent update";

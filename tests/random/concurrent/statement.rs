@@ -1,7 +1,7 @@
 //! Random transactions.
 
 use super::schema::{Schema, Table};
-use crate::rng::Rng;
+use support::rng::Rng;
 
 /// Ids are below.
 const IDS: u64 = 30;

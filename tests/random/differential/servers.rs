@@ -3,14 +3,14 @@
 
 use crate::members::session::Session;
 use crate::members::{accept, checks, past};
-use crate::support::{self, PATIENCE, TestGroup};
 use crate::{HOME, away};
-use postgres_r::local_group::group::Beginning;
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{LocalGroup, Result, Server, UpOptions};
+use local_group::group::Beginning;
+use local_group::server::StopMode;
+use local_group::{LocalGroup, Result, Server, UpOptions};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
+use support::{self, PATIENCE, TestGroup};
 
 pub const DATABASE: &str = "app";
 pub const MEMBERS: usize = 3;
@@ -87,7 +87,7 @@ impl Servers {
         let options = options(1);
         let dir = std::env::temp_dir().join(format!("pgr-test-reference-{}", std::process::id()));
         let mut folder = TestGroup::of(Some(must(LocalGroup::create(&dir, &options))));
-        let account = must(postgres_r::local_group::Account::for_dir(&dir));
+        let account = must(local_group::Account::for_dir(&dir));
         let copied = folder.dir.join("pgsql/bin");
         let server = Server {
             number: 0,

@@ -3,11 +3,11 @@
 
 use super::servers::Servers;
 use crate::members::{Fault, checks};
-use crate::support::PATIENCE;
 use std::fs::File;
 use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
+use support::PATIENCE;
 
 /// Watches until the sender of `progress` is gone. On a fault it stops the members, which makes the
 /// run fail.

@@ -2,12 +2,12 @@
 
 use crate::members::Checked;
 use bytes::{BufMut, BytesMut};
+use local_group::Server;
 use postgres::fallible_iterator::FallibleIterator;
 use postgres::types::Type;
 use postgres_protocol::IsNull;
 use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Message};
 use postgres_protocol::message::frontend;
-use postgres_r::local_group::Server;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use super::grammar::Grammar;
 use super::script::{MEMBERS, Role, Script, Step, Stop};
-use crate::rng::Rng;
+use support::rng::Rng;
 
 /// A script has few of these. Its watchers then meet each other, and many of its statements are
 /// plain enough for the server to guess their locks.

@@ -1,9 +1,9 @@
 //! Expands the rules in `grammar/`. `README.md` has their syntax.
 
 use crate::members::template;
-use crate::rng::Rng;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use support::rng::Rng;
 
 const FILES: [&str; 5] = [
     include_str!("grammar/expressions.sql"),

@@ -5,12 +5,12 @@ use super::site::Site;
 use super::stage::{self, Record};
 use super::{accepted, difference};
 use crate::members::{Checked, Fault, checks};
-use crate::stock::{Stock, stock};
-use crate::support::{self, TestGroup};
 use crate::{comment, outage, scripts};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::time::Instant;
+use support::stock::{Stock, stock};
+use support::{self, TestGroup};
 
 /// Without statistics, all servers choose the same plans.
 const CONFIGURATION: &str =

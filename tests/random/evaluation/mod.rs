@@ -13,13 +13,13 @@ mod site;
 mod stage;
 
 use crate::members::Checked;
-use crate::rng::Rng;
-use crate::{COMMAND, Tap, comment, number, show, support};
+use crate::{COMMAND, Tap, comment, number, show};
 use client::Reply;
 use judge::Judge;
 use script::Script;
 use stage::{Record, Status};
 use std::time::{Duration, Instant};
+use support::rng::Rng;
 
 /// The defaults of the variables with these names.
 const SEEDS: u64 = 240;

@@ -5,7 +5,7 @@ use super::gate::Gate;
 use super::script::{AWAY, HOME, Role, Script};
 use crate::members::Checked;
 use crate::overlap::waits::{self, Waits};
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::path::{Path, PathBuf};
 
 const SEARCH_PATH: (&str, &str) = ("search_path", "script, harness");

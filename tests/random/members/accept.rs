@@ -1,7 +1,7 @@
 //! A member that comes by ACCEPT REPLICATION, so that its database and roles have other OIDs.
 
-use crate::support::{PATIENCE, TestGroup};
-use postgres_r::local_group::{Result, Server};
+use local_group::{Result, Server};
+use support::{PATIENCE, TestGroup};
 
 /// Adds such a member, with these lines in its configuration. The server creates these roles for
 /// itself first, so they have other OIDs than in the group.

@@ -2,9 +2,9 @@
 
 use super::Checked;
 use super::session::Session;
-use crate::support::{PATIENCE, await_state};
-use postgres_r::local_group::{LocalGroup, Server, status, verify};
+use local_group::{LocalGroup, Server, status, verify};
 use std::collections::BTreeSet;
+use support::{PATIENCE, await_state};
 
 /// No member's log may have a line with one of these.
 const ALARMS: [&str; 9] = [

@@ -3,9 +3,9 @@
 use super::Checked;
 use super::session::Session;
 use super::template::SEPARATOR;
-use crate::support::PATIENCE;
-use postgres_r::local_group::server::StopMode;
-use postgres_r::local_group::{Server, status};
+use local_group::server::StopMode;
+use local_group::{Server, status};
+use support::PATIENCE;
 
 pub const TEMPLATES: &str = include_str!("past.sql");
 

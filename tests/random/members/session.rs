@@ -1,8 +1,8 @@
 //! A session that runs the statements of scripts, and their backslash commands.
 
 use super::Checked;
+use local_group::Server;
 use postgres::{Client, NoTls, SimpleQueryMessage};
-use postgres_r::local_group::Server;
 use std::fmt;
 
 /// The SQLSTATE of a connection that was lost without a message.

@@ -2,8 +2,8 @@
 //! syntax.
 
 use super::session::Session;
-use crate::rng::Rng;
 use std::collections::{BTreeMap, VecDeque};
+use support::rng::Rng;
 
 /// Separates the statements of a template, and of a line of a script.
 pub const SEPARATOR: &str = " ;; ";

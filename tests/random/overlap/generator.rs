@@ -5,9 +5,9 @@ use super::site::{DATABASES, MEMBERS};
 use crate::away;
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler, SEPARATOR};
-use crate::rng::Rng;
-use postgres_r::local_group::Server;
+use local_group::Server;
 use std::collections::VecDeque;
+use support::rng::Rng;
 
 type Templates = Vec<(usize, String)>;
 

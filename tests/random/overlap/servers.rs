@@ -7,8 +7,8 @@ use super::site::{DATABASES, MEMBERS, Site};
 use crate::HOME;
 use crate::away::{self, Writes};
 use crate::members::{Checked, checks};
-use crate::stock::{Stock, stock};
-use crate::support::{self, TestGroup};
+use support::stock::{Stock, stock};
+use support::{self, TestGroup};
 
 /// Autovacuum would take locks that no script decides. VACUUM would try for seconds to truncate a
 /// table that is in use, and show no blocker meanwhile.

@@ -4,11 +4,11 @@ use super::script::{Place, Script};
 use super::waits::{self, Waits};
 use crate::background::{Answer, Session};
 use crate::members::Checked;
-use crate::support::{self, PATIENCE};
 use crate::{away, trips};
-use postgres_r::local_group::Server;
-use postgres_r::local_group::server::wait_for;
+use local_group::Server;
+use local_group::server::wait_for;
 use std::collections::BTreeMap;
+use support::{self, PATIENCE};
 
 pub const MEMBERS: usize = 3;
 pub const DATABASES: [&str; 2] = ["app", "postgres"];

@@ -37,7 +37,7 @@ impl Pace {
     /// deadlock.
     pub const CAREFUL: Pace = Pace {
         unexpected: Duration::from_secs(12),
-        hang: crate::support::PATIENCE,
+        hang: support::PATIENCE,
     };
 }
 

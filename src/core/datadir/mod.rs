@@ -1,0 +1,14 @@
+//! Files of Postgres-R in the data directory. See `README.md`.
+
+pub mod auto_conf;
+pub mod crashes;
+pub mod database_list;
+pub mod diverged;
+pub mod group_file;
+pub mod left_group;
+pub mod new_copy;
+pub mod postponed;
+pub mod replayed;
+pub mod room;
+pub mod stocks;
+pub mod timeline;

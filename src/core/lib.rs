@@ -1,0 +1,25 @@
+//! The part of Postgres-R that needs no PostgreSQL: formats, consensus, certification, locks, and
+//! the event loop that runs them.
+//!
+//! `ARCHITECTURE.md` describes the design, the path of a transaction and the order of the modules.
+
+pub mod certifier;
+pub mod changeset;
+pub mod codec;
+pub mod coordinator;
+pub mod datadir;
+pub mod failover;
+pub mod gcs;
+pub mod group_state;
+pub mod ids;
+pub mod limits;
+pub mod locks;
+pub mod row;
+pub mod runtime;
+pub mod sequence;
+pub mod session;
+#[expect(unsafe_code, reason = "shared memory")]
+pub mod shmem;
+pub mod transport;
+pub mod writeset;
+pub mod xact_log;

@@ -1,0 +1,9 @@
+//! The rules and data structures of a session that need no PostgreSQL. See `README.md`.
+
+pub mod budget;
+pub mod demand;
+pub mod oid_share;
+pub mod phase;
+pub mod retry_buffer;
+pub mod savepoints;
+pub mod wait_rule;

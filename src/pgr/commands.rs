@@ -1,0 +1,173 @@
+//! The commands of `pgr`, one function for each.
+
+use crate::arguments::{Command, NewServer, OneServer};
+use crate::connect::alter;
+use crate::console::{print_report, programs, progress};
+use crate::new_member::{self, Request};
+use crate::target::Target;
+use crate::{demo, drain, health, log, members, moving, shrink, wait};
+use local_group::server::StopMode;
+use local_group::{LocalGroup, Result, UpOptions, status, verify};
+use nix::sys::signal::Signal;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub fn run(command: Command) -> Result<ExitCode> {
+    match command {
+        Command::Run(flags) => crate::run::run(flags)?,
+        Command::Wait {
+            server,
+            members,
+            timeout,
+        } => {
+            wait::wait(&target(server)?, members, Duration::from_secs(timeout))?;
+        }
+        Command::Drain {
+            server, undo: true, ..
+        } => drain::undo(&target(server)?)?,
+        Command::Drain {
+            server,
+            grace,
+            timeout,
+            force,
+            ..
+        } => {
+            let [grace, timeout] = [grace, timeout].map(Duration::from_secs);
+            drain::drain(&target(server)?, grace, timeout, force)?;
+        }
+        Command::Up {
+            members,
+            dir,
+            port,
+            db,
+            init,
+            pgbench_scale,
+            config,
+        } => {
+            let mut options = UpOptions::new(programs()?);
+            options.members = members;
+            options.port = port;
+            options.group.clone_from(&db);
+            options.database = db;
+            options.init = init;
+            options.pgbench_scale = pgbench_scale;
+            options.configuration = config.join("\n");
+            let group = LocalGroup::up(&dir.dir, &options, &mut progress())?;
+            println!(
+                "The group is online. Connect with\n{}",
+                group.how_to_connect()
+            );
+        }
+        Command::Join {
+            dir,
+            from,
+            listen,
+            server,
+            no_vote,
+        } => match from.zip(listen) {
+            Some((from, listen)) => {
+                new_member::join(&request(from, dir.dir, listen, server), !no_vote)?
+            }
+            None => drop(LocalGroup::open(&dir.dir)?.join(&mut progress())?),
+        },
+        Command::Witness {
+            dir,
+            from,
+            listen,
+            server,
+        } => new_member::witness(&request(from, dir, listen, server))?,
+        Command::Status {
+            dir,
+            connection,
+            json,
+        } => {
+            return match connection {
+                Some(connection) => super::status::of_member(&connection, json),
+                None => {
+                    let group = LocalGroup::open(&dir.unwrap_or_default())?;
+                    Ok(super::status::of_folder(&group, json))
+                }
+            };
+        }
+        Command::Leave { connection } => alter(&connection, "STOP REPLICATION")?,
+        Command::Remove { connection, member } => {
+            alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
+        }
+        Command::Shrink { peers, connection } => shrink::shrink(&peers, connection.as_deref())?,
+        Command::Leader { connection, member } => {
+            alter(&connection, &format!("SET LEADER NUMBER {member}"))?;
+        }
+        Command::Verify {
+            dir,
+            connection,
+            timeout,
+        } => {
+            let timeout = Duration::from_secs(timeout);
+            let report = match connection {
+                Some(connection) => verify::compare_databases(
+                    |name| members::reach(&connection, name),
+                    &[],
+                    timeout,
+                )?,
+                None => verify::verify(&LocalGroup::open(&dir.unwrap_or_default())?, timeout)?,
+            };
+            return Ok(print_report(&report));
+        }
+        Command::Move {
+            step,
+            from,
+            to,
+            timeout,
+        } => moving::run(step, &from, &to, Duration::from_secs(timeout))?,
+        Command::Kill(m) => LocalGroup::open(&m.dir.dir)?.member(m.member)?.kill()?,
+        Command::Stop(m) => LocalGroup::open(&m.dir.dir)?
+            .member(m.member)?
+            .stop(StopMode::Fast)?,
+        Command::Start(m) => {
+            let group = LocalGroup::open(&m.dir.dir)?;
+            let server = group.member(m.member)?;
+            if server.pid().is_some() {
+                println!("member {} is running already", m.member);
+            } else {
+                server.start(START_TIMEOUT)?;
+            }
+            status::wait_online(server, START_TIMEOUT)?;
+        }
+        Command::Pause(m) => LocalGroup::open(&m.dir.dir)?
+            .member(m.member)?
+            .signal_all(Signal::SIGSTOP)?,
+        Command::Resume(m) => LocalGroup::open(&m.dir.dir)?
+            .member(m.member)?
+            .signal_all(Signal::SIGCONT)?,
+        Command::Down { dir, purge } => {
+            let group = LocalGroup::open(&dir.dir)?;
+            if purge {
+                group.purge()?;
+            } else {
+                group.stop_all(StopMode::Fast)?;
+            }
+        }
+        Command::Demo { time, port, dir } => return demo::run(time, port, dir),
+        Command::Health { listen, connection } => health::serve(&listen, &connection)?,
+        Command::Log { dir, check } => log::check(&dir, !check)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn target(server: OneServer) -> Result<Target> {
+    Target::new(server.dir, server.connection.as_deref())
+}
+
+fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {
+    Request {
+        from,
+        data,
+        listen,
+        advertise: server.advertise,
+        port: server.port,
+        config: server.config,
+    }
+}

@@ -1,0 +1,148 @@
+//! `pgr health`: answers load balancers, Prometheus and browsers about one member.
+
+use super::connect::NO_GROUP;
+use super::http::{self, Response};
+use super::report::Report;
+use super::target::Target;
+use super::{metrics, page};
+use local_group::libpq::{self, Connection};
+use local_group::{LocalGroupError, Result};
+use std::net::TcpListener;
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// How long the member may take to accept a connection, and for each answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a request waits for the member. A server that stands still enforces no timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Further requests that would wait for the member are answered with 503 at once.
+const WAITING_MAX: usize = 64;
+/// A member is in step if it has to apply no more transactions than this.
+const IN_STEP_MAX: i64 = 1000;
+
+/// Whether new sessions of the group's database are read-only. If that is one of initdb, it stands
+/// for all the others. Settings of this session's own role or database don't count.
+const IS_READ_ONLY: &str = "(SELECT bool_and(coalesce(
+        (SELECT split_part(setting, '=', 2)::bool FROM pg_db_role_setting, unnest(setconfig) setting
+         WHERE setrole = 0 AND setdatabase = d.oid AND setting ^@ 'default_transaction_read_only='),
+        (SELECT setting::bool AND source IN ('configuration file', 'command line', 'global') FROM pg_settings
+         WHERE name = 'default_transaction_read_only')))
+    FROM (SELECT oid FROM pg_database
+          WHERE datname = g.database OR oid IN (SELECT objid FROM pg_shdepend WHERE (refclassid, deptype) = ('pg_database'::regclass, 'g'))
+          ORDER BY datname IN ('postgres', 'template1'), datname <> g.database FETCH FIRST ROW WITH TIES) d)";
+
+const PAGE: &str = "/status";
+
+/// Answers HTTP requests on an address until the process ends.
+pub fn serve(address: &str, connection: &str) -> Result<()> {
+    let (target, listener) = (Target::new(None, Some(connection))?, listen(address)?);
+    let bound = listener
+        .local_addr()
+        .map_err(|e| LocalGroupError::new("listening", e))?;
+    println!("listening on {bound}");
+    answer(&listener, target)
+}
+
+pub fn listen(address: &str) -> Result<TcpListener> {
+    TcpListener::bind(address)
+        .map_err(|e| LocalGroupError::new(format!("listening on {address}"), e))
+}
+
+pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
+    target.conninfo = (target.conninfo)
+        .with("connect_timeout", PATIENCE.as_secs())
+        .with("tcp_user_timeout", PATIENCE.as_millis())
+        .with_default("application_name", "pgr health");
+    let mut member = Member {
+        target,
+        client: None,
+    };
+    let (requests, waiting) = mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
+    std::thread::spawn(move || {
+        for (path, reply) in waiting {
+            // The request may have timed out.
+            let _ = reply.send(member.answer(&path));
+        }
+    });
+    http::serve(listener, move |path| {
+        if path == "/alive" {
+            return Response::text(200, "alive");
+        }
+        let (reply, answer) = mpsc::channel();
+        let sent = requests.try_send((path.to_owned(), reply)).ok();
+        sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
+            .unwrap_or_else(|| unavailable(path, "the server does not answer"))
+    })
+}
+
+fn unavailable(path: &str, why: &str) -> Response {
+    match path {
+        PAGE => Response::html(503, page::of_error(why)),
+        _ => Response::text(503, why),
+    }
+}
+
+/// The member that is asked. The connection is kept.
+struct Member {
+    target: Target,
+    client: Option<Connection>,
+}
+
+impl Member {
+    fn answer(&mut self, path: &str) -> Response {
+        let was_connected = self.client.is_some();
+        match self.ask(path) {
+            Ok(response) => response.unwrap_or_else(|| unavailable(path, NO_GROUP)),
+            Err(error) => {
+                self.client = None;
+                // The kept connection may be from before a restart.
+                if was_connected {
+                    return self.answer(path);
+                }
+                unavailable(path, &error.message)
+            }
+        }
+    }
+
+    /// `None` if the server belongs to no group.
+    fn ask(&mut self, path: &str) -> libpq::Result<Option<Response>> {
+        Ok(match path {
+            "/" | "/writable" => self.is("state = 'online'")?,
+            "/readable" => {
+                self.is("state IN ('online', 'read_only', 'no_quorum', 'stalled', 'standby')")?
+            }
+            "/in-step" => self.is(&format!(
+                "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
+            ))?,
+            "/metrics" => metrics::collect(self.client()?)?.map(|text| Response::text(200, &text)),
+            PAGE => Report::query(self.client()?)?
+                .map(|report| Response::html(200, page::of_group(&report))),
+            _ => Some(Response::text(
+                404,
+                "/writable, /readable, /in-step, /alive, /metrics, /status",
+            )),
+        })
+    }
+
+    fn client(&mut self) -> libpq::Result<&mut Connection> {
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => {
+                let mut client = self.target.open().map_err(libpq::Error::new)?;
+                client.execute(&format!("SET statement_timeout = {}", PATIENCE.as_millis()))?;
+                client
+            }
+        };
+        Ok(self.client.insert(client))
+    }
+
+    /// 200 if the condition holds for the row of the group, else 503. The text is the state.
+    fn is(&mut self, condition: &str) -> libpq::Result<Option<Response>> {
+        let sql = format!("SELECT {condition}, state FROM (
+                SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' WHEN state = 'online' AND {IS_READ_ONLY} THEN 'read_only' ELSE state END AS state,
+                    last_ordered_gid, last_committed_gid
+                FROM pg_stat_get_replication_group() g) member");
+        let row = self.client()?.query_opt(&sql)?;
+        Ok(row.map(|row| Response::text(if row.is_true(0) { 200 } else { 503 }, row.text(1))))
+    }
+}

@@ -1,0 +1,187 @@
+//! The processes that `pgr run` starts, and the signals that end them.
+//!
+//! Only the main thread starts and reaps them. It reaps strangers, too, as a container's first
+//! process must.
+
+use super::log::{NOTIFY_SOCKET, notify, say};
+use crate::new_member::during;
+use local_group::{LocalGroupError, Result};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Pid, getpid, getppid};
+use std::collections::BTreeMap;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, ExitStatus};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A postmaster, which ends its own children.
+    Server,
+    /// Any other program.
+    Step,
+}
+
+struct Children {
+    running: BTreeMap<Pid, Kind>,
+    ended: BTreeMap<Pid, ExitStatus>,
+    is_stopping: bool,
+}
+
+static CHILDREN: Mutex<Children> = Mutex::new(Children {
+    running: BTreeMap::new(),
+    ended: BTreeMap::new(),
+    is_stopping: false,
+});
+static ONE_HAS_ENDED: Condvar = Condvar::new();
+
+fn children() -> MutexGuard<'static, Children> {
+    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub fn is_stopping() -> bool {
+    children().is_stopping
+}
+
+/// Takes the signals in a thread. No other thread may exist yet. `before_stop` returns the signal
+/// for the server.
+pub fn serve_signals(
+    before_reload: impl Fn() + Send + 'static,
+    before_stop: impl Fn() -> Signal + Send + 'static,
+) -> Result<()> {
+    use Signal::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+    let signals = SigSet::from_iter([SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM]);
+    signals.thread_block().map_err(during("blocking signals"))?;
+    std::thread::spawn(move || {
+        while let Ok(signal) = signals.wait() {
+            match signal {
+                SIGCHLD => {
+                    let _waiter_sleeps = children();
+                    ONE_HAS_ENDED.notify_all();
+                }
+                SIGHUP => {
+                    before_reload();
+                    pass_on(SIGHUP, None);
+                }
+                _ => {
+                    let to_server = match (begin_stop(), signal) {
+                        (_, SIGQUIT) => SIGQUIT,
+                        (true, _) => before_stop(),
+                        (false, _) => SIGINT,
+                    };
+                    pass_on(to_server, Some(SIGTERM));
+                }
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Returns whether this is the first request.
+fn begin_stop() -> bool {
+    say("stopping");
+    notify("STOPPING=1");
+    let mut children = children();
+    if children.running.is_empty() {
+        std::process::exit(0);
+    }
+    !std::mem::replace(&mut children.is_stopping, true)
+}
+
+fn pass_on(to_server: Signal, to_steps: Option<Signal>) {
+    for (pid, kind) in &children().running {
+        // It may have ended. Its id is not given away before it is reaped.
+        let _ = match kind {
+            Kind::Server => kill(*pid, to_server),
+            Kind::Step => killpg(*pid, to_steps),
+        };
+    }
+}
+
+/// A process. It ends in order when this is dropped, and at once when `pgr` is killed.
+pub struct Child(Pid);
+
+impl Child {
+    #[expect(unsafe_code, reason = "system calls between fork and exec")]
+    pub fn start(step: &str, command: &mut Command, kind: Kind) -> Result<Child> {
+        let parent = getpid();
+        let prepare = move || {
+            set_pdeathsig(if kind == Kind::Server {
+                Signal::SIGQUIT
+            } else {
+                Signal::SIGKILL
+            })?;
+            if getppid() != parent {
+                return Err(std::io::ErrorKind::Interrupted.into());
+            }
+            Ok(SigSet::empty().thread_set_mask()?)
+        };
+        // SAFETY: the closure only makes system calls; it neither allocates nor locks.
+        unsafe { command.pre_exec(prepare) };
+        command
+            .process_group(0)
+            .env_remove(NOTIFY_SOCKET)
+            .stdout(std::io::stderr());
+        let mut children = children();
+        if children.is_stopping {
+            return Err(LocalGroupError::new(step, "pgr is stopping"));
+        }
+        let pid = Pid::from_raw(command.spawn().map_err(during(step))?.id().cast_signed());
+        children.running.insert(pid, kind);
+        Ok(Child(pid))
+    }
+
+    /// How it has ended, if it does so within this time.
+    pub fn end_within(&self, time: Duration) -> Option<ExitStatus> {
+        let runs = |children: &mut Children| {
+            children.reap();
+            children.running.contains_key(&self.0)
+        };
+        let waited = ONE_HAS_ENDED.wait_timeout_while(children(), time, runs);
+        let (children, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        children.ended.get(&self.0).copied()
+    }
+
+    pub fn end(&self) -> ExitStatus {
+        loop {
+            if let Some(status) = self.end_within(Duration::from_secs(3600)) {
+                return status;
+            }
+        }
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        if self.end_within(Duration::ZERO).is_none() {
+            let _ = kill(self.0, Signal::SIGINT);
+            self.end();
+        }
+        children().ended.remove(&self.0);
+    }
+}
+
+impl Children {
+    fn reap(&mut self) {
+        loop {
+            let (pid, status) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+                Ok(WaitStatus::Exited(pid, code)) => (pid, code << 8),
+                Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, signal as i32),
+                _ => return,
+            };
+            if self.running.remove(&pid).is_some() {
+                self.ended.insert(pid, ExitStatus::from_raw(status));
+            }
+        }
+    }
+}
+
+/// Runs a program, whose errors the user sees.
+pub fn run(step: &str, command: &mut Command) -> Result<()> {
+    match Child::start(step, command, Kind::Step)?.end() {
+        status if status.success() => Ok(()),
+        status => Err(LocalGroupError::new(step, status)),
+    }
+}

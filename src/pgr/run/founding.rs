@@ -1,0 +1,94 @@
+//! Decides whether a machine without a group joins one, or forms one.
+//!
+//! Invariant: only the first peer forms a group, and only when every other peer has just proved
+//! that it is empty. Silence proves nothing. So while any peer has the data of a group, running or
+//! not, no second group begins.
+
+use super::data::Content;
+use super::lobby::{self, Lobby, OTHER_SECRET};
+use super::log::say;
+use super::options::Options;
+use super::place::Place;
+use crate::new_member::during;
+use crate::target::Answer;
+use crate::wait::pause_after;
+use local_group::Result;
+use pgr_core::gcs::egcs::secret::{AuthError, Secret};
+use pgr_core::gcs::egcs::tls::Trust;
+use pgr_core::gcs::options::Address;
+use pgr_core::runtime::join;
+use std::time::Instant;
+
+pub enum Way {
+    Form,
+    /// A member answers at this address.
+    Join(Address),
+}
+
+enum Peer {
+    Member,
+    Empty,
+}
+
+/// Waits as long as neither way is open. There is a secret if there are other peers.
+pub fn decide(
+    place: &Place,
+    secrets: &[Secret],
+    content: Content,
+    options: &Options,
+) -> Result<Way> {
+    let forms = options.may_form && place.is_first();
+    if place.others().next().is_none() {
+        let why = "there is no other peer to join; name --peers, or allow a new group with --form";
+        return forms
+            .then_some(Way::Form)
+            .ok_or_else(|| during("looking for the group")(why));
+    }
+    let trust = Trust::of_secrets(secrets.to_vec()).map_err(during("signing a certificate"))?;
+    let _lobby = (content == Content::Empty)
+        .then(|| Lobby::open(place, secrets[0]))
+        .transpose()?;
+    let aim = match (forms, options.may_form) {
+        (true, _) => "waiting for a member, or until all peers say that they are empty".into(),
+        (false, true) => format!(
+            "waiting for a member, or until {} forms a group",
+            place.peers[0]
+        ),
+        (false, false) => "waiting for a member; a new group needs --form".into(),
+    };
+    let begun = Instant::now();
+    loop {
+        let (mut news, mut are_empty) = (vec![aim.clone()], true);
+        for peer in place.others() {
+            match ask(peer, place, &trust, options) {
+                Ok(Peer::Member) => return Ok(Way::Join(peer.clone())),
+                Ok(Peer::Empty) => news.push(format!("{peer}: it is empty")),
+                Err(why) => {
+                    are_empty = false;
+                    news.push(format!("{peer}: {why}"));
+                }
+            }
+        }
+        if forms && are_empty {
+            return Ok(Way::Form);
+        }
+        say(&news.join("; "));
+        std::thread::sleep(pause_after(begun));
+    }
+}
+
+fn ask(peer: &Address, place: &Place, trust: &Trust, options: &Options) -> Answer<Peer> {
+    let Err(error) = join::knock(trust, &peer.to_string()) else {
+        return Ok(Peer::Member);
+    };
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        // Only the server knows them, and will say if they are wrong.
+        Some(AuthError::Secret | AuthError::Refused) if options.may_name_certificates() => {
+            Ok(Peer::Member)
+        }
+        Some(AuthError::Secret | AuthError::Refused) => Err(format!(
+            "{OTHER_SECRET}, or certificates that this machine lacks"
+        )),
+        _ => lobby::ask(peer, place, &trust.secrets).map(|()| Peer::Empty),
+    }
+}

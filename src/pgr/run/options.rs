@@ -1,0 +1,88 @@
+//! What the user has asked for, by flags or else by the environment.
+
+use super::secret::Source;
+use crate::arguments::Run;
+use crate::environment::{plain, value, wrong};
+use crate::peers;
+use local_group::Result;
+use pgr_core::gcs::options::Address;
+use pgr_core::limits::GROUP_NAME_BYTES_MAX;
+use std::fmt::Display;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+pub struct Options {
+    pub data: PathBuf,
+    pub peers: Vec<Address>,
+    pub may_form: bool,
+    pub group: String,
+    pub secret: Option<Source>,
+    pub listen: Option<Address>,
+    pub advertise: Option<Address>,
+    pub health: Option<String>,
+    pub init_scripts: Option<PathBuf>,
+    /// Arguments of `postgres`.
+    pub server: Vec<String>,
+}
+
+impl Options {
+    pub fn of(flags: Run) -> Result<Options> {
+        let data = given(flags.dir, "PGDATA")?
+            .ok_or_else(|| wrong("-D", "name the data directory, or set PGDATA"))?;
+        let address = |flag, text, variable| {
+            let text: Option<String> = given(text, variable)?;
+            text.map(|text| peers::address(flag, &text)).transpose()
+        };
+        let group = given(flags.group, "PGR_GROUP")?.unwrap_or_else(|| "main".into());
+        if !(1..=GROUP_NAME_BYTES_MAX).contains(&group.len()) {
+            return Err(wrong(
+                "--group",
+                format!("a name has 1 to {GROUP_NAME_BYTES_MAX} bytes"),
+            ));
+        }
+        let port: Option<NonZeroU16> = given(flags.port, "PGR_PORT")?;
+        let mut server = Vec::from_iter(port.map(|port| format!("--port={port}")));
+        server.extend(flags.server);
+        let health = given(flags.health, "PGR_HEALTH")?.unwrap_or_else(|| "127.0.0.1:8008".into());
+        Ok(Options {
+            data: std::path::absolute(data).map_err(|e| wrong("-D", e))?,
+            peers: peers::list(&given(flags.peers, "PGR_PEERS")?.unwrap_or_default())?,
+            may_form: flags.form || is_on("PGR_FORM")?,
+            group,
+            secret: Source::of(flags.secret_file)?,
+            listen: address("--listen", flags.listen, "PGR_LISTEN")?,
+            advertise: address("--advertise", flags.advertise, "PGR_ADVERTISE")?,
+            health: Some(health).filter(|health| health != "off"),
+            init_scripts: given(flags.init_scripts, "PGR_INIT_SCRIPTS")?,
+            server,
+        })
+    }
+
+    /// Whether the server may show other members certificates of the user's.
+    pub fn may_name_certificates(&self) -> bool {
+        let all = self.server.join(" ").replace('-', "_");
+        all.contains("replication_ssl_") || all.contains("config_file")
+    }
+}
+
+fn given<T: FromStr<Err: Display>>(flag: Option<T>, variable: &str) -> Result<Option<T>> {
+    if flag.is_some() {
+        return Ok(flag);
+    }
+    let parse = |text: String| {
+        (text.trim().parse()).map_err(|e| wrong(variable, format!("\"{text}\": {e}")))
+    };
+    value(variable)?.map(parse).transpose()
+}
+
+fn is_on(variable: &str) -> Result<bool> {
+    match plain(variable)?.unwrap_or_default().to_lowercase().trim() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" | "" => Ok(false),
+        other => Err(wrong(
+            variable,
+            format!("\"{other}\" is neither true nor false"),
+        )),
+    }
+}

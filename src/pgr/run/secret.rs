@@ -1,0 +1,69 @@
+//! The group's secret. The server gets a copy in its data directory, because a mounted file seldom
+//! has the owner and the mode that the server asks for.
+
+use super::log::say;
+use crate::environment::{self, plain, wrong};
+use crate::new_member::during;
+use local_group::Result;
+use pgr_core::gcs::egcs::secret::Secret;
+use pgr_core::gcs::options::DEFAULT_SECRET;
+use pgr_core::runtime::secret;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+pub const VARIABLE: &str = "PGR_SECRET";
+
+#[derive(Clone)]
+pub enum Source {
+    File(PathBuf),
+    Variable(String),
+}
+
+impl Source {
+    pub fn of(flag: Option<PathBuf>) -> Result<Option<Source>> {
+        match (flag, plain("PGR_SECRET_FILE")?, plain(VARIABLE)?) {
+            (Some(file), _, _) => Ok(Some(Source::File(file))),
+            (None, Some(file), None) => Ok(Some(Source::File(file.into()))),
+            (None, None, text) => Ok(text.map(Source::Variable)),
+            _ => Err(wrong(VARIABLE, "PGR_SECRET_FILE is set, too; set only one")),
+        }
+    }
+
+    pub fn read(&self) -> Result<Vec<Secret>> {
+        let (name, text) = match self {
+            Source::Variable(text) => (VARIABLE.into(), text.clone()),
+            Source::File(file) => {
+                let (name, text) = (file.display().to_string(), environment::read(file)?);
+                let mode = fs::metadata(file).map_or(0, |found| found.mode() & 0o7777);
+                // No error: that is how Docker mounts a secret.
+                if mode & 0o007 != 0 {
+                    say(&format!(
+                        "warning: {name} has mode {mode:04o}, which is open to all users"
+                    ));
+                }
+                (name, text)
+            }
+        };
+        secret::parse(text.as_bytes()).map_err(|e| {
+            let why = format!("{e}; `openssl rand -hex 32` makes a secret");
+            wrong(&format!("the secret in {name}"), why)
+        })
+    }
+}
+
+/// Replaces the server's copy in one step.
+pub fn store(data: &Path, secrets: &[Secret]) -> Result<()> {
+    let file = data.join(DEFAULT_SECRET);
+    if secret::load(&file).is_ok_and(|stored| stored == secrets) {
+        return Ok(());
+    }
+    let step = format!("writing {}", file.display());
+    // Base backups leave out a file whose name begins like this.
+    let temporary = data.join("pgsql_tmp.secret");
+    if temporary.exists() {
+        fs::remove_file(&temporary).map_err(during(&step))?;
+    }
+    secret::store(&temporary, secrets).map_err(during(&step))?;
+    fs::rename(temporary, file).map_err(during(&step))
+}

@@ -1,0 +1,111 @@
+//! The server of a data directory, as a child of `pgr run`.
+
+use super::children::{Child, Kind, is_stopping};
+use super::data::PRIVATE;
+use super::log::say;
+use super::options::Options;
+use super::secret;
+use crate::new_member::{during, program};
+use crate::target::{Answer, Target};
+use crate::wait::pause_after;
+use local_group::libpq::{Connection, Ping};
+use local_group::{LocalGroupError, Result};
+use nix::sys::signal::Signal;
+use nix::unistd::{AccessFlags, access};
+use std::path::Path;
+use std::process::{Command, ExitStatus};
+use std::time::Instant;
+
+/// Where the clients of Debian and Red Hat look for a socket. Ours look in `/tmp`.
+const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Clients,
+    /// The server lacks the group's roles and databases. A client would take its errors for final,
+    /// and try no other host. Its WAL must not reach an archive either.
+    Setup,
+}
+
+pub struct Server(Child);
+
+fn postgres(options: &Options) -> Result<Command> {
+    let mut command = program("postgres")?;
+    command.arg("-D").arg(&options.data).args(&options.server);
+    for name in [secret::VARIABLE, "POSTGRES_PASSWORD", "PGPASSWORD"] {
+        command.env_remove(name);
+    }
+    Ok(command)
+}
+
+/// The value that a server would start with.
+pub fn setting(options: &Options, name: &str) -> Result<String> {
+    let step = "reading the server's configuration";
+    let output = postgres(options)?
+        .args(["-C", name])
+        .output()
+        .map_err(during(step))?;
+    if !output.status.success() {
+        return Err(LocalGroupError::new(
+            step,
+            String::from_utf8_lossy(&output.stderr),
+        ));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().into())
+}
+
+/// The id of a killed postmaster, if it seems alive: nobody has reaped it yet, or a thread of ours
+/// has its id in a new container.
+fn dead_postmaster(data: &Path) -> Option<String> {
+    let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
+    let pid: u32 = file.lines().next()?.parse().ok()?;
+    let is_zombie = std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.is_empty());
+    (is_zombie || Path::new(&format!("/proc/self/task/{pid}")).exists()).then(|| pid.to_string())
+}
+
+/// A fast shutdown, unless the server restarts after a crash or with a new copy. It then counts as
+/// ready, but takes no clients, and PostgreSQL 18 would wait for its checkpointer for ever.
+pub fn stop_signal(target: &Target) -> Signal {
+    match target.entrance().map(|ready| Connection::ping(&ready)) {
+        Ok(Ok(Ping::Closed | Ping::Silent)) => Signal::SIGQUIT,
+        _ => Signal::SIGINT,
+    }
+}
+
+impl Server {
+    pub fn start(options: &Options, purpose: Purpose) -> Result<Server> {
+        let mut command = postgres(options)?;
+        let sockets = setting(options, "unix_socket_directories")?;
+        if purpose == Purpose::Setup {
+            command.args([PRIVATE, "--archive_mode=off", "--restart_after_crash=on"]);
+        }
+        if sockets == "/tmp" && access(SYSTEM_SOCKETS, AccessFlags::W_OK).is_ok() {
+            command.arg(format!("--unix_socket_directories=/tmp,{SYSTEM_SOCKETS}"));
+        }
+        if let Some(pid) = dead_postmaster(&options.data) {
+            // The server takes lock files with this id for stale.
+            command.env("PG_GRANDPARENT_PID", pid);
+        }
+        Child::start("starting the server", &mut command, Kind::Server).map(Server)
+    }
+
+    /// Asks until the answer is good, and logs the bad ones.
+    pub fn until<T>(&self, target: &Target, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
+        let begun = Instant::now();
+        loop {
+            if let Some(status) = self.0.end_within(pause_after(begun)) {
+                return Err(LocalGroupError::new("the server has ended", status));
+            }
+            if !is_stopping() {
+                match target.open_any().and_then(&ask) {
+                    Ok(answer) => return Ok(answer),
+                    Err(why) => say(&why),
+                }
+            }
+        }
+    }
+
+    pub fn end(self) -> ExitStatus {
+        self.0.end()
+    }
+}

@@ -1,0 +1,227 @@
+//! The way from any data directory to a member that is online.
+
+use super::data::{Content, Data, FORMING};
+use super::founding::{self, Way};
+use super::initialize::Recipe;
+use super::log::{notify, say};
+use super::options::Options;
+use super::place::Place;
+use super::server::{self, Purpose, Server};
+use super::{children, secret};
+use crate::arguments::Run;
+use crate::connect::identifier;
+use crate::environment::wrong;
+use crate::new_member::during;
+use crate::report::Report;
+use crate::target::{Answer, JOINING, Target};
+use crate::{drain, health, wait};
+use local_group::libpq::Connection;
+use local_group::{LocalGroupError, Result};
+use pgr_core::datadir::left_group::Left;
+use pgr_core::datadir::{auto_conf, group_file};
+use pgr_core::gcs::egcs::secret::Secret;
+use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET, Network};
+
+struct Machine {
+    options: Options,
+    recipe: Recipe,
+    /// Empty if the user has given none.
+    secrets: Vec<Secret>,
+    target: Target,
+    data: Data,
+}
+
+/// Returns when the server has ended.
+pub fn run(flags: Run) -> Result<()> {
+    // These read files that may be only root's.
+    let (options, recipe) = (Options::of(flags)?, Recipe::from_environment()?);
+    let secrets = options
+        .secret
+        .as_ref()
+        .map(secret::Source::read)
+        .transpose()?
+        .unwrap_or_default();
+    let target = Target::new(Some(options.data.clone()), None)?;
+    Data::make(&options.data, recipe.wal.as_deref())?;
+    serve_signals(&options, target.clone())?;
+    let data = Data::take(&options.data)?;
+    if let Some(address) = &options.health {
+        let (listener, target) = (health::listen(address)?, target.clone());
+        std::thread::spawn(move || health::answer(&listener, target));
+    }
+    let machine = Machine {
+        options,
+        recipe,
+        secrets,
+        target,
+        data,
+    };
+    let ended = machine.start().map(Server::end);
+    if children::is_stopping() {
+        // The next start may be one without pgr.
+        machine.end_drain()?;
+    }
+    let status = match ended {
+        Err(_) if children::is_stopping() => return Ok(()),
+        ended => ended?,
+    };
+    if !status.success() {
+        return Err(LocalGroupError::new("the server has ended", status));
+    }
+    Ok(())
+}
+
+fn serve_signals(options: &Options, target: Target) -> Result<()> {
+    let (source, data) = (options.secret.clone(), options.data.clone());
+    let before_reload = move || {
+        if let Some(source) = source
+            .as_ref()
+            .filter(|_| data.join(DEFAULT_SECRET).exists())
+            && let Err(error) = source.read().and_then(|new| secret::store(&data, &new))
+        {
+            say(&format!("the secret stays as it was: {error}"));
+        }
+    };
+    let before_stop = move || {
+        if let Err(why) = drain::before_stop(&target) {
+            say(&format!("stopping without a complete handover: {why}"));
+        }
+        server::stop_signal(&target)
+    };
+    children::serve_signals(before_reload, before_stop)
+}
+
+impl Machine {
+    fn start(&self) -> Result<Server> {
+        let (options, data) = (&self.options, &self.data);
+        let forms = self.prepare()?;
+        if data.has(JOINING) {
+            let has_copy = |mut session| match Report::ask(&mut session) {
+                Ok(_) => Ok(()),
+                Err(why) => Err(format!("waiting for a copy of the data: {why}")),
+            };
+            Server::start(options, Purpose::Setup)?.until(&self.target, has_copy)?;
+            data.unmark(JOINING)?;
+        }
+        let network = self.configured()?.map(|gcs| gcs.network);
+        let wants_group = !options.peers.is_empty()
+            || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
+        let server = Server::start(options, Purpose::Clients)?;
+        if forms {
+            let mut session = server.until(&self.target, Ok)?;
+            let group = identifier(&options.group);
+            data.mark(FORMING)?;
+            (session.execute(&format!("ALTER SYSTEM START REPLICATION IN GROUP {group}")))
+                .map_err(during("forming the group"))?;
+            say(&format!("formed the group {group}"));
+        }
+        if group_file::exists(&data.path) {
+            data.unmark(FORMING)?;
+        }
+        say(&server.until(&self.target, |session| self.readiness(session, wants_group))?);
+        notify("READY=1");
+        Ok(server)
+    }
+
+    /// Fills and configures the data directory. Returns whether its server is to form the group.
+    fn prepare(&self) -> Result<bool> {
+        let (options, data) = (&self.options, &self.data);
+        let content = data.content()?;
+        data.mend_modes()?;
+        self.end_drain()?;
+        let former = if content == Content::Empty {
+            None
+        } else {
+            self.configured()?
+        };
+        let network = former.as_ref().map(|former| &former.network);
+        let has_place =
+            !options.peers.is_empty() || options.advertise.is_some() || options.listen.is_some();
+        let is_new = content == Content::Empty
+            || content == Content::Ungrouped && (options.may_form || !options.peers.is_empty());
+        let mut forms = false;
+        if is_new || has_place {
+            if network.is_some_and(|network| network.advertised().is_none()) {
+                return Err(wrong(
+                    "--peers",
+                    "the server uses another engine; give no addresses",
+                ));
+            }
+            let place = Place::find(options, network.and_then(Network::advertised))?;
+            forms = is_new && self.find_group(&place, content)?;
+            let kept = former.as_ref().filter(|_| self.secrets.is_empty());
+            let gcs = place.gcs(kept.map_or(DEFAULT_SECRET, |former| &former.secret));
+            // A member whose disk is full must still start.
+            if former.is_none_or(|former| former.to_string() != gcs) {
+                auto_conf::set_gcs(&data.path, &gcs).map_err(during("setting replication_gcs"))?;
+            }
+        }
+        if !self.secrets.is_empty() && !self.has_left() {
+            secret::store(&data.path, &self.secrets)?;
+        }
+        Ok(forms)
+    }
+
+    /// Returns whether there is none, so that this machine forms it.
+    fn find_group(&self, place: &Place, content: Content) -> Result<bool> {
+        let (options, data) = (&self.options, &self.data);
+        if self.secrets.is_empty() && place.others().next().is_some() {
+            let why = "there is none; use --secret-file, PGR_SECRET_FILE or PGR_SECRET";
+            return Err(wrong("the group's secret", why));
+        }
+        let refuse = |why: &str| {
+            let why = format!("it has data from outside of a group, {why}; to join, empty it");
+            Err(wrong(&data.path.display().to_string(), why))
+        };
+        if content == Content::Ungrouped && !(options.may_form && place.is_first()) {
+            return refuse("from which only the first peer can form one, with --form");
+        }
+        match (
+            founding::decide(place, &self.secrets, content, options)?,
+            content,
+        ) {
+            (Way::Join(member), Content::Empty) => {
+                say(&format!("joining the group of {member} as {}", place.own));
+                self.recipe.make_newcomer(data).map(|()| false)
+            }
+            (Way::Join(member), _) => refuse(&format!("but {member} is a member of one")),
+            (Way::Form, Content::Empty) => {
+                say("making the data of a new group");
+                self.recipe
+                    .make_first(data, options, &self.target)
+                    .map(|()| true)
+            }
+            (Way::Form, _) => Ok(true),
+        }
+    }
+
+    fn end_drain(&self) -> Result<()> {
+        auto_conf::reset(&self.data.path, drain::SETTING).map_err(during("ending the drain"))
+    }
+
+    fn configured(&self) -> Result<Option<gcs::Options>> {
+        let name = "replication_gcs";
+        gcs::parse(&server::setting(&self.options, name)?).map_err(|e| wrong(name, e))
+    }
+
+    fn has_left(&self) -> bool {
+        matches!(Left::read(&self.data.path), Ok(Some(_)))
+    }
+
+    fn readiness(&self, mut session: Connection, wants_group: bool) -> Answer<String> {
+        if self.has_left() {
+            let data = self.data.path.display();
+            return Err(format!(
+                "this server has left its group; to join again, empty {data}"
+            ));
+        }
+        if self.data.has("standby.signal") || !wants_group && !group_file::exists(&self.data.path) {
+            return Ok("the server is ready; it is no member of a group".into());
+        }
+        let report = wait::online(&mut session)?;
+        Ok(format!(
+            "member {} of group {} is {}",
+            report.member_id, report.group, report.state
+        ))
+    }
+}

@@ -1,0 +1,274 @@
+//! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
+
+use super::connect::connect_by;
+use super::json::Json;
+use super::members;
+use super::report::{Member, Report, cell, time_cell, yes_or_no};
+use local_group::libpq::Connection;
+use local_group::status::{GroupState, group_state};
+use local_group::{LocalGroup, LocalGroupError, Result, Server, indexes, scope};
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+/// Prints the group as one member knows it.
+pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
+    let mut member = connect_by(connection, Connection::open_at_once)?;
+    let report = Report::ask(&mut member);
+    let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
+    let (mut problems, local) = (report.problems(), not_replicated(&mut member, &report));
+    problems.extend(invalid_indexes(&mut member, &report));
+    problems.extend(invalid_on_others(&member, &report));
+    if json {
+        let member = |m: &Member| {
+            let fields = [
+                ("member_id", Json::plain(Some(m.id))),
+                ("address", Json::string(&*m.address)),
+                ("connected", Json::plain(Some(m.is_connected))),
+                ("state", Json::string(m.state.as_deref())),
+                ("last_committed_gid", Json::plain(m.last_committed_gid)),
+                ("round_trip_seconds", Json::plain(m.round_trip_seconds)),
+            ];
+            Json::object(fields.into_iter().chain(health_fields(m)))
+        };
+        let group = Json::object([
+            ("group", Json::string(&*report.group)),
+            ("database", Json::string(&*report.database)),
+            ("databases", strings(&report.databases)),
+            ("member_id", Json::plain(Some(report.member_id))),
+            ("state", Json::string(&*report.state)),
+            ("failure", Json::string(report.failure.as_deref())),
+            ("leader", Json::plain(report.leader().map(|m| m.id))),
+            ("problems", strings(&problems)),
+            ("not_replicated", strings(&local)),
+            ("members", Json::array(report.members.iter().map(member))),
+        ]);
+        println!("{group}");
+    } else {
+        println!("{}", report.summary());
+        print_table(&report.table(), &problems);
+        local
+            .iter()
+            .for_each(|what| println!("not replicated: {what}"));
+    }
+    Ok(ExitCode::from(u8::from(!problems.is_empty())))
+}
+
+fn strings(all: &[String]) -> Json {
+    Json::array(all.iter().map(|text| Json::string(&**text)))
+}
+
+/// What a member that is online keeps for itself. That counts as no problem.
+fn not_replicated(member: &mut Connection, report: &Report) -> Vec<String> {
+    if report.state != "online" {
+        return Vec::new();
+    }
+    scope::all_local(member).unwrap_or_else(|e| vec![format!("unknown: {e}")])
+}
+
+/// The indexes that a member which is online can't use, although the group has them.
+fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
+    if report.state != "online" {
+        return Vec::new();
+    }
+    let look = |database: &mut Connection| indexes::invalid(report.member_id, database);
+    scope::in_all(member, look).unwrap_or_default()
+}
+
+/// Likewise for the other members, as far as they are found as `pgr verify` finds them.
+fn invalid_on_others(member: &Connection, report: &Report) -> Vec<String> {
+    let is_asked = |m: &&Member| {
+        m.id != report.member_id && m.is_connected && m.state.as_deref() == Some("online")
+    };
+    let ask = |other: &Member| {
+        let server = members::look(&member.same_server(), other).ok()?;
+        let mut connection = Connection::open_at_once(&server).ok()?;
+        scope::in_all(&mut connection, |database| {
+            indexes::invalid(other.id, database)
+        })
+        .ok()
+    };
+    report
+        .members
+        .iter()
+        .filter(is_asked)
+        .filter_map(ask)
+        .flatten()
+        .collect()
+}
+
+fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
+    [
+        ("role", Json::string(&*m.role)),
+        ("is_leader", Json::plain(m.is_leader)),
+        ("leader_priority", Json::plain(m.leader_priority)),
+        ("term", Json::plain(m.term)),
+        ("elections", Json::plain(m.elections)),
+        ("lag_seconds", Json::plain(m.lag_seconds)),
+        ("flush_seconds", Json::plain(m.flush_seconds)),
+    ]
+}
+
+/// A server of a local group, with its answers or the state that stands for them.
+struct Local<'a> {
+    server: &'a Server,
+    said: std::result::Result<(Report, GroupState), String>,
+    local: Vec<String>,
+    invalid: Vec<String>,
+}
+
+impl Local<'_> {
+    const HEADINGS: [&'static str; 16] = [
+        "member",
+        "port",
+        "state",
+        "committed",
+        "ordered",
+        "queue",
+        "voters",
+        "commits",
+        "applied",
+        "conflicts",
+        "errors",
+        "leader",
+        "elections",
+        "lag",
+        "round trip",
+        "flush",
+    ];
+
+    fn ask(server: &Server) -> Local<'_> {
+        let (mut local, mut invalid) = (Vec::new(), Vec::new());
+        let mut ask = || {
+            let mut member = server.open("postgres").map_err(|e| e.to_string())?;
+            let report = Report::ask(&mut member)?;
+            local = not_replicated(&mut member, &report);
+            invalid = invalid_indexes(&mut member, &report);
+            Ok((report, group_state(server).map_err(|e| e.cause)?))
+        };
+        let said = match server.pid() {
+            None => Err("down".into()),
+            Some(_) => ask().map_err(|why: String| format!("unknown: {why}")),
+        };
+        Local {
+            server,
+            said,
+            local,
+            invalid,
+        }
+    }
+
+    /// The longest round trip to another member.
+    fn round_trip(report: &Report) -> Option<f64> {
+        (report.members.iter().filter_map(|m| m.round_trip_seconds)).reduce(f64::max)
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let mut cells = vec![self.server.number.to_string(), self.server.port.to_string()];
+        let (report, g) = match &self.said {
+            Ok(said) => said,
+            Err(state) => {
+                cells.push(state.clone());
+                return cells;
+            }
+        };
+        let own = report.own();
+        cells.extend([
+            g.state.clone(),
+            g.last_committed_gid.to_string(),
+            g.last_ordered_gid.to_string(),
+            g.apply_queue.to_string(),
+            format!("{}/{}", g.voters, g.members),
+            g.commits.to_string(),
+            g.applied.to_string(),
+            (g.certification_failures + g.local_victims).to_string(),
+            g.helper_errors.to_string(),
+            cell(own.and_then(|m| m.is_leader).map(yes_or_no)),
+            cell(own.and_then(|m| m.elections)),
+            time_cell(own.and_then(|m| m.lag_seconds)),
+            time_cell(Self::round_trip(report)),
+            time_cell(own.and_then(|m| m.flush_seconds)),
+        ]);
+        cells
+    }
+
+    fn json(&self) -> Json {
+        let state = self
+            .said
+            .as_ref()
+            .map_or_else(|state| state, |(_, g)| &g.state);
+        let mut fields = vec![
+            ("member", Json::plain(Some(self.server.number))),
+            ("port", Json::plain(Some(self.server.port))),
+            ("state", Json::string(&**state)),
+        ];
+        if let Ok((report, g)) = &self.said {
+            let numbers = [
+                ("member_id", g.member.into()),
+                ("last_committed_gid", g.last_committed_gid),
+                ("last_ordered_gid", g.last_ordered_gid),
+                ("apply_queue", g.apply_queue.into()),
+                ("members", g.members.into()),
+                ("voters", g.voters.into()),
+                ("commits", g.commits),
+                ("applied", g.applied),
+                ("certification_failures", g.certification_failures),
+                ("local_victims", g.local_victims),
+                ("helper_errors", g.helper_errors),
+            ];
+            fields.push(("group", Json::string(&*g.group)));
+            fields.push(("database", Json::string(&*g.database)));
+            fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
+            fields.push(("not_replicated", strings(&self.local)));
+            fields.push(("invalid_indexes", strings(&self.invalid)));
+            fields.push(("failure", Json::string(g.failure.as_deref())));
+            fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
+            fields.extend(report.own().into_iter().flat_map(health_fields));
+        }
+        Json::object(fields)
+    }
+}
+
+/// Prints what each member of a local group says of itself.
+pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
+    let members: Vec<Local<'_>> = group.servers.iter().map(Local::ask).collect();
+    let (mut problems, mut unreached) = (BTreeSet::new(), Vec::new());
+    for member in &members {
+        problems.extend(member.invalid.iter().cloned());
+        match &member.said {
+            Ok((report, _)) => problems.extend(report.problems()),
+            Err(_) => unreached.push(member.server.number.to_string()),
+        }
+    }
+    if !unreached.is_empty() {
+        problems.insert(format!("not reached: member {}", unreached.join(", ")));
+    }
+    if json {
+        println!("{}", Json::array(members.iter().map(Local::json)));
+    } else {
+        let mut table = vec![Local::HEADINGS.map(String::from).to_vec()];
+        table.extend(members.iter().map(Local::cells));
+        print_table(&table, &problems);
+        let local = BTreeSet::from_iter(members.iter().flat_map(|member| &member.local));
+        local
+            .iter()
+            .for_each(|what| println!("not replicated: {what}"));
+    }
+    ExitCode::from(u8::from(!problems.is_empty()))
+}
+
+fn print_table<'a>(rows: &[Vec<String>], problems: impl IntoIterator<Item = &'a String>) {
+    let width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(String::len)
+            .max()
+    };
+    for row in rows {
+        let pad = |(i, cell): (usize, &String)| format!("{cell:0$}", width(i).unwrap_or_default());
+        let cells: Vec<String> = row.iter().enumerate().map(pad).collect();
+        println!("{}", cells.join("  ").trim_end());
+    }
+    for problem in problems {
+        println!("{problem}");
+    }
+}

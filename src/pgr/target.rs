@@ -1,0 +1,104 @@
+//! The server that a command asks: that of a data directory, or that of a connection string.
+
+use crate::connect::parse;
+use crate::environment;
+use crate::new_member::is_wildcard;
+use local_group::Result;
+use local_group::libpq::{Connection, Conninfo};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A file in a data directory that `pgr run` is filling. Nothing there is worth keeping.
+pub const UNFINISHED: &str = "pgr.unfinished";
+/// One in a data directory that waits for a copy from a member.
+pub const JOINING: &str = "pgr.joining";
+
+/// An error that is a text for the user.
+pub type Answer<T> = std::result::Result<T, String>;
+
+#[derive(Clone)]
+pub struct Target {
+    pub conninfo: Conninfo,
+    data: Option<PathBuf>,
+}
+
+impl Target {
+    /// With a data directory, the connection string only says who connects.
+    pub fn new(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
+        let data = match (data, connection) {
+            (None, None) => environment::plain("PGDATA")?.map(PathBuf::from),
+            (data, _) => data,
+        };
+        let mut conninfo = parse(connection.unwrap_or_default())?;
+        if connection.is_none() {
+            // Other databases are closed while the member is not online.
+            conninfo = conninfo.with("dbname", "postgres");
+            conninfo = match data {
+                Some(_) => conninfo.with("user", environment::superuser()?),
+                None => conninfo.with_default("user", environment::superuser()?),
+            };
+            if let Some(password) = environment::value("POSTGRES_PASSWORD")? {
+                conninfo = conninfo.with("password", password);
+            }
+        }
+        Ok(Target { conninfo, data })
+    }
+
+    /// The server of a connection string, or else the one on this host.
+    pub fn on_host(host: &str, connection: Option<&str>) -> Result<Target> {
+        let mut conninfo = Target::new(None, connection)?.conninfo;
+        if connection.is_none() {
+            conninfo = conninfo.with("host", host);
+        }
+        Ok(Target {
+            conninfo,
+            data: None,
+        })
+    }
+
+    /// The way to the server as it runs now.
+    pub fn entrance(&self) -> Answer<Conninfo> {
+        let Some(data) = &self.data else {
+            return Ok(self.conninfo.clone());
+        };
+        let (host, port) = listens_at(data)?;
+        Ok(self.conninfo.at_own(&host, port))
+    }
+
+    /// Connects to a server that is meant for clients.
+    pub fn open(&self) -> Answer<Connection> {
+        let has = |mark| {
+            self.data
+                .as_ref()
+                .is_some_and(|data| data.join(mark).exists())
+        };
+        if has(UNFINISHED) || has(JOINING) {
+            return Err("the server does not have its data yet".into());
+        }
+        self.open_any()
+    }
+
+    /// Also to one that only `pgr run` is to use.
+    pub fn open_any(&self) -> Answer<Connection> {
+        Connection::open_at_once(&self.entrance()?).map_err(|e| e.message)
+    }
+}
+
+fn listens_at(data: &Path) -> Answer<(String, u16)> {
+    let file = data.join("postmaster.pid");
+    let running = fs::read_to_string(&file).map_err(|e| match e.kind() {
+        std::io::ErrorKind::NotFound => format!("no server runs in {}", data.display()),
+        _ => format!("{}: {e}", file.display()),
+    })?;
+    let line = |number| running.lines().nth(number).unwrap_or_default().trim();
+    let host = match (line(4), line(5)) {
+        ("", address) if is_wildcard(address) => "localhost",
+        ("", host) | (host, _) => host,
+    };
+    // An attempt to connect before that would leave a line in the server's log.
+    match (line(7), line(3).parse()) {
+        ("ready" | "standby", Ok(port)) => Ok((host.into(), port)),
+        ("stopping", _) => Err("the server is stopping".into()),
+        _ => Err("the server is starting".into()),
+    }
+}

@@ -1,0 +1,625 @@
+//! What the programs of tests share. Most important is [`TestGroup`], a group of servers for one
+//! test that is removed when the test ends.
+
+pub mod archive;
+pub mod away;
+pub mod daemons;
+pub mod installed;
+mod ports;
+pub mod rng;
+pub mod stock;
+pub mod storms;
+pub mod wanted;
+
+use bytes::Bytes;
+use local_group::group::Beginning;
+use local_group::{LocalGroup, Server, UpOptions, status, verify};
+use pgr_core::coordinator::message::{self, Message};
+use pgr_core::gcs::egcs::disk::{Disk, FileDisk};
+use pgr_core::gcs::egcs::log::{EntryKind, Record};
+use pgr_core::gcs::egcs::segment::{Header, Scan};
+use pgr_core::gcs::egcs::wire::decode_batch;
+use postgres::error::SqlState;
+use postgres::{Client, Error};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+/// Long enough for a loaded machine; a test that needs it all has failed.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Lets members compare the hashes of changed rows every second.
+pub const COMPARES_CHANGES: &str = "replication_check_interval = 24min\n";
+
+/// How many times longer than usual storms and faults go on (`PGR_TEST_SCALE`).
+pub fn scale() -> u32 {
+    std::env::var("PGR_TEST_SCALE").map_or(1, |v| v.parse().expect("PGR_TEST_SCALE is a number"))
+}
+
+/// A folder for what initdb makes, shared by all groups that there are at a time.
+struct Template(PathBuf);
+
+impl Drop for Template {
+    fn drop(&mut self) {
+        if kept_template().is_none() {
+            let _ = std::fs::remove_dir_all(&self.0);
+        }
+    }
+}
+
+/// The one for all programs of a run, which the runner removes.
+fn kept_template() -> Option<PathBuf> {
+    std::env::var_os("PGR_TEST_TEMPLATE").map(PathBuf::from)
+}
+
+fn template() -> Arc<Template> {
+    static TEMPLATE: Mutex<(u32, Weak<Template>)> = Mutex::new((0, Weak::new()));
+    let mut last = TEMPLATE.lock().expect("nothing fails while it is locked");
+    last.1.upgrade().unwrap_or_else(|| {
+        let dir = format!("pgr-test-initdb-{}-{}", std::process::id(), last.0);
+        let next = Arc::new(Template(
+            kept_template().unwrap_or_else(|| std::env::temp_dir().join(dir)),
+        ));
+        *last = (last.0 + 1, Arc::downgrade(&next));
+        next
+    })
+}
+
+/// A running group in a folder of its own.
+pub struct TestGroup {
+    group: Option<LocalGroup>,
+    template: Arc<Template>,
+    /// Databases that the test does not write to, and that are not compared.
+    pub unused: &'static [&'static str],
+    /// Whether nothing may have been in the way of a helper.
+    keeps_rule: AtomicBool,
+    /// Those of its members when it came up.
+    incarnations: Vec<Option<i32>>,
+}
+
+/// The changesets in the group log of a member that runs, those of each member in its order.
+pub fn changesets(group: &TestGroup, number: usize) -> Vec<Bytes> {
+    let server = group.member(number).expect("member");
+    let disk = FileDisk::open(server.data.join("pg_group/log"));
+    let mut found = BTreeMap::new();
+    for name in disk.list().expect("the group's log") {
+        let bytes = disk.whole(&name).expect("read");
+        // The next one is made before it is written to.
+        let Some(header) = Header::decode(&bytes) else {
+            continue;
+        };
+        for record in Scan::new(&header, bytes).map(|found| found.record) {
+            if let Record::Entry(entry) = record
+                && entry.kind == EntryKind::Batch
+            {
+                found.extend(decode_batch(entry.data).expect("a batch"));
+            }
+        }
+    }
+    let message = |payload| message::parse(&payload).expect("a message");
+    found
+        .into_values()
+        .filter_map(|payload| match message(payload) {
+            Message::Changeset(_, bytes) => Some(bytes),
+            _ => None,
+        })
+        .collect()
+}
+
+impl Deref for TestGroup {
+    type Target = LocalGroup;
+    fn deref(&self) -> &LocalGroup {
+        self.group.as_ref().expect("until the drop")
+    }
+}
+
+impl DerefMut for TestGroup {
+    fn deref_mut(&mut self) -> &mut LocalGroup {
+        self.group.as_mut().expect("until the drop")
+    }
+}
+
+impl Drop for TestGroup {
+    fn drop(&mut self) {
+        let Some(group) = self.group.take() else {
+            return;
+        };
+        if std::thread::panicking() {
+            for server in &group.servers {
+                // A crash may lie far before the end. The runner shows lines with "panicked".
+                let log = std::fs::read_to_string(&server.log).unwrap_or_default();
+                let is_crash = |line: &&str| {
+                    ["TRAP:", "PANIC:", "panic at"]
+                        .iter()
+                        .any(|word| line.contains(word))
+                };
+                for line in log.lines().filter(is_crash).take(3) {
+                    eprintln!("member {} panicked: {line}", server.number);
+                }
+            }
+            for server in &group.servers {
+                eprintln!(
+                    "--- log of member {} ---\n{}",
+                    server.number,
+                    server.log_tail(60)
+                );
+            }
+        }
+        if std::env::var_os("PGR_TEST_KEEP").is_some() && std::thread::panicking() {
+            eprintln!("kept: {}", group.dir.display());
+            let _ = group.stop_all(local_group::server::StopMode::Immediate);
+            return;
+        }
+        let dir = group.dir.clone();
+        if let Err(error) = group.purge() {
+            eprintln!("cleaning up {}: {error}", dir.display());
+        }
+    }
+}
+
+/// The top folder of the checkout.
+pub fn checkout() -> PathBuf {
+    let mut tests = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    tests.pop();
+    tests
+}
+
+/// Where the servers' programs are. A relative `PGR_BINDIR` begins at the top of the checkout.
+pub fn bin_dir() -> PathBuf {
+    checkout().join(std::env::var_os("PGR_BINDIR").unwrap_or_else(|| "build/check/bin".into()))
+}
+
+const LOCAL_LOCKS: &str = "replication_locks = local\n";
+
+/// Options of a small group with the defaults. Its database is created after it has begun.
+pub fn options(members: usize) -> UpOptions {
+    let mut options = UpOptions::new(bin_dir());
+    options.members = members;
+    options.port = ports::take();
+    options.configuration =
+        "shared_buffers = 64MB\nmax_wal_size = 1GB\nmax_connections = 60\nfsync = on\nrecovery_init_sync_method = syncfs\nlog_line_prefix = '%m [%p] %q%a '\n".into();
+    options.beginning = Beginning::EmptyServer;
+    options
+}
+
+/// The same for a test whose subject is sessions that don't wait for other members.
+pub fn local_locks(members: usize) -> UpOptions {
+    let mut options = options(members);
+    options.configuration += LOCAL_LOCKS;
+    options
+}
+
+/// The same for a test whose subject is a group that replicates only one database.
+pub fn one_database(members: usize) -> UpOptions {
+    UpOptions {
+        beginning: Beginning::OneDatabase,
+        ..options(members)
+    }
+}
+
+/// The same for a test whose subject is what a database had before its group began.
+pub fn filled_first(members: usize) -> UpOptions {
+    UpOptions {
+        beginning: Beginning::FilledServer,
+        ..options(members)
+    }
+}
+
+/// A group of so many members whose replicated database holds what `init` makes.
+pub fn group(name: &str, members: usize, init: &str) -> TestGroup {
+    group_with(name, options(members), init)
+}
+
+/// The same with [`local_locks`].
+pub fn group_with_local_locks(name: &str, members: usize, init: &str) -> TestGroup {
+    group_with(name, local_locks(members), init)
+}
+
+/// The same with other options.
+pub fn group_with(name: &str, mut options: UpOptions, init: &str) -> TestGroup {
+    let has_defaults =
+        options.beginning == Beginning::EmptyServer && !options.configuration.contains(LOCAL_LOCKS);
+    count(has_defaults);
+    let dir = std::env::temp_dir().join(format!("pgr-test-{name}-{}", std::process::id()));
+    if dir.exists() {
+        std::fs::remove_dir_all(&dir).expect("remove what an earlier run left");
+    }
+    std::fs::create_dir_all(&dir).expect("make the folder of the group");
+    let file = dir.join("test.sql");
+    std::fs::write(&file, init).expect("write the init file");
+    options.init = Some(file);
+    let template = template();
+    options.template = Some(template.0.clone());
+    let made = LocalGroup::up(&dir, &options, &mut |_| {});
+    // Whatever came up is cleaned up, also when the rest did not.
+    let mut group = TestGroup::of(LocalGroup::open(&dir).ok());
+    group.keeps_rule.store(has_defaults, Ordering::Relaxed);
+    if let Err(error) = made {
+        panic!("{error}");
+    }
+    group.incarnations = group.current_incarnations();
+    group
+}
+
+/// Tells the runner whether the current test has the defaults. One "no" counts for the whole test.
+fn count(has_defaults: bool) {
+    if let Some(path) = std::env::var_os("PGR_TEST_MODES") {
+        let line = format!(
+            "{has_defaults} {}\n",
+            std::thread::current().name().unwrap_or_default()
+        );
+        let file = std::fs::File::options()
+            .append(true)
+            .create(true)
+            .open(path);
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .expect("PGR_TEST_MODES");
+    }
+}
+
+/// What a member's log says about changesets that it could not apply.
+fn failures_of_helpers(server: &Server) -> String {
+    let log = std::fs::read_to_string(&server.log).unwrap_or_default();
+    let of_helpers = |line: &&str| line.contains("could not apply");
+    log.lines()
+        .filter(of_helpers)
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+impl TestGroup {
+    /// Cleans up this group, if there is one, at its end.
+    pub fn of(group: Option<LocalGroup>) -> TestGroup {
+        TestGroup {
+            group,
+            template: template(),
+            unused: &["postgres", "template1"],
+            keeps_rule: AtomicBool::new(false),
+            incarnations: Vec::new(),
+        }
+    }
+
+    /// The folder for [`Server::initdb_once`].
+    pub fn initdb_template(&self) -> &std::path::Path {
+        &self.template.0
+    }
+
+    /// A connection to the replicated database of member `number`.
+    pub fn client(&self, number: usize) -> Client {
+        let server = self.member(number).expect("member");
+        server
+            .connect(&self.database)
+            .unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// The same with a setting of the session.
+    pub fn client_with(&self, number: usize, name: &str, value: &str) -> Client {
+        let mut client = self.client(number);
+        client
+            .batch_execute(&format!("SET {name} = {value}"))
+            .unwrap_or_else(|e| panic!("member {number}: {name} = {value}: {e:?}"));
+        client
+    }
+
+    /// Switches the running group to [`local_locks`].
+    pub fn use_local_locks(&self) {
+        self.allow_blockers();
+        count(false);
+        self.execute(1, "ALTER DATABASE app SET replication_locks = local");
+    }
+
+    /// A session that asks for its rows only at COMMIT, so that it can lose them.
+    pub fn optimist(&self, number: usize) -> Client {
+        self.allow_blockers();
+        self.client_with(number, "replication_row_locks", "commit")
+    }
+
+    /// A session that sees a member as it is: however far behind, and without other members'
+    /// sessions and locks.
+    pub fn watcher(&self, number: usize) -> Client {
+        watch(self.member(number).expect("member"), &self.database).expect("a session")
+    }
+
+    /// Creates the database `own`, which only this member has, and connects to it.
+    pub fn local_database(&self, number: usize) -> Client {
+        let server = self.member(number).expect("member");
+        server.connect("own").unwrap_or_else(|_| {
+            let mut client = server.connect("postgres").expect("a session");
+            for sql in [
+                "SET replication_local_databases = own",
+                "CREATE DATABASE own",
+            ] {
+                client.batch_execute(sql).expect(sql);
+            }
+            server.connect("own").expect("a session")
+        })
+    }
+
+    /// Runs SQL on a member.
+    pub fn execute(&self, number: usize, sql: &str) {
+        self.client(number)
+            .batch_execute(sql)
+            .unwrap_or_else(|e| panic!("member {number}: {sql}: {e:?}"));
+    }
+
+    /// The same, once the member shows all that others have committed.
+    pub fn execute_caught_up(&self, number: usize, sql: &str) {
+        self.client_with(number, "replication_consistency", "before")
+            .batch_execute("SELECT")
+            .unwrap_or_else(|e| panic!("member {number}: {e:?}"));
+        self.execute(number, sql);
+    }
+
+    /// Waits until all members are in step and asserts that they hold the same rows, that commit
+    /// and apply left no helper error anywhere, and returns how many rows were compared.
+    pub fn assert_identical(&self) -> u64 {
+        let report =
+            verify::verify_except(self, self.unused, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        assert!(
+            report.differences.is_empty(),
+            "members differ:\n{}",
+            report.differences.join("\n")
+        );
+        let with_data = || self.running().filter(|server| !server.is_witness());
+        assert_eq!(report.members, with_data().count());
+        for server in with_data() {
+            let group = status::group_state(server).unwrap_or_else(|e| panic!("{e}"));
+            assert_eq!(
+                group.helper_errors,
+                0,
+                "member {}: helpers failed: {}\n{}",
+                server.number,
+                failures_of_helpers(server),
+                server.log_tail(60)
+            );
+            if group.state == "lagging" {
+                await_state(server, "online");
+            } else {
+                assert_eq!(group.state, "online", "member {}", server.number);
+            }
+            if self.keeps_rule.load(Ordering::Relaxed) {
+                self.assert_no_blockers(server);
+            }
+            let log = std::fs::read_to_string(&server.log).unwrap_or_default();
+            let differing = log.lines().find(|l| l.contains("changed other rows"));
+            assert_eq!(differing, None, "member {}", server.number);
+        }
+        report.rows
+    }
+
+    /// For a test whose sessions leave the defaults, or whose triggers run in helpers.
+    pub fn allow_blockers(&self) {
+        self.keeps_rule.store(false, Ordering::Relaxed);
+    }
+
+    fn current_incarnations(&self) -> Vec<Option<i32>> {
+        let sql = "SELECT incarnation FROM pg_stat_get_replication_group()";
+        let of = |server| {
+            watch(server, "postgres")
+                .ok()?
+                .query_one(sql, &[])
+                .ok()?
+                .get(0)
+        };
+        self.servers.iter().map(of).collect()
+    }
+
+    /// Without a fault, a helper waits only for earlier commits, and aborts nobody.
+    fn assert_no_blockers(&self, server: &Server) {
+        let tells_of_fault = |server: &Server| {
+            std::fs::read_to_string(&server.log).is_ok_and(|log| log.contains("has lost its locks"))
+        };
+        // A coordinator that ends in order takes its locks with it, and logs no loss.
+        let has_restarted = || !self.current_incarnations().starts_with(&self.incarnations);
+        let sql = "SELECT string_agg(b::text, ' ') FROM pg_stat_get_replication_blockers() b WHERE waits > 0";
+        let found: Option<String> = watch(server, "postgres")
+            .and_then(|mut client| client.query_one(sql, &[]))
+            .expect(sql)
+            .get(0);
+        assert!(
+            found.is_none() || self.servers.iter().any(tells_of_fault) || has_restarted(),
+            "in the way of helpers on member {}: {found:?}",
+            server.number
+        );
+    }
+
+    /// State of a member.
+    pub fn state(&self, number: usize) -> status::GroupState {
+        status::group_state(self.member(number).expect("member")).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// Starts a member that was killed or stopped, and waits until it is online.
+    pub fn start(&self, number: usize) {
+        let server = self.member(number).expect("member");
+        server.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        self.await_online(number);
+    }
+
+    /// Waits until a running member is open to clients.
+    pub fn await_online(&self, number: usize) {
+        let server = self.member(number).expect("member");
+        status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    }
+
+    /// Waits until a query on a member answers with the wanted value.
+    pub fn await_value(&self, server: &Server, sql: &str, wanted: i64) {
+        await_answer(server, || server.connect(&self.database).ok(), sql, wanted);
+    }
+
+    /// The same for a [`TestGroup::watcher`].
+    pub fn await_own(&self, server: &Server, sql: &str, wanted: i64) {
+        await_answer(server, || watch(server, &self.database).ok(), sql, wanted);
+    }
+}
+
+/// See [`TestGroup::watcher`].
+pub fn watch(server: &Server, database: &str) -> Result<Client, Error> {
+    let options = "options='-c replication_consistency=eventual -c replication_activity=member'";
+    Client::connect(
+        &format!("{} {options}", server.url(database)),
+        postgres::NoTls,
+    )
+}
+
+fn await_answer(server: &Server, connect: impl Fn() -> Option<Client>, sql: &str, wanted: i64) {
+    let (mut last, mut client) = (None, None);
+    let seen = local_group::server::wait_for(PATIENCE, || {
+        last = None;
+        if let Some(mut open) = client.take().or_else(&connect)
+            && let Ok(row) = open.query_one(sql, &[])
+        {
+            last = Some(row.get(0));
+            client = Some(open);
+        }
+        (last == Some(wanted)).then_some(())
+    });
+    assert!(
+        seen.is_some(),
+        "member {}: {sql} gave {last:?}, not {wanted}",
+        server.number
+    );
+}
+
+/// Waits until a server has this state.
+pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
+    let state = local_group::server::wait_for(PATIENCE, || {
+        status::group_state(server)
+            .ok()
+            .filter(|state| state.state == wanted)
+    });
+    state.unwrap_or_else(|| {
+        panic!(
+            "member {} is not {wanted}:\n{}",
+            server.number,
+            server.log_tail(30)
+        )
+    })
+}
+
+/// Checks all B-trees of tables in `public`, entry for entry against the heap and from the root;
+/// how many. The database has amcheck.
+pub fn check_trees(server: &Server) -> i64 {
+    let sql = "SELECT count(*) FROM (SELECT bt_index_parent_check(i.indexrelid, true, true, true), pg_relation_size(i.indexrelid)
+         FROM pg_index i JOIN pg_class t ON t.oid = i.indrelid JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
+         WHERE m.amname = 'btree' AND t.relnamespace = 'public'::regnamespace OFFSET 0) s";
+    local_group::group::query_one(server, "app", sql).unwrap_or_else(|e| panic!("{e}"))
+}
+
+/// Tells threads of a scope to stop when it is dropped, also by a panic, which would wait for them.
+pub struct Stop<'a>(pub &'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Asserts that SQL is refused with 0A000 and a hint, and returns the error's detail.
+pub fn assert_refused(client: &mut Client, sql: &str) -> String {
+    let error = client.batch_execute(sql).expect_err(sql);
+    let refusal = error
+        .as_db_error()
+        .filter(|e| *e.code() == SqlState::FEATURE_NOT_SUPPORTED && e.hint().is_some());
+    let refusal = refusal.unwrap_or_else(|| panic!("{sql}: {error:?}"));
+    refusal.detail().unwrap_or_default().to_owned()
+}
+
+/// Whether an error is a serialization failure, which a client answers by trying again.
+pub fn is_serialization_failure(error: &Error) -> bool {
+    error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE)
+}
+
+/// Runs a transaction until it commits; each conflict must be a clean 40001. Returns the retries.
+pub fn until_committed(
+    client: &mut Client,
+    mut work: impl FnMut(&mut postgres::Transaction<'_>) -> Result<(), Error>,
+) -> Result<u32, Error> {
+    let mut retries = 0;
+    loop {
+        let outcome = client.transaction().and_then(|mut t| {
+            work(&mut t)?;
+            t.commit()
+        });
+        match outcome {
+            Ok(()) => return Ok(retries),
+            // An abort that meets the very start of COMMIT leaves the block open, as a cancel does.
+            Err(e) if is_serialization_failure(&e) => {
+                retries += 1;
+                client.batch_execute("ROLLBACK")?;
+            }
+            Err(e) => return Err(e),
+        }
+    }
+}
+
+impl TestGroup {
+    /// Has each member copy another one, if its own data can't be used any more.
+    pub fn name_providers(&self) {
+        let ports: Vec<String> = self.servers.iter().map(|s| s.port.to_string()).collect();
+        let hosts = vec!["127.0.0.1"; ports.len()].join(",");
+        let provider = format!("host={hosts} port={} user=postgres", ports.join(","));
+        for server in &self.servers {
+            let lines = format!("replication_provider = '{provider}'\n");
+            server.configure(&lines).expect("configure");
+            let reload = "SELECT pg_reload_conf()";
+            server.execute("postgres", "reload", reload).expect(reload);
+        }
+    }
+
+    /// Waits until a server has replaced its data, and is back as member `number`.
+    pub fn await_new_copy(&self, server: &Server, number: i32) {
+        let is_new = || {
+            let state = status::group_state(server).ok()?;
+            (state.state == "online" && state.member == number).then_some(())
+        };
+        let back = local_group::server::wait_for(PATIENCE, is_new);
+        back.unwrap_or_else(|| panic!("no new copy:\n{}", server.log_tail(60)));
+    }
+
+    /// Does `work` while a member runs as an ordinary server. That ends with a crash, which the
+    /// result of `work` outlives.
+    pub fn outside_of_group<T>(&self, number: usize, work: impl FnOnce() -> T) {
+        use local_group::server::StopMode;
+        let server = self.member(number).expect("member");
+        let (state, aside) = (server.data.join("pg_group.state"), self.dir.join("state"));
+        let configuration = server.data.join("postgresql.conf");
+        let configured = std::fs::read(&configuration).expect("read");
+        server.stop(StopMode::Fast).expect("stop");
+        std::fs::rename(&state, &aside).expect("rename");
+        server
+            .configure("replication_gcs = ''\n")
+            .expect("configure");
+        self.start_quietly(number);
+        let _result = work();
+        self.execute(number, "CHECKPOINT");
+        server.stop(StopMode::Immediate).expect("stop");
+        std::fs::rename(&aside, &state).expect("rename");
+        std::fs::write(&configuration, configured).expect("write");
+        self.start(number);
+    }
+
+    /// Changes the `replication_gcs` of a server for its next start.
+    pub fn edit_gcs(&self, server: &Server, from: &str, to: &str) {
+        let text = std::fs::read_to_string(server.data.join("postgresql.conf")).expect("read");
+        let line = text
+            .lines()
+            .rfind(|line| line.starts_with("replication_gcs"))
+            .expect("a setting");
+        assert!(line.contains(from), "{line}");
+        server
+            .configure(&format!("{}\n", line.replacen(from, to, 1)))
+            .expect("configure");
+    }
+
+    /// Starts a member and waits only until the server accepts connections.
+    pub fn start_quietly(&self, number: usize) {
+        self.member(number)
+            .expect("member")
+            .start(PATIENCE)
+            .unwrap_or_else(|e| panic!("{e}"));
+    }
+}
