@@ -53,7 +53,10 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         return Ok(());
     }
     let blockers = victim::blockers(tag, mode)?;
-    if shmem::board().has_new_defaults() && !blockers.prepared && kind != sys::LOCKTAG_ADVISORY {
+    if shmem::board().mode().waits_at_origin()
+        && !blockers.prepared
+        && kind != sys::LOCKTAG_ADVISORY
+    {
         let staying = blockers
             .running
             .iter()

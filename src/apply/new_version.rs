@@ -6,7 +6,7 @@ use crate::pg::relation::Tuple;
 use crate::pg::tuple::{self, Row, TupleBuffer, check};
 use crate::pg::{heap, shmem, sys, transaction};
 use pgr_core::changeset::entry::Update;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use pgr_core::row::layout::{self, Attr, Attrs, Span};
 use pgr_core::row::tuple::Bitmap;
 
@@ -66,7 +66,7 @@ impl Columns {
             self.values[i] = value.map_or(0, |bytes| tuple::datum(*attr, bytes));
         }
         if let Some(column) = table.own_xid
-            && shmem::group().all_have(feature::OWN_STATE)
+            && shmem::group().all_run(Release::V0_3)
         {
             self.values[column] = transaction::xid()? as sys::Datum;
         }

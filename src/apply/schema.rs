@@ -333,7 +333,8 @@ impl Applier<'_> {
                         && !shmem::board().is_on()
                         || !form.indisunique && !form.indisexclusion;
                     // Only the origin waits for a transaction that is applied ahead of its turn.
-                    let holds_up = current::is_placed() || !shmem::board().has_new_defaults();
+                    let holds_up =
+                        current::is_placed() || !shmem::board().mode().applies_large_ahead();
                     if is_unbuilt
                         || !again
                             && may_wait

@@ -18,9 +18,9 @@ use crate::pg::{backend, heap, shmem, sys};
 use crate::process::left;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::entry::{IndexEntries, Update};
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Oid;
 use pgr_core::locks::key::Mode;
+use pgr_core::mode::Release;
 use pgr_core::row::layout::{self, Span, Writer};
 use pgr_core::row::tuple::{Bitmap, TupleBytes};
 use pgr_core::writeset::key::{
@@ -245,7 +245,7 @@ fn insert_row(
 /// The computed index entries as the changeset carries them. `None` while some member of the group
 /// can't read them; the members then compute the entries themselves.
 fn indexes<'w>(computed: &Evaluated<'_>, row: &'w mut Writer) -> Option<IndexEntries<'w>> {
-    if !shmem::group().all_have(feature::INDEX_ENTRIES) {
+    if !shmem::group().all_run(Release::V0_2) {
         return None;
     }
     let digest = computed.write(row);
@@ -305,9 +305,8 @@ fn update_row(
     if relation.oid == sys::SharedDependRelationId {
         schema::replaces(rel, old)?;
     }
-    let is_exclusive = key_intact
-        && tuple::is_locked_exclusively(old)
-        && shmem::group().all_have(feature::EXCLUSIVE_UPDATES);
+    let is_exclusive =
+        key_intact && tuple::is_locked_exclusively(old) && shmem::group().all_run(Release::V0_5);
     let (old, old_row) = whole(rel, relation, old, &mut s.old)?;
     let (new, new_row) = whole(rel, relation, new, &mut s.new)?;
     s.compare(old_row.data, new_row.data);

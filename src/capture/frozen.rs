@@ -9,7 +9,7 @@ use crate::pg::guard::Result;
 use crate::pg::relation::Tuple;
 use crate::pg::{shmem, tuple};
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::cell::Cell;
 
 /// What the last message of the changeset says.
@@ -30,7 +30,7 @@ thread_local! {
 pub(super) fn before_row(stored: Tuple) -> Result<()> {
     let xmin = tuple::frozen_xmin(stored);
     if SAID.get().unwrap_or(Said::Known(None)) == Said::Known(xmin)
-        || !shmem::group().all_have(feature::FROZEN_ROWS)
+        || !shmem::group().all_run(Release::V0_5)
     {
         return Ok(());
     }

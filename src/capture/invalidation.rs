@@ -26,8 +26,8 @@ use crate::pg::transaction::{current_command, local_id};
 use crate::pg::{backend, shmem, sys};
 use crate::process::{channel, left};
 use pgr_core::changeset::schema::SchemaStep;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Oid;
+use pgr_core::mode::Release;
 use std::cell::Cell;
 
 /// The local id of a transaction, and the number of one of its commands.
@@ -65,7 +65,7 @@ fn is_sent() -> bool {
                 && !channel::in_maintenance()
                 && !left::has(backend::database())
                 && LOCAL.get() != command()
-                && shmem::group().all_have(feature::SCHEMA_CHANGES)
+                && shmem::group().all_run(Release::V0_2)
         }
     }
 }
@@ -90,7 +90,7 @@ pub fn relation(oid: u32, persistence: u8) -> Result<()> {
 /// Likewise for what logical decoding has cached.
 pub fn decoding(oid: u32) -> Result<()> {
     let relation = Oid(oid);
-    send(match shmem::group().all_have(feature::INVALIDATIONS) {
+    send(match shmem::group().all_run(Release::V0_4) {
         true => SchemaStep::InvalidateDecoding { relation },
         // pgoutput listens to both.
         false => SchemaStep::Invalidate { relation },
@@ -99,7 +99,7 @@ pub fn decoding(oid: u32) -> Result<()> {
 
 /// Captures that all cached rows of a catalog are void.
 pub fn catalog(oid: u32) -> Result<()> {
-    send(match shmem::group().all_have(feature::INVALIDATIONS) {
+    send(match shmem::group().all_run(Release::V0_4) {
         true => SchemaStep::InvalidateCatalog { catalog: Oid(oid) },
         // This at least ends all cached plans.
         false => SchemaStep::Invalidate { relation: Oid(0) },

@@ -5,7 +5,7 @@ use super::{transaction, trigger};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem};
 use pgr_core::certifier::pins;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use pgr_core::xact_log;
 use std::ffi::CStr;
 
@@ -69,7 +69,7 @@ pub fn message(prefix: &CStr, content: &[u8]) -> Result<()> {
         return Err(PgError::new("42939", message));
     }
     // If some member can't read this entry yet, only this member has the message.
-    if !shmem::group().all_have(feature::MESSAGES) {
+    if !shmem::group().all_run(Release::V0_2) {
         return Ok(());
     }
     transaction::enter()?;

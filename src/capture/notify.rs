@@ -7,7 +7,7 @@ use crate::pg::shmem;
 use crate::pg::transaction::local_id;
 use crate::process::pids;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::cell::Cell;
 use std::ffi::CStr;
 
@@ -21,8 +21,8 @@ thread_local! {
 pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     transaction::enter()?;
     if NAMED.replace(local_id()) != local_id()
-        && shmem::board().is_updated()
-        && shmem::group().all_have(feature::NOTIFIERS)
+        && shmem::board().mode().has_group_pids()
+        && shmem::group().all_run(Release::V0_4)
     {
         let pid = pids::of_group(shmem::group().me(), std::process::id().cast_signed());
         transaction::append(|builder| builder.message(NOTIFIER, &pid.encoded()))?;

@@ -6,6 +6,7 @@ use crate::pg::guard::{Result, internal};
 use crate::pg::relation::Tuple;
 use crate::pg::{heap, shmem};
 use pgr_core::changeset::LockMode;
+use pgr_core::mode::Release;
 use pgr_core::row::layout::Span;
 use pgr_core::writeset::hash::{KeyHash, NULL_VALUE, VALUE_SEED, What};
 use smallvec::SmallVec;
@@ -92,9 +93,8 @@ pub(super) fn lock_keys(
     mut visit: impl FnMut(u64, KeyOf) -> Result<()>,
 ) -> Result<()> {
     // A foreign key may refer to a unique index without a hash function, which has no keys.
-    let needs_no_more = mode == LockMode::KeyShare
-        && !relation.exclusive
-        && shmem::group().all_have(pgr_core::coordinator::message::feature::UNIQUE_LOCKS);
+    let needs_no_more =
+        mode == LockMode::KeyShare && !relation.exclusive && shmem::group().all_run(Release::V0_3);
     if relation.is_keyless() && (mode == LockMode::Update || needs_no_more) {
         let values = unique_values(relation, row)?;
         values

@@ -17,9 +17,9 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{heap, sequence, shmem, sys};
 use crate::process::membership;
 use pgr_core::changeset::LockMode;
-use pgr_core::coordinator::message::feature;
 use pgr_core::locks::ahead::SerialKey;
 use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::mode::Release;
 use pgr_core::writeset::database::is_of_server;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_UNIQUE};
@@ -102,7 +102,7 @@ pub(super) fn key(
 ) -> Result<()> {
     if (mode, relation.kind) == (Mode::Insert, Kind::Replicated)
         && usage.flags != DEFERRABLE.flags
-        && shmem::group().all_have(feature::NEW_KEYS)
+        && shmem::group().all_run(Release::V0_5)
     {
         usage.flags |= KEY_NEW;
     }

@@ -17,9 +17,9 @@ use crate::pg::{
 };
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::schema::SchemaStep;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, Oid};
 use pgr_core::limits::INDEX_AHEAD_PAGES;
+use pgr_core::mode::Release;
 use pgr_core::session::savepoints::Place;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_LOCK_ONLY;
@@ -148,7 +148,8 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
                 },
             )
         };
-        if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode) && shmem::board().has_new_defaults()
+        if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode)
+            && shmem::board().mode().waits_at_origin()
         {
             // These conflict with each other, but neither with those who refer to the object, nor
             // with an update of its row, which has the same key.
@@ -163,7 +164,7 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     // PostgreSQL releases a lock early if its object was renamed or dropped meanwhile, or if it has
     // only looked at a relation. But certification and helpers would still go by the lock, and fail
     // those who came after it.
-    let is_kept = mode >= STRONG || is_relation && shmem::board().has_new_defaults();
+    let is_kept = mode >= STRONG || is_relation && shmem::board().mode().waits_at_origin();
     if is_kept && shmem::board().is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
@@ -365,8 +366,8 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         index: Oid(relation::oid(index)),
         again,
     })?;
-    let is_ahead =
-        pages > INDEX_AHEAD_PAGES || runs_foreign_code && shmem::board().has_new_defaults();
+    let is_ahead = pages > INDEX_AHEAD_PAGES
+        || runs_foreign_code && shmem::board().mode().applies_large_ahead();
     if is_ahead {
         builds_ahead(relation::oid(index));
     }
@@ -390,7 +391,7 @@ pub fn take_built_ahead() -> Vec<(u32, Gid)> {
 
 /// Adds the settings of the session that the changeset does not have yet.
 pub(super) fn add_settings() -> Result<()> {
-    let settings = Settings::of_session(shmem::group().all_have(feature::ALL_SETTINGS))?;
+    let settings = Settings::of_session(shmem::group().all_run(Release::V0_5))?;
     let sent = with(|state| std::mem::take(&mut state.settings));
     (settings.since(&sent)).try_for_each(|assignment| step(SchemaStep::Setting { assignment }))?;
     with(|state| state.settings = settings);

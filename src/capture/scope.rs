@@ -7,7 +7,7 @@ use super::{transaction as captured, trigger};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, schema, shmem, transaction};
 use crate::process::left;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering;
@@ -172,7 +172,7 @@ pub fn check_schema_change() -> Result<()> {
         return Err(trigger::refused("change the schema"));
     }
     left::check_writes()?;
-    let (detail, hint) = if !shmem::group().all_have(feature::SCHEMA_CHANGES) {
+    let (detail, hint) = if !shmem::group().all_run(Release::V0_2) {
         (
             "Some member of the replication group runs a release that can't apply schema changes.",
             "Try again when all members run this release.",

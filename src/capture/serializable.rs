@@ -5,8 +5,8 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, transaction};
 use crate::process::membership;
 use pgr_core::changeset::Key;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Gid;
+use pgr_core::mode::Release;
 use pgr_core::writeset::read_set::ReadSet;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
@@ -52,8 +52,8 @@ pub fn is_tracked() -> bool {
 /// Whether SERIALIZABLE transactions ignore the rows that this one writes, as on one server.
 pub fn is_plain() -> bool {
     !transaction::is_serializable()
-        && shmem::board().has_new_defaults()
-        && shmem::group().all_have(feature::PLAIN_WRITERS)
+        && shmem::board().mode().serializes_like_one_server()
+        && shmem::group().all_run(Release::V0_4)
 }
 
 /// Forgets all reads when the transaction ends.

@@ -10,7 +10,7 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::replorigin::{self, CATALOG};
 use crate::pg::{shmem, sys};
 use pgr_core::changeset::schema::SchemaStep;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use pgr_core::row::layout::Span;
 
 /// Column of `pg_subscription_rel` with the state of a table.
@@ -31,9 +31,7 @@ pub fn is_catalog(catalog: u32) -> bool {
 /// then.
 #[must_use]
 pub fn is_captured(catalog: u32) -> bool {
-    is_catalog(catalog)
-        && replorigin::is_subscriber()
-        && shmem::group().all_have(feature::SCHEMA_CHANGES)
+    is_catalog(catalog) && replorigin::is_subscriber() && shmem::group().all_run(Release::V0_2)
 }
 
 /// Called when a row of `pg_subscription_rel` changes, with its old and new values. A worker may

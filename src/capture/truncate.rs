@@ -10,8 +10,8 @@ use crate::pg::{backend, catalog, rebuild, shmem, sys};
 use crate::process::left;
 use pgr_core::changeset::LockMode;
 use pgr_core::changeset::entry::TruncateOptions;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::mode::Release;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::KEY_RELATION;
 use pgr_core::writeset::table_mode;
@@ -65,7 +65,7 @@ pub fn truncated(
         let hash = KeyHash::new(*oid, What::Relation).finish();
         transaction::key(*oid, hash, KeyUse { mode, flags })?;
     }
-    if !shmem::group().all_have(feature::OWN_STATE) {
+    if !shmem::group().all_run(Release::V0_3) {
         options = TruncateOptions::default();
     }
     transaction::append(|builder| builder.truncate(&oids, options))?;

@@ -14,11 +14,11 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, guc, library, query, relation, schema, shmem, sys, transaction, xact_log};
 use crate::process::databases;
 use crate::process::wait::{Topic, Wait};
-use pgr_core::coordinator::message::feature;
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::State;
 use pgr_core::group_state::{GroupState, MemberRole};
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
+use pgr_core::mode::Release;
 use pgr_core::xact_log::id::Number;
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
@@ -94,11 +94,11 @@ fn describe(remote: &Remote, group: &str, database: u32) -> Result<Begun> {
     }
     let damaged = |_| PgError::new("XX000", "a member has not said what it copies");
     let features: u32 = features.parse().map_err(damaged)?;
-    if features < feature::OWN_OIDS.into() {
+    if Release::of(features) < Release::V0_2 {
         let message = "members of an earlier release can't work with a database that another server has accepted";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }
-    if xact_log::exists() && features < feature::FROZEN_ROWS.into() {
+    if xact_log::exists() && Release::of(features) < Release::V0_5 {
         let message =
             "a server that has had group ids can't accept a database from an earlier release";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
@@ -241,7 +241,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
 fn join_as_witness(remote: Remote, group: &str, database: u32) -> Result<()> {
     let begun = describe(&remote, group, database)?;
     drop(remote);
-    if begun.state.features < feature::HEALTH.into() {
+    if Release::of(begun.state.features) < Release::V0_3 {
         let message = "members of an earlier release can't work with a witness";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }

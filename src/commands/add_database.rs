@@ -15,7 +15,7 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{databases as pg, query, rebuild, shmem, transaction};
 use crate::process::{databases, starting};
 use crate::worker::{barrier, outcome};
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`], up to the databases that exist.
@@ -91,7 +91,7 @@ fn check() -> Result<()> {
 /// sessions go on meanwhile.
 pub fn add_current() -> Result<()> {
     let check_alone = || {
-        if start_stop::is_alone() && shmem::group().all_have(feature::WHOLE_SERVER) {
+        if start_stop::is_alone() && shmem::group().all_run(Release::V0_3) {
             return Ok(());
         }
         Err(PgError::new("0A000", "cannot add an existing database to a replication group with several members")

@@ -14,8 +14,8 @@ use crate::process::starting::{self, Stage};
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::process::{channel, membership};
 use crate::worker::{barrier, fresh};
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Gid;
+use pgr_core::mode::Release;
 use pgr_core::shmem::exports::{Export, Message, Name};
 use pgr_core::writeset::table_mode::ROW_EXCLUSIVE;
 use std::cell::{Cell, RefCell};
@@ -116,7 +116,7 @@ struct Taken {
 
 /// `None` if the group can't do that now.
 fn take_everywhere() -> Result<Option<Taken>> {
-    if !has_group() || !shmem::group().all_have(feature::SNAPSHOTS) {
+    if !has_group() || !shmem::group().all_run(Release::V0_4) {
         return Ok(None);
     }
     channel::attach(false);

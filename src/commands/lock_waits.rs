@@ -9,11 +9,11 @@ use crate::process::{databases, membership, pids};
 use crate::worker::locks::ask;
 use crate::worker::roles;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::MemberId;
 use pgr_core::locks::key::{Lock, Mode, Owner};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::{Activity, Edge, Findings, Login, Scope};
+use pgr_core::mode::Release;
 use pgr_core::shmem::SlotNo;
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
@@ -212,7 +212,7 @@ pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_
 pub unsafe fn add_activity(call: sys::FunctionCallInfo, wanted: Option<i32>) -> Result<()> {
     let is_shown = membership::is_member()
         && guc::shows_group_activity().unwrap_or_else(databases::is_whole_server)
-        && shmem::group().all_have(feature::ACTIVITY);
+        && shmem::group().all_run(Release::V0_3);
     if !is_shown || wanted.is_some_and(|pid| !pids::is_of_group(pid)) {
         return Ok(());
     }

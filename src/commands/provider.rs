@@ -15,9 +15,9 @@ use crate::pg::{copy, locks, query, relation, sequence, shmem, sys, transaction,
 use crate::process::wait::Wait;
 use crate::process::{channel, databases};
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
 use pgr_core::coordinator::row_check::Content;
 use pgr_core::ids::Gid;
+use pgr_core::mode::Release;
 use pgr_core::row::packed;
 use std::mem::ManuallyDrop;
 use std::path::Path;
@@ -138,7 +138,7 @@ fn begin() -> Result<Begun> {
         return Err(PgError::new("0A000", message)
             .hint("Add the member with pgr join, or from a base backup."));
     }
-    if xact_log::exists() && !shmem::group().all_have(feature::FROZEN_ROWS) {
+    if xact_log::exists() && !shmem::group().all_run(Release::V0_5) {
         let message = "cannot copy one database of a replication group that has used \"replication_group_xids\" yet";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }

@@ -7,9 +7,9 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::worker::errors;
-use pgr_core::coordinator::message::feature;
 use pgr_core::coordinator::swap::plan::{self, Value};
 use pgr_core::ids::MemberId;
+use pgr_core::mode::Release;
 use pgr_core::shmem::swap::Stage;
 use std::ffi::CStr;
 
@@ -21,7 +21,7 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
     if !shmem::group().is_online() {
         return Err(errors::closed());
     }
-    if !shmem::group().all_have(feature::HOT_SWAP) {
+    if !shmem::group().all_run(Release::V0_2) {
         let message = "cannot change the engine while a member of the replication group has an earlier release";
         return Err(PgError::new("0A000", message).hint("Upgrade all members first."));
     }

@@ -7,10 +7,10 @@ use crate::process::channel;
 use crate::process::wait::{Standing, Topic, Wait};
 use crate::worker::errors::unavailable;
 use crate::worker::locks::ask;
-use pgr_core::coordinator::message::feature;
 use pgr_core::group_state::GroupState;
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::Scope;
+use pgr_core::mode::Release;
 use std::ffi::CStr;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub fn set(name: &CStr, value: Option<&str>, top_level: bool) -> Result<()> {
 
 /// Lets the group lock across members, or no longer.
 pub fn switch(is_on: bool) -> Result<()> {
-    if is_on && !shmem::group().all_have(feature::LOCKS) {
+    if is_on && !shmem::group().all_run(Release::V0_3) {
         return Err(PgError::new("0A000", "cannot lock across the members of this replication group yet")
             .detail("Some member runs a release that can't, or has not been heard of since this one started.")
             .hint("Try again when all members run this release."));
@@ -56,7 +56,7 @@ pub fn switch(is_on: bool) -> Result<()> {
 
 /// Gives a group that locks across members the defaults of this release.
 pub fn update() -> Result<()> {
-    order(Question::Update {}, || shmem::board().has_current_edition())
+    order(Question::Update {}, || shmem::board().mode().is_current())
 }
 
 fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {

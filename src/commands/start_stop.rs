@@ -9,11 +9,11 @@ use crate::pg::{elog, guc, relation, shmem, sys};
 use crate::process::starting::{self, Stage, Starting};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, left};
-use pgr_core::coordinator::message::feature;
 use pgr_core::datadir::database_list::List;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::limits::GROUP_NAME_BYTES_MAX;
+use pgr_core::mode::Release;
 use pgr_core::runtime::resolve;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::ffi::{CStr, c_int};
@@ -111,7 +111,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     // Its only member is this one.
     shmem::group()
         .features
-        .store(feature::ALL.into(), Ordering::Relaxed);
+        .store(Release::CURRENT.level().into(), Ordering::Relaxed);
     let _starting = close_for_start(database)?;
     // The coordinator answers at once, and a cancel would have no effect any more.
     let _held = HeldInterrupts::new();

@@ -14,6 +14,7 @@ pub mod group_state;
 pub mod ids;
 pub mod limits;
 pub mod locks;
+pub mod mode;
 pub mod row;
 pub mod runtime;
 pub mod sequence;

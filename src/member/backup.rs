@@ -6,13 +6,13 @@ use super::trust;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{guc, shmem};
 use crate::process::databases;
-use pgr_core::coordinator::message::feature;
 use pgr_core::datadir::group_file::{self, INVITATION};
 use pgr_core::gcs::egcs::invitation;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options;
 use pgr_core::limits::INVITATION_SECONDS;
+use pgr_core::mode::Release;
 use pgr_core::runtime::peers::now;
 use pgr_core::runtime::secret;
 use std::fs::{self, File};
@@ -38,7 +38,7 @@ fn without_dots(path: &Path) -> PathBuf {
 fn left_out() -> Option<PathBuf> {
     shmem::try_shared()?;
     // An earlier release can't use an invitation.
-    let all_know = shmem::group().all_have(feature::INVITATIONS);
+    let all_know = shmem::group().all_run(Release::V0_2);
     if !databases::has_group() || !all_know || guc::secret_in_backups() {
         return None;
     }

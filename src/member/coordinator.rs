@@ -22,13 +22,13 @@ use crate::process::databases;
 use crate::process::starting::{self, Stage};
 use crate::process::wait::{Topic, Wait};
 use newcomer::Newcomer;
-use pgr_core::coordinator::message::feature;
 use pgr_core::coordinator::{RecoveryAction, Ticket};
 use pgr_core::datadir::group_file::{self, DIR, State};
 use pgr_core::datadir::{crashes, diverged, new_copy};
 use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
+use pgr_core::mode::Release;
 use pgr_core::runtime::event_loop::{End, Loop};
 use pgr_core::runtime::start::{self, Site, Started};
 use pgr_core::runtime::start_error::StartError;
@@ -151,7 +151,7 @@ fn form(session: SlotNo) -> Result<()> {
             start::forget(&site.dir).map_err(|e| e.to_string())?;
             forget_failures().map_err(|e| e.to_string())?;
             start::bootstrap(&site, group, guc::begins_with_locks()).map_err(|e| e.to_string())?;
-            let features = feature::ALL.into();
+            let features = Release::CURRENT.level().into();
             shmem::group().features.store(features, Ordering::Relaxed);
             // This file makes the server a member, so it is written last.
             let state = State {

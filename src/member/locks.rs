@@ -12,7 +12,6 @@ use crate::process::{databases, failover};
 use bytes::Bytes;
 use pgr_core::codec::Codec;
 use pgr_core::coordinator::Event;
-use pgr_core::coordinator::message::feature;
 use pgr_core::datadir::stocks;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::board::{Board, Seat};
@@ -25,6 +24,7 @@ use pgr_core::locks::server::{Exported, Server, Transaction};
 use pgr_core::locks::stock::Saved;
 use pgr_core::locks::survey::{Activity, Login};
 use pgr_core::locks::table::Table;
+use pgr_core::mode::Release;
 use pgr_core::shmem::exports::Export;
 use pgr_core::shmem::imsg::message::ToWorker;
 use pgr_core::shmem::part::Part;
@@ -109,13 +109,15 @@ impl Server for Postgres {
             slot: local.process.cast_unsigned(),
             id: local.id,
         });
-        let is_awaited =
-            |t: &Transaction| match (self.slot(t.slot).part(), shmem::board().has_new_defaults()) {
-                (Some(Part::Session | Part::Parallel | Part::Autovacuum), true) => true,
-                // Helpers deal with maintenance, as they do without the group's locks.
-                (Some(Part::Session), false) => self.slot(t.slot).upkeep().is_none(),
-                _ => false,
-            };
+        let is_awaited = |t: &Transaction| match (
+            self.slot(t.slot).part(),
+            shmem::board().mode().waits_at_origin(),
+        ) {
+            (Some(Part::Session | Part::Parallel | Part::Autovacuum), true) => true,
+            // Helpers deal with maintenance, as they do without the group's locks.
+            (Some(Part::Session), false) => self.slot(t.slot).upkeep().is_none(),
+            _ => false,
+        };
         all.filter(is_awaited).collect()
     }
 
@@ -190,7 +192,7 @@ impl Server for Postgres {
 
     fn role(&self, slot: u32) -> Vec<u8> {
         let oid = shmem::group()
-            .all_have(feature::SESSION_ROLES)
+            .all_run(Release::V0_4)
             .then(|| group_locks::role_of(slot));
         let name = self.slot(slot).user.get();
         Login {

@@ -7,12 +7,12 @@ use super::interrupts::is_reloaded;
 use super::site;
 use crate::pg::{elog, guc, latch, shmem, sys};
 use bytes::Bytes;
-use pgr_core::coordinator::message::feature;
 use pgr_core::coordinator::swap::message::{Message, RECORD_FILE, Record};
 use pgr_core::coordinator::swap::{Progress, Server as _, Swap, plan};
 use pgr_core::datadir::{auto_conf, group_file};
 use pgr_core::gcs::options::{self, DEFAULT_SECRET, Network, Options};
 use pgr_core::ids::MemberId;
+use pgr_core::mode::Release;
 use pgr_core::runtime::listeners::Listeners;
 use pgr_core::runtime::places::{Place, Places};
 use pgr_core::runtime::start::{self, Site};
@@ -95,7 +95,7 @@ impl Moving {
 
     /// Counts a tick. Returns the member's address if it has moved.
     pub fn tick(&mut self, listeners: &mut Listeners) -> Option<String> {
-        if !shmem::group().all_have(feature::MOVES) {
+        if !shmem::group().all_run(Release::V0_2) {
             return None;
         }
         let before = self.member.places.own().clone();

@@ -22,11 +22,11 @@ use crate::process::{channel, databases, membership};
 use crate::worker::detached::{self, Sent};
 use crate::worker::errors;
 use pgr_core::changeset::header::FLAG_SCHEMA;
-use pgr_core::coordinator::message::feature;
 use pgr_core::coordinator::row_check::{Content, DAMAGED, Finding, UNKNOWN, judge};
 use pgr_core::datadir::diverged;
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{Gid, MemberId, Oid};
+use pgr_core::mode::Release;
 use pgr_core::row::text::{self, Columns};
 use pgr_core::shmem::answers::Subject;
 use pgr_core::shmem::imsg::message::ToCoordinator;
@@ -76,7 +76,7 @@ pub(super) struct Timer {
 
 impl Timer {
     pub(super) fn tick(&mut self) {
-        let can_ask = || leads() && shmem::group().all_have(feature::SCHEMA_CHANGES);
+        let can_ask = || leads() && shmem::group().all_run(Release::V0_2);
         let Some(interval) = guc::check_interval().filter(|_| can_ask()) else {
             *self = Timer::default();
             return;
@@ -401,7 +401,7 @@ fn digest(gid: Gid, relation: Oid) -> Result<Read> {
     let mut query = |sql: &str| query::first(sql).map(Option::unwrap_or_default);
     let Columns { list, has_oids } = text::columns(relation.0, &mut query)?;
     // Earlier releases print such values by name, so their digests would contradict this one.
-    if has_oids && !shmem::group().all_have(feature::OWN_STATE) {
+    if has_oids && !shmem::group().all_run(Release::V0_3) {
         transaction::commit()?;
         return Ok((name, UNKNOWN));
     }

@@ -2,7 +2,7 @@
 
 use super::{collations, no_data, trust};
 use crate::pg::{guard, guc, shmem, sys};
-use pgr_core::coordinator::message::{Capabilities, feature};
+use pgr_core::coordinator::message::Capabilities;
 use pgr_core::coordinator::{GroupParameters, compatibility};
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::left_group::Left;
@@ -11,6 +11,7 @@ use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options::{self, Network, Options};
 use pgr_core::group_state::MemberRole;
 use pgr_core::limits::POOL_BLOCK_BYTES;
+use pgr_core::mode::Release;
 use pgr_core::runtime::choice::Choice;
 use pgr_core::runtime::places::Place;
 use pgr_core::runtime::start::Site;
@@ -115,7 +116,7 @@ fn capabilities() -> Capabilities {
     // One block is subtracted because a chain may begin in the middle of its first block.
     let blocks = shmem::shared().largest_apply_blocks() as usize - 1;
     Capabilities {
-        features: feature::ALL,
+        features: Release::CURRENT.level(),
         changeset_kb: ((blocks * POOL_BLOCK_BYTES) >> 10) as u32,
     }
 }

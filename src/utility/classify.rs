@@ -35,8 +35,8 @@ use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::FIRST_NORMAL_OID;
+use pgr_core::mode::Release;
 use pgr_core::shmem::part::Upkeep;
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::{Ordering, fence};
@@ -178,7 +178,7 @@ fn utility(
                 by_itself,
             ) {
                 (false, false) => in_block::begin(statement)?,
-                (false, true) if shmem::group().all_have(feature::SCHEMA_CHANGES) => {
+                (false, true) if shmem::group().all_run(Release::V0_2) => {
                     maintenance::mark_clustered(statement)?
                 }
                 _ => {}

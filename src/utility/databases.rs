@@ -22,8 +22,8 @@ use crate::process::{channel, databases};
 use crate::worker::inquiry::{self, Silence};
 use crate::worker::{barrier, fresh, outcome};
 use pgr_core::changeset::{Key, LockMode};
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Gid;
+use pgr_core::mode::Release;
 use pgr_core::shmem::answers::Answer;
 use pgr_core::writeset::database::existence;
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY};
@@ -58,9 +58,8 @@ impl Statement<'_> {
             }
             Statement::Drop(name, _) | Statement::Rename(name, _) => {
                 // Earlier releases can't do without number 0.
-                let can_go = |oid| {
-                    databases::number(oid) != 0 || shmem::group().all_have(feature::EQUAL_DATABASES)
-                };
+                let can_go =
+                    |oid| databases::number(oid) != 0 || shmem::group().all_run(Release::V0_4);
                 Ok(replicated(name)?.is_some_and(can_go))
             }
         }
@@ -181,7 +180,7 @@ fn copy_first(
 
 /// Gives a new database the views that `template0` lacks. It exists by now, whatever happens here.
 fn add_views(database: u32) -> Result<()> {
-    if shmem::group().all_have(feature::ALL) {
+    if shmem::group().all_run(Release::CURRENT) {
         backend::without_cancel(|| databases::visit(Background::ViewMakerForOne, database))?;
         fresh::spread(shmem::order().shown());
         backend::forget_cancel();

@@ -10,13 +10,13 @@ use crate::pg::text::c_string;
 use crate::pg::{backend, elog, shmem};
 use crate::process::{databases, failover};
 use crate::worker::errors;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::ffi::CStr;
 
 /// ALTER SYSTEM START REPLICATION IN GROUP `group` [USING `gcs`].
 pub fn start_server(group: &CStr, gcs: Option<&CStr>) -> Result<()> {
     add_database::add_all(group, gcs)?;
-    if !shmem::group().all_have(feature::WHOLE_SERVER) {
+    if !shmem::group().all_run(Release::V0_3) {
         return Err(not_yet("replicate new databases"));
     }
     if !databases::is_whole_server() {
@@ -39,12 +39,12 @@ pub fn update() -> Result<()> {
     if !shmem::group().is_open() {
         return Err(errors::closed());
     }
-    if !shmem::group().all_have(feature::ALL) {
+    if !shmem::group().all_run(Release::CURRENT) {
         return Err(not_yet("update the replication group"));
     }
     start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
     set_locks::switch(true)?;
-    let had_group_xids = shmem::board().has_current_edition();
+    let had_group_xids = shmem::board().mode().has_group_xids();
     set_locks::update()?;
     if had_group_xids {
         return Ok(());
@@ -85,7 +85,7 @@ pub fn keep_one_database() -> Result<()> {
     if !failover::shared().is_empty() {
         return Err(refused("The group has failover slots.".into()));
     }
-    if !shmem::group().all_have(feature::EQUAL_DATABASES) {
+    if !shmem::group().all_run(Release::V0_4) {
         return Err(not_yet("copy one database of this replication group"));
     }
     for oid in databases::all().into_iter().filter(|oid| *oid != own) {

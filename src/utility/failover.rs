@@ -13,7 +13,6 @@ use crate::process::wait::{Topic, Wait};
 use crate::process::{channel, databases, failover};
 use crate::worker::inquiry::{self, Poll, Silence};
 use crate::worker::{abort_request, barrier, errors};
-use pgr_core::coordinator::message::feature;
 use pgr_core::failover::mark::Mark;
 use pgr_core::failover::position::{self, Lsn};
 use pgr_core::failover::registry::{Hold, NO_TWO_PHASE, Request, Slot};
@@ -21,6 +20,7 @@ use pgr_core::failover::table_sync::{self, Presence};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::limits::FAILOVER_SLOTS_MAX;
+use pgr_core::mode::Release;
 use pgr_core::shmem::answers::{Answer, Subject};
 use pgr_core::shmem::members::MemberRow;
 use std::cell::Cell;
@@ -54,9 +54,7 @@ fn catch_up() -> Result<()> {
 
 /// Whether the group has failover slots, or may get some.
 fn has_slots() -> bool {
-    failover::is_member()
-        && databases::is_whole_server()
-        && shmem::group().all_have(feature::FAILOVER_SLOTS)
+    failover::is_member() && databases::is_whole_server() && shmem::group().all_run(Release::V0_3)
 }
 
 /// Whether the failover slots of a database belong to the group.
@@ -110,7 +108,9 @@ fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
 
 /// Whether the permanent logical slots of this session belong to the group, whatever it asks for.
 fn shares_all() -> bool {
-    is_shared(backend::database()) && shmem::board().is_updated() && !guc::keeps_slots_on_member()
+    is_shared(backend::database())
+        && shmem::board().mode().shares_all_slots()
+        && !guc::keeps_slots_on_member()
 }
 
 /// Whether a client's new permanent logical slot fails over although it has not asked for that.

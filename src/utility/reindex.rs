@@ -53,7 +53,7 @@ pub fn stays_invalid(index: u32) -> Result<bool> {
 
 /// Called before REINDEX, VACUUM or CLUSTER.
 pub fn begin() -> Result<()> {
-    BEFORE.set(if shmem::board().has_new_defaults() {
+    BEFORE.set(if shmem::board().mode().maintains_all_members() {
         Vec::new()
     } else {
         new_indexes()?

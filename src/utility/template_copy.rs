@@ -8,9 +8,9 @@ use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
 use crate::worker::barrier;
 use crate::worker::inquiry::{self, Poll, Silence};
-use pgr_core::coordinator::message::feature;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
+use pgr_core::mode::Release;
 use pgr_core::shmem::answers::{Answer, Subject};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
 /// Whether a template of this size is copied ahead.
 #[must_use]
 pub fn is_worthwhile(bytes: u64) -> bool {
-    bytes > LARGE_BYTES && shmem::group().all_have(feature::TEMPLATE_COPIES)
+    bytes > LARGE_BYTES && shmem::group().all_run(Release::V0_4)
 }
 
 /// The copies that a session has asked for. Members remove them when this is dropped, unless

@@ -20,8 +20,8 @@ use crate::process::view::others;
 use crate::worker::inquiry::{self, Need, Silence};
 use crate::worker::{detached, errors};
 use pgr_core::changeset::schema::SchemaStep;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::{MemberId, Oid};
+use pgr_core::mode::Release;
 use pgr_core::shmem::answers::Answer;
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
 use std::time::Duration;
@@ -219,7 +219,7 @@ fn ask(table: u32, limit: u64, is_binding: bool) -> Result<Rows> {
 }
 
 fn check_release(table: u32) -> Result<()> {
-    if shmem::group().all_have(feature::OWN_STATE) {
+    if shmem::group().all_run(Release::V0_3) {
         return Ok(());
     }
     let name = relation::name_of(table).unwrap_or_default();

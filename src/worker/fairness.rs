@@ -100,7 +100,7 @@ fn publish() {
 /// Records that the current transaction has failed certification in this relation.
 pub fn outdated(relation: u32) {
     let is_of_reads = transaction::is_serializable() && relation >= FIRST_NORMAL_OID;
-    if !is_of_reads || !shmem::board().has_new_defaults() {
+    if !is_of_reads || !shmem::board().mode().serializes_like_one_server() {
         return;
     }
     let mut outdated = OUTDATED.get();

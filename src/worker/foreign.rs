@@ -14,8 +14,8 @@ use crate::pg::{backend, query, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
 use crate::process::left;
 use pgr_core::certifier::pins::Step;
-use pgr_core::coordinator::message::feature;
 use pgr_core::locks::directory::Claim;
+use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ pub fn before_write(name: &str) -> Result<()> {
         )));
     }
     left::check_writes()?;
-    if !shmem::group().all_have(feature::WHOLE_SERVER) {
+    if !shmem::group().all_run(Release::V0_3) {
         let message =
             format!("cannot change foreign table \"{name}\" from a replicated database now");
         return Err(

@@ -55,7 +55,7 @@ pub fn note(is_fresh: bool) {
 /// Whether the current statement must not read replicated rows, because they may be old.
 #[must_use]
 pub fn refuses_rows() -> bool {
-    IS_WARNED.get() && shmem::board().has_new_defaults() && reads() == Reads::Fresh
+    IS_WARNED.get() && shmem::board().mode().refuses_stale_reads() && reads() == Reads::Fresh
 }
 
 /// Tells a session once that its server has left the group, unless it accepts old data.

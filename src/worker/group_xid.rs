@@ -9,7 +9,7 @@ use crate::process::{channel, membership};
 use pgr_core::changeset::Key;
 use pgr_core::changeset::header::FLAG_GROUP_XID;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use pgr_core::shmem::trips::Purpose;
 use pgr_core::xact_log::entry::State;
 use pgr_core::xact_log::id::Number;
@@ -44,7 +44,7 @@ pub fn is_wanted() -> bool {
 fn is_default() -> bool {
     let (transaction, (of, _)) = (transaction::local_id(), DEFAULT.get());
     if transaction == 0 || transaction != of {
-        DEFAULT.set((transaction, shmem::board().has_current_edition()));
+        DEFAULT.set((transaction, shmem::board().mode().has_group_xids()));
     }
     DEFAULT.get().1
 }
@@ -57,7 +57,7 @@ pub fn is_on() -> bool {
         && !backend::is_helper()
         && membership::enabled()
         && membership::is_member()
-        && shmem::group().all_have(feature::GROUP_XIDS)
+        && shmem::group().all_run(Release::V0_4)
 }
 
 fn hold(hold: Hold) {

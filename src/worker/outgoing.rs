@@ -9,10 +9,10 @@ use crate::process::wait::{Standing, Wait};
 use crate::process::{disks, membership};
 use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
 use pgr_core::changeset::sink::Sink;
-use pgr_core::coordinator::message::feature;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Incarnation, Oid};
 use pgr_core::limits::COMPRESSED_FROM_BYTES;
+use pgr_core::mode::Release;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::{Chain, ChainWriter, Class, clock};
 use std::sync::atomic::Ordering;
@@ -47,10 +47,10 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
     if membership::number() != 0 {
         flags |= FLAG_FURTHER;
     }
-    if shmem::group().all_have(feature::STRICT_PINS) {
+    if shmem::group().all_run(Release::V0_4) {
         flags |= FLAG_STRICT;
     }
-    if shmem::group().all_have(feature::RISING_TIMES) {
+    if shmem::group().all_run(Release::V0_5) {
         flags |= FLAG_RISING_TIME;
     }
     Header {

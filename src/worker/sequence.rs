@@ -193,7 +193,10 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
 /// Where a sequence stands without the stock of its home, if that reaches up to its `last` value.
 /// That stays true only while the session has a lock that keeps nextval out.
 pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
-    if !shmem::board().has_new_defaults() || backend::is_helper() || sequence::is_new(rel) {
+    if !shmem::board().mode().hides_stocked_values()
+        || backend::is_helper()
+        || sequence::is_new(rel)
+    {
         return Ok(None);
     }
     let oid = relation::oid(rel);

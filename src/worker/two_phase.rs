@@ -12,8 +12,8 @@ use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
 use crate::process::{channel, failover, membership, refused, xact_log};
 use pgr_core::certifier::pins::Step;
 use pgr_core::changeset::{Key, LockMode};
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::Gid;
+use pgr_core::mode::Release;
 use pgr_core::writeset::hash::{Digest, KeyHash, What};
 use pgr_core::writeset::key::KEY_BLIND;
 use std::cell::Cell;
@@ -38,7 +38,7 @@ pub enum Turn {
 
 /// Whether the group prepares the transactions of this session.
 fn is_ordered() -> bool {
-    membership::is_member() && shmem::group().all_have(feature::WHOLE_SERVER)
+    membership::is_member() && shmem::group().all_run(Release::V0_3)
 }
 
 /// The key by which members apply the changesets about one identifier in their order.

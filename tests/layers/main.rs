@@ -10,6 +10,7 @@ const LAYERS: &[&str] = &[
     "ids",
     "codec",
     "limits",
+    "mode",
     "group_state",
     "sequence",
     "writeset",

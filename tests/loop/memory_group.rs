@@ -2,12 +2,13 @@
 
 use crate::server::{HELPERS, Row, Server, Shared};
 use nix::time::{ClockId, clock_gettime};
-use pgr_core::coordinator::message::{Capabilities, feature};
+use pgr_core::coordinator::message::Capabilities;
 use pgr_core::coordinator::{GroupParameters, Stats};
 use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId};
+use pgr_core::mode::Release;
 use pgr_core::runtime::choice::Choice;
 use pgr_core::runtime::event_loop::{End, Loop, Parts};
 use pgr_core::runtime::join::{JoinError, join};
@@ -110,7 +111,7 @@ impl MemoryGroup {
             pool: 1,
             backend: self.choice,
             capabilities: Capabilities {
-                features: feature::ALL,
+                features: Release::CURRENT.level(),
                 changeset_kb: 0,
             },
             features: u8::MAX,

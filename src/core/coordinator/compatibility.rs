@@ -1,8 +1,9 @@
 //! Properties that must be equal on all members. Otherwise a changeset, the bytes of a row, or the
 //! hash of a key would have different meanings.
 
-use super::message::{VERSION, feature};
+use super::message::VERSION;
 use crate::gcs::egcs::kind::{self, ByLibrary};
+use crate::mode::Release;
 
 /// Version and patch set of the oldest release that is compatible with this one, in both
 /// directions.
@@ -44,7 +45,7 @@ fn of_format(version: u8, major: u16, libc: &str, icu: &str) -> String {
 /// What a member sends in its handshakes, in a group whose members all have these `features`.
 #[must_use]
 pub fn needs(fingerprint: &str, used: ByLibrary<bool>, features: u8) -> u64 {
-    if features >= feature::HEALTH {
+    if Release::of(features) >= Release::V0_3 {
         kind::needs(fingerprint, used)
     } else {
         kind::kind(fingerprint)

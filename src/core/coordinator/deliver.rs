@@ -4,7 +4,7 @@
 use super::dispatch::{Payload, Work};
 use super::event::{Effect, GcsCommand, GroupParameters, Outcome, RecoveryAction};
 use super::in_flight::{Ahead, Own, OwnWorker, Passed};
-use super::message::{self, Message, MessageError, feature};
+use super::message::{self, Message, MessageError};
 use super::open_transactions::Fragments;
 use super::replicated::Replicated;
 use super::step::Coordinator;
@@ -19,6 +19,7 @@ use crate::changeset::header::{
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MessageId};
+use crate::mode::Release;
 use crate::writeset::database::{DATABASES, concerns_logins, existence, scoped};
 use crate::writeset::key::KEY_READ;
 use crate::writeset::read_set::searched;
@@ -137,7 +138,7 @@ impl Coordinator {
                 {
                     let (base, may_begin) = (report.committed, self.state == GroupState::Online);
                     let source = (id.member, message::database(&delivery.payload));
-                    let insists = self.replicated.directory.has_new_defaults();
+                    let insists = self.replicated.directory.mode().applies_large_ahead();
                     self.dispatch.streamed.insists = insists;
                     self.dispatch
                         .stream_fragment(source, fragments, base, bytes, may_begin, out);
@@ -410,7 +411,7 @@ impl Coordinator {
     fn reads_more_checkpoints(&mut self) -> bool {
         let common = self.heard.common(&self.view).features;
         self.config.features = self.config.features.max(common);
-        self.config.features >= feature::MORE_CHECKPOINTS
+        Release::of(self.config.features) >= Release::V0_2
     }
 
     /// Replaces the state by a checkpoint. The checkpoint must not contain transactions that this

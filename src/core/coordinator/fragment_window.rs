@@ -67,7 +67,8 @@ impl Coordinator {
             .map(|m| m.id)
             .filter(|id| *id != self.config.me);
         let directory = &self.replicated.directory;
-        let silence = |id| match directory.has_new_defaults() && directory.tenure(id) != 0 {
+        let silence = |id| match directory.mode().applies_large_ahead() && directory.tenure(id) != 0
+        {
             true => 0,
             false => PACE_TICKS - PACE_FIRST_TICKS,
         };

@@ -86,86 +86,10 @@ pub struct Report {
 /// So a newer one knows that it must write the older format while such a member is in the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Capabilities {
-    /// Newest [`feature`] that the member can read. It can also read all earlier ones.
+    /// The [level](crate::mode::Release::level) of the member's release.
     pub features: u8,
     /// Size of the largest changeset that the member has room for, in kilobytes; 0 if unknown.
     pub changeset_kb: u32,
-}
-
-/// Features of changesets and checkpoints. A member may use one only if all members can read it.
-/// Each new feature has a higher number than all earlier ones.
-pub mod feature {
-    /// Entries of indexes with expressions or a predicate.
-    pub const INDEX_ENTRIES: u8 = 1;
-    /// Additional checkpoints, at positions that differ between members.
-    pub const MORE_CHECKPOINTS: u8 = 2;
-    /// Messages for logical decoding.
-    pub const MESSAGES: u8 = 3;
-    /// Schema changes.
-    pub const SCHEMA_CHANGES: u8 = 4;
-    /// Encrypted connections. When all members have them, no others are made.
-    pub const ENCRYPTION: u8 = 5;
-    /// Base backups with an invitation in place of the group's secret.
-    pub const INVITATIONS: u8 = 6;
-    /// Databases and roles that have another OID on each member.
-    pub const OWN_OIDS: u8 = 7;
-    /// Members that move to another address.
-    pub const MOVES: u8 = 8;
-    /// A group that changes its engine by one statement.
-    pub const HOT_SWAP: u8 = 9;
-    /// Schema changes and comparisons that respect what each member has for itself.
-    pub const OWN_STATE: u8 = 10;
-    /// Members that vote without applying, and copy each other over their own connections.
-    pub const WITNESSES: u8 = OWN_STATE;
-    /// Members that tell their health, and those without data or without a vote.
-    pub const HEALTH: u8 = 11;
-    /// FOR KEY SHARE that locks a row without an identity by its unique values.
-    pub const UNIQUE_LOCKS: u8 = 12;
-    /// Locks, sequences and read leases that span the group.
-    pub const LOCKS: u8 = 13;
-    /// Further databases, and keys that stay pinned for a prepared transaction.
-    pub const WHOLE_SERVER: u8 = 14;
-    /// Logical slots that all members have.
-    pub const FAILOVER_SLOTS: u8 = 15;
-    /// Members that tell each other what their sessions do.
-    pub const ACTIVITY: u8 = FAILOVER_SLOTS;
-    /// Verdicts that rely neither on locks that pins have replaced, nor on a time of day.
-    pub const STRICT_PINS: u8 = 16;
-    /// Invalidations of catalog caches and of logical decoding.
-    pub const INVALIDATIONS: u8 = STRICT_PINS;
-    /// Sessions whose roles other members know by their OIDs.
-    pub const SESSION_ROLES: u8 = STRICT_PINS;
-    /// The database with number 0 can be dropped and renamed like any other.
-    pub const EQUAL_DATABASES: u8 = 17;
-    /// Deputies, editions of the defaults, and members that give up their homes and leases.
-    pub const DEPUTIES: u8 = 18;
-    /// Exported snapshots that all members have.
-    pub const SNAPSHOTS: u8 = 19;
-    /// Writers that SERIALIZABLE transactions ignore.
-    pub const PLAIN_WRITERS: u8 = 20;
-    /// Templates that are copied ahead of CREATE DATABASE.
-    pub const TEMPLATE_COPIES: u8 = 21;
-    // 22 stands for stamped changesets, which this release only reads.
-    /// Members that tell each other which LSNs their sessions have read.
-    pub const LSN_READINGS: u8 = 23;
-    /// Notifications that name their session.
-    pub const NOTIFIERS: u8 = LSN_READINGS;
-    /// Transaction ids of the whole group.
-    pub const GROUP_XIDS: u8 = 24;
-    /// Commit times that rise with the order.
-    pub const RISING_TIMES: u8 = 25;
-    /// Rows that are inserted frozen, also by ACCEPT REPLICATION with their group ids.
-    pub const FROZEN_ROWS: u8 = RISING_TIMES;
-    /// Deputies that get all settings of their session; settings that only superusers can make.
-    pub const ALL_SETTINGS: u8 = RISING_TIMES;
-    /// Members that tell each other which processes use slots.
-    pub const SLOT_CONSUMERS: u8 = RISING_TIMES;
-    /// Updates that say whether their row was locked FOR UPDATE.
-    pub const EXCLUSIVE_UPDATES: u8 = RISING_TIMES;
-    /// Keys that say that they are new.
-    pub const NEW_KEYS: u8 = RISING_TIMES;
-    /// Newest feature of this release.
-    pub const ALL: u8 = RISING_TIMES;
 }
 
 /// Whether a member applies changesets. Earlier releases send a zero here.

@@ -2,13 +2,14 @@
 //! fast it may commit, and what its other processes see of the group. It does no I/O.
 
 use super::event::{MemberStats, Stats};
-use super::message::{Role, feature};
+use super::message::Role;
 use super::vitals::{Monitor, Time, Vitals};
 use crate::changeset::fragment::FragmentsOf;
 use crate::gcs::{Leadership, MemberInfo, View};
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MemberId};
 use crate::locks::manager::Surroundings;
+use crate::mode::Release;
 use crate::shmem::control::Reports;
 use crate::shmem::health::HealthRow;
 use crate::shmem::members::{MemberRow, OpenRow};
@@ -379,7 +380,8 @@ impl Supervisor {
         };
         let voters = self.voters();
         let heirs = self.monitor.fit(&voters, at.now).map(|(id, _)| id);
-        let gives_up = at.vitals.state.yields() && at.stats.common.features >= feature::DEPUTIES;
+        let gives_up =
+            at.vitals.state.yields() && Release::of(at.stats.common.features) >= Release::V0_4;
         self.health = Surroundings {
             vanished_leader: self.predecessor.filter(has_vanished).map(|(id, _)| id),
             unfit: self.members.iter().filter(yields).map(|m| m.id).collect(),

@@ -10,10 +10,11 @@
 
 use super::dispatch::Dispatch;
 use super::event::{Effect, Event, GcsCommand, WitnessStats};
-use super::message::{Role, feature};
+use super::message::Role;
 use super::step::Coordinator;
 use crate::group_state::{GroupState, MemberRole};
 use crate::ids::{Gid, MessageId};
+use crate::mode::Release;
 
 /// This member's way into the role of a witness, and out of it.
 #[derive(Debug, Default)]
@@ -77,7 +78,7 @@ impl Coordinator {
 
     fn all_read_roles(&self) -> bool {
         let common = self.heard.common(&self.view).features;
-        self.config.features.max(common) >= feature::WITNESSES
+        self.config.features.max(common) >= Release::V0_3.level()
     }
 
     fn ordered_role(&self) -> Role {

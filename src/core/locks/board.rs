@@ -1,9 +1,9 @@
 //! What sessions read without a lock, for each statement and each weak lock.
 
-use super::directory::{EDITION, FIRST_EDITION};
 use super::key::{Key, Lock, Mode, Space};
 use crate::ids::Gid;
 use crate::limits::READ_LEASE;
+use crate::mode::GroupMode;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::time::Duration;
@@ -92,23 +92,13 @@ impl Board {
         self.is_on.load(SeqCst)
     }
 
-    /// Whether it has the defaults of this release, whatever its locks are now.
+    /// The rules that hold in the group.
     #[must_use]
-    pub fn has_current_edition(&self) -> bool {
-        self.edition.load(SeqCst) >= EDITION
-    }
-
-    /// Likewise for those of the [`FIRST_EDITION`].
-    #[must_use]
-    pub fn is_updated(&self) -> bool {
-        self.edition.load(SeqCst) >= FIRST_EDITION
-    }
-
-    /// Whether it has these, and locks across members. Then every lock that can stop a helper is
-    /// the group's.
-    #[must_use]
-    pub fn has_new_defaults(&self) -> bool {
-        self.is_on() && self.is_updated()
+    pub fn mode(&self) -> GroupMode {
+        GroupMode {
+            has_group_locks: self.is_on(),
+            edition: self.edition.load(SeqCst),
+        }
     }
 
     /// Whether other members may hold locks, too.

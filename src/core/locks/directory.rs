@@ -4,12 +4,8 @@ use super::key::Space;
 use crate::codec::{Codec, fields, variants};
 use crate::ids::{Gid, Incarnation, MemberId};
 use crate::limits::LOCK_HOMES_MAX;
+use crate::mode::{CURRENT_EDITION, GroupMode};
 use std::collections::BTreeMap;
-
-/// The edition of the defaults that a new group has.
-pub const EDITION: u8 = 2;
-/// The edition of release 0.4.0, from which on helpers wait for no session.
-pub const FIRST_EDITION: u8 = 1;
 
 /// A member's right to hold locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,7 +193,7 @@ impl Directory {
         Directory {
             version: 1,
             is_on: true,
-            edition: EDITION,
+            edition: CURRENT_EDITION,
             ..Directory::default()
         }
     }
@@ -235,16 +231,13 @@ impl Directory {
         })
     }
 
-    /// Whether the group locks across members, and has at least the [`FIRST_EDITION`].
+    /// The rules that hold in the group.
     #[must_use]
-    pub fn has_new_defaults(&self) -> bool {
-        self.is_on && self.edition >= FIRST_EDITION
-    }
-
-    /// Whether singletons run on the [senior](Directory::senior) member, and not on the leader.
-    #[must_use]
-    pub fn has_senior_singletons(&self) -> bool {
-        self.is_on && self.edition >= EDITION
+    pub fn mode(&self) -> GroupMode {
+        GroupMode {
+            has_group_locks: self.is_on,
+            edition: self.edition,
+        }
     }
 
     /// The member with the oldest read lease. That changes only when it stops, fails, lags or is
@@ -260,7 +253,7 @@ impl Directory {
     /// their keys, so all advisory locks wait for that lease if it fails.
     #[must_use]
     pub fn short_leased(&self) -> Option<MemberId> {
-        (self.has_new_defaults() && self.tenures.len() > 1).then_some(self.default.member)
+        (self.mode().home_follows_leader() && self.tenures.len() > 1).then_some(self.default.member)
     }
 
     /// Whether a member is the home of any space.

@@ -15,7 +15,6 @@ use super::peers::{Notice, Peers};
 use super::reread::Reread;
 use super::run_queue::RunQueue;
 use super::segments::LogFailure;
-use crate::coordinator::message::feature;
 use crate::coordinator::{
     Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer,
 };
@@ -26,6 +25,7 @@ use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
 use crate::group_state::GroupState;
 use crate::ids::{Gid, MemberId, MessageId};
 use crate::locks::directory::{Claim, Directory};
+use crate::mode::Release;
 use crate::shmem::imsg::message::ToHelper;
 use crate::writeset::read_set::Detail;
 use bytes::Bytes;
@@ -509,7 +509,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.host.notice(&notice);
         }
         self.host.leads(self.gcs.leads());
-        if stats.common.features >= feature::ENCRYPTION {
+        if Release::of(stats.common.features) >= Release::V0_2 {
             (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);
         }
         if let Some(trust) = self.host.new_trust() {
@@ -517,8 +517,9 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         if let Some((collations, features)) = self.host.new_needs() {
             self.peers.set_needs(collations, features);
-            self.gcs
-                .require_collations(collations.map(|used| used || features < feature::HEALTH));
+            self.gcs.require_collations(
+                collations.map(|used| used || Release::of(features) < Release::V0_3),
+            );
         }
         let peers = &self.peers;
         (self.host).engine(self.gcs.leadership(), self.flush_clock.read(now));

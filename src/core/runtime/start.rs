@@ -14,7 +14,7 @@ use super::peers::Peers;
 use super::rejoin;
 use super::reread::Reread;
 use super::start_error::StartError;
-use crate::coordinator::message::{Capabilities, feature};
+use crate::coordinator::message::Capabilities;
 use crate::coordinator::swap::message::RECORD_FILE;
 use crate::coordinator::{Config as CoreConfig, Coordinator, GroupParameters, compatibility};
 use crate::gcs::egcs::auth::Local;
@@ -27,6 +27,7 @@ use crate::gcs::egcs::tls::Trust;
 use crate::gcs::egcs::{self, Node, recover};
 use crate::group_state::MemberRole;
 use crate::ids::{Gid, GroupId, Incarnation, MemberId};
+use crate::mode::Release;
 use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;
@@ -79,7 +80,7 @@ impl Site {
 
     /// Whether members may be of an earlier release, which does not encrypt.
     pub(super) fn takes_plain(&self) -> bool {
-        self.features < feature::ENCRYPTION
+        Release::of(self.features) < Release::V0_2
     }
 
     /// What this server needs of the members that it connects to.

@@ -30,6 +30,7 @@ use super::watchers::Watched;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId};
 use crate::locks::board::Board;
+use crate::mode::Release;
 
 /// All parts. Each begins on a cache line of its own.
 #[repr(C)]
@@ -143,14 +144,14 @@ impl Membership {
         GroupId(self.group_id.load(Ordering::Relaxed))
     }
 
-    /// The newest feature that all members have.
+    /// The level of the oldest release among the members.
     pub fn features(&self) -> u8 {
         self.features.load(Ordering::Relaxed) as u8
     }
 
-    /// Whether all members have a feature.
-    pub fn all_have(&self, feature: u8) -> bool {
-        self.features() >= feature
+    /// Whether all members run this release or a later one.
+    pub fn all_run(&self, release: Release) -> bool {
+        self.features() >= release.level()
     }
 }
 

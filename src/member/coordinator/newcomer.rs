@@ -11,13 +11,13 @@ use crate::member::{backup, no_data, rejoin};
 use crate::pg::guard::Result;
 use crate::pg::{self, backend, elog, guc, shmem, sys};
 use crate::process::{databases, left};
-use pgr_core::coordinator::message::feature;
 use pgr_core::datadir::database_list::{Entry, List};
 use pgr_core::datadir::group_file::{DIR, INVITATION, State};
 use pgr_core::datadir::new_copy::{self, Successor};
 use pgr_core::gcs::options::{Network, Options};
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{GroupId, Oid};
+use pgr_core::mode::Release;
 use pgr_core::runtime::{join, start};
 use pgr_core::shmem::SlotNo;
 use std::path::Path;
@@ -221,7 +221,7 @@ fn join_again(group: GroupId, go_on: GoOn<'_>) -> Attempt {
 
 /// Takes the position of another member without its data. The databases of `list` close.
 fn become_witness(of_member: State, database: u32, list: &List) -> Attempt {
-    if of_member.features < feature::HEALTH.into() {
+    if Release::of(of_member.features) < Release::V0_3 {
         return Err("members of an earlier release can't work with a witness".into());
     }
     let state = State {

@@ -11,7 +11,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::schema::{Object, lock};
 use crate::pg::{self, elog, names, query, rebuild, shmem, sys, transaction};
 use crate::process::databases;
-use pgr_core::coordinator::message::feature;
+use pgr_core::mode::Release;
 use std::ffi::{CStr, CString, c_int};
 use std::sync::atomic::Ordering;
 
@@ -19,15 +19,13 @@ use std::sync::atomic::Ordering;
 const PAUSE_TICKS: u32 = 50;
 const PAUSE_TICKS_MAX: u32 = 36_000;
 
-/// Views and functions with a feature are created only when all members have it, and so the
-/// function's code. Until then they hold up no schema change. The others have this one.
-const ALWAYS: u8 = 0;
-
 /// A view in `pg_catalog`.
 struct View {
     name: &'static CStr,
     create: &'static CStr,
-    feature: u8,
+    /// It is created only when all members run this release, and so have the code behind it.
+    /// Until then it holds up no schema change.
+    since: Release,
 }
 
 /// All views. The first release had the others, too, but only superusers could read them.
@@ -36,58 +34,58 @@ const VIEWS: [View; 11] = [
         name: c"pg_stat_replication_round_trips",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_round_trips AS
             SELECT * FROM pg_catalog.pg_stat_get_replication_round_trips()",
-        feature: feature::DEPUTIES,
+        since: Release::V0_4,
     },
     View {
         name: c"pg_stat_replication_blockers",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_blockers AS
             SELECT * FROM pg_catalog.pg_stat_get_replication_blockers()",
-        feature: feature::DEPUTIES,
+        since: Release::V0_4,
     },
     View {
         name: c"pg_stat_replication_failover_slots",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_failover_slots AS SELECT * FROM pg_catalog.pg_stat_get_replication_failover_slots()",
-        feature: feature::FAILOVER_SLOTS,
+        since: Release::V0_3,
     },
     View {
         name: c"pg_stat_replication_databases",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_databases AS SELECT d.oid AS datid, d.datname, d.datname = g.database AS is_first FROM pg_catalog.pg_database d, pg_catalog.pg_stat_get_replication_group() g WHERE d.datname = g.database OR g.database IS NOT NULL AND EXISTS (SELECT FROM pg_catalog.pg_shdepend m WHERE (m.classid, m.objid, m.deptype) = (d.tableoid, d.oid, 'g'))",
-        feature: feature::WHOLE_SERVER,
+        since: Release::V0_3,
     },
     View {
         name: c"pg_stat_replication_lock_waits",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_lock_waits AS SELECT * FROM pg_catalog.pg_stat_get_replication_lock_waits()",
-        feature: feature::LOCKS,
+        since: Release::V0_3,
     },
     View {
         name: c"pg_stat_replication_health",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_health AS SELECT * FROM pg_catalog.pg_stat_get_replication_health()",
-        feature: feature::HEALTH,
+        since: Release::V0_3,
     },
     View {
         name: c"pg_stat_replication_group",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_group AS SELECT * FROM pg_catalog.pg_stat_get_replication_group()",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     View {
         name: c"pg_stat_replication_members",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_members AS SELECT * FROM pg_catalog.pg_stat_get_replication_members()",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     View {
         name: c"pg_stat_replication_open_transactions",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_open_transactions AS SELECT * FROM pg_catalog.pg_stat_get_replication_open_transactions()",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     View {
         name: c"pg_stat_replication_conflicts",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_conflicts AS SELECT s.relid, n.nspname AS schemaname, c.relname, s.local_victims, s.certification_failures, s.below_floor, s.replays, s.retries, s.stats_reset FROM pg_catalog.pg_stat_get_replication_conflicts() s LEFT JOIN pg_catalog.pg_class c ON c.oid = s.relid LEFT JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     View {
         name: c"pg_stat_replication_indexes_aside",
         create: c"CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication_indexes_aside AS SELECT i.indrelid AS relid, i.indexrelid, n.nspname AS schemaname, t.relname, c.relname AS indexrelname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_class t ON t.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE i.indislive AND NOT i.indisready AND NOT i.indisvalid AND c.relname !~ '_cc(new|old)[0-9]*$'",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
 ];
 
@@ -98,7 +96,9 @@ struct Function {
     arguments: &'static str,
     /// What follows the arguments.
     rest: &'static str,
-    feature: u8,
+    /// It is created only when all members run this release, and so have the code behind it.
+    /// Until then it holds up no schema change.
+    since: Release,
 }
 
 const FUNCTIONS: [Function; 11] = [
@@ -107,75 +107,75 @@ const FUNCTIONS: [Function; 11] = [
         arguments: "",
         rest: "RETURNS TABLE (purpose text, round_trips int8, total_time float8,
             session_round_trips int8, session_time float8) VOLATILE PARALLEL RESTRICTED ROWS 5",
-        feature: feature::DEPUTIES,
+        since: Release::V0_4,
     },
     Function {
         name: "pg_stat_get_replication_blockers",
         arguments: "",
         rest: "RETURNS TABLE (blocker text, waits int8, aborts int8, last_gid int8)
             STABLE PARALLEL RESTRICTED ROWS 5",
-        feature: feature::DEPUTIES,
+        since: Release::V0_4,
     },
     Function {
         name: "pg_stat_get_replication_failover_slots",
         arguments: "",
         rest: "RETURNS TABLE (slot_name name, database name, plugin name, state text, active_member_id int4, confirmed_position pg_lsn, current_position pg_lsn, lag_transactions int8) VOLATILE PARALLEL RESTRICTED ROWS 10",
-        feature: feature::FAILOVER_SLOTS,
+        since: Release::V0_3,
     },
     Function {
         name: "pg_stat_get_replication_lock_waits",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, pid int4, group_pid int4, locktype text, relation oid, mode text, blocking_member_id int4, blocking_pid int4, blocking_group_pid int4) VOLATILE PARALLEL RESTRICTED ROWS 10",
-        feature: feature::LOCKS,
+        since: Release::V0_3,
     },
     Function {
         name: "pg_stat_get_replication_health",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, state text, is_leader bool, leader_priority int4, term int8, elections int8, lag_seconds float8, round_trip_seconds float8, flush_seconds float8) STABLE PARALLEL RESTRICTED ROWS 3",
-        feature: feature::HEALTH,
+        since: Release::V0_3,
     },
     Function {
         name: "pg_stat_get_replication_group",
         arguments: "",
         rest: "RETURNS TABLE (group_name name, database name, state text, member_id int4, incarnation int4, last_committed_gid int8, last_ordered_gid int8, flushed_gid int8, apply_queue int4, in_flight int4, members int4, voters int4, commits int8, applied int8, certification_failures int8, local_victims int8, replays int8, helper_errors int8, trigger_errors int8, changeset_bytes int8, failure text) STABLE PARALLEL RESTRICTED ROWS 1",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     Function {
         name: "pg_stat_get_replication_members",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, address text, role text, is_self bool, connected bool, last_committed_gid int8, flushed_gid int8) STABLE PARALLEL RESTRICTED ROWS 3",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     Function {
         name: "pg_stat_get_replication_conflicts",
         arguments: "",
         rest: "RETURNS TABLE (relid oid, local_victims int8, certification_failures int8, below_floor int8, replays int8, retries int8, stats_reset timestamptz) STABLE PARALLEL RESTRICTED ROWS 10",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     Function {
         name: "pg_stat_get_replication_open_transactions",
         arguments: "",
         rest: "RETURNS TABLE (member_id int4, fragments int8, bytes int8) STABLE PARALLEL RESTRICTED ROWS 10",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     Function {
         name: "pg_replication_copy_start",
         arguments: "",
         rest: "RETURNS TABLE (group_name text, group_id int8, features int4, gid int8, snapshot text, sequences text, invitation text) STRICT ROWS 1",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
     Function {
         name: "pg_replication_copy_rows",
         arguments: "relation oid, after int8",
         rest: "RETURNS bytea STRICT STABLE",
-        feature: ALWAYS,
+        since: Release::V0_1,
     },
 ];
 
 /// The functions that the database of this session lacks.
-fn missing_functions(features: u8) -> Result<Vec<&'static Function>> {
+fn missing_functions(release: Release) -> Result<Vec<&'static Function>> {
     let mut missing = Vec::new();
-    for function in FUNCTIONS.iter().filter(|f| f.feature <= features) {
+    for function in FUNCTIONS.iter().filter(|f| f.since <= release) {
         let found = format!("SELECT to_regproc('pg_catalog.{}')::text", function.name);
         if query::first(&found)?.is_none() {
             missing.push(function);
@@ -184,13 +184,13 @@ fn missing_functions(features: u8) -> Result<Vec<&'static Function>> {
     Ok(missing)
 }
 
-fn add_functions(features: u8) -> Result<()> {
+fn add_functions(release: Release) -> Result<()> {
     for Function {
         name,
         arguments,
         rest,
         ..
-    } in missing_functions(features)?
+    } in missing_functions(release)?
     {
         let create = format!(
             "CREATE FUNCTION pg_catalog.{name}({arguments}) {rest} LANGUAGE internal AS '{name}'"
@@ -234,7 +234,7 @@ fn tell_index_oids() -> Result<()> {
 
 /// Gives the database of this process all functions and views.
 pub fn create_all() -> Result<()> {
-    add_functions(feature::ALL)?;
+    add_functions(Release::CURRENT)?;
     for view in &VIEWS {
         query::system(view.create)?;
         query::system(&view.grant())?;
@@ -296,10 +296,10 @@ impl View {
 /// Creates missing functions and views, and lets everybody read all of these views, in one
 /// transaction. Before that, other members get the OIDs of indexes, because an index there may have
 /// the OID of a new view.
-fn create(missing: &[(&View, bool)], features: u8) -> Result<()> {
+fn create(missing: &[(&View, bool)], release: Release) -> Result<()> {
     transaction::begin()?;
     tell_index_oids()?;
-    add_functions(features)?;
+    add_functions(release)?;
     for (view, exists) in missing {
         if !exists {
             query::system(view.create)?;
@@ -312,9 +312,9 @@ fn create(missing: &[(&View, bool)], features: u8) -> Result<()> {
 
 /// The views that the database of this process lacks, or that not everybody can read, each with
 /// whether it exists. Must be called outside of transactions.
-fn missing(features: u8) -> Result<Vec<(&'static View, bool)>> {
+fn missing(release: Release) -> Result<Vec<(&'static View, bool)>> {
     let mut missing = Vec::new();
-    for view in VIEWS.iter().filter(|view| view.feature <= features) {
+    for view in VIEWS.iter().filter(|view| view.since <= release) {
         let (exists, is_readable) = view.found()?;
         if !is_readable {
             missing.push((view, exists));
@@ -324,9 +324,9 @@ fn missing(features: u8) -> Result<Vec<(&'static View, bool)>> {
 }
 
 /// Must be called outside of transactions.
-fn lacks_functions(features: u8) -> Result<bool> {
+fn lacks_functions(release: Release) -> Result<bool> {
     transaction::begin()?;
-    let missing = missing_functions(features)?;
+    let missing = missing_functions(release)?;
     transaction::commit()?;
     Ok(!missing.is_empty())
 }
@@ -339,11 +339,11 @@ pub fn settled() {
 /// Looks for missing views. Called by the first helper when it begins.
 pub fn look() -> Result<()> {
     let lacks =
-        |features| Ok::<_, PgError>(!missing(features)?.is_empty() || lacks_functions(features)?);
+        |release| Ok::<_, PgError>(!missing(release)?.is_empty() || lacks_functions(release)?);
     let flag = &shmem::server().lacks_views;
-    flag.store(lacks(ALWAYS)?.into(), Ordering::SeqCst);
+    flag.store(lacks(Release::V0_1)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_newer_views;
-    flag.store(lacks(feature::ALL)?.into(), Ordering::SeqCst);
+    flag.store(lacks(Release::CURRENT)?.into(), Ordering::SeqCst);
     let flag = &shmem::server().lacks_initial_privileges;
     flag.store(lacks_privileges()?.into(), Ordering::SeqCst);
     Ok(())
@@ -398,7 +398,7 @@ pub fn main_for_one() -> Result<()> {
     transaction::begin()?;
     match databases::is_replicated(database) {
         true => create_all()?,
-        false => add_functions(feature::ALL)?,
+        false => add_functions(Release::CURRENT)?,
     }
     transaction::commit()
 }
@@ -408,13 +408,13 @@ fn is_due() -> bool {
     (server.lacks_views.load(Ordering::SeqCst) == 1
         || server.lacks_initial_privileges.load(Ordering::SeqCst) == 1
         || server.lacks_newer_views.load(Ordering::SeqCst) == 1
-            && common_features() == feature::ALL)
+            && oldest_release() == Release::CURRENT)
         && shmem::reports().runs_subscriptions.load(Ordering::SeqCst) == 1
-        && shmem::group().all_have(feature::SCHEMA_CHANGES)
+        && shmem::group().all_run(Release::V0_2)
 }
 
-fn common_features() -> u8 {
-    shmem::group().features().min(feature::ALL)
+fn oldest_release() -> Release {
+    Release::of(shmem::group().features())
 }
 
 /// Main function of the process.
@@ -424,14 +424,14 @@ pub fn main() -> Result<()> {
     };
     rebuild::connect(database)?;
     scope::complete_upgrade();
-    let features = common_features();
+    let release = oldest_release();
     loop {
         // Another member can have created them, even while this one tries.
-        let missing = missing(features)?;
-        if missing.is_empty() && !lacks_functions(features)? {
+        let missing = missing(release)?;
+        if missing.is_empty() && !lacks_functions(release)? {
             break;
         }
-        let Err(error) = create(&missing, features) else {
+        let Err(error) = create(&missing, release) else {
             break;
         };
         // Any other error is reported, and the coordinator starts this process again.
@@ -441,7 +441,7 @@ pub fn main() -> Result<()> {
         transaction::abort()?;
     }
     settled();
-    if features == feature::ALL {
+    if release == Release::CURRENT {
         shmem::server().lacks_newer_views.store(0, Ordering::SeqCst);
     }
     if lacks_privileges()? {

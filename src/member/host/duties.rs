@@ -36,7 +36,7 @@ impl PgHost {
             lag_bound: lag_bound::bound(),
             join_timeout: guc::join_timeout(),
             idle_log_bytes: guc::idle_transaction_log_bytes(),
-            may_lag: shmem::board().has_new_defaults(),
+            may_lag: shmem::board().mode().sheds_slow_members(),
             drain: guc::drains().then(|| self.locks.manager.has_yielded()),
         };
         for duty in self.supervisor.tick(&situation, shmem::reports()) {
@@ -49,7 +49,7 @@ impl PgHost {
     pub(super) fn place_singletons(&self, is_online: bool) {
         let directory = self.locks.manager.directory();
         let incarnation = Incarnation(shmem::group().incarnation.load(Ordering::SeqCst));
-        let is_here = match directory.has_senior_singletons() {
+        let is_here = match directory.mode().has_senior_singletons() {
             true => directory.senior() == Some((shmem::group().me(), incarnation)),
             false => self.leads,
         };

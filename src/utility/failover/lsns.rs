@@ -8,10 +8,10 @@ use crate::pg::{decoding, group_locks, shmem, transaction};
 use crate::process::failover;
 use crate::worker::locks::ask;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
 use pgr_core::failover::position::{Lsn, Reading};
 use pgr_core::ids::Gid;
 use pgr_core::locks::survey::Scope;
+use pgr_core::mode::Release;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -65,7 +65,7 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
 /// What an LSN stands for. If several members know it, the earliest meaning loses nothing.
 pub(super) fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
     let role = role();
-    let may_ask = shmem::board().is_on() && shmem::group().all_have(feature::LSN_READINGS);
+    let may_ask = shmem::board().is_on() && shmem::group().all_run(Release::V0_4);
     let findings = may_ask.then(|| ask::survey(Scope::Lsn { role, lsn }));
     let answers = findings.transpose()?.flatten().unwrap_or_default().details;
     let others = answers.iter().filter_map(|(_, own)| Reading::decoded(own));

@@ -14,19 +14,19 @@ use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::{barrier, detached, inquiry};
 use pgr_core::changeset::header::FLAG_SCHEMA;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::message::feature;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::job::{Failure, Job, Work};
 use pgr_core::locks::key::{Lock, Mode, Owner};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::survey::Scope;
+use pgr_core::mode::Release;
 use pgr_core::shmem::answers::Subject;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
 /// Has the other members begin. The session must hold a strong lock on the table until the end.
 pub fn delegate(work: Work) -> Result<Job> {
-    if shmem::group().all_have(feature::ALL_SETTINGS) {
+    if shmem::group().all_run(Release::V0_5) {
         // In the order, it also reaches the members that do the work later.
         let (relation, settings) = (work.relation(), Settings::of_session(true)?);
         ask::await_grant(order(0, &Message::Context { relation, settings })?)?;
@@ -104,7 +104,7 @@ fn order(flags: u16, message: &Message) -> Result<Gid> {
 /// members have applied all fragments, or have given up.
 pub fn check_builds() -> Result<()> {
     let built = schema::take_built_ahead();
-    if built.is_empty() || !shmem::board().has_new_defaults() {
+    if built.is_empty() || !shmem::board().mode().maintains_all_members() {
         return Ok(());
     }
     barrier::catch_up()?;

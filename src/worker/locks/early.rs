@@ -27,7 +27,7 @@ thread_local! {
 #[must_use]
 pub fn is_on() -> bool {
     let board = shmem::board();
-    board.has_new_defaults()
+    board.mode().prefetches_locks()
         && board.has_peers()
         && board.tenure() != 0
         && takes_part()

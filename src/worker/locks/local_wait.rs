@@ -65,7 +65,7 @@ fn wake_in(time: Duration) -> Result<()> {
 fn cancel_builder(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     if u32::from(tag.locktag_type) != sys::LOCKTAG_RELATION
         || Mode::of_lock(mode).is_weak()
-        || !shmem::board().has_new_defaults()
+        || !shmem::board().mode().maintains_all_members()
         || backend::is_autovacuum()
         || shmem::chores().rebuilding.load(Ordering::Relaxed) == 0
     {

@@ -40,7 +40,7 @@ fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     })?;
     // Only the databases of a group that has several have the same OIDs on all members.
     let is_shared = || {
-        shmem::board().has_new_defaults()
+        shmem::board().mode().waits_at_origin()
             && databases::are_several()
             && databases::is_replicated(tag.locktag_field3)
     };
@@ -112,7 +112,7 @@ pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
     let is_session = slot().part() == Some(Part::Session) && !is_maintenance();
     if !is_session
-        || !shmem::board().has_new_defaults()
+        || !shmem::board().mode().waits_at_origin()
         || !shmem::shared().slots().iter().any(streams)
     {
         return Ok(false);
@@ -137,7 +137,7 @@ pub(super) fn can_ask() -> bool {
 
 /// Takes the lock for work on this member's own files, which goes on without the group if it must.
 fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
-    match shmem::board().has_new_defaults() {
+    match shmem::board().mode().waits_at_origin() {
         _ if !can_ask() => Ok(true),
         true => strong(lock, patience),
         // It raises no bars. So under its first lock, it could block the helper that it waits for.
@@ -148,7 +148,7 @@ fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
 
 /// [`before_lock`] for a process that is no session.
 fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
-    if !shmem::board().has_new_defaults() || !can_ask() || lock.key.space.is_advisory() {
+    if !shmem::board().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
     let pass = || weak(lock.as_bar(), patience, || is_in_lock_manager(lock));
@@ -257,7 +257,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
 pub fn has_bars(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
     lock.key.space.is(Space::OBJECTS)
-        && (lock.mode.bars() || is_relation && shmem::board().has_new_defaults())
+        && (lock.mode.bars() || is_relation && shmem::board().mode().waits_at_origin())
 }
 
 fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {

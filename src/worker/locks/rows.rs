@@ -111,7 +111,7 @@ pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
 
 /// Only the lock of its table guards the row of a column, and GRANT changes that row without one.
 fn lock_table_of_column(tid: sys::ItemPointerData) -> Result<()> {
-    if scope::current() != Scope::Schema || !shmem::board().has_new_defaults() {
+    if scope::current() != Scope::Schema || !shmem::board().mode().waits_at_origin() {
         return Ok(());
     }
     let Some(rel) = relation::open_unlocked(sys::AttributeRelationId)? else {
@@ -150,7 +150,7 @@ fn database_of(row: &Row) -> Option<Object> {
 fn may_set_hint(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
         && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
-        && shmem::board().has_new_defaults()
+        && shmem::board().mode().waits_at_origin()
         && super::objects::can_ask()
 }
 
@@ -191,7 +191,7 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
     // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
     if [sys::DatabaseRelationId, sys::DbRoleSettingRelationId].contains(&oid)
         && locks.is_some()
-        && shmem::board().has_new_defaults()
+        && shmem::board().mode().waits_at_origin()
         && let Some(database) = row_at(rel, tid)?.as_ref().and_then(database_of)
     {
         scope::within(Scope::Local, || {
@@ -290,7 +290,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
-    if !is_optimistic() && shmem::board().has_new_defaults() {
+    if !is_optimistic() && shmem::board().mode().waits_at_origin() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
             change_deferrable(value.lock, is_tentative)?;
         }

@@ -1,15 +1,16 @@
 //! A member that can't apply a changeset goes on voting.
 
 use super::bench::*;
-use crate::coordinator::message::{self, DigestPoint, Message, Report, Role, Sender, feature};
+use crate::coordinator::message::{self, DigestPoint, Message, Report, Role, Sender};
 use crate::coordinator::{Config, Effect, Event, Failure, GcsCommand, Outcome};
 use crate::gcs;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, Incarnation, MessageId};
+use crate::mode::Release;
 
 fn upgraded(recovered: u64) -> Config {
     Config {
-        features: feature::WITNESSES,
+        features: Release::V0_3.level(),
         ..config(recovered)
     }
 }

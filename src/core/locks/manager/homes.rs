@@ -62,7 +62,7 @@ impl<S: Server> Manager<S> {
         let has_lease =
             |member| (self.directory.tenures.get(&member)).is_some_and(|t| t.lease != 0);
         if let (Some(heir), LEAD_TICKS..) = self.homes.leader
-            && self.directory.has_new_defaults()
+            && self.directory.mode().home_follows_leader()
             && self.directory.default.member == self.me
             && heir != self.me
             && has_lease(heir)

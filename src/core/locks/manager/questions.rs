@@ -2,12 +2,13 @@
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
-use crate::locks::directory::{EDITION, Order};
+use crate::locks::directory::Order;
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Mode, Owner, Space};
 use crate::locks::request::{Answer, Patience, Question};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
+use crate::mode::CURRENT_EDITION;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -47,9 +48,9 @@ impl<S: Server> Manager<S> {
     pub fn question(&mut self, ticket: Ticket, question: Question) {
         match question {
             Question::Switch { is_on } => self.out.push(Output::Order(Order::Switch { is_on })),
-            Question::Update {} => self
-                .out
-                .push(Output::Order(Order::Update { edition: EDITION })),
+            Question::Update {} => self.out.push(Output::Order(Order::Update {
+                edition: CURRENT_EDITION,
+            })),
             Question::Spread { gid } => self.spread(ticket, gid),
             _ if self.since() == 0 => self.answer(ticket, Answer::Lost {}),
             Question::Signal {
