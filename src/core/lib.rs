@@ -15,6 +15,7 @@ pub mod ids;
 pub mod limits;
 pub mod locks;
 pub mod mode;
+pub mod replica;
 pub mod row;
 pub mod runtime;
 pub mod sequence;

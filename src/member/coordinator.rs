@@ -12,8 +12,10 @@ use super::admission::{abandon_membership, forget_failures};
 use super::host::PgHost;
 use super::interrupts::{self, ending};
 use super::moving::{self, Moving};
+use super::postgres::Postgres;
 use super::renumber::{self, Way};
 use super::site::{self, all_seeds, check_seeds, configured, network, site_of};
+use super::stocks;
 use super::{backup, healing, health, helpers, no_data, prepared, rejoin, subscription};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{decoding, elog, guc, latch, shmem, sys};
@@ -466,11 +468,19 @@ fn begin_and_run(
     announce(parts.core.state());
     let listen = parts.peers.listeners.main();
     let moving = Moving::new(identity.member, site.clone(), network, listen, record);
-    let host = PgHost::new(&identity, &site, recovered, waiting.take(), moving);
-    let mut main_loop = Loop::new(host, parts)
-        .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
+    let host = PgHost::new(&site, recovered, waiting.take(), moving);
+    let mut main_loop = Loop::new(
+        host,
+        Postgres(shmem::shared()),
+        parts,
+        stocks::take(&identity),
+    )
+    .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
-    main_loop.host().close(end == End::Left);
+    if let Some(saved) = main_loop.close() {
+        stocks::save(&identity, &saved);
+    }
+    main_loop.host().close();
     if main_loop.core().is_witness() {
         // A witness has not ended, so another incarnation follows.
         announce(GroupState::Recovering);

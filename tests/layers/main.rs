@@ -26,6 +26,7 @@ const LAYERS: &[&str] = &[
     "session",
     "certifier",
     "coordinator",
+    "replica",
     "runtime",
     "pg",
     "process",

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
+use support::machine::Machine;
 
 pub const GROUP: GroupId = GroupId(0xfeed);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Member {
     pub site: Site,
     pub server: Shared,
-    pub run: Option<Loop<Shared, Node>>,
+    pub run: Option<Loop<Shared, Node, Machine>>,
     pub end: Option<End>,
 }
 
@@ -317,12 +318,18 @@ fn begin(
     site: &Site,
     data: Vec<Row>,
     change: impl FnOnce(&mut Parts<Node>),
-) -> (Shared, Loop<Shared, Node>) {
+) -> (Shared, Loop<Shared, Node, Machine>) {
     let recovered = data.last().map_or(Gid::ZERO, |row| row.gid);
     let mut started = restart(site, recovered).unwrap();
     change(&mut started.parts);
     let identity = started.identity;
     let server = Shared::new(GROUP, identity.member, identity.incarnation, data);
-    let run = Loop::new(server.clone(), started.parts).unwrap();
+    let run = Loop::new(
+        server.clone(),
+        server.machine(),
+        started.parts,
+        Default::default(),
+    )
+    .unwrap();
     (server, run)
 }

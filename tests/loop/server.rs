@@ -8,25 +8,26 @@ use pgr_core::changeset::encode::Builder;
 use pgr_core::changeset::header::{FLAG_PINS, Header};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::{Event, Outcome, Stats};
+use pgr_core::coordinator::{Event, Outcome};
 use pgr_core::gcs::View;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, Oid};
+use pgr_core::replica::{self, Effect, Stop};
 use pgr_core::row::tuple::TupleBytes;
-use pgr_core::runtime::event_loop::Host;
+use pgr_core::runtime::host::{Host, News, Status};
 use pgr_core::runtime::listeners::Listeners;
 use pgr_core::runtime::peers::Notice;
 use pgr_core::runtime::places::Place;
 use pgr_core::shmem::imsg::message::ToHelper;
 use pgr_core::writeset::key::KEY_UNIQUE;
-use pgr_core::writeset::read_set::Detail;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use support::machine::Machine;
 
 /// Helpers beside number 0.
 pub const HELPERS: u32 = 2;
@@ -76,6 +77,9 @@ pub struct Server {
     next: u64,
     sleeping: bool,
     event: Rc<EventFd>,
+    started: Instant,
+    /// Microseconds from then to the last tick.
+    clock: Rc<Cell<u64>>,
 }
 
 /// A server, shared by its loop and the test.
@@ -109,6 +113,8 @@ impl Shared {
             next: 1,
             sleeping: false,
             event: Rc::new(event),
+            started: Instant::now(),
+            clock: Rc::default(),
         })))
     }
 
@@ -246,9 +252,6 @@ impl Host for Shared {
     fn wake_fd(&self) -> io::Result<OwnedFd> {
         self.0.borrow().event.as_fd().try_clone_to_owned()
     }
-    fn woken(&mut self) {
-        let _ = self.0.borrow().event.read();
-    }
     fn prepare_to_sleep(&mut self, _work_waits: bool, _commits: u32) -> bool {
         let mut s = self.0.borrow_mut();
         s.sleeping = true;
@@ -258,17 +261,67 @@ impl Host for Shared {
         self.0.borrow_mut().sleeping = false;
         None
     }
-    fn collect(&mut self, out: &mut VecDeque<Event>) {
+    fn collect(&mut self, out: &mut VecDeque<replica::Event>) {
         let mut s = self.0.borrow_mut();
-        out.append(&mut s.events);
+        out.extend(s.events.drain(..).map(replica::Event::Core));
         let mut committed = VecDeque::new();
         s.commit_in_turn(&mut committed);
-        out.append(&mut committed);
+        out.extend(committed.into_iter().map(replica::Event::Core));
     }
-    fn go_on(&mut self) -> bool {
-        !self.0.borrow().stop
+    fn stop(&mut self) -> Option<Stop> {
+        self.0.borrow().stop.then_some(Stop::AtOnce)
     }
-    fn verdict(&mut self, worker: u32, ticket: u64, outcome: Outcome) {
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Verdict {
+                worker,
+                ticket,
+                outcome,
+            } => self.verdict(worker, ticket, outcome),
+            Effect::ToHelper(helper, message) => self.give(helper, message),
+            Effect::MoveHelper { .. } => unreachable!("there is one database"),
+            Effect::State(state, placement) => {
+                let mut s = self.0.borrow_mut();
+                (s.state, s.leads) = (state, placement.subscriptions);
+            }
+            Effect::Placement(placement) => self.0.borrow_mut().leads = placement.subscriptions,
+            Effect::View(view) => self.0.borrow_mut().view = view,
+            Effect::Fail(reason, _) | Effect::Witness(reason) => {
+                self.0.borrow_mut().failed = Some(reason)
+            }
+            _ => {}
+        }
+    }
+    fn notice(&mut self, notice: &Notice) {
+        self.0.borrow_mut().notices.push(notice.clone());
+    }
+    fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
+        let mut server = self.0.borrow_mut();
+        let place = server.place.take()?;
+        let listens = listeners.add(place.listen);
+        server.could_listen.push(listens.is_ok());
+        listeners.keep(&[listens.ok()?]);
+        Some(place.address)
+    }
+    fn tick(&mut self, status: &Status<'_>) -> News {
+        let s = self.0.borrow();
+        assert_eq!(status.stats.state, s.state);
+        assert!(!(status.connected)(s.me), "nobody is a peer of itself");
+        s.clock.set(s.started.elapsed().as_micros() as u64);
+        let mut news = News::default();
+        news.condition.vitals.state = s.state;
+        news.condition.vitals.committed = s.last_committed();
+        news
+    }
+}
+
+impl Shared {
+    /// The server as its replica sees it.
+    pub fn machine(&self) -> Machine {
+        Machine::small(&self.0.borrow().clock, 1000)
+    }
+
+    fn verdict(&self, worker: u32, ticket: u64, outcome: Outcome) {
         assert_eq!(worker, WORKER);
         let mut s = self.0.borrow_mut();
         let xid = s.waiting.remove(&ticket).expect("one verdict a ticket");
@@ -285,7 +338,7 @@ impl Host for Shared {
             );
         }
     }
-    fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>) {
+    fn give(&self, helper: u32, message: ToHelper<Bytes>) {
         let ToHelper::Apply(request) = message else {
             unreachable!("nobody sends a fragment");
         };
@@ -302,38 +355,5 @@ impl Host for Shared {
                 helper: Some(helper),
             },
         );
-    }
-    fn move_helper(&mut self, _helper: u32, _database: u32) {
-        unreachable!("there is one database");
-    }
-
-    fn searched(&mut self, _relation: u32, _detail: Detail) {}
-    fn state(&mut self, state: GroupState) {
-        self.0.borrow_mut().state = state;
-    }
-    fn view(&mut self, view: &View) {
-        self.0.borrow_mut().view = view.clone();
-    }
-    fn leads(&mut self, leads: bool) {
-        self.0.borrow_mut().leads = leads;
-    }
-    fn failed(&mut self, reason: &str) {
-        self.0.borrow_mut().failed = Some(reason.to_owned());
-    }
-    fn notice(&mut self, notice: &Notice) {
-        self.0.borrow_mut().notices.push(notice.clone());
-    }
-    fn relocate(&mut self, listeners: &mut Listeners) -> Option<String> {
-        let mut server = self.0.borrow_mut();
-        let place = server.place.take()?;
-        let listens = listeners.add(place.listen);
-        server.could_listen.push(listens.is_ok());
-        listeners.keep(&[listens.ok()?]);
-        Some(place.address)
-    }
-    fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool) {
-        let s = self.0.borrow();
-        assert_eq!(stats.state, s.state);
-        assert!(!connected(s.me), "nobody is a peer of itself");
     }
 }

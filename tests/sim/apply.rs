@@ -334,6 +334,10 @@ impl Server {
         for (gid, number) in self.db.commit(first, last, changes) {
             ctx.check.numbered(me, gid, number);
         }
+        self.restock(ctx, (first, last));
+        if let Some(running) = &self.running {
+            running.machine.visible.set(last);
+        }
         self.db.unlock(owner);
         ctx.check.state(me, last, self.db.hash());
     }

@@ -29,7 +29,7 @@ impl Server {
         let Some(running) = &mut self.running else {
             return;
         };
-        let state = running.core.state();
+        let state = running.replica.core().state();
         let session = &mut running.sessions[slot as usize];
         let owner = session.owner();
         match session.phase {
@@ -50,7 +50,7 @@ impl Server {
                 {
                     session.begin(xid, &mut ctx.rng, &self.db, ctx.scenario.large);
                     ctx.trace(|| format!("{me} session {slot} begins {xid}"));
-                    if ctx.rng.per_mille(40) {
+                    if ctx.rng.per_mille(40) && ctx.scenario.locking.is_none() {
                         self.reserve(ctx, slot);
                     }
                     return self.wake_session(ctx, slot, 5);

@@ -5,15 +5,19 @@
 
 use crate::database::row_value_hash;
 use crate::group_xids::is_counted;
+use crate::lockers;
 use crate::model::{self, Change, Counted, Row, Table};
 use crate::reference::Reference;
 use bytes::Bytes;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::fragment::{self, FragmentsOf};
+use pgr_core::changeset::header::{FLAG_RISING_TIME, FLAG_TABLES_COVERED};
 use pgr_core::coordinator::message::{self, Message};
 use pgr_core::gcs::{Delivery, View};
 use pgr_core::ids::{Gid, Incarnation, MemberId, MessageId};
 use pgr_core::limits::HELPER_RUN_MAX;
+use pgr_core::locks::directory::Order;
+use pgr_core::mode::Release;
 use pgr_core::xact_log::id::Number;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,14 +31,15 @@ pub enum Told {
 
 #[derive(Default)]
 pub struct Checker {
+    pub locks: lockers::check::Checker,
     reference: Reference,
     /// By position: the message and its checksum.
     order: Vec<(MessageId, u64)>,
     /// By position: GID and digest after the verdict.
     verdicts: Vec<(Gid, u64)>,
     messages: BTreeSet<MessageId>,
-    /// By GID: transaction and state hash after it.
-    history: Vec<(u64, u64)>,
+    /// By GID: the hash of the state after it.
+    history: Vec<u64>,
     xids: BTreeMap<u64, Gid>,
     /// The GIDs that have a group id.
     counted: Vec<Gid>,
@@ -126,6 +131,21 @@ impl Checker {
                 assert!(gid.0 == last || gid.0 == last + 1, "GID {gid} after {last}");
                 let passed = (gid.0 > last).then_some(gid);
                 match message::parse(&d.payload) {
+                    Ok(Message::Changeset(report, bytes)) if self.locks.knows(&bytes) => {
+                        self.reference.reported(report.horizon);
+                        self.locks.judged(&bytes, passed);
+                        passed
+                            .into_iter()
+                            .for_each(|gid| self.extend(gid, Vec::new()));
+                    }
+                    Ok(Message::Locks(report, order)) if passed.is_none() => {
+                        self.reference.reported(report.horizon);
+                        self.locks.order(order);
+                    }
+                    Ok(Message::Unpin(report, gid)) if passed.is_none() => {
+                        self.reference.reported(report.horizon);
+                        self.locks.unpinned(gid);
+                    }
                     Ok(Message::Changeset(report, bytes)) => {
                         self.reference.reported(report.horizon);
                         let (xid, fragments, mut changes) = model::decode(&bytes);
@@ -149,7 +169,9 @@ impl Checker {
                         self.reference.judge(&bytes, passed);
                         if passed.is_some() {
                             self.compressed += usize::from(parsed.is_compressed());
-                            self.extend(gid, xid, changes);
+                            let is_new = self.xids.insert(xid, gid).is_none();
+                            assert!(is_new, "transaction {xid} is in the history twice");
+                            self.extend(gid, changes);
                         }
                     }
                     Ok(Message::Fragment(report, head, bytes)) if passed.is_none() => {
@@ -219,11 +241,7 @@ impl Checker {
     }
 
     /// The history grows by a transaction that must be right where it stands.
-    fn extend(&mut self, gid: Gid, xid: u64, changes: Vec<Change>) {
-        assert!(
-            self.xids.insert(xid, gid).is_none(),
-            "transaction {xid} is in the history twice"
-        );
+    fn extend(&mut self, gid: Gid, changes: Vec<Change>) {
         for change in changes {
             self.allowed(gid, change);
             let (row, new) = match change {
@@ -238,7 +256,7 @@ impl Checker {
                 self.hash ^= row_value_hash(row, value);
             }
         }
-        self.history.push((xid, self.hash));
+        self.history.push(self.hash);
         self.counted.extend(is_counted(gid).then_some(gid));
     }
 
@@ -335,7 +353,7 @@ impl Checker {
     pub fn state(&self, by: MemberId, gid: Gid, hash: u64) {
         let expected = match gid.0 {
             0 => return,
-            n => self.history.get(n as usize - 1).map(|h| h.1),
+            n => self.history.get(n as usize - 1).copied(),
         };
         assert_eq!(Some(hash), expected, "{by} has another state at GID {gid}");
     }
@@ -410,6 +428,22 @@ impl Checker {
             .filter(|t| matches!(t, Told::Committed(_)))
             .count()
     }
+}
+
+/// A member of the previous release gets nothing that only this release knows.
+pub fn readable(by: MemberId, release: Release, d: &Delivery) {
+    let is_new = release < Release::V0_5
+        && match message::parse(&d.payload) {
+            Ok(Message::Changeset(_, bytes)) => {
+                let flags = Changeset::parse(&bytes)
+                    .expect("a changeset")
+                    .header()
+                    .flags;
+                flags & (FLAG_RISING_TIME | FLAG_TABLES_COVERED) != 0
+            }
+            other => matches!(other, Ok(Message::Locks(_, Order::Update { .. }))),
+        };
+    assert!(!is_new, "{by} can't read message {}", d.seq);
 }
 
 fn crc(bytes: &[u8]) -> u64 {

@@ -4,6 +4,7 @@ use crate::server::Server;
 use crate::world::{Happening, World};
 use pgr_core::coordinator::Event;
 use pgr_core::group_state::GroupState;
+use pgr_core::mode::Release;
 
 /// Servers that there ever are.
 const SERVERS_MAX: usize = 7;
@@ -30,6 +31,9 @@ impl World {
             f.stop,
             f.fail_sync,
             f.stall_helpers,
+            f.shut_down,
+            f.drain,
+            f.separate,
         ];
         let total: u64 = weights.iter().sum();
         if total == 0 {
@@ -69,7 +73,18 @@ impl World {
             }
             Some(6) => self.copy_and_join(),
             Some(7) => self.stop(site),
+            Some(12) => self.separate(site),
             _ if self.servers[site].running.is_none() => {}
+            Some(10) => {
+                self.ctx.trace(|| format!("site {site} shuts down"));
+                self.servers[site].shut_down();
+            }
+            Some(11) => {
+                let until = self.ctx.now + self.ctx.rng.between(100, 8000);
+                self.ctx
+                    .trace(|| format!("site {site} is drained until {until}"));
+                self.servers[site].drains_until = until;
+            }
             Some(9) => {
                 let until = self.ctx.now + self.ctx.rng.between(100, 5000);
                 self.ctx
@@ -88,6 +103,36 @@ impl World {
         let power_fails = self.ctx.rng.per_mille(700);
         self.end(site, power_fails);
         self.start_later(site);
+    }
+
+    /// A server that has shut down is started again, perhaps with the current release.
+    pub fn restart(&mut self, site: usize) {
+        let server = &mut self.servers[site];
+        server.saved = server.running.as_mut().and_then(|r| r.replica.close(false));
+        server.db.flush();
+        self.end(site, false);
+        if self.ctx.rng.per_mille(800) {
+            self.servers[site].release = Release::CURRENT;
+        }
+        self.start_later(site);
+    }
+
+    /// Nothing passes between one server and another, while both reach the rest.
+    fn separate(&mut self, site: usize) {
+        let other = self.ctx.rng.below(self.servers.len() as u64) as usize;
+        if other != site {
+            self.ctx
+                .trace(|| format!("sites {site} and {other} are separated"));
+            self.blocked.extend([(site, other), (other, site)]);
+            self.heal_later();
+        }
+    }
+
+    /// Some cuts outlast the lease of advisory locks.
+    fn heal_later(&mut self) {
+        let longest = self.ctx.rng.pick(&[6000, 6000, 12_000]);
+        let delay = self.ctx.rng.between(100, longest);
+        self.ctx.later(delay, Happening::Heal);
     }
 
     fn start_later(&mut self, site: usize) {
@@ -132,8 +177,7 @@ impl World {
                 }
             }
         }
-        let delay = self.ctx.rng.between(100, 6000);
-        self.ctx.later(delay, Happening::Heal);
+        self.heal_later();
     }
 
     /// A new server with a copy of a member's data.
@@ -173,7 +217,7 @@ impl World {
     /// data.
     pub fn heal_witness(&mut self, site: usize, life: u64) {
         let running = self.servers[site].running.as_ref();
-        let Some(witness) = running.and_then(|r| r.core.stats().witness) else {
+        let Some(witness) = running.and_then(|r| r.replica.core().stats().witness) else {
             return;
         };
         let is_past =
@@ -194,7 +238,7 @@ impl World {
         let Some(running) = &self.servers[site].running else {
             return;
         };
-        let stats = running.core.stats();
+        let stats = running.replica.core().stats();
         let voters = stats.members.iter().filter(|m| m.info.voter).count();
         if stats.state == GroupState::Online && self.stopped.is_none() && voters > 1 {
             self.ctx.trace(|| format!("site {site} is told to leave"));

@@ -1,30 +1,50 @@
-//! The loop round one server's engine and coordinator: what goes in, and what comes out carried
-//! out. It keeps the contract of the real one (`src/core/coordinator/README.md`).
+//! The loop round one server's engine and replica: what goes in, and what comes out carried out. It
+//! keeps the contract of the real one (`src/core/replica/README.md`).
 
+use crate::check;
+use crate::lockers::FIRST_WORKER;
 use crate::scenario::Plant;
 use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
 use crate::world::{Context, Happening};
 use bytes::Bytes;
-use pgr_core::coordinator::{Effect, Event, GcsCommand, Outcome};
+use pgr_core::coordinator::{Event, Outcome};
+use pgr_core::gcs::egcs::Node;
 use pgr_core::gcs::egcs::disk::Disk;
+use pgr_core::gcs::egcs::log::Record;
 use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::{recover, segment};
+use pgr_core::gcs::side::Side;
 use pgr_core::gcs::{self, Gcs, Input, Output};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
+use pgr_core::locks::frame::Frame;
+use pgr_core::replica::{self, Effect, Replica, Severity, Stop};
 use pgr_core::shmem::imsg::message::ToHelper;
 use pgr_core::writeset::read_set::Detail;
-use std::collections::VecDeque;
+use support::machine::{Machine, SLOTS};
 
 impl Server {
     pub fn input(&mut self, ctx: &mut Context, input: Input) {
-        if self.supervise(ctx, &input)
-            && let Some(running) = &mut self.running
-        {
-            running.node.step(input);
-            self.settle(ctx);
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        match input {
+            Input::Frame { from, bytes } if let Some(side) = Side::of(&bytes) => {
+                self.step(ctx, replica::Event::Frame(side, from, bytes));
+            }
+            Input::PeerUp(peer) => {
+                running.supervision.connected.insert(peer);
+                running.node.step(input);
+                self.step(ctx, replica::Event::Connected);
+            }
+            Input::PeerDown(peer) => {
+                running.supervision.connected.remove(&peer);
+                running.node.step(input);
+            }
+            input => running.node.step(input),
         }
+        self.settle(ctx);
     }
 
     /// An event from this server's own processes; a fresh position goes before it.
@@ -49,7 +69,8 @@ impl Server {
         let oldest = running
             .sessions
             .iter()
-            .filter_map(|s| s.transaction.as_ref().map(|t| t.oldest_lock_gid));
+            .filter_map(|s| s.transaction.as_ref().map(|t| t.oldest_lock_gid))
+            .chain(running.lockers.sessions.iter().filter_map(|s| s.horizon()));
         let progress = (
             committed,
             self.db.flushed,
@@ -68,29 +89,37 @@ impl Server {
         }
     }
 
-    pub fn step(&mut self, ctx: &mut Context, event: Event) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        if let Event::HelperReady { helper } = event {
-            running.helpers[helper as usize].known = true;
+    pub fn step(&mut self, ctx: &mut Context, event: impl Into<replica::Event>) {
+        let event = event.into();
+        if let (replica::Event::Core(Event::HelperReady { helper }), Some(running)) =
+            (&event, &mut self.running)
+        {
+            running.helpers[*helper as usize].known = true;
         }
-        let mut effects = Vec::new();
-        running.core.step(event, &mut effects);
-        let mut effects = VecDeque::from(effects);
-        while let Some(effect) = effects.pop_front() {
-            let Some(running) = &mut self.running else {
-                return;
-            };
-            if let Effect::Gcs(GcsCommand::Multicast { token, payload }) = effect {
-                let result = running.node.multicast(payload);
-                let mut more = Vec::new();
-                running.core.step(Event::Sent { token, result }, &mut more);
-                effects.extend(more);
-            } else {
-                self.carry_out(ctx, effect);
-            }
+        self.drive(ctx, |replica, node, out| replica.step(event, node, out));
+    }
+
+    /// Makes a call to the replica, and carries out its effects.
+    pub fn drive<T>(
+        &mut self,
+        ctx: &mut Context,
+        call: impl FnOnce(&mut Replica<Machine>, &mut Node, &mut Vec<Effect>) -> T,
+    ) -> Option<T> {
+        let (running, mut effects) = (self.running.as_mut()?, Vec::new());
+        let result = call(&mut running.replica, &mut running.node, &mut effects);
+        self.carry_out_all(ctx, effects);
+        Some(result)
+    }
+
+    fn carry_out_all(&mut self, ctx: &mut Context, effects: Vec<Effect>) {
+        if let Some(running) = &self.running {
+            ctx.check
+                .locks
+                .follow(running.replica.locks().directory(), ctx.clock.get());
         }
+        effects
+            .into_iter()
+            .for_each(|effect| self.carry_out(ctx, effect));
     }
 
     fn carry_out(&mut self, ctx: &mut Context, effect: Effect) {
@@ -99,23 +128,44 @@ impl Server {
             return;
         };
         match effect {
-            Effect::Gcs(GcsCommand::Multicast { .. }) => unreachable!("done by the caller"),
-            Effect::Gcs(GcsCommand::ReadBarrier(number)) => running.node.read_barrier(number),
-            Effect::Gcs(GcsCommand::Checkpoint { seq, gid, state }) => {
-                ctx.check.checkpoint(me, seq, &state);
-                running.node.checkpoint(seq, gid, state);
+            Effect::Send(to, frame) => {
+                if Frame::decode(&frame).is_some_and(|frame| frame.to != to) {
+                    ctx.check.locks.count("relayed");
+                }
+                ctx.sends.push((self.site, to, frame));
             }
-            Effect::Gcs(GcsCommand::Stable { own, all }) => running.node.stable(own, all),
-            Effect::Gcs(GcsCommand::Abandon) => running.node.abandon(),
-            Effect::Gcs(GcsCommand::Remove(member)) => running.node.remove(member),
-            Effect::Gcs(GcsCommand::HandOver(to)) => running.node.hand_over(&to),
-            Effect::Gcs(GcsCommand::Read { seq, .. }) => {
+            Effect::Read { seq, .. } => {
                 let payload = running
                     .log
                     .get(&seq)
                     .cloned()
                     .ok_or_else(|| "not there".to_string());
                 self.tell_coordinator(ctx, 999, Event::LogRead { seq, payload });
+            }
+            Effect::Answer(ticket, answer) => {
+                running.lockers.sessions[ticket.slot as usize].answer =
+                    Some((ticket.number, answer));
+            }
+            Effect::Grant(ticket, grant) => {
+                running.lockers.sessions[ticket.slot as usize].grant = Some((ticket.number, grant));
+            }
+            Effect::StartDeputy(desk) => running.lockers.deputies.start(desk),
+            Effect::Signal { pid, .. } => running.lockers.deputies.terminate(pid),
+            Effect::Cancel(request) => drop(ctx.cancelled.insert((me, request.pid))),
+            Effect::Remember(others) => {
+                running.supervision.remembered = others.iter().map(|m| m.id).collect();
+            }
+            Effect::Log(Severity::Log, news) => ctx.trace(|| format!("{me}: {news}")),
+            Effect::Log(Severity::Warning, _) => {
+                assert!(running.supervision.connected.is_empty(), "{me} was reached");
+            }
+            Effect::Lagging(_) => ctx.check.locks.count("lagging"),
+            Effect::Verdict {
+                worker,
+                ticket,
+                outcome,
+            } if worker >= FIRST_WORKER => {
+                running.tell_locker(ctx, (worker - FIRST_WORKER) as usize, ticket, outcome);
             }
             Effect::Verdict {
                 worker,
@@ -142,9 +192,8 @@ impl Server {
                     },
                 );
             }
-            Effect::ToHelper { helper, message } => self.deliver_to_helper(ctx, helper, &message),
-            Effect::MoveHelper { .. } => unreachable!("the simulation has one database"),
-            Effect::Searched { detail, .. } => {
+            Effect::ToHelper(helper, message) => self.deliver_to_helper(ctx, helper, &message),
+            Effect::Searched(_, detail) => {
                 // Now and then it is forgotten.
                 self.db.search_hints = if ctx.rng.per_mille(50) {
                     Detail::Some
@@ -152,7 +201,7 @@ impl Server {
                     detail.max(self.db.search_hints)
                 };
             }
-            Effect::SetState(state) => {
+            Effect::State(state, _) => {
                 ctx.trace(|| format!("{me} is {state:?}"));
                 if state == GroupState::Online {
                     self.joined = true;
@@ -161,14 +210,20 @@ impl Server {
                     self.left = true;
                 }
             }
-            Effect::Swap(..) => unreachable!("no member sends one"),
-            Effect::LoginsChange(_) => {}
-            Effect::Directory(..) | Effect::Passed { .. } => unreachable!("tests/locks has locks"),
-            Effect::SetView(view) => {
+            // Sessions look at shared memory in each step, so nobody must be woken.
+            Effect::Wake(_)
+            | Effect::LoginsChange(_)
+            | Effect::Placement(_)
+            | Effect::Collations(_) => {}
+            Effect::MoveHelper { .. }
+            | Effect::Findings(..)
+            | Effect::AbortIdle(_)
+            | Effect::Swap(..)
+            | Effect::Transfer(..)
+            | Effect::Stalled(_)
+            | Effect::GiveUp(_) => panic!("{me} has no reason for {effect:?}"),
+            Effect::View(view) => {
                 ctx.check.view(&view);
-                if let Some(own) = &mut running.supervision {
-                    own.supervisor.view(&view, &own.reports);
-                }
                 ctx.trace(|| {
                     format!(
                         "{me} has view {:?} at {}",
@@ -189,6 +244,9 @@ impl Server {
                 ctx.trace(|| format!("{me} only votes: {reason}"));
                 let (site, life, delay) = (self.site, self.life, ctx.rng.between(100, 8000));
                 ctx.later(delay, Happening::HealWitness { site, life });
+                for slot in 0..SLOTS {
+                    self.with_locker(ctx, slot, |session, c| session.terminate(c));
+                }
             }
             Effect::Fail(reason, _) => panic!("{me} failed: {reason}"),
         }
@@ -266,7 +324,7 @@ impl Server {
         self.tell_coordinator(ctx, 1000 + helper, event);
     }
 
-    /// Lets engine and coordinator do all that follows.
+    /// Lets engine and replica do all that follows.
     pub fn settle(&mut self, ctx: &mut Context) {
         loop {
             let Some(running) = &mut self.running else {
@@ -274,26 +332,40 @@ impl Server {
             };
             let mut outputs = Vec::new();
             running.node.drain(&mut outputs);
-            if outputs.is_empty() {
+            if outputs.is_empty() && self.drive(ctx, Replica::end_turn) != Some(true) {
                 break;
             }
             for output in outputs {
                 self.output(ctx, output);
             }
         }
+        if let Some(running) = &mut self.running {
+            running.check_cancel(ctx);
+        }
         if self.left {
             self.stop_for_good(ctx);
+        } else if self.is_stopping() && !ctx.shut_down.contains(&self.site) {
+            let may_stop = self.drive(ctx, |replica, node, out| {
+                replica.may_stop(Stop::Shutdown, node, out)
+            });
+            ctx.shut_down
+                .extend((may_stop == Some(true)).then_some(self.site));
         }
     }
 
     fn output(&mut self, ctx: &mut Context, output: Output) {
-        let (site, life) = (self.site, self.life);
+        let (me, site, life) = (self.me(), self.site, self.life);
         let Some(running) = &mut self.running else {
             return;
         };
         match output {
             Output::Send { to, bytes } => ctx.sends.push((site, to, bytes.joined())),
             Output::Append { ticket, records } => {
+                for record in &records {
+                    if let Record::Checkpoint(checkpoint) = record {
+                        ctx.check.checkpoint(me, checkpoint.seq, &checkpoint.state);
+                    }
+                }
                 let mut steps = Vec::new();
                 running.writer.append(ticket, &records, &mut steps);
                 running.steps.push_back((ticket, steps));
@@ -327,11 +399,16 @@ impl Server {
             return self.step(ctx, Event::Gcs(event));
         };
         let mut delivery = delivery.clone();
-        if self.running.as_ref().is_some_and(|r| r.core.has_ended()) {
+        if self
+            .running
+            .as_ref()
+            .is_some_and(|r| r.replica.core().has_ended())
+        {
             return;
         }
         let leads = self.running.as_ref().is_some_and(|r| r.node.leads());
         ctx.check.delivered(me, leads, &delivery);
+        check::readable(me, self.release, &delivery);
         if let Some(running) = &mut self.running {
             running.log.insert(delivery.seq, delivery.payload.clone());
         }
@@ -352,8 +429,10 @@ impl Server {
         };
         let mut effects = Vec::new();
         let event = Event::Gcs(gcs::Event::Deliver(delivery.clone()));
-        running.core.step(event, &mut effects);
-        let (gid, digest) = running.core.digest();
+        running
+            .replica
+            .step(event.into(), &mut running.node, &mut effects);
+        let (gid, digest) = running.replica.core().digest();
         ctx.check.verdict(me, delivery, gid, digest);
         ctx.trace(|| {
             format!(
@@ -361,18 +440,7 @@ impl Server {
                 delivery.id, delivery.seq
             )
         });
-        for effect in effects {
-            match effect {
-                Effect::Gcs(GcsCommand::Multicast { token, payload }) => {
-                    let Some(running) = &mut self.running else {
-                        return;
-                    };
-                    let result = running.node.multicast(payload);
-                    self.step(ctx, Event::Sent { token, result });
-                }
-                effect => self.carry_out(ctx, effect),
-            }
-        }
+        self.carry_out_all(ctx, effects);
     }
 
     /// The disk has done the oldest append.

@@ -10,7 +10,8 @@ mod group_xids;
 mod helper;
 mod host;
 mod link;
-mod locks;
+mod lockers;
+mod locking;
 mod model;
 mod network;
 mod reference;
@@ -20,13 +21,16 @@ mod session;
 mod supervision;
 mod system;
 mod tunnel;
+mod wait_rule;
 mod world;
 
-use scenario::{Plant, Transport};
+use scenario::{Kind, Plant};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use world::{Summary, World};
+
+const KINDS: [Kind; 3] = [Kind::GroupLocks, Kind::LocalLocks, Kind::OverSystem];
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|v| {
@@ -35,9 +39,9 @@ fn variable(name: &str) -> Option<u64> {
     })
 }
 
-fn run(seed: u64, transport: Transport, plant: Plant) -> Result<Summary, String> {
+fn run(seed: u64, kind: Kind, plant: Plant) -> Result<Summary, String> {
     catch_unwind(AssertUnwindSafe(|| {
-        World::new(seed, transport, plant, false).run()
+        World::new(seed, kind, plant, false).run()
     }))
     .map_err(|panic| match panic.downcast::<String>() {
         Ok(text) => *text,
@@ -51,7 +55,7 @@ fn run(seed: u64, transport: Transport, plant: Plant) -> Result<Summary, String>
 fn run_all(
     first: u64,
     count: u64,
-    transport: Transport,
+    kind: Kind,
     plant: Plant,
     failures_max: usize,
 ) -> (Vec<(u64, String)>, Summary) {
@@ -67,9 +71,12 @@ fn run_all(
                     if seed >= first + count || failures.lock().unwrap().len() >= failures_max {
                         return;
                     }
-                    match run(seed, transport, plant) {
+                    match run(seed, kind, plant) {
                         Ok(one) => {
                             let mut sum = sum.lock().unwrap();
+                            for (what, count) in one.locks {
+                                *sum.locks.entry(what).or_default() += count;
+                            }
                             sum.committed += one.committed;
                             sum.large += one.large;
                             sum.compressed += one.compressed;
@@ -103,27 +110,74 @@ fn quietly<T>(f: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn seeds() {
-    seeds_over(Transport::Tcp);
+fn seeds_with_group_locks() {
+    // These are much longer than the others.
+    let count = variable("LOCK_SEEDS").unwrap_or(300);
+    let sum = seeds_of(Kind::GroupLocks, count);
+    let wanted = [
+        "commit",
+        "deadlock",
+        "again",
+        "busy",
+        "cancel",
+        "fenced",
+        "ended",
+        "expel",
+        "revoke",
+        "move",
+        "leave",
+        "return",
+        "yield",
+        "job done",
+        "job failed",
+        "deputy dismissed",
+        "local deadlock",
+        "overflow",
+        "early lock",
+        "early bar",
+        "early value",
+        "serial key",
+        "skipped",
+        "given back",
+        "put back",
+        "withdrawn",
+        "value",
+        "leased read",
+        "relayed",
+        "conflict",
+        "pinned",
+        "decision",
+        "pins without locks",
+        "schema change",
+        "new defaults",
+        "lagging",
+    ];
+    for what in wanted.into_iter().filter(|_| count >= 100) {
+        assert!(sum.locks.contains_key(what), "no seed has \"{what}\"");
+    }
+}
+
+#[test]
+fn seeds_with_local_locks() {
+    seeds_of_rows(Kind::LocalLocks);
 }
 
 #[test]
 fn seeds_over_systems() {
-    seeds_over(Transport::System);
+    seeds_of_rows(Kind::OverSystem);
 }
 
-fn seeds_over(transport: Transport) {
-    let count = variable("SEEDS").unwrap_or(if cfg!(debug_assertions) { 300 } else { 10_000 });
+fn seeds_of(kind: Kind, count: u64) -> Summary {
     let first = variable("FIRST").unwrap_or(1);
     let begin = std::time::Instant::now();
-    let (failures, sum) = quietly(|| run_all(first, count, transport, Plant::None, 5));
+    let (failures, sum) = quietly(|| run_all(first, count, kind, Plant::None, 5));
     println!(
-        "{count} seeds over {transport:?} from {first} in {:.1?}: {sum:?}",
+        "{count} seeds of {kind:?} from {first} in {:.1?}: {sum:?}",
         begin.elapsed()
     );
     for (seed, why) in &failures {
         println!(
-            "seed {seed}: {why}\n  SEED={seed} OVER={transport:?} cargo test --profile assert --test sim replay -- --nocapture"
+            "seed {seed}: {why}\n  SEED={seed} KIND={kind:?} cargo test --profile assert --test sim replay -- --nocapture"
         );
     }
     assert!(
@@ -131,6 +185,12 @@ fn seeds_over(transport: Transport) {
         "{} seeds failed, see above",
         failures.len()
     );
+    sum
+}
+
+fn seeds_of_rows(kind: Kind) {
+    let count = variable("SEEDS").unwrap_or(if cfg!(debug_assertions) { 300 } else { 10_000 });
+    let sum = seeds_of(kind, count);
     assert!(
         sum.committed as u64 > count,
         "clients hardly commit anything: {sum:?}"
@@ -158,14 +218,16 @@ fn seeds_over(transport: Transport) {
 #[test]
 fn replay() {
     if let Some(seed) = variable("SEED") {
-        let transport = match std::env::var("OVER") {
-            Ok(over) if over.eq_ignore_ascii_case("system") => Transport::System,
-            _ => Transport::Tcp,
-        };
-        return println!("{:?}", World::new(seed, transport, Plant::None, true).run());
+        let name = std::env::var("KIND").unwrap_or_else(|_| format!("{:?}", KINDS[0]));
+        let is_it = |kind: &Kind| format!("{kind:?}").eq_ignore_ascii_case(&name);
+        let kind = KINDS
+            .into_iter()
+            .find(is_it)
+            .unwrap_or_else(|| panic!("KIND is one of {KINDS:?}"));
+        return println!("{:?}", World::new(seed, kind, Plant::None, true).run());
     }
-    for transport in [Transport::Tcp, Transport::System] {
-        let hash = |seed| World::new(seed, transport, Plant::None, false).run().hash;
+    for kind in KINDS {
+        let hash = |seed| World::new(seed, kind, Plant::None, false).run().hash;
         for seed in 1..20 {
             assert_eq!(hash(seed), hash(seed), "seed {seed} is not one history");
         }
@@ -173,12 +235,12 @@ fn replay() {
 }
 
 fn caught(plant: Plant, seeds: u64, said: &[&str]) {
-    caught_over(Transport::Tcp, plant, seeds, said);
+    caught_in(Kind::LocalLocks, plant, seeds, said);
 }
 
 /// A bug that was put in is found within some hundred seeds.
-fn caught_over(transport: Transport, plant: Plant, seeds: u64, said: &[&str]) {
-    let (failures, _) = quietly(|| run_all(1, seeds, transport, plant, 1));
+fn caught_in(kind: Kind, plant: Plant, seeds: u64, said: &[&str]) {
+    let (failures, _) = quietly(|| run_all(1, seeds, kind, plant, 1));
     let Some((seed, why)) = failures.first() else {
         panic!("{plant:?} was not caught in {seeds} seeds");
     };
@@ -241,7 +303,7 @@ fn plants_are_caught() {
 
 #[test]
 fn trust_in_a_system_is_caught() {
-    let caught = |plant, said| caught_over(Transport::System, plant, 1000, said);
+    let caught = |plant, said| caught_in(Kind::OverSystem, plant, 1000, said);
     caught(
         Plant::TrustsDelivery,
         &["lost", "another message", "committed here"],
@@ -256,4 +318,35 @@ fn trust_in_a_system_is_caught() {
         ],
     );
     caught(Plant::TrustsViews, &["the group never"]);
+}
+
+#[test]
+fn plants_in_locks_are_caught() {
+    for (plant, symptom) in [
+        (Plant::IgnoresGid, "does not see"),
+        (Plant::ReleasesWithoutGid, "does not see"),
+        (Plant::NoFence, "lost update"),
+        (Plant::NoTimer, "advisory"),
+        (Plant::NoAnnouncement, "both hold"),
+        (Plant::NoSearch, "the group never"),
+        (Plant::EarlyAcknowledgement, "stale read"),
+        (Plant::SlowClock, "stale read"),
+        (Plant::ValuesWithoutLease, "goes back"),
+        (Plant::TrustsPrepared, "wrong verdict"),
+        (Plant::TrustsExpelled, "wrong verdict"),
+        (Plant::TrustsTwins, "wrong verdict"),
+        (Plant::IgnoresEarlyGid, "does not see"),
+        (Plant::KeepsEarly, "false deadlock"),
+        (Plant::IgnoresOldMembers, "can't read"),
+    ] {
+        // A plant may first show by another symptom.
+        let shows = |seed: &u64| {
+            run(*seed, Kind::GroupLocks, plant).is_err_and(|why| why.contains(symptom))
+        };
+        let seed = quietly(|| (1..=600).find(shows));
+        println!(
+            "{plant:?}: seed {}",
+            seed.unwrap_or_else(|| panic!("{plant:?} is not caught"))
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! What a seed decides before the first event: size, pace, faults.
 
+use crate::lockers::habits::Habits;
 use crate::system::{Flaws, SYSTEMS};
 use pgr_core::coordinator::GroupParameters;
 use support::rng::Rng;
@@ -46,14 +47,47 @@ pub enum Plant {
     TrustsMessages,
     /// A connection counts as alive until a system says that its other end is gone.
     TrustsViews,
+    /// A session uses a lock before its member shows the GID of the grant.
+    IgnoresGid,
+    /// A session releases its locks without the GID that the next holder must see.
+    ReleasesWithoutGid,
+    /// A changeset does not name the tenure of its locks.
+    NoFence,
+    /// A session keeps its advisory locks although its member is cut off.
+    NoTimer,
+    /// A session takes a weak table lock without looking for strong ones.
+    NoAnnouncement,
+    /// Nobody searches for deadlocks.
+    NoSearch,
+    /// COMMIT does not wait for the members that have a read lease.
+    EarlyAcknowledgement,
+    /// A clock is far slower than leases allow for.
+    SlowClock,
+    /// The home of the sequence hands out values although its lease has run out.
+    ValuesWithoutLease,
+    /// Verdicts rely on the locks that PREPARE has given up.
+    TrustsPrepared,
+    /// Verdicts rely on the locks of a foreign commit whose member was expelled.
+    TrustsExpelled,
+    /// Verdicts take a lock of the same key for one of an equal row.
+    TrustsTwins,
+    /// A session uses an early lock before it sees its GID.
+    IgnoresEarlyGid,
+    /// A session waits while it has early locks.
+    KeepsEarly,
+    /// A member sends the formats of its own release, whatever the others run.
+    IgnoresOldMembers,
 }
 
-/// How members reach each other.
+/// The kind of group that a seed runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Transport {
-    Tcp,
-    /// One of [`SYSTEMS`].
-    System,
+pub enum Kind {
+    /// Its locks span the group, as by default. Members connect by TCP.
+    GroupLocks,
+    /// Each member has its own locks.
+    LocalLocks,
+    /// Likewise, and one of [`SYSTEMS`] carries the connections.
+    OverSystem,
 }
 
 #[derive(Clone, Debug)]
@@ -61,6 +95,10 @@ pub struct Scenario {
     pub plant: Plant,
     /// The system that carries the connections, if one does.
     pub system: Option<Flaws>,
+    /// What sessions do with the locks of the group, if it has any.
+    pub locking: Option<Habits>,
+    /// Whether members have different priorities to lead, and pass on cancel requests.
+    pub has_priorities: bool,
     /// Members that the group is born with.
     pub members: usize,
     pub sessions: u32,
@@ -115,6 +153,9 @@ pub struct Faults {
     pub stop: u64,
     pub fail_sync: u64,
     pub stall_helpers: u64,
+    pub shut_down: u64,
+    pub drain: u64,
+    pub separate: u64,
 }
 
 /// Bytes of log that no seed reaches.
@@ -126,7 +167,7 @@ impl Scenario {
         self.keep_bytes < KEEP_ALL
     }
 
-    pub fn of(rng: &mut Rng, transport: Transport, plant: Plant) -> Scenario {
+    pub fn of(rng: &mut Rng, kind: Kind, plant: Plant) -> Scenario {
         let calm = rng.per_mille(150);
         let weight = |rng: &mut Rng, max| {
             if rng.per_mille(500) {
@@ -152,10 +193,15 @@ impl Scenario {
             },
             fail_sync: weight(rng, 4),
             stall_helpers: weight(rng, 20),
+            shut_down: weight(rng, 6),
+            drain: weight(rng, 6),
+            separate: weight(rng, 10),
         };
-        Scenario {
+        let scenario = Scenario {
             plant,
-            system: (transport == Transport::System).then(|| rng.pick(&SYSTEMS)),
+            locking: None,
+            has_priorities: rng.per_mille(250) && plant == Plant::None,
+            system: (kind == Kind::OverSystem).then(|| rng.pick(&SYSTEMS)),
             members: rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]),
             sessions: rng.between(1, 4) as u32,
             helpers: rng.between(1, 3) as u32,
@@ -197,6 +243,32 @@ impl Scenario {
             },
             keep_bytes,
             segment_bytes: rng.pick(&[2 << 10, 8 << 10, 64 << 10]),
+        };
+        match kind {
+            Kind::GroupLocks => scenario.with_locks(rng, calm),
+            _ => scenario,
+        }
+    }
+
+    /// Leases need a quicker network and disk than the order does. Sessions that change rows take
+    /// no locks of the group, so verdicts can rely on these only in the seeds without them.
+    fn with_locks(self, rng: &mut Rng, calm: bool) -> Scenario {
+        Scenario {
+            locking: Some(Habits::of(rng, !calm, self.plant)),
+            members: rng.pick(&[2, 3, 3, 3, 4, 5]),
+            transactions: rng.pick(&[0, 0, self.transactions]),
+            safety_ticks: rng.between(100, 200),
+            net_delay_max: rng.pick(&[2, 5, 10, 40]),
+            disk_delay_max: rng.pick(&[1, 5, 20]),
+            helper_failures: if calm { 0 } else { rng.pick(&[0, 0, 0, 5]) },
+            fault_every: self.fault_every * 2,
+            holds: self.holds / 10,
+            keep_bytes: if self.may_outdate() {
+                200_000
+            } else {
+                KEEP_ALL
+            },
+            ..self
         }
     }
 }

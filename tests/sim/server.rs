@@ -1,15 +1,18 @@
-//! One simulated server: the production engine and coordinator, over a simulated log, database,
-//! backends and helpers. It keeps the contract of the event loop (`src/core/coordinator/README.md`).
+//! One simulated server: the production engine and replica, over a simulated log, database,
+//! backends and helpers.
 
 use crate::check::Told;
 use crate::database::Database;
 use crate::disk::SimDisk;
 use crate::helper::Helper;
+use crate::lockers::Lockers;
 use crate::model::GROUP;
+use crate::scenario::Plant;
 use crate::session::{Phase, Session};
 use crate::supervision::Supervision;
 use crate::world::{Context, Happening};
 use bytes::Bytes;
+use pgr_core::coordinator::message::Capabilities;
 use pgr_core::coordinator::{self, Coordinator, Event};
 use pgr_core::gcs::egcs::members::JoinRequest;
 use pgr_core::gcs::egcs::reader::DiskReader;
@@ -18,7 +21,11 @@ use pgr_core::gcs::egcs::writer::{Step, Writer};
 use pgr_core::gcs::egcs::{self, Node, StartError, recover};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::locks::stock::Saved;
+use pgr_core::mode::Release;
+use pgr_core::replica::Replica;
 use std::collections::{BTreeMap, VecDeque};
+use support::machine::Machine;
 
 pub const FINGERPRINT: &str = "sim";
 
@@ -41,12 +48,24 @@ pub struct Server {
     pub was_poisoned: bool,
     /// Until then helpers get nowhere: maintenance has what they need, or the disk.
     pub helpers_stall: u64,
+    /// Until then it has `replication_drain`.
+    pub drains_until: u64,
+    /// The release that it announces. An earlier one differs in nothing else.
+    pub release: Release,
+    /// The oldest release that it has last known in the group.
+    pub oldest_release: Release,
+    /// What an orderly stop has saved for the next incarnation.
+    pub saved: Option<Saved>,
 }
 
 pub struct Running {
     pub node: Node,
-    pub core: Coordinator,
-    pub supervision: Option<Box<Supervision>>,
+    pub replica: Replica<Machine>,
+    pub machine: Machine,
+    pub supervision: Supervision,
+    pub lockers: Lockers,
+    /// Whether its server shuts down.
+    pub is_stopping: bool,
     pub writer: Writer,
     /// Appends that the disk has not done yet.
     pub steps: VecDeque<(u64, Vec<Step>)>,
@@ -76,6 +95,10 @@ impl Server {
             left: false,
             was_poisoned: false,
             helpers_stall: 0,
+            drains_until: 0,
+            release: Release::CURRENT,
+            oldest_release: Release::V0_1,
+            saved: None,
         }
     }
 
@@ -90,7 +113,16 @@ impl Server {
     pub fn state(&self) -> GroupState {
         self.running
             .as_ref()
-            .map_or(GroupState::Off, |r| r.core.state())
+            .map_or(GroupState::Off, |r| r.replica.core().state())
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.running.as_ref().is_some_and(|r| r.is_stopping)
+    }
+
+    /// Begins an orderly stop.
+    pub fn shut_down(&mut self) {
+        self.running.iter_mut().for_each(|r| r.is_stopping = true);
     }
 
     // ---- life ----
@@ -139,6 +171,14 @@ impl Server {
             }
             Err(error) => panic!("{me} can't start: {error}"),
         };
+        // With local locks, members differ in the checkpoints that they take.
+        let (announced, known) = match ctx.scenario.locking {
+            Some(_) => (self.release, self.oldest_release),
+            None if ctx.scenario.more_checkpoints >> self.site & 1 == 1 => {
+                (Release::V0_1, Release::CURRENT)
+            }
+            None => (Release::V0_1, Release::V0_1),
+        };
         let mut core = Coordinator::new(coordinator::Config {
             me,
             incarnation,
@@ -147,22 +187,35 @@ impl Server {
             helpers: ctx.scenario.helpers,
             pool: 1,
             joining: !self.joined,
-            capabilities: Default::default(),
-            features: if ctx.scenario.more_checkpoints >> self.site & 1 == 1 {
-                u8::MAX
-            } else {
-                0
+            capabilities: Capabilities {
+                features: announced.level(),
+                changeset_kb: 0,
             },
+            features: known.level(),
             parameters: ctx.scenario.parameters,
         });
         if is_beyond_data {
             core.start_beyond_data();
         }
+        let is_slow = ctx.scenario.plant == Plant::SlowClock && self.site == 1;
+        let machine = Machine::small(
+            &ctx.clock,
+            if is_slow {
+                200
+            } else {
+                ctx.rng.between(952, 1047)
+            },
+        );
+        machine.visible.set(self.db.committed);
+        let saved = self.saved.take().unwrap_or_default();
         self.running = Some(Running {
             node,
-            core,
+            replica: Replica::new(core, machine.clone(), self.address(), saved),
+            machine,
             writer,
-            supervision: self.new_supervision(ctx),
+            supervision: Supervision::default(),
+            lockers: Lockers::new(),
+            is_stopping: false,
             steps: VecDeque::new(),
             readers: BTreeMap::new(),
             sessions: (0..ctx.scenario.sessions).map(Session::new).collect(),
@@ -171,6 +224,11 @@ impl Server {
             log: BTreeMap::new(),
             lanes: BTreeMap::new(),
         });
+        self.drive(ctx, |replica, node, out| replica.begin(node, out));
+        if ctx.scenario.locking.is_some() {
+            let (site, life) = (self.site, self.life);
+            ctx.later(1, Happening::Lockers { site, life });
+        }
         for helper in 0..=ctx.scenario.helpers {
             self.tell_coordinator(ctx, 1000 + helper, Event::HelperReady { helper });
         }

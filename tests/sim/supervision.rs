@@ -1,26 +1,25 @@
-//! The production supervisor and forwarder of cancel requests, beside a server's engine.
+//! What a server tells its replica at a tick, and the cancel requests of its clients.
 
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
-use pgr_core::coordinator::cancel::{Forwarder, PATIENCE};
-use pgr_core::coordinator::supervisor::{Duty, Situation, Supervisor};
+use pgr_core::coordinator::cancel::PATIENCE;
 use pgr_core::coordinator::vitals::Vitals;
-use pgr_core::gcs::side::Side;
-use pgr_core::gcs::{Gcs, Input};
-use pgr_core::group_state::{GroupState, MemberRole};
+use pgr_core::group_state::GroupState;
 use pgr_core::ids::MemberId;
-use pgr_core::shmem::cancels::{Cancels, Request};
-use pgr_core::shmem::control::Reports;
+use pgr_core::locks::server::Server as _;
+use pgr_core::mode::Release;
+use pgr_core::replica::{Condition, Tick};
+use pgr_core::shmem::cancels::Request;
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use support::machine::SLOTS;
 
+#[derive(Default)]
 pub struct Supervision {
-    pub supervisor: Supervisor,
-    pub reports: Reports,
-    forwarder: Forwarder,
-    cancels: Cancels,
-    connected: BTreeSet<MemberId>,
-    remembered: Vec<MemberId>,
+    pub connected: BTreeSet<MemberId>,
+    /// The other members, as the server has stored them.
+    pub remembered: Vec<MemberId>,
     cancel: Option<Cancel>,
 }
 
@@ -33,119 +32,67 @@ struct Cancel {
 }
 
 impl Server {
-    fn priority(&self) -> u16 {
-        self.site as u16 % 3
+    fn priority(&self, ctx: &Context) -> u16 {
+        u16::from(ctx.scenario.has_priorities) * (self.site as u16 % 3)
     }
 
-    pub fn new_supervision(&self, ctx: &Context) -> Option<Box<Supervision>> {
-        let now = Duration::from_millis(ctx.now);
-        ctx.supervises.then(|| {
-            Box::new(Supervision {
-                supervisor: Supervisor::new(self.me(), MemberRole::Voter, self.address(), now),
-                reports: Reports::default(),
-                forwarder: Forwarder::default(),
-                cancels: Cancels::default(),
-                connected: BTreeSet::new(),
-                remembered: Vec::new(),
-                cancel: None,
-            })
-        })
-    }
-
-    /// Looks at an input. Returns false if that is not the engine's.
-    pub fn supervise(&mut self, ctx: &mut Context, input: &Input) -> bool {
-        let (me, priority, now) = (self.me(), self.priority(), Duration::from_millis(ctx.now));
-        let Some(Running {
-            node,
-            core,
-            supervision: Some(own),
-            ..
-        }) = &mut self.running
-        else {
-            return true;
+    /// The tick of the replica, and the timers of sessions.
+    pub fn supervise(&mut self, ctx: &mut Context, unreachable: &[MemberId]) {
+        let Some(running) = &self.running else { return };
+        let (stats, connected) = (
+            &running.replica.core().stats(),
+            running.supervision.connected.clone(),
+        );
+        let shown = GroupState::from_u32(running.machine.reports.online_as.load(Relaxed));
+        let shown = shown.filter(|shown| stats.state == GroupState::Online && shown.yields());
+        let condition = Condition {
+            vitals: Vitals {
+                state: shown.unwrap_or(stats.state),
+                priority: self.priority(ctx),
+                committed: self.db.committed,
+                ..Vitals::default()
+            },
+            flushed: self.db.flushed,
+            lag_bound: Some(Duration::from_secs(1)),
+            drains: ctx.now < self.drains_until && !ctx.healed,
+            ..Condition::default()
         };
-        let (mut frames, mut side) = (Vec::new(), None);
-        match input {
-            Input::PeerUp(peer) => {
-                own.connected.insert(*peer);
-                own.supervisor.reached(&own.reports);
-            }
-            Input::PeerDown(peer) => drop(own.connected.remove(peer)),
-            Input::Frame { from, bytes } => {
-                side = Side::of(bytes);
-                match side {
-                    Some(Side::Vitals) => own.supervisor.monitor.frame(*from, bytes.clone(), now),
-                    Some(_) => ctx.cancelled.extend(
-                        own.forwarder
-                            .frame(*from, bytes)
-                            .map(|request| (me, request.pid)),
-                    ),
-                    None => return true,
-                }
-            }
-            Input::Tick => {
-                let stats = &core.stats();
-                let vitals = Vitals {
-                    state: stats.state,
-                    priority,
-                    committed: self.db.committed,
-                    ..Vitals::default()
-                };
-                let situation = Situation {
-                    now,
-                    stats,
-                    connected: &|id| own.connected.contains(&id),
-                    vitals,
-                    flushed: self.db.flushed,
-                    log_waits: None,
-                    lag_bound: Some(Duration::from_secs(1)),
-                    join_timeout: None,
-                    idle_log_bytes: None,
-                    may_lag: true,
-                    drain: None,
-                };
-                own.supervisor.led_by(node.leadership());
-                for duty in own.supervisor.tick(&situation, &own.reports) {
-                    match duty {
-                        Duty::Send(to, frame) => frames.push((to, frame)),
-                        Duty::Remember(others) => {
-                            own.remembered = others.iter().map(|m| m.id).collect()
-                        }
-                        Duty::Lagging(_) => {}
-                        Duty::Warn(_) => assert!(own.connected.is_empty(), "{me} was reached"),
-                        duty => panic!("{me} has no reason for {duty:?}"),
-                    }
-                }
-                if node.leads() {
-                    node.hand_over(&own.supervisor.successors(false, now));
-                }
-                if own.cancel.is_none() && ctx.rng.per_mille(50) {
-                    own.post_cancel(ctx.rng.next() as i32, now);
-                }
-            }
-            _ => return true,
+        self.oldest_release = self.oldest_release.max(Release::of(stats.common.features));
+        let tick = Tick {
+            stats,
+            connected: &|id| connected.contains(&id),
+            unreachable,
+            condition,
+        };
+        self.drive(ctx, |replica, node, out| replica.tick(tick, node, out));
+        for slot in 0..SLOTS {
+            self.with_locker(ctx, slot, |session, c| session.watch(c));
         }
-        let others = own.supervisor.peers().map(|m| m.id);
-        own.forwarder
-            .drain(&own.cancels, others, || now, &mut frames);
-        ctx.sends
-            .extend(frames.into_iter().map(|(to, frame)| (self.site, to, frame)));
-        own.check_cancel(ctx, now);
-        side.is_none()
+        if let Some(running) = &mut self.running
+            && running.supervision.cancel.is_none()
+            && ctx.scenario.has_priorities
+            && ctx.rng.per_mille(50)
+        {
+            let members = stats.members.iter().map(|m| m.info.id);
+            running.post_cancel(
+                ctx.rng.next() as i32,
+                members.filter(|id| connected.contains(id)).collect(),
+            );
+        }
     }
 }
 
-impl Supervision {
-    fn post_cancel(&mut self, pid: i32, since: Duration) {
-        let ticket = self
-            .cancels
-            .post(&Request {
-                pid,
-                key: vec![7; 4],
-            })
-            .expect("room");
-        let peers = self.supervisor.peers().map(|m| m.id).collect();
-        self.cancel = Some(Cancel {
+impl Running {
+    fn post_cancel(&mut self, pid: i32, peers: Vec<MemberId>) {
+        let request = Request {
+            pid,
+            key: vec![7; 4],
+        };
+        let (ticket, since) = (
+            self.machine.cancels.post(&request).expect("room"),
+            self.machine.now(),
+        );
+        self.supervision.cancel = Some(Cancel {
             ticket,
             pid,
             since,
@@ -154,10 +101,12 @@ impl Supervision {
     }
 
     /// A client goes on just when all have served its request, or its time is over.
-    fn check_cancel(&mut self, ctx: &Context, now: Duration) {
-        let Some(cancel) = &self.cancel else { return };
-        let is_late = now >= cancel.since + PATIENCE;
-        if self.cancels.is_open(cancel.ticket) {
+    pub fn check_cancel(&mut self, ctx: &Context) {
+        let Some(cancel) = &self.supervision.cancel else {
+            return;
+        };
+        let is_late = self.machine.now() >= cancel.since + PATIENCE;
+        if self.machine.cancels.is_open(cancel.ticket) {
             return assert!(!is_late, "a cancel request stays open");
         }
         let has_served = |peer: &MemberId| ctx.cancelled.contains(&(*peer, cancel.pid));
@@ -165,7 +114,7 @@ impl Supervision {
             is_late || cancel.peers.iter().all(has_served),
             "a cancel request may hit the next query"
         );
-        self.cancel = None;
+        self.supervision.cancel = None;
     }
 }
 
@@ -174,17 +123,24 @@ impl World {
     /// and no longer slows its commits.
     pub fn reports_agree(&self) -> bool {
         let members = || self.servers.iter().filter(|s| !s.left);
-        let best = members().map(Server::priority).max();
+        let best = members().map(|server| server.priority(&self.ctx)).max();
         members().all(|server| {
-            let Some(own) = server.running.as_ref().and_then(|r| r.supervision.as_ref()) else {
+            let Some(Running {
+                machine,
+                supervision,
+                ..
+            }) = &server.running
+            else {
                 return true;
             };
-            let row = |other: &Server| own.reports.health.of(other.me());
-            let is_known =
-                |other: &Server| other.site == server.site || own.remembered.contains(&other.me());
+            let row = |other: &Server| machine.reports.health.of(other.me());
+            let is_known = |other: &Server| {
+                other.site == server.site || supervision.remembered.contains(&other.me())
+            };
+            let is_best = |other: &Server| Some(other.priority(&self.ctx)) == best;
             members().all(|other| is_known(other) && row(other).state == Some(GroupState::Online))
-                && members().any(|other| row(other).is_leader && Some(other.priority()) == best)
-                && !own.reports.pacer.is_on()
+                && members().any(|other| row(other).is_leader && is_best(other))
+                && !machine.reports.pacer.is_on()
         })
     }
 }

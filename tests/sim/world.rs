@@ -3,21 +3,26 @@
 use crate::check::Checker;
 use crate::database::Database;
 use crate::link::Link;
+use crate::lockers::check::Counts;
+use crate::locking::STEP_MS;
 use crate::model::GROUP;
-use crate::scenario::{Plant, Scenario, Transport};
+use crate::scenario::{Kind, Plant, Scenario};
 use crate::server::Server;
 use crate::tunnel::Tunnel;
 use bytes::Bytes;
-use pgr_core::coordinator::{Event, Outcome};
+use pgr_core::coordinator::{Event, Outcome, Replicated, birth_with_locks};
 use pgr_core::gcs::egcs::log::{Checkpoint, Member};
 use pgr_core::gcs::egcs::members::JoinReply;
 use pgr_core::gcs::egcs::recover;
 use pgr_core::gcs::{Gcs, Input, TICK_MS};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, MemberId};
+use pgr_core::mode::{CURRENT_EDITION, Release};
 use pgr_core::transport::carrier::Arrival;
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::rc::Rc;
 use support::rng::Rng;
 
 /// Ticks in which a healed group must serve again, and then come to rest.
@@ -61,6 +66,11 @@ pub enum Happening {
         site: usize,
         life: u64,
         helper: u32,
+    },
+    /// The sessions that take the group's locks take a step.
+    Lockers {
+        site: usize,
+        life: u64,
     },
     /// `way` is from one site to the other, to whom this happens.
     Peer {
@@ -121,7 +131,9 @@ impl Happening {
             ToCoordinator { site, life, .. } | Verdict { site, life, .. } => {
                 Some((site, Some(life)))
             }
-            Session { site, life, .. } | Helper { site, life, .. } => Some((site, Some(life))),
+            Session { site, life, .. } | Helper { site, life, .. } | Lockers { site, life } => {
+                Some((site, Some(life)))
+            }
             Peer {
                 way: (_, to), life, ..
             } => Some((to, Some(life))),
@@ -138,13 +150,14 @@ impl Happening {
 
 /// What servers share.
 pub struct Context {
+    /// Milliseconds.
     pub now: u64,
+    /// The same in µs, for the clocks of the servers.
+    pub clock: Rc<Cell<u64>>,
     pub rng: Rng,
     pub scenario: Scenario,
     pub check: Checker,
     pub clients_done: bool,
-    /// Whether members exchange vitals and cancel requests, and follow their priorities.
-    pub supervises: bool,
     /// The cancel requests that members have served.
     pub cancelled: BTreeSet<(MemberId, i32)>,
     /// Faults have ended.
@@ -155,6 +168,8 @@ pub struct Context {
     pub outdated: Vec<usize>,
     /// Sites whose log's disk failed.
     pub log_failed: Vec<usize>,
+    /// Sites that have ended their incarnation in an orderly way.
+    pub shut_down: Vec<usize>,
     pub sends: Vec<(usize, MemberId, Bytes)>,
     pub join_replies: Vec<(u64, JoinReply)>,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
@@ -214,6 +229,7 @@ impl Context {
     fn pop(&mut self) -> Happening {
         let Reverse((time, number)) = self.queue.pop().expect("ticks never end");
         self.now = time;
+        self.clock.set(time * 1000);
         self.hash = support::rng::mix(&[self.hash, time, number]);
         self.happenings.remove(&number).expect("queued once")
     }
@@ -239,8 +255,10 @@ pub struct World {
 }
 
 /// What a seed came to.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Summary {
+    /// What has happened to locks, leases and values.
+    pub locks: Counts,
     pub committed: usize,
     /// Transactions with entries that went ahead of them.
     pub large: usize,
@@ -261,22 +279,23 @@ pub struct Summary {
 }
 
 impl World {
-    pub fn new(seed: u64, transport: Transport, plant: Plant, tracing: bool) -> World {
+    pub fn new(seed: u64, kind: Kind, plant: Plant, tracing: bool) -> World {
         let mut rng = Rng::new(seed);
-        let scenario = Scenario::of(&mut rng, transport, plant);
+        let scenario = Scenario::of(&mut rng, kind, plant);
         let xids_left = scenario.transactions;
         let ctx = Context {
             now: 0,
+            clock: Rc::default(),
             rng,
             check: Checker::new(scenario.parameters.keys_max),
             scenario,
             clients_done: false,
-            supervises: plant == Plant::None && seed.is_multiple_of(4),
             cancelled: BTreeSet::new(),
             healed: false,
             served: BTreeSet::new(),
             outdated: Vec::new(),
             log_failed: Vec::new(),
+            shut_down: Vec::new(),
             sends: Vec::new(),
             join_replies: Vec::new(),
             queue: BinaryHeap::new(),
@@ -318,18 +337,36 @@ impl World {
             address: s.address(),
         };
         let first = &self.servers[0];
-        let mut birth = Checkpoint::birth(first.me(), &first.address(), Gid::ZERO, Bytes::new());
+        let mut birth =
+            Checkpoint::birth(first.me(), &first.address(), Gid::ZERO, self.first_state());
         birth.members = self.servers.iter().map(member).collect();
         birth.next_member = self.servers.len() as u16 + 1;
         for server in &self.servers {
             recover::create(&server.disk, GROUP, server.me(), birth.clone())
                 .expect("a simulated disk");
         }
+        let locking = self.ctx.scenario.locking.as_ref();
+        let is_old = locking.is_some_and(|habits| habits.edition != CURRENT_EDITION);
         for site in 0..self.servers.len() {
+            if is_old && self.ctx.rng.per_mille(500) {
+                self.servers[site].release = Release::V0_4;
+            }
             self.ctx.at(0, Happening::Start { site });
         }
         self.ctx.later(1, Happening::Connect);
         self.schedule_fault();
+    }
+
+    fn first_state(&self) -> Bytes {
+        let (Some(habits), parameters) =
+            (&self.ctx.scenario.locking, &self.ctx.scenario.parameters)
+        else {
+            return Bytes::new();
+        };
+        let state = Replicated::decode(&birth_with_locks(parameters), parameters);
+        let mut state = state.expect("a checkpoint");
+        state.directory.edition = habits.edition;
+        state.encode().into()
     }
 
     /// Faults without bound, then a healed group that must serve again and come to rest.
@@ -360,6 +397,7 @@ impl World {
         }
         self.ctx.check.end();
         Summary {
+            locks: std::mem::take(&mut self.ctx.check.locks.counts),
             committed: self.ctx.check.committed(),
             large: self.ctx.check.large,
             compressed: self.ctx.check.compressed,
@@ -379,13 +417,17 @@ impl World {
                 .servers
                 .iter()
                 .map(|s| {
-                    let stats = s.running.as_ref().map(|r| r.core.stats());
+                    let stats = s.running.as_ref().map(|r| r.replica.core().stats());
                     let phases: Vec<_> = s
                         .running
                         .iter()
                         .flat_map(|r| r.sessions.iter().map(|s| s.phase))
                         .collect();
-                    (s.me(), s.state(), s.db.committed, phases, stats)
+                    let lockers = s
+                        .running
+                        .as_ref()
+                        .map(|r| (r.locks_rest(), &r.lockers.sessions));
+                    (s.me(), s.state(), s.db.committed, phases, stats, lockers)
                 })
                 .collect();
             panic!(
@@ -411,8 +453,9 @@ impl World {
                     && s.running.as_ref().is_some_and(|r| {
                         r.sessions.iter().all(|s| s.transaction.is_none())
                             && r.readers.is_empty()
+                            && (self.ctx.scenario.locking.is_none() || r.locks_rest())
                             && r.helpers.iter().all(|h| h.is_idle())
-                            && r.core.digest().0 == gid
+                            && r.replica.core().digest().0 == gid
                     })
             })
     }
@@ -441,6 +484,9 @@ impl World {
         for site in std::mem::take(&mut self.ctx.log_failed) {
             self.log_failed(site);
         }
+        for site in std::mem::take(&mut self.ctx.shut_down) {
+            self.restart(site);
+        }
         for site in std::mem::take(&mut self.ctx.outdated) {
             self.end(site, true);
             let life = self.servers[site].life;
@@ -456,6 +502,9 @@ impl World {
                 if let Some(running) = &mut servers[site].running {
                     running.node.hold(ctx.rng.per_mille(ctx.scenario.holds));
                 }
+                let silent = self.blocked.iter().filter(|(_, to)| *to == site);
+                let unreachable = Vec::from_iter(silent.map(|(from, _)| servers[*from].me()));
+                servers[site].supervise(ctx, &unreachable);
                 servers[site].input(ctx, Input::Tick);
                 servers[site].event(ctx, Event::Tick);
                 servers[site].impatient_clients(ctx);
@@ -480,6 +529,10 @@ impl World {
             }
             Happening::Session { site, slot, .. } => servers[site].session_turn(ctx, slot),
             Happening::Helper { site, helper, .. } => servers[site].helper_turn(ctx, helper),
+            Happening::Lockers { site, life } => {
+                ctx.later(STEP_MS, Happening::Lockers { site, life });
+                self.lockers_turn(site);
+            }
             Happening::Peer {
                 way,
                 epoch,

@@ -5,6 +5,7 @@ pub mod archive;
 pub mod away;
 pub mod daemons;
 pub mod installed;
+pub mod machine;
 mod ports;
 pub mod rng;
 pub mod stock;

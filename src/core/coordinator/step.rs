@@ -15,7 +15,7 @@ use super::waiting::Waiting;
 use super::witness::{Witnessing, concerns_witness};
 use crate::gcs::{MemberInfo, View};
 use crate::group_state::{GroupState, MemberRole};
-use crate::ids::Gid;
+use crate::ids::{Gid, Incarnation, MemberId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -113,6 +113,18 @@ impl Coordinator {
     /// wait for their turn. Must be called before the first event.
     pub fn adopt(&mut self, passed: BTreeMap<Gid, Ticket>) {
         self.in_flight.adopt(passed);
+    }
+
+    /// The number of this member, and its incarnation.
+    #[must_use]
+    pub fn identity(&self) -> (MemberId, Incarnation) {
+        (self.config.me, self.config.incarnation)
+    }
+
+    /// The role in which this member was started.
+    #[must_use]
+    pub fn member_role(&self) -> MemberRole {
+        self.member_role
     }
 
     /// State of the group on this server.

@@ -33,6 +33,8 @@ pub struct Situation<'a> {
     pub stats: &'a Stats,
     /// Whether another member is connected.
     pub connected: &'a dyn Fn(MemberId) -> bool,
+    /// The members whose hosts don't answer.
+    pub unreachable: &'a [MemberId],
     /// What its server knows of its vitals.
     pub vitals: Vitals,
     /// The last GID that is on its disk.
@@ -45,7 +47,7 @@ pub struct Situation<'a> {
     pub join_timeout: Option<Duration>,
     /// `replication_idle_transaction_log_size`.
     pub idle_log_bytes: Option<u64>,
-    /// Whether the group has the new defaults, with which a member can be `lagging`.
+    /// Whether the group's mode lets a member become `lagging`.
     pub may_lag: bool,
     /// With `replication_drain`: whether it has given up its homes and its lease.
     pub drain: Option<bool>,
@@ -84,8 +86,6 @@ pub struct Supervisor {
     lags: bool,
     /// The last leader that was another member, and when it was that.
     predecessor: Option<(MemberId, Time)>,
-    /// The members whose hosts don't answer.
-    pub unreachable: Vec<MemberId>,
     /// The part of [`Supervisor::surroundings`] that depends on health.
     health: Surroundings,
     members: Vec<MemberRow>,
@@ -109,7 +109,6 @@ impl Supervisor {
             was_stalled: false,
             lags: false,
             predecessor: None,
-            unreachable: Vec::new(),
             health: Surroundings::default(),
             members: Vec::new(),
             open_transactions: Vec::new(),
@@ -369,7 +368,7 @@ impl Supervisor {
         let has_vanished = |(id, last): &(MemberId, Time)| {
             self.leader == Some(self.me)
                 && at.now - *last < SUCCESSION_TIME
-                && (self.unreachable.contains(id) || !(at.connected)(*id))
+                && (at.unreachable.contains(id) || !(at.connected)(*id))
         };
         let yields = |m: &&MemberRow| {
             let vitals = self

@@ -256,6 +256,22 @@ impl Directory {
         (self.mode().home_follows_leader() && self.tenures.len() > 1).then_some(self.default.member)
     }
 
+    /// The members that have lost their locks or their read leases since an earlier directory, each
+    /// with the name of what it has lost.
+    pub fn losses_since(&self, old: &Directory) -> impl Iterator<Item = (MemberId, &'static str)> {
+        old.tenures.iter().filter_map(|(member, before)| {
+            let same = self
+                .tenures
+                .get(member)
+                .filter(|now| now.since == before.since);
+            match same {
+                None if self.expelled > old.version => Some((*member, "locks")),
+                Some(now) if now.lease == 0 && before.lease != 0 => Some((*member, "read lease")),
+                _ => None,
+            }
+        })
+    }
+
     /// Whether a member is the home of any space.
     #[must_use]
     pub fn is_home(&self, member: MemberId) -> bool {

@@ -144,6 +144,11 @@ impl<S: Server> Manager<S> {
         manager
     }
 
+    /// The server that it works on.
+    pub fn server(&self) -> &S {
+        &self.server
+    }
+
     /// The directory after the last delivery.
     pub fn directory(&self) -> &Directory {
         &self.directory

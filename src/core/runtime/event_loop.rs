@@ -1,6 +1,6 @@
 //! The event loop of the coordinator.
 //!
-//! It passes completed I/O to the engine, ordered messages to the core, and carries out the
+//! It passes completed I/O to the engine, and ordered messages to the replica, and carries out the
 //! effects. Then it sleeps, which it does in one place only. PostgreSQL is behind the trait
 //! [`Host`].
 
@@ -8,136 +8,26 @@ use super::backend::{Backend, Completion, Op, Outcome as Done, Token};
 use super::commit_delay::{CommitDelay, Shortage};
 use super::cpu_quota::CpuQuota;
 use super::delivered::Recorder;
-use super::flush_clock::{FlushClock, Flushes};
-use super::listeners::Listeners;
+use super::flush_clock::FlushClock;
+use super::host::{Host, News, Status};
 use super::log::LogFiles;
 use super::peers::{Notice, Peers};
 use super::reread::Reread;
 use super::run_queue::RunQueue;
 use super::segments::LogFailure;
-use crate::coordinator::{
-    Coordinator, Effect, Event, GcsCommand, Outcome, RecoveryAction, Stats, transfer,
-};
-use crate::gcs::egcs::kind::ByLibrary;
-use crate::gcs::egcs::tls::Trust;
+use crate::coordinator::{self, Coordinator, RecoveryAction, Stats, transfer};
 use crate::gcs::side::Side;
-use crate::gcs::{self, Gcs, Input, Leadership, Output, TICK_MS, View};
+use crate::gcs::{self, Gcs, Input, Output, TICK_MS};
 use crate::group_state::GroupState;
-use crate::ids::{Gid, MemberId, MessageId};
-use crate::locks::directory::{Claim, Directory};
+use crate::ids::MessageId;
+use crate::locks::stock::Saved;
 use crate::mode::Release;
-use crate::shmem::imsg::message::ToHelper;
-use crate::writeset::read_set::Detail;
-use bytes::Bytes;
+use crate::replica::{Effect, Event, Replica, Server, Tick};
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
-
-/// The server around the coordinator. No method may wait.
-pub trait Host {
-    /// Returns a descriptor that becomes readable when another process has work for the sleeping
-    /// coordinator.
-    ///
-    /// # Errors
-    /// No descriptor is left.
-    fn wake_fd(&self) -> io::Result<OwnedFd>;
-    /// Resets the descriptor of [`Host::wake_fd`] after it was readable.
-    fn woken(&mut self);
-    /// Announces that the loop will sleep, so that senders write to the eventfd. Then checks for
-    /// messages once more, and returns `false` if there are any. If `work_waits` is true,
-    /// changesets wait for a free helper, so helpers must also wake the loop. Of the next `commits`
-    /// sessions that commit, only the last one does.
-    fn prepare_to_sleep(&mut self, work_waits: bool, commits: u32) -> bool;
-    /// Sends the work of this turn, and wakes the processes that got messages. Any earlier, they
-    /// would take the processor from the loop, and find only the first of their messages.
-    fn flush(&mut self) {}
-    /// Longest time for which a commit waits for others ([`CommitDelay`]).
-    fn commit_delay(&self) -> Duration {
-        Duration::ZERO
-    }
-    /// The round trip to the nearest voter, as far as it is known.
-    fn round_trip(&self) -> Duration {
-        Duration::ZERO
-    }
-    /// Announces that the loop is awake, so senders need not wake it. If commits have come without
-    /// waking it, returns the age of the first.
-    fn awake(&mut self) -> Option<Duration>;
-    /// Appends the events of workers, helpers and the server in their order. Where the core needs
-    /// current positions, an [`Event::Progress`] goes before the event.
-    fn collect(&mut self, out: &mut VecDeque<Event>);
-    /// Handles the server's interrupts. Returns `false` if the coordinator must end.
-    fn go_on(&mut self) -> bool;
-    /// Sends a result to a worker.
-    fn verdict(&mut self, worker: u32, ticket: u64, outcome: Outcome);
-    /// Sends a message to a helper.
-    fn to_helper(&mut self, helper: u32, message: ToHelper<Bytes>);
-    /// See [`Effect::MoveHelper`].
-    fn move_helper(&mut self, helper: u32, database: u32);
-    /// See [`Effect::Searched`].
-    fn searched(&mut self, relation: u32, detail: Detail);
-    /// Handles a change of the group's state on this server.
-    fn state(&mut self, state: GroupState);
-    /// Handles a change of the membership.
-    fn view(&mut self, view: &View);
-    /// Tells whether this member is the leader ([`Gcs::leads`]). Called before each [`Host::state`]
-    /// and at each tick.
-    fn leads(&mut self, leads: bool);
-    /// Reports that this member can't continue, and the reason.
-    fn failed(&mut self, reason: &str);
-    /// See [`Effect::Witness`].
-    fn witness(&mut self, reason: &str) {
-        self.failed(reason);
-    }
-    /// Called at each tick, before [`Host::tick`], and during a hand-over.
-    fn engine(&mut self, _leadership: Leadership, _flushes: Flushes) {}
-    /// The members that should lead in place of this one; none if it should go on. Called on the
-    /// leader.
-    fn successors(&mut self, _is_stopping: bool) -> Vec<MemberId> {
-        Vec::new()
-    }
-    /// Handles a frame that is not the engine's.
-    fn side_frame(&mut self, _side: Side, _from: MemberId, _frame: Bytes) {}
-    /// Takes out such frames for other members. Called in each turn.
-    fn side_frames(&mut self) -> Vec<(MemberId, Bytes)> {
-        Vec::new()
-    }
-    /// Handles the frame of a transfer from a server that is no member.
-    fn guest_frame(&mut self, _connection: u64, _frame: Bytes) {}
-    /// Takes out the frames for such servers. Called after [`Host::side_frames`].
-    fn guest_frames(&mut self, _is_connected: &dyn Fn(u64) -> bool) -> Vec<(u64, Bytes)> {
-        Vec::new()
-    }
-    /// Reports a connection that was opened, closed or refused.
-    fn notice(&mut self, notice: &Notice);
-    /// Called at each tick, with new values for the statistics views.
-    fn tick(&mut self, stats: &Stats, connected: &dyn Fn(MemberId) -> bool);
-    /// New secrets and certificates, if they may have changed since the last call.
-    fn new_trust(&mut self) -> Option<Trust> {
-        None
-    }
-    /// Tells before each tick which members' hosts don't answer.
-    fn unreachable(&mut self, _members: Vec<MemberId>) {}
-    /// The collation libraries that the database uses and the features that all members have, if
-    /// either has changed.
-    fn new_needs(&mut self) -> Option<(ByLibrary<bool>, u8)> {
-        None
-    }
-    /// Called at each tick, so that the member can listen elsewhere. Returns its address if it has
-    /// moved. It must then start there, too.
-    fn relocate(&mut self, _listeners: &mut Listeners) -> Option<String> {
-        None
-    }
-    /// See [`Effect::Swap`].
-    fn swap(&mut self, _seq: u64, _from: MemberId, _content: Bytes) {}
-    /// See [`Effect::Directory`].
-    fn directory(&mut self, _directory: Directory, _last_gid: Gid) {}
-    /// See [`Effect::LoginsChange`].
-    fn logins_change(&mut self, _gid: Gid) {}
-    /// See [`Effect::Passed`].
-    fn passed(&mut self, _gid: Gid, _origin: MemberId, _claim: Option<Claim>) {}
-}
 
 /// Reason for the end of the loop.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -163,8 +53,6 @@ impl fmt::Display for End {
 /// Maximum number of ticks that a regular end waits for writes of the log and for frames to other
 /// members.
 const LAST_TICKS: u32 = 30;
-/// Longest time for which a leader goes on before a regular end, so that another member takes over.
-const HAND_OVER_TIME: Duration = Duration::from_secs(1);
 /// A backlog is worked off for so long. Then ticks, connections and helpers get their turn.
 const SLICE: Duration = Duration::from_millis(20);
 
@@ -189,10 +77,10 @@ pub struct Parts<G> {
 }
 
 /// The event loop.
-pub struct Loop<H, G> {
+pub struct Loop<H, G, S> {
     host: H,
     gcs: G,
-    core: Coordinator,
+    replica: Replica<S>,
     backend: Box<dyn Backend>,
     peers: Peers,
     log: LogFiles,
@@ -203,8 +91,6 @@ pub struct Loop<H, G> {
     is_settled: bool,
     recorder: Recorder,
     flush_clock: FlushClock,
-    /// When the host first asked this leader to stop.
-    stopping_since: Option<Instant>,
     address: String,
     wake: Rc<OwnedFd>,
     /// Whether a [`Token::Wake`] operation is pending.
@@ -224,12 +110,13 @@ pub struct Loop<H, G> {
     effects: Vec<Effect>,
 }
 
-impl<H: Host, G: Gcs> Loop<H, G> {
-    /// Creates the loop, and tells the host the initial state of the core.
+impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
+    /// Creates the loop and its replica, and tells the host the initial state. `saved` is what
+    /// [`Loop::close`] has returned for the last incarnation.
     ///
     /// # Errors
     /// The host has no eventfd.
-    pub fn new(mut host: H, parts: Parts<G>) -> io::Result<Loop<H, G>> {
+    pub fn new(host: H, server: S, parts: Parts<G>, saved: Saved) -> io::Result<Loop<H, G, S>> {
         let wake = Rc::new(host.wake_fd()?);
         let Parts {
             gcs,
@@ -241,18 +128,16 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             recorder,
             address,
         } = parts;
-        host.state(core.state());
-        Ok(Loop {
+        let mut this = Loop {
             host,
             gcs,
-            core,
+            replica: Replica::new(core, server, address.clone(), saved),
             backend,
             peers,
             log,
             reread,
             recorder,
             flush_clock: FlushClock::default(),
-            stopping_since: None,
             address,
             wake,
             reads: VecDeque::new(),
@@ -269,7 +154,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             outputs: Vec::new(),
             events: VecDeque::new(),
             effects: Vec::new(),
-        })
+        };
+        this.replica.begin(&this.gcs, &mut this.effects);
+        this.carry_out_all();
+        Ok(this)
     }
 
     /// Runs until the host requests an end, or the member leaves or fails.
@@ -284,7 +172,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     /// Handles everything that has arrived, then sleeps once. The sleep ends after `sleep_max` or
     /// at the next tick, whichever is earlier.
     pub fn turn(&mut self, sleep_max: Duration) -> Option<End> {
-        if self.end.is_none() && !self.host.go_on() && !self.hands_over() {
+        if self.end.is_none() && self.must_stop() {
             self.stop();
             self.end = Some(End::Stopped);
         }
@@ -292,10 +180,13 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             self.tick();
             self.host.collect(&mut self.events);
             self.settle();
-            for (to, frame) in self.host.side_frames() {
+            self.is_settled &= !self.replica.end_turn(&mut self.gcs, &mut self.effects);
+            self.carry_out_all();
+            let frames = self.host.transfer_frames(&|id| self.peers.has_guest(id));
+            for (to, frame) in frames.members {
                 (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);
             }
-            for (to, frame) in self.host.guest_frames(&|id| self.peers.has_guest(id)) {
+            for (to, frame) in frames.guests {
                 (self.peers).reply(to, frame, &mut *self.backend, &mut self.inputs);
             }
             self.peers.drive(&mut *self.backend);
@@ -308,18 +199,20 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         self.end.clone()
     }
 
-    /// Lets another member lead, because this one stops. Returns whether it must go on for that:
-    /// its successor may need its vote.
-    fn hands_over(&mut self) -> bool {
-        if !self.gcs.leads() && self.stopping_since.is_none() {
+    fn must_stop(&mut self) -> bool {
+        let Some(stop) = self.host.stop() else {
             return false;
-        }
-        let since = *self.stopping_since.get_or_insert_with(Instant::now);
-        let successors = self.host.successors(true);
-        self.gcs.hand_over(&successors);
-        let is_done = !self.gcs.leads() && self.gcs.leadership().leader.is_some();
-        (self.host).engine(self.gcs.leadership(), self.flush_clock.read(Instant::now()));
-        !is_done && !successors.is_empty() && since.elapsed() < HAND_OVER_TIME
+        };
+        let may_stop = self
+            .replica
+            .may_stop(stop, &mut self.gcs, &mut self.effects);
+        self.carry_out_all();
+        may_stop
+    }
+
+    /// Ends the incarnation; see [`Replica::close`].
+    pub fn close(&mut self) -> Option<Saved> {
+        self.replica.close(self.end == Some(End::Left))
     }
 
     /// The host.
@@ -329,7 +222,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
 
     /// The core.
     pub fn core(&self) -> &Coordinator {
-        &self.core
+        self.replica.core()
     }
 
     /// The engine.
@@ -343,23 +236,10 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         loop {
             if let Some((seq, index, id)) = self.reads.pop_front() {
                 let payload = self.reread.read(index, id).map_err(|e| e.to_string());
-                self.events.push_back(Event::LogRead { seq, payload });
+                self.events
+                    .push_back(coordinator::Event::LogRead { seq, payload }.into());
             }
-            for input in self.inputs.drain(..) {
-                match input {
-                    Input::Frame { from, bytes } => match Side::of(&bytes) {
-                        Some(side) => self.host.side_frame(side, from, bytes),
-                        None => self.gcs.step(Input::Frame { from, bytes }),
-                    },
-                    Input::Join { connection, bytes }
-                        if bytes.starts_with(&transfer::GUEST_PREFIX) =>
-                    {
-                        self.host
-                            .guest_frame(connection, bytes.slice(transfer::GUEST_PREFIX.len()..));
-                    }
-                    input => self.gcs.step(input),
-                }
-            }
+            self.drain_with(|this| &mut this.inputs, Self::input);
             while let Some(event) = self.events.pop_front() {
                 self.step(event);
             }
@@ -385,6 +265,20 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
     }
 
+    fn input(&mut self, input: Input) {
+        match input {
+            Input::Frame { from, bytes } => match Side::of(&bytes) {
+                Some(side) => self.step(Event::Frame(side, from, bytes)),
+                None => self.gcs.step(Input::Frame { from, bytes }),
+            },
+            Input::Join { connection, bytes } if bytes.starts_with(&transfer::GUEST_PREFIX) => {
+                let frame = bytes.slice(transfer::GUEST_PREFIX.len()..);
+                self.host.guest_frame(connection, frame);
+            }
+            input => self.gcs.step(input),
+        }
+    }
+
     fn output(&mut self, output: Output) {
         match output {
             Output::Send { to, bytes } => {
@@ -404,17 +298,21 @@ impl<H: Host, G: Gcs> Loop<H, G> {
                 if let gcs::Event::View(view) = &event {
                     self.peers.set_view(view);
                 }
-                self.step(Event::Gcs(event));
+                self.step(coordinator::Event::Gcs(event));
             }
         }
     }
 
-    /// Passes an event to the core, and carries out its effects in order.
-    fn step(&mut self, event: Event) {
-        if self.end.is_some() {
-            return;
+    /// Passes an event to the replica, and carries out its effects in order.
+    fn step(&mut self, event: impl Into<Event>) {
+        if self.end.is_none() {
+            self.replica
+                .step(event.into(), &mut self.gcs, &mut self.effects);
+            self.carry_out_all();
         }
-        self.core.step(event, &mut self.effects);
+    }
+
+    fn carry_out_all(&mut self) {
         self.drain_with(|this| &mut this.effects, Self::carry_out);
     }
 
@@ -435,58 +333,30 @@ impl<H: Host, G: Gcs> Loop<H, G> {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Gcs(command) => self.command(command),
-            Effect::Verdict {
-                worker,
-                ticket,
-                outcome,
-            } => self.host.verdict(worker, ticket, outcome),
-            Effect::ToHelper { helper, message } => self.host.to_helper(helper, message),
-            Effect::MoveHelper { helper, database } => self.host.move_helper(helper, database),
-            Effect::Searched { relation, detail } => self.host.searched(relation, detail),
-            Effect::SetState(state) => {
-                self.host.leads(self.gcs.leads());
-                self.host.state(state);
-                if state == GroupState::Left {
-                    self.stop();
-                    self.end = Some(End::Left);
-                }
+            Effect::Send(to, frame) => {
+                (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);
             }
-            Effect::SetView(view) => self.host.view(&view),
-            Effect::Swap(seq, from, content) => self.host.swap(seq, from, content),
-            Effect::Directory(directory, gid) => self.host.directory(*directory, gid),
-            Effect::LoginsChange(gid) => self.host.logins_change(gid),
-            Effect::Passed { gid, origin, claim } => self.host.passed(gid, origin, claim),
-            Effect::Witness(reason) => self.host.witness(&reason),
-            Effect::Fail(reason, cure) => {
-                self.host.failed(&reason);
+            Effect::Read { seq, index, id } => self.reads.push_back((seq, index, id)),
+            Effect::State(GroupState::Left, _) => {
+                self.host.carry_out(effect);
+                self.stop();
+                self.end = Some(End::Left);
+            }
+            Effect::Fail(ref reason, cure) => {
+                self.end = Some(End::Failed(reason.clone(), cure));
+                self.host.carry_out(effect);
                 self.peers.close_all(&mut *self.backend);
-                self.end = Some(End::Failed(reason, cure));
             }
-        }
-    }
-
-    fn command(&mut self, command: GcsCommand) {
-        match command {
-            GcsCommand::Multicast { token, payload } => {
-                let result = self.gcs.multicast(payload);
-                self.core
-                    .step(Event::Sent { token, result }, &mut self.effects);
-            }
-            GcsCommand::ReadBarrier(number) => self.gcs.read_barrier(number),
-            GcsCommand::Checkpoint { seq, gid, state } => self.gcs.checkpoint(seq, gid, state),
-            GcsCommand::Stable { own, all } => self.gcs.stable(own, all),
-            GcsCommand::Abandon => self.gcs.abandon(),
-            GcsCommand::Remove(member) => self.gcs.remove(member),
-            GcsCommand::HandOver(to) => self.gcs.hand_over(&to),
-            GcsCommand::Read { seq, index, id } => self.reads.push_back((seq, index, id)),
+            effect => self.host.carry_out(effect),
         }
     }
 
     /// Reports the failure through the core, so that waiting workers get an answer. The member
     /// leaves the group.
     fn log_failed(&mut self, failure: &LogFailure) {
-        self.step(Event::Gcs(gcs::Event::Fatal(failure.to_string())));
+        self.step(coordinator::Event::Gcs(gcs::Event::Fatal(
+            failure.to_string(),
+        )));
     }
 
     fn tick(&mut self) {
@@ -496,36 +366,50 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         // If this process was suspended, that time must not count as silence of the others.
         self.next_tick = (self.next_tick + tick()).max(now);
-        let stats = self.core.stats();
-        self.adapt_to_load(now, &stats);
-        let unreachable = self.peers.unreachable();
-        self.inputs
-            .extend(unreachable.iter().copied().map(Input::Unreachable));
-        self.host.unreachable(unreachable);
+        let (stats, unreachable) = (&self.replica.core().stats(), &self.peers.unreachable());
+        (self.inputs).extend(unreachable.iter().copied().map(Input::Unreachable));
         self.inputs.push(Input::Tick);
-        self.events.push_back(Event::Tick);
+        self.events.push_back(coordinator::Event::Tick.into());
         self.peers.tick(&mut *self.backend, &mut self.inputs);
         for notice in self.peers.notices() {
             self.host.notice(&notice);
+            if matches!(notice, Notice::Up(_)) {
+                self.step(Event::Connected);
+            }
         }
-        self.host.leads(self.gcs.leads());
         if Release::of(stats.common.features) >= Release::V0_2 {
             (self.peers).refuse_plain(&mut *self.backend, &mut self.inputs);
         }
-        if let Some(trust) = self.host.new_trust() {
+        let connected = &|member| self.peers.connected(member);
+        let (leads, flushes) = (self.gcs.leads(), self.flush_clock.read(now));
+        let News {
+            condition,
+            commit_delay,
+            trust,
+            needs,
+        } = self.host.tick(&Status {
+            stats,
+            connected,
+            leads,
+            flushes,
+        });
+        let tick = Tick {
+            stats,
+            connected,
+            unreachable,
+            condition,
+        };
+        self.replica.tick(tick, &mut self.gcs, &mut self.effects);
+        self.carry_out_all();
+        self.adapt_to_load(now, stats, commit_delay);
+        if let Some(trust) = trust {
             self.peers.set_trust(trust);
         }
-        if let Some((collations, features)) = self.host.new_needs() {
-            self.peers.set_needs(collations, features);
-            self.gcs.require_collations(
-                collations.map(|used| used || Release::of(features) < Release::V0_3),
-            );
-        }
-        let peers = &self.peers;
-        (self.host).engine(self.gcs.leadership(), self.flush_clock.read(now));
-        self.host.tick(&stats, &|member| peers.connected(member));
-        if self.gcs.leads() {
-            self.gcs.hand_over(&self.host.successors(false));
+        if let Some((collations, level)) = needs {
+            self.peers.set_needs(collations, level);
+            let needs_all = Release::of(level) < Release::V0_3;
+            self.gcs
+                .require_collations(collations.map(|used| used || needs_all));
         }
         match self.host.relocate(&mut self.peers.listeners) {
             // The address is the same in the new network, so no view will tell of the move.
@@ -537,14 +421,14 @@ impl<H: Host, G: Gcs> Loop<H, G> {
     }
 
     /// Decides whether commits wait for each other until the next tick.
-    fn adapt_to_load(&mut self, now: Instant, stats: &Stats) {
+    fn adapt_to_load(&mut self, now: Instant, stats: &Stats, longest: Duration) {
         let throttled = self.delay.may_wait().then(|| self.quota.throttled());
         let shortage = Shortage {
             run_queue: self.run_queue.share(now).unwrap_or_default(),
             throttled: throttled.flatten().unwrap_or_default(),
         };
-        self.delay.set_round_trip(self.host.round_trip());
-        (self.delay).tick(self.host.commit_delay(), shortage, stats.contention);
+        self.delay.set_round_trip(self.replica.round_trip());
+        (self.delay).tick(longest, shortage, stats.contention);
     }
 
     fn sleep(&mut self, sleep_max: Duration) {
@@ -555,7 +439,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         let until_tick = self.next_tick.saturating_duration_since(Instant::now());
         let (commits, delay) = self.awaited.unwrap_or((1, Duration::MAX));
-        let work_waits = self.core.work_waits();
+        let work_waits = self.replica.awaits_helpers();
         let idle = self.is_settled
             && self.events.is_empty()
             && self.inputs.is_empty()
@@ -575,7 +459,7 @@ impl<H: Host, G: Gcs> Loop<H, G> {
         }
         if let Err(e) = waited {
             let reason = format!("could not wait for input and output: {e}");
-            return self.step(Event::Gcs(gcs::Event::Fatal(reason)));
+            return self.step(coordinator::Event::Gcs(gcs::Event::Fatal(reason)));
         }
         self.drain_with(|this| &mut this.completions, Self::completed);
     }
@@ -585,7 +469,8 @@ impl<H: Host, G: Gcs> Loop<H, G> {
             Token::Wake => {
                 self.wake_armed = false;
                 if let Done::Readable(Ok(())) = outcome {
-                    self.host.woken();
+                    // It does no harm if another read has reset the counter.
+                    let _ = nix::unistd::read(&*self.wake, &mut [0; 8]);
                 }
             }
             Token::Log | Token::Segment | Token::Sweep => {

@@ -11,6 +11,7 @@ mod direct;
 pub mod disk_probe;
 pub mod event_loop;
 pub mod flush_clock;
+pub mod host;
 pub mod join;
 pub mod listeners;
 pub mod log;

@@ -1,4 +1,4 @@
-//! Turns the messages of this server's processes into events of the core.
+//! Turns the messages of this server's processes into events of the replica.
 
 use super::PgHost;
 use crate::member::healing::has_crashed_on;
@@ -10,15 +10,16 @@ use pgr_core::datadir::diverged;
 use pgr_core::gcs::Chunks;
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::frame::Ticket;
+use pgr_core::replica;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use pgr_core::shmem::imsg::queue::Words;
-use pgr_core::shmem::{Chain, SlotNo, clock};
+use pgr_core::shmem::{Chain, SlotNo};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 impl PgHost {
-    pub(super) fn drain(&mut self, from: SlotNo, out: &mut VecDeque<Event>) {
+    pub(super) fn drain(&mut self, from: SlotNo, out: &mut VecDeque<replica::Event>) {
         let slot = self.shared.slot(from);
         // Results come first, because a helper's result must not wait behind its next request.
         while let Some(words) = slot.replies_up.pop() {
@@ -29,7 +30,7 @@ impl PgHost {
         }
     }
 
-    fn take(&mut self, from: SlotNo, words: Words, out: &mut VecDeque<Event>) {
+    fn take(&mut self, from: SlotNo, words: Words, out: &mut VecDeque<replica::Event>) {
         let Ok(message) = ToCoordinator::try_from(words) else {
             self.broken = Some(format!("process slot {} sent damaged words", from.0));
             return;
@@ -41,22 +42,25 @@ impl PgHost {
                 claim,
             } => {
                 if let Some(changeset) = self.accept(changeset) {
-                    out.push_back(Event::Multicast {
-                        worker: from.0,
-                        ticket,
-                        changeset,
-                        claim,
-                    });
+                    tell_core(
+                        out,
+                        Event::Multicast {
+                            worker: from.0,
+                            ticket,
+                            changeset,
+                            claim,
+                        },
+                    );
                 }
             }
             ToCoordinator::Locks { number, question } => {
-                self.locks.manager.question(
+                out.push_back(replica::Event::Question(
                     Ticket {
                         slot: from.0,
                         number,
                     },
                     question,
-                );
+                ));
             }
             ToCoordinator::Ahead {
                 number,
@@ -66,7 +70,11 @@ impl PgHost {
                 let request = self.shared.pool().accept_bytes(request, shmem::my_slot());
                 if let Some(request) = request.and_then(|bytes| Ahead::decoded(&bytes)) {
                     let slot = from.0;
-                    (self.locks.manager).ahead(Ticket { slot, number }, request, fetches);
+                    out.push_back(replica::Event::Ahead(
+                        Ticket { slot, number },
+                        request,
+                        fetches,
+                    ));
                 }
             }
             ToCoordinator::Fragment { ticket, fragment } => {
@@ -75,121 +83,151 @@ impl PgHost {
                     // member that streams it waits for that, so the core needs the current
                     // position.
                     self.push_progress(out);
-                    out.push_back(Event::Fragment {
-                        worker: from.0,
-                        ticket,
-                        database: self.shared.slot(from).database.load(Ordering::Relaxed),
-                        fragment,
-                    });
+                    tell_core(
+                        out,
+                        Event::Fragment {
+                            worker: from.0,
+                            ticket,
+                            database: self.shared.slot(from).database.load(Ordering::Relaxed),
+                            fragment,
+                        },
+                    );
                 }
             }
-            ToCoordinator::DropFragments { ticket } => out.push_back(Event::DropFragments {
-                worker: from.0,
-                ticket,
-            }),
+            ToCoordinator::DropFragments { ticket } => tell_core(
+                out,
+                Event::DropFragments {
+                    worker: from.0,
+                    ticket,
+                },
+            ),
             ToCoordinator::FragmentWanted { gid, nth } => {
                 if let Some(helper) = self.helpers.number(from) {
-                    out.push_back(Event::FragmentWanted { helper, gid, nth });
+                    tell_core(out, Event::FragmentWanted { helper, gid, nth });
                 }
             }
             ToCoordinator::StreamFragmentRequest { first, nth } => {
                 if let Some(helper) = self.helpers.number(from) {
-                    out.push_back(Event::StreamFragmentRequest { helper, first, nth });
+                    tell_core(out, Event::StreamFragmentRequest { helper, first, nth });
                 }
             }
             ToCoordinator::StreamBlocked { first } => {
                 if let Some(helper) = self.helpers.number(from) {
-                    out.push_back(Event::StreamBlocked { helper, first });
+                    tell_core(out, Event::StreamBlocked { helper, first });
                 }
             }
             ToCoordinator::StreamEnded { first } => {
                 if let Some(helper) = self.helpers.number(from) {
-                    out.push_back(Event::StreamEnded { helper, first });
+                    tell_core(out, Event::StreamEnded { helper, first });
                 }
             }
             ToCoordinator::Abandon { ticket } => {
                 self.push_progress(out);
-                out.push_back(Event::Abandon {
-                    worker: from.0,
-                    ticket,
-                });
+                tell_core(
+                    out,
+                    Event::Abandon {
+                        worker: from.0,
+                        ticket,
+                    },
+                );
             }
             ToCoordinator::ReadBarrier { ticket } => {
-                out.push_back(Event::ReadBarrier {
-                    worker: from.0,
-                    ticket,
-                });
+                tell_core(
+                    out,
+                    Event::ReadBarrier {
+                        worker: from.0,
+                        ticket,
+                    },
+                );
             }
             ToCoordinator::OrderBarrier { ticket } => {
-                out.push_back(Event::OrderBarrier {
-                    worker: from.0,
-                    ticket,
-                });
+                tell_core(
+                    out,
+                    Event::OrderBarrier {
+                        worker: from.0,
+                        ticket,
+                    },
+                );
             }
             ToCoordinator::Reserve {
                 ticket,
                 relations,
                 waits,
             } => {
-                out.push_back(Event::Reserve {
-                    worker: from.0,
-                    ticket,
-                    relations,
-                    waits,
-                });
+                tell_core(
+                    out,
+                    Event::Reserve {
+                        worker: from.0,
+                        ticket,
+                        relations,
+                        waits,
+                    },
+                );
             }
-            ToCoordinator::Release => out.push_back(Event::Release { worker: from.0 }),
+            ToCoordinator::Release => tell_core(out, Event::Release { worker: from.0 }),
             ToCoordinator::AwaitFree { ticket, relation } => {
-                out.push_back(Event::AwaitFree {
-                    worker: from.0,
-                    ticket,
-                    relation,
-                });
+                tell_core(
+                    out,
+                    Event::AwaitFree {
+                        worker: from.0,
+                        ticket,
+                        relation,
+                    },
+                );
             }
             ToCoordinator::NextHolder {
                 ticket,
                 hash,
                 mode,
                 after,
-            } => out.push_back(Event::NextHolder {
-                worker: from.0,
-                ticket,
-                key: (hash, mode),
-                after,
-            }),
-            ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => {
-                self.push_progress(out);
-                out.push_back(Event::AwaitVisibleEverywhere {
+            } => tell_core(
+                out,
+                Event::NextHolder {
                     worker: from.0,
                     ticket,
-                    gid,
-                });
+                    key: (hash, mode),
+                    after,
+                },
+            ),
+            ToCoordinator::AwaitVisibleEverywhere { ticket, gid } => {
+                self.push_progress(out);
+                tell_core(
+                    out,
+                    Event::AwaitVisibleEverywhere {
+                        worker: from.0,
+                        ticket,
+                        gid,
+                    },
+                );
             }
             ToCoordinator::HelperReady { helper } => {
                 if self.helpers.ready(helper, from) {
-                    out.push_back(Event::HelperReady { helper });
+                    tell_core(out, Event::HelperReady { helper });
                 }
             }
             ToCoordinator::Applied { gid } => {
                 if let Some(helper) = self.helpers.number(from) {
                     self.push_progress(out);
-                    out.push_back(Event::HelperApplied { helper, gid });
+                    tell_core(out, Event::HelperApplied { helper, gid });
                 }
             }
             ToCoordinator::HelperBlocked { gid, dropped } => {
                 if let Some(helper) = self.helpers.number(from) {
-                    out.push_back(Event::HelperBlocked {
-                        helper,
-                        gid,
-                        dropped,
-                    });
+                    tell_core(
+                        out,
+                        Event::HelperBlocked {
+                            helper,
+                            gid,
+                            dropped,
+                        },
+                    );
                 }
             }
             ToCoordinator::HelperFailed { gid, sqlstate } => {
                 if let Some(helper) = self.helpers.number(from) {
                     let code = guard::unpack_sqlstate(sqlstate);
                     if code == "53100" {
-                        self.supervisor.no_room(gid, clock::now());
+                        out.push_back(replica::Event::NoRoom(gid));
                     }
                     let (failure, reason) = if has_crashed_on(gid) {
                         (
@@ -202,12 +240,15 @@ impl PgHost {
                             format!("SQLSTATE {code}, see this server's log"),
                         )
                     };
-                    out.push_back(Event::HelperFailed {
-                        helper,
-                        gid,
-                        failure,
-                        reason,
-                    });
+                    tell_core(
+                        out,
+                        Event::HelperFailed {
+                            helper,
+                            gid,
+                            failure,
+                            reason,
+                        },
+                    );
                 }
             }
             ToCoordinator::HelperGone => {
@@ -226,20 +267,18 @@ impl PgHost {
                 self.broken = Some(reason.ok().flatten().unwrap_or_default());
             }
             ToCoordinator::RemoveMember { member } => {
-                out.push_back(Event::RemoveMember(member));
+                tell_core(out, Event::RemoveMember(member));
             }
-            ToCoordinator::SetLeader { member } => {
-                self.supervisor.monitor.wish(member, clock::now())
-            }
+            ToCoordinator::SetLeader { member } => out.push_back(replica::Event::SetLeader(member)),
             ToCoordinator::AbandonGroup => {
                 self.command = Some(from);
-                out.push_back(Event::AbandonGroup);
+                tell_core(out, Event::AbandonGroup);
             }
             ToCoordinator::StopGroup => {
                 self.command = Some(from);
                 if !self.stopping {
                     self.stopping = true;
-                    out.push_back(Event::StopGroup);
+                    tell_core(out, Event::StopGroup);
                 }
             }
         }
@@ -252,11 +291,15 @@ impl PgHost {
         Some(self.lender.bytes(chain))
     }
 
-    pub(super) fn helper_gone(&mut self, helper: u32, out: &mut VecDeque<Event>) {
+    pub(super) fn helper_gone(&mut self, helper: u32, out: &mut VecDeque<replica::Event>) {
         self.outbox.withdraw(helper);
         if self.helpers.gone(helper) {
             self.push_progress(out);
-            out.push_back(Event::HelperGone { helper });
+            tell_core(out, Event::HelperGone { helper });
         }
     }
+}
+
+fn tell_core(out: &mut VecDeque<replica::Event>, event: Event) {
+    out.push_back(event.into());
 }

@@ -1,10 +1,10 @@
 //! The processes that do jobs. They use their desks as `src/apply/deputy.rs` does.
 
-use crate::check::Check;
-use crate::member::{Machine, SLOTS};
+use super::check::Checker;
 use pgr_core::locks::desks::{Deputy, Desk};
 use pgr_core::locks::job::Failure;
 use pgr_core::locks::server::Server;
+use support::machine::{Machine, SLOTS};
 use support::rng::Rng;
 
 /// A job whose id is a multiple of this lasts until it is dismissed.
@@ -46,7 +46,7 @@ impl Deputies {
         self.running.is_empty()
     }
 
-    pub fn step(&mut self, machine: &Machine, rng: &mut Rng, check: &mut Check) {
+    pub fn step(&mut self, machine: &Machine, rng: &mut Rng, check: &mut Checker) {
         self.running.retain_mut(|process| {
             rng.per_mille(700)
                 || machine.with_table(|table| {
@@ -58,7 +58,7 @@ impl Deputies {
 
 impl Process {
     /// Returns whether the process goes on.
-    fn step(&mut self, desk: &mut Desk, rng: &mut Rng, check: &mut Check) -> bool {
+    fn step(&mut self, desk: &mut Desk, rng: &mut Rng, check: &mut Checker) -> bool {
         let failure = Failure {
             sqlstate: 1,
             message: vec![b'x'; 1000],

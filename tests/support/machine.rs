@@ -1,27 +1,42 @@
-//! A server: the production manager, table and board, beside a model of PostgreSQL's lock manager.
+//! A server without PostgreSQL, as a replica sees it: the production shared memory of locks and
+//! reports, beside a model of PostgreSQL's lock manager.
 
-use crate::deputies::Deputies;
-use crate::session::Session;
-use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::ids::Gid;
 use pgr_core::locks::board::{Board, Seat};
 use pgr_core::locks::key::{Lock, Space};
-use pgr_core::locks::manager::Manager;
 use pgr_core::locks::request::KEYS_MAX;
 use pgr_core::locks::server::{Server, Transaction};
 use pgr_core::locks::table::{Head, Lists, Record, Table};
+use pgr_core::replica;
+use pgr_core::shmem::cancels::Cancels;
+use pgr_core::shmem::control::Reports;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 pub const SLOTS: usize = 3;
-/// So few that transactions overflow.
-const RECORDS: usize = 1 + SLOTS * KEYS_MAX + 24;
 
 struct Memory {
     head: Head,
     lists: Vec<Lists>,
     chains: Vec<u32>,
     records: Vec<Record>,
+}
+
+impl Memory {
+    fn new(slots: usize, records: usize) -> Box<Memory> {
+        let make = move || {
+            Box::new(Memory {
+                head: Head::default(),
+                lists: vec![Lists::default(); slots],
+                chains: vec![0; (records / 8).next_power_of_two()],
+                records: vec![Record::default(); records],
+            })
+        };
+        // The head is made on the stack, for which that of a test is too small.
+        let thread = std::thread::Builder::new().stack_size(16 << 20).spawn(make);
+        thread.expect("a thread").join().expect("memory")
+    }
 }
 
 /// What a session has in the lock manager and the heap of its server.
@@ -41,6 +56,8 @@ pub struct Shared {
     rate: u64,
     pub visible: Cell<Gid>,
     pub board: Board,
+    pub reports: Reports,
+    pub cancels: Cancels,
     pub seats: Vec<Seat>,
     pub locals: RefCell<[Local; SLOTS]>,
     memory: RefCell<Box<Memory>>,
@@ -64,15 +81,17 @@ impl Machine {
             rate,
             visible: Cell::default(),
             board: Board::default(),
+            reports: Reports::default(),
+            cancels: Cancels::default(),
             seats: (0..slots).map(|_| Seat::default()).collect(),
             locals: RefCell::default(),
-            memory: RefCell::new(Box::new(Memory {
-                head: Head::default(),
-                lists: vec![Lists::default(); slots],
-                chains: vec![0; (records / 8).next_power_of_two()],
-                records: vec![Record::default(); records],
-            })),
+            memory: RefCell::new(Memory::new(slots, records)),
         }))
+    }
+
+    /// One with [`SLOTS`] sessions, and with so little room for locks that transactions overflow.
+    pub fn small(time: &Rc<Cell<u64>>, rate: u64) -> Machine {
+        Machine::new(time, rate, SLOTS, 1 + SLOTS * KEYS_MAX + 24)
     }
 
     /// The other sessions that hold something in conflict with a lock.
@@ -192,51 +211,16 @@ impl Server for Machine {
     }
 }
 
-/// One incarnation of a member.
-pub struct Member {
-    pub deputies: Deputies,
-    pub id: MemberId,
-    pub incarnation: Incarnation,
-    pub machine: Machine,
-    pub manager: Manager<Machine>,
-    pub sessions: Vec<Session>,
-    /// Entries of the order that it has delivered, and has applied.
-    pub delivered: usize,
-    pub applied: usize,
-    /// It opens when it has applied so many.
-    pub opens_at: usize,
-    /// When it has asked for a read barrier, and the length of the order then, once it knows that.
-    pub barrier: Option<(u64, Option<usize>)>,
-    pub next_tick: u64,
-    pub is_stopping: bool,
-}
-
-impl Member {
-    pub fn start(
-        id: MemberId,
-        incarnation: Incarnation,
-        time: &Rc<Cell<u64>>,
-        rate: u64,
-        opens_at: usize,
-    ) -> Member {
-        let machine = Machine::new(time, rate, SLOTS, RECORDS);
-        Member {
-            id,
-            incarnation,
-            manager: Manager::new(machine.clone(), id, incarnation),
-            machine,
-            sessions: (0..SLOTS).map(Session::new).collect(),
-            delivered: 0,
-            applied: 0,
-            opens_at,
-            barrier: None,
-            next_tick: 0,
-            is_stopping: false,
-            deputies: Deputies::default(),
-        }
+impl replica::Server for Machine {
+    fn monotonic(&self) -> Duration {
+        self.now()
     }
 
-    pub fn is_open(&self) -> bool {
-        self.applied >= self.opens_at
+    fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    fn cancels(&self) -> &Cancels {
+        &self.cancels
     }
 }

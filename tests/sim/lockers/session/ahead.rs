@@ -1,7 +1,7 @@
 //! A session asks for the locks of its transaction at once, as `src/worker/locks/early.rs` does.
 
-use super::{Context, SEQUENCE, Session, State, bar, choose};
-use crate::world::Plant;
+use super::{Context, Message, SEQUENCE, Session, State, bar, choose};
+use crate::scenario::Plant;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Choice, Draw, SerialKey};
 use pgr_core::locks::frame::Ticket;
@@ -45,20 +45,21 @@ impl Session {
         self.number += 1;
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
-        let fetches = c.rng.per_mille(c.scenario.fetching).then_some(SERIAL.space);
-        c.ahead = Some((Ticket { slot, number }, request, fetches));
+        let fetches = c.rng.per_mille(c.habits.fetching).then_some(SERIAL.space);
+        c.told
+            .push(Message::Ahead(Ticket { slot, number }, request, fetches));
         self.state = State::Ahead(c.check.highest(SEQUENCE));
     }
 
     pub(super) fn await_early(&mut self, c: &mut Context<'_>, before: i64) {
         let Some((_, grant)) = self.grant.take_if(|(number, _)| *number == self.number) else {
-            if c.rng.per_mille(5 * c.scenario.cancelling) {
+            if c.rng.per_mille(5 * c.habits.cancelling) {
                 c.check.count("withdrawn");
                 self.end(c, Gid::ZERO);
             }
             return;
         };
-        let ignores = c.scenario.plant == Some(Plant::IgnoresEarlyGid);
+        let ignores = c.plant == Plant::IgnoresEarlyGid;
         (self.early_gid, self.state) = (if ignores { Gid::ZERO } else { grant.gid }, State::Ready);
         if !grant.busy.is_empty() {
             c.check.count("skipped");
@@ -91,7 +92,7 @@ impl Session {
     }
 
     pub(super) fn before_wait(&mut self, c: &mut Context<'_>) {
-        if c.scenario.plant != Some(Plant::KeepsEarly) {
+        if c.plant != Plant::KeepsEarly {
             self.give_back(c);
         }
     }
@@ -106,6 +107,7 @@ impl Session {
 
     fn tell(&self, c: &mut Context<'_>, question: Question) {
         let slot = self.slot as u32;
-        c.questions.push((Ticket { slot, number: 0 }, question));
+        c.told
+            .push(Message::Question(Ticket { slot, number: 0 }, question));
     }
 }

@@ -2,11 +2,11 @@
 
 mod ahead;
 
-use crate::changeset::{Changeset, Grain, RowUse};
-use crate::check::Check;
-use crate::deputies::ENDLESS;
-use crate::member::{Local, Machine};
-use crate::world::{Payload, Plant, Scenario};
+use super::changeset::{Changeset, Grain, RowUse};
+use super::check::Checker;
+use super::deputies::ENDLESS;
+use super::habits::Habits;
+use crate::scenario::Plant;
 use pgr_core::certifier::pins::Step;
 use pgr_core::ids::Gid;
 use pgr_core::limits::READ_LEASE;
@@ -18,25 +18,38 @@ use pgr_core::locks::key::{Lock, Mode, Space, object};
 use pgr_core::locks::request::{Acquire, Answer, Locks, Patience, Question};
 use pgr_core::locks::server::Server;
 use pgr_core::locks::table::Released;
+use support::machine::{Local, Machine, SLOTS};
 use support::rng::Rng;
 
 const DEADLOCK_TIMEOUT: u64 = 150_000;
 const PG_CLASS: u32 = 1259;
-const SEQUENCE: Space = Space(30, 7);
+pub const SEQUENCE: Space = Space(30, 7);
 
 /// What a session can reach in one step.
 pub struct Context<'a> {
     pub now: u64,
     pub machine: &'a Machine,
-    pub scenario: &'a Scenario,
+    pub habits: &'a Habits,
+    pub plant: Plant,
     pub rng: &'a mut Rng,
-    pub check: &'a mut Check,
-    pub questions: &'a mut Vec<(Ticket, Question)>,
-    pub multicasts: &'a mut Vec<Payload>,
+    pub check: &'a mut Checker,
+    /// What it tells its replica in this step, in order.
+    pub told: Vec<Message>,
     /// The lock that it has got in this step.
     pub taken: Option<Lock>,
-    /// The request for early locks that it has made in this step, and the home that it fetches.
-    pub ahead: Option<(Ticket, Ahead, Option<Space>)>,
+    /// The GID that it commits in this step.
+    pub commits: Option<Gid>,
+}
+
+/// What a session tells its replica.
+pub enum Message {
+    Question(Ticket, Question),
+    /// A request for early locks, and the home that it fetches.
+    Ahead(Ticket, Ahead, Option<Space>),
+    /// A changeset, and the number by which the session knows it.
+    Multicast(u64, Changeset),
+    /// The session won't commit the changeset with this number.
+    Abandon(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -64,6 +77,8 @@ enum State {
 pub struct Session {
     slot: usize,
     state: State,
+    /// What its member showed when the transaction began.
+    began: Gid,
     /// The locks that the transaction still wants, last first.
     plan: Vec<Lock>,
     pub tenure: u64,
@@ -74,7 +89,8 @@ pub struct Session {
     trespassed: Option<RowUse>,
     /// The changeset that follows when its keys are pinned.
     held: Option<Changeset>,
-    number: u64,
+    /// That of its last question or changeset.
+    pub number: u64,
     asked_at: u64,
     pub answer: Option<(u64, Answer)>,
     pub grant: Option<(u64, Grant)>,
@@ -89,6 +105,7 @@ impl Session {
         Session {
             slot,
             state: State::Ready,
+            began: Gid::ZERO,
             plan: Vec::new(),
             tenure: 0,
             round: 0,
@@ -108,8 +125,13 @@ impl Session {
         self.state == State::Ready && self.tenure == 0
     }
 
+    /// The lowest GID that certification must keep for it.
+    pub fn horizon(&self) -> Option<Gid> {
+        (self.tenure != 0).then_some(self.began)
+    }
+
     /// Whether its changeset is with the group.
-    pub fn is_committing(&self) -> bool {
+    fn is_committing(&self) -> bool {
         matches!(self.state, State::Multicast | State::Committing(_))
     }
 
@@ -121,7 +143,8 @@ impl Session {
         (self.number, self.asked_at) = (self.number + 1, c.now);
         let (slot, number) = (self.slot as u32, self.number);
         c.machine.with_table(|table| table.set_asking(slot, number));
-        c.questions.push((Ticket { slot, number }, question));
+        c.told
+            .push(Message::Question(Ticket { slot, number }, question));
     }
 
     fn answer(&mut self) -> Option<Answer> {
@@ -137,13 +160,19 @@ impl Session {
             l.held.iter().any(|(lock, _)| lock.key.space.is_advisory())
         });
         let is_lost = has_advisory && !c.machine.board.keeps_advisory(self.tenure, c.machine.now());
-        if is_lost && c.scenario.plant != Some(Plant::NoTimer) {
+        if is_lost && c.plant != Plant::NoTimer {
             c.check.count("ended");
-            if self.is_committing() {
-                c.machine.board.resign(self.tenure);
-            }
-            self.end(c, Gid::ZERO);
+            self.terminate(c);
         }
+    }
+
+    /// Ends the session. A new one takes its slot.
+    pub fn terminate(&mut self, c: &mut Context<'_>) {
+        if self.is_committing() {
+            c.machine.board.resign(self.tenure);
+            c.told.push(Message::Abandon(self.number));
+        }
+        self.end(c, Gid::ZERO);
     }
 
     pub fn step(&mut self, c: &mut Context<'_>, may_begin: bool) {
@@ -158,13 +187,11 @@ impl Session {
             | State::Ahead(_)
                 if board.tenure() != self.tenure =>
             {
-                c.check.require(c.scenario.has_faults, || {
-                    "locks are lost without a fault".into()
-                });
+                assert!(c.habits.has_faults, "locks are lost without a fault");
                 self.end(c, Gid::ZERO);
             }
             // It is idle in its transaction.
-            State::Ready if may_begin && c.rng.per_mille(c.scenario.dawdling) => {}
+            State::Ready if may_begin && c.rng.per_mille(c.habits.dawdling) => {}
             State::Ready => match self.plan.pop() {
                 Some(lock) => self.lock(c, lock),
                 None if c.rng.per_mille(150) => self.end(c, Gid::ZERO),
@@ -177,7 +204,7 @@ impl Session {
             State::Value(before, after) => self.next_value(c, before, after),
             State::Restocking(before) => {
                 if let Some(gid) = self.verdict.take() {
-                    self.state = State::Value(before, gid);
+                    self.state = State::Value(before, Some(gid.unwrap_or_default()));
                 }
             }
             State::Flushing if self.answer().is_some() || c.now > self.asked_at + 1_000_000 => {
@@ -190,7 +217,7 @@ impl Session {
                 None => {}
             },
             State::Held(_)
-                if c.scenario.has_faults && may_begin && c.rng.per_mille(c.scenario.resigning) =>
+                if c.habits.has_faults && may_begin && c.rng.per_mille(c.habits.resigning) =>
             {
                 board.resign(self.tenure)
             }
@@ -198,13 +225,13 @@ impl Session {
                 let changeset = self.held.take().expect("its keys are pinned");
                 self.send(c, changeset);
             }
+            State::Committing(gid) if c.machine.visible().next() == gid => c.commits = Some(gid),
             State::Committing(gid) if c.machine.visible() >= gid => {
                 self.end(c, gid);
                 self.state = State::Acknowledging(gid);
             }
             State::Acknowledging(gid)
-                if board.acknowledged() >= gid
-                    || c.scenario.plant == Some(Plant::EarlyAcknowledgement) =>
+                if board.acknowledged() >= gid || c.plant == Plant::EarlyAcknowledgement =>
             {
                 c.check.acknowledged = c.check.acknowledged.max(gid);
                 self.state = State::Flushing;
@@ -218,9 +245,7 @@ impl Session {
         let board = &c.machine.board;
         if let Some(promised) = board.fresh_from(c.machine.now()) {
             let (seen, needed) = (promised.max(c.machine.visible()), c.check.acknowledged);
-            c.check.require(seen >= needed, || {
-                format!("stale read: {seen} after {needed}")
-            });
+            assert!(seen >= needed, "stale read: {seen} after {needed}");
             c.check.count("leased read");
         }
         if !may_begin
@@ -229,26 +254,26 @@ impl Session {
         {
             return;
         }
-        if c.rng.per_mille(250) {
+        if c.rng.per_mille(c.habits.drawing) {
             self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
             return;
         }
-        self.tenure = board.tenure();
+        (self.tenure, self.began) = (board.tenure(), c.machine.visible());
         self.round = c
             .machine
             .with_table(|table| table.next_round(self.slot as u32));
         self.local(c, |local| local.transaction += 1);
         self.trespassed = RowUse::of((choose(c.rng, false), c.machine.visible()))
-            .filter(|_| c.rng.per_mille(c.scenario.trespassing));
+            .filter(|_| c.rng.per_mille(c.habits.trespassing));
         let is_bulk = c.rng.per_mille(30);
         let count = if is_bulk { 16 } else { c.rng.between(1, 4) };
         self.plan = (0..count).map(|_| choose(c.rng, is_bulk)).collect();
-        if c.scenario.has_order {
+        if c.habits.has_order {
             self.plan.sort_unstable_by(|a, b| b.cmp(a));
             self.plan.dedup_by_key(|lock| lock.key);
             self.plan.truncate(2);
         }
-        if c.rng.per_mille(c.scenario.guessing) {
+        if c.rng.per_mille(c.habits.guessing) && board.mode().prefetches_locks() {
             self.ask_ahead(c);
         }
     }
@@ -264,8 +289,7 @@ impl Session {
             return;
         }
         if lock.mode.is_weak() {
-            let unannounced =
-                (c.scenario.plant == Some(Plant::NoAnnouncement)).then_some(Gid::ZERO);
+            let unannounced = (c.plant == Plant::NoAnnouncement).then_some(Gid::ZERO);
             match unannounced.or_else(|| c.machine.board.admit(&c.machine.seats[self.slot], lock)) {
                 Some(gid) => self.state = State::Granted(lock, gid),
                 None => self.ask_for(
@@ -315,7 +339,7 @@ impl Session {
                         patience,
                         keeps,
                     },
-                    c.rng.per_mille(c.scenario.fetching),
+                    c.rng.per_mille(c.habits.fetching),
                 );
                 self.ask_for(c, lock, Question::Acquire { request, fetches }, Gid::ZERO);
             }
@@ -358,14 +382,12 @@ impl Session {
                 return self.state = State::Granted(lock, gid.max(first));
             }
             (Some(Answer::Deadlock { .. }), _) => {
-                c.check.require(!c.scenario.has_order, || {
-                    format!("a false deadlock for {lock:?}")
-                });
+                assert!(!c.habits.has_order, "a false deadlock for {lock:?}");
                 "deadlock"
             }
             (Some(Answer::Again {}), _) => "again",
             (Some(_), _) => "busy",
-            (None, _) if c.rng.per_mille(c.scenario.cancelling) => "cancel",
+            (None, _) if c.rng.per_mille(c.habits.cancelling) => "cancel",
             (None, _) => return self.search(c, self.number),
         };
         c.check.count(why);
@@ -389,9 +411,9 @@ impl Session {
 
     /// Now and then looks for a deadlock of the wait with this number.
     fn search(&mut self, c: &mut Context<'_>, number: u64) {
-        if c.now > self.asked_at + DEADLOCK_TIMEOUT && c.scenario.plant != Some(Plant::NoSearch) {
+        if c.now > self.asked_at + DEADLOCK_TIMEOUT && c.plant != Plant::NoSearch {
             self.asked_at = c.now;
-            c.questions.push((
+            c.told.push(Message::Question(
                 Ticket {
                     slot: self.slot as u32,
                     number,
@@ -409,7 +431,7 @@ impl Session {
             work: Work::Build { table, index: 9 },
             settings: [0; 3],
         };
-        c.questions.push((
+        c.told.push(Message::Question(
             Ticket {
                 slot: self.slot as u32,
                 number: 0,
@@ -424,12 +446,11 @@ impl Session {
         match self.answer() {
             Some(Answer::Granted { .. }) => {
                 let done = c.check.jobs.get(&job).copied().unwrap_or_default();
-                // In the first second, members still get their tenures.
-                let may_lack = c.scenario.has_faults || self.asked_at < 1_000_000;
-                c.check
-                    .require(may_lack || done + 1 == c.check.members, || {
-                        format!("only {done} members have done a job")
-                    });
+                let may_lack = c.habits.has_faults || self.asked_at <= c.check.complete_since;
+                assert!(
+                    may_lack || done + 1 == c.check.members(),
+                    "only {done} members have done a job"
+                );
                 c.check.count("job done");
                 self.state = State::Ready;
             }
@@ -444,7 +465,7 @@ impl Session {
 
     fn take_locally(&mut self, c: &mut Context<'_>, lock: Lock, gid: Gid) {
         let visible = c.machine.visible();
-        if visible < gid && c.scenario.plant != Some(Plant::IgnoresGid) {
+        if visible < gid && c.plant != Plant::IgnoresGid {
             return;
         }
         if c.machine.rivals(self.slot, lock).is_empty() {
@@ -455,7 +476,8 @@ impl Session {
             self.state = State::Ready;
             self.watch(c);
             c.taken = Some(lock).filter(|_| self.tenure != 0);
-            if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive {
+            let has_jobs = c.machine.board.mode().maintains_all_members();
+            if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive && has_jobs {
                 self.delegate(c, lock.key.id as u32);
             }
             return;
@@ -464,15 +486,13 @@ impl Session {
         let (_, since) = self.local(c, |local| *local.awaited.get_or_insert((lock, c.now)));
         if matches!(self.answer.take(), Some((number, Answer::Deadlock { .. })) if number == since)
         {
-            c.check.require(!c.scenario.has_order, || {
-                format!("a false deadlock for {lock:?}")
-            });
+            assert!(!c.habits.has_order, "a false deadlock for {lock:?}");
             c.check.count("local deadlock");
             return self.end(c, Gid::ZERO);
         }
         self.search(c, since);
         let mut reached = c.machine.blockers(self.slot);
-        for _ in 0..crate::member::SLOTS {
+        for _ in 0..SLOTS {
             reached = reached
                 .into_iter()
                 .flat_map(|slot| c.machine.blockers(slot))
@@ -486,7 +506,11 @@ impl Session {
     fn commit(&mut self, c: &mut Context<'_>) {
         self.give_back(c);
         let claim = Claim {
-            tenure: self.tenure,
+            tenure: if c.plant == Plant::NoFence {
+                0
+            } else {
+                self.tenure
+            },
             slot: self.slot as u32,
             round: self.round,
             is_covered: self.trespassed.is_none(),
@@ -496,58 +520,53 @@ impl Session {
         let (locks, xid) = (self.local(c, |local| local.held.clone()), c.rng.next());
         let rows = locks.iter().copied().filter_map(RowUse::of);
         let mut changeset = Changeset {
-            session: None,
-            xid,
             claim: Some(claim),
-            step: None,
-            snapshot: Gid::ZERO,
             rows: rows.chain(self.trespassed).collect(),
             locks,
-            grain: match c.rng.per_mille(c.scenario.blurring) {
+            grain: match c.rng.per_mille(c.habits.blurring) {
                 true => c.rng.pick(&[Grain::Coarse, Grain::Twins]),
                 false => Grain::Exact,
             },
+            ..Changeset::empty(xid, None)
         };
-        if c.rng.per_mille(c.scenario.preparing) {
+        if c.rng.per_mille(c.habits.preparing) {
             changeset.step = Some(Step::Prepare {
                 name: xid.to_le_bytes().to_vec(),
                 owner: Vec::new(),
                 limit: 3,
                 locks: Vec::new(),
             });
-        } else if c.rng.per_mille(c.scenario.holding) {
+        } else if c.rng.per_mille(c.habits.holding) {
             changeset.step = Some(Step::Use {});
             self.held = Some(changeset.clone());
             changeset.step = Some(Step::Hold { xid });
+        } else {
+            changeset.changes_schema = c.rng.per_mille(c.habits.migrating);
         }
         self.send(c, changeset);
     }
 
     fn send(&mut self, c: &mut Context<'_>, changeset: Changeset) {
-        let snapshot = c.machine.visible();
-        if c.check.reference.is_overwritten(&changeset.rows, snapshot) {
+        if c.check
+            .reference
+            .is_overwritten(&changeset.rows, c.machine.visible())
+        {
             return self.end(c, Gid::ZERO);
         }
-        self.number += 1;
-        let session = Some((self.slot as u32, self.number));
-        c.multicasts.push(Payload::Changeset(Changeset {
-            session,
-            snapshot,
-            ..changeset
-        }));
-        (self.state, self.verdict) = (State::Multicast, None);
+        self.multicast(c, changeset);
+        self.state = State::Multicast;
     }
 
-    /// Whether it waits for the verdict on the message with this number.
-    pub fn awaits(&self, number: u64) -> bool {
-        self.number == number
+    fn multicast(&mut self, c: &mut Context<'_>, changeset: Changeset) {
+        (self.number, self.verdict) = (self.number + 1, None);
+        c.told.push(Message::Multicast(self.number, changeset));
     }
 
     /// Ends the transaction, which has committed with `own` unless that is 0.
     fn end(&mut self, c: &mut Context<'_>, own: Gid) {
         let (slot, seat) = (self.slot as u32, &c.machine.seats[self.slot]);
-        let gid = match c.scenario.plant {
-            Some(Plant::ReleasesWithoutGid) => Gid::ZERO,
+        let gid = match c.plant {
+            Plant::ReleasesWithoutGid => Gid::ZERO,
             _ => own.max(c.machine.visible()),
         };
         self.local(c, |local| (local.held, local.awaited) = (Vec::new(), None));
@@ -573,21 +592,26 @@ impl Session {
             self.state,
             State::Asked(..) | State::Collecting(_) | State::Ahead(_)
         );
-        (self.tenure, self.state, self.held) = (0, State::Ready, None);
+        (self.tenure, self.state) = (0, State::Ready);
+        if let Some(Changeset { xid, .. }) = self.held.take() {
+            self.multicast(c, Changeset::empty(xid, Some(Step::Release { xid })));
+        }
         self.number += 1;
         if released == Released::Elsewhere || was_asking {
             self.ask(c, Question::Flush {});
             self.state = State::Flushing;
         } else if seat.take_watch() || released == Released::Awaited {
-            c.questions
-                .push((Ticket { slot, number: 0 }, Question::Flush {}));
+            c.told.push(Message::Question(
+                Ticket { slot, number: 0 },
+                Question::Flush {},
+            ));
         }
     }
 
     /// `after` is set if the home is to be asked.
     fn next_value(&mut self, c: &mut Context<'_>, before: i64, after: Option<Gid>) {
         let may_take = c.machine.board.is_confirmed(c.machine.now(), READ_LEASE)
-            || c.scenario.plant == Some(Plant::ValuesWithoutLease);
+            || c.plant == Plant::ValuesWithoutLease;
         let own =
             (after.is_some() && may_take).then(|| c.machine.with_table(|t| t.next_value(SEQUENCE)));
         match (
@@ -601,7 +625,7 @@ impl Session {
                 self.state = State::Ready;
             }
             (_, Some(after)) => {
-                let fetches = c.rng.per_mille(c.scenario.fetching);
+                let fetches = c.rng.per_mille(c.habits.fetching);
                 self.ask(
                     c,
                     Question::Next {
@@ -613,10 +637,15 @@ impl Session {
                 self.state = State::Value(before, None);
             }
             (Some(Answer::Busy {}), None) => {
-                self.number += 1;
-                c.multicasts
-                    .push(Payload::Values(SEQUENCE, self.slot as u32, self.number));
-                (self.state, self.verdict) = (State::Restocking(before), None);
+                let xid = c.rng.next();
+                self.multicast(
+                    c,
+                    Changeset {
+                        values: c.habits.stock,
+                        ..Changeset::empty(xid, None)
+                    },
+                );
+                self.state = State::Restocking(before);
             }
             (Some(_), None) => self.state = State::Value(before, Some(Gid::ZERO)),
             (None, None) => {}

@@ -1,49 +1,49 @@
-//! The lock manager in the coordinator's process: its view of the server, and what it wants done.
+//! PostgreSQL's shared memory and lock manager, as the replica sees them.
 
-use super::outbox::Outbox;
-use crate::pg::background::Background;
 use crate::pg::guard::Result;
 use crate::pg::heap::Context;
 use crate::pg::locks::{self, RelationLock};
 use crate::pg::slots::{self, LocalSlot};
 use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
-use crate::process::wait::{self, Topic};
 use crate::process::{databases, failover};
-use bytes::Bytes;
 use pgr_core::codec::Codec;
-use pgr_core::coordinator::Event;
-use pgr_core::datadir::stocks;
-use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::board::{Board, Seat};
-use pgr_core::locks::directory::Directory;
-use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode};
-use pgr_core::locks::manager::{Manager, Output};
-use pgr_core::locks::request::Answer;
 use pgr_core::locks::server::{Exported, Server, Transaction};
-use pgr_core::locks::stock::Saved;
 use pgr_core::locks::survey::{Activity, Login};
 use pgr_core::locks::table::Table;
 use pgr_core::mode::Release;
+use pgr_core::replica;
+use pgr_core::shmem::cancels::Cancels;
+use pgr_core::shmem::control::Reports;
 use pgr_core::shmem::exports::Export;
-use pgr_core::shmem::imsg::message::ToWorker;
 use pgr_core::shmem::part::Part;
-use pgr_core::shmem::{Chain, ProcSlot, Shared, SlotNo, clock};
+use pgr_core::shmem::{ProcSlot, Shared, SlotNo, clock};
 use pgr_core::writeset::hash::VALUE_SEED;
-use std::collections::{HashMap, VecDeque};
-use std::path::Path;
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// A member that stops goes on for at most so long, to give up its tenure.
-const LEAVE_TIME: Duration = Duration::from_millis(500);
-/// A session can take a long answer for so long.
-const LONG_ANSWER_TIME: Duration = Duration::from_secs(5);
-
-/// PostgreSQL, as the lock manager sees it.
-pub struct Postgres(Shared);
+/// This server.
+#[derive(Clone, Copy)]
+pub struct Postgres(pub Shared);
 
 impl Postgres {
+    /// Cancels the query of a process or ends its session, if the process takes part in the group.
+    pub fn signal(&self, pid: i32, terminates: bool) {
+        if self.processes().iter().any(|(_, known)| *known == pid) {
+            group_locks::signal(pid, terminates);
+        }
+    }
+
+    /// Wakes all processes that take part in the group's locks.
+    pub fn wake_all(&self) {
+        self.processes()
+            .into_iter()
+            .for_each(|(slot, _)| latch::wake(SlotNo(slot)));
+    }
+
     fn slot(&self, slot: u32) -> &ProcSlot {
         self.0.slot(SlotNo(slot))
     }
@@ -254,165 +254,16 @@ impl Server for Postgres {
     }
 }
 
-fn warn_of_gaps(error: &std::io::Error) {
-    let text = format!("could not keep the unused values of sequences over a restart: {error}");
-    elog::log(sys::WARNING, &text);
-}
-
-/// The lock manager of an incarnation.
-pub struct Locks {
-    /// The manager itself.
-    pub manager: Manager<Postgres>,
-    identity: (MemberId, Incarnation),
-    shared: Shared,
-    outputs: Vec<Output>,
-    /// What the core gets in the next turn.
-    pub events: VecDeque<Event>,
-    /// Long answers, oldest first. Their sessions may never take them.
-    posted: VecDeque<(Instant, Chain)>,
-    leaving_since: Option<Instant>,
-    /// [`Board::standing`] after the last turn.
-    standing: (bool, u64, u64),
-}
-
-impl Locks {
-    /// Begins an incarnation.
-    #[must_use]
-    pub fn new(shared: Shared, me: MemberId, incarnation: Incarnation) -> Locks {
-        let mut manager = Manager::new(Postgres(shared), me, incarnation);
-        match stocks::take(Path::new(shmem::DATA_DIR), (me, incarnation)) {
-            Ok(saved) => {
-                manager.restore(saved.and_then(|s| Saved::decoded(&s)).unwrap_or_default())
-            }
-            Err(error) => warn_of_gaps(&error),
-        }
-        Locks {
-            manager,
-            identity: (me, incarnation),
-            shared,
-            outputs: Vec::new(),
-            events: VecDeque::new(),
-            posted: VecDeque::new(),
-            leaving_since: None,
-            standing: Default::default(),
-        }
+impl replica::Server for Postgres {
+    fn monotonic(&self) -> Duration {
+        clock::now()
     }
 
-    /// Handles a new directory. `is_open`: it is news, and not read again after a start.
-    pub fn follow(&mut self, directory: Directory, last_gid: Gid, is_open: bool) {
-        let old = self.manager.directory();
-        let tell = |text: String| elog::log(sys::LOG, &format!("replication group: {text}"));
-        for (member, tenure) in old.tenures.iter().filter(|_| is_open) {
-            match directory
-                .tenures
-                .get(member)
-                .filter(|new| new.since == tenure.since)
-            {
-                None if directory.expelled > old.version => {
-                    tell(format!("member {member} has lost its locks"))
-                }
-                Some(new) if new.lease == 0 && tenure.lease != 0 => {
-                    tell(format!("member {member} has lost its read lease"))
-                }
-                _ => {}
-            }
-        }
-        self.manager.follow(directory, last_gid);
+    fn reports(&self) -> &Reports {
+        shmem::reports()
     }
 
-    /// Carries out what the manager wants, and appends its frames.
-    pub fn drain(&mut self, outbox: &mut Outbox, frames: &mut Vec<(MemberId, Bytes)>) {
-        let mut outputs = std::mem::take(&mut self.outputs);
-        self.manager.drain(&mut outputs);
-        for output in outputs.drain(..) {
-            match output {
-                Output::Answer(Ticket { slot, number }, answer) => {
-                    outbox.answer_soon(SlotNo(slot), ToWorker::Locks { number, answer });
-                }
-                Output::Findings(ticket, findings) => {
-                    let message = self.post(ticket.number, &findings.encode());
-                    outbox.answer_soon(SlotNo(ticket.slot), message);
-                }
-                Output::Grant(Ticket { slot, number }, grant) => {
-                    let gid = grant.gid;
-                    let message = match grant.is_plain() {
-                        true => ToWorker::Locks {
-                            number,
-                            answer: Answer::Granted { gid },
-                        },
-                        false => self.post(number, &grant.encoded()),
-                    };
-                    outbox.answer_soon(SlotNo(slot), message);
-                }
-                Output::Wake(slot) => outbox.wake_soon(SlotNo(slot)),
-                // The manager asks again if no process comes.
-                Output::StartDeputy(desk) => drop(Background::Deputy.start(desk as u32)),
-                Output::Frame(to, bytes) => frames.push((to, bytes.into())),
-                Output::Order(order) => self.events.push_back(Event::Locks(order)),
-                // No session has the coordinator's slot.
-                Output::Confirm => self.events.push_back(Event::ReadBarrier {
-                    worker: shmem::my_slot().0,
-                    ticket: 0,
-                }),
-                Output::Signal { pid, terminates } => {
-                    if Postgres(self.shared)
-                        .processes()
-                        .iter()
-                        .any(|(_, known)| *known == pid)
-                    {
-                        group_locks::signal(pid, terminates);
-                    }
-                }
-            }
-        }
-        self.outputs = outputs;
-        let standing = shmem::board().standing();
-        if std::mem::replace(&mut self.standing, standing) != standing {
-            wait::notify(Topic::Group);
-        }
-    }
-
-    fn post(&mut self, number: u64, bytes: &[u8]) -> ToWorker {
-        let Some(answer) = self.shared.pool().post_bytes(bytes, shmem::my_slot()) else {
-            let answer = Answer::Busy {};
-            return ToWorker::Locks { number, answer };
-        };
-        self.posted.push_back((Instant::now(), answer));
-        ToWorker::Long { number, answer }
-    }
-
-    /// Frees the long answers that have waited for so long.
-    fn free_posted(&mut self, age: Duration) {
-        while let Some((_, chain)) = self.posted.pop_front_if(|(at, _)| at.elapsed() >= age) {
-            self.shared.pool().free(chain);
-        }
-    }
-
-    /// Handles a tick.
-    pub fn tick(&mut self, around: pgr_core::locks::manager::Surroundings) {
-        self.manager.tick(around);
-        self.free_posted(LONG_ANSWER_TIME);
-    }
-
-    /// Gives up the tenure, so that the others need not wait for its end. Returns whether the
-    /// member must go on for that.
-    pub fn is_leaving(&mut self) -> bool {
-        let since = *self.leaving_since.get_or_insert_with(Instant::now);
-        since.elapsed() < LEAVE_TIME && !self.manager.leave()
-    }
-
-    /// Ends the incarnation. `has_left`: the server is no member any more.
-    pub fn close(&mut self, has_left: bool) {
-        if self.leaving_since.is_some() && !has_left {
-            let saved = self.manager.save().encoded();
-            if let Err(error) = stocks::write(Path::new(shmem::DATA_DIR), self.identity, &saved) {
-                warn_of_gaps(&error);
-            }
-        }
-        self.manager.close(has_left);
-        self.free_posted(Duration::ZERO);
-        (0..self.shared.slots().len() as u32)
-            .filter(|slot| Postgres(self.shared).pid(*slot) != 0)
-            .for_each(|slot| latch::wake(SlotNo(slot)));
+    fn cancels(&self) -> &Cancels {
+        &shmem::sessions().cancels
     }
 }

@@ -3,7 +3,7 @@
 //! A transaction relies on a row from its use until its commit. No conflicting use of that row may
 //! commit in between, and none while the transaction is prepared.
 
-use crate::changeset::{Changeset, RowUse};
+use super::changeset::{Changeset, RowUse};
 use pgr_core::certifier::pins::Step;
 use pgr_core::ids::Gid;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ impl Reference {
     pub fn passed(&mut self, gid: Gid, changeset: &Changeset) -> Option<String> {
         let promised = self.promised.remove(&changeset.xid);
         let (rows, what) = match changeset.step {
-            Some(Step::Decide { commits: false, .. }) => return None,
+            Some(Step::Decide { commits: false, .. } | Step::Release { .. }) => return None,
             Some(Step::Decide { .. }) => (promised.expect("it is prepared"), "decision"),
             _ => (changeset.rows.clone(), "changeset"),
         };

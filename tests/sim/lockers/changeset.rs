@@ -1,14 +1,24 @@
 //! What a transaction sends into the order, and the keys that capture would make of it.
 
-use pgr_core::certifier::pins::Step;
+use crate::scenario::Plant;
+use pgr_core::certifier::pins::{self, Step};
+use pgr_core::changeset::encode::Builder;
+use pgr_core::changeset::header::{
+    FLAG_DETACHED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED,
+};
 use pgr_core::changeset::{Key, LockMode};
+use pgr_core::codec::Codec;
 use pgr_core::ids::Gid;
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::mode::{GroupMode, Release};
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
 use pgr_core::writeset::table_mode::{self, Coarse, ROW_LOCKER, WRITER};
 use std::collections::BTreeMap;
+
+/// The OIDs of these tables are above those of the other sessions' tables.
+const FIRST_TABLE: u32 = 20_000;
 
 /// A transaction has locked or written a row, when its member showed GID `since`.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +38,7 @@ impl RowUse {
             Mode::Write => (LockMode::Update, true),
             mode => (*LockMode::ALL.get(mode as usize)?, false),
         };
-        let row = (key.space.0 + key.space.1, key.id);
+        let row = (FIRST_TABLE + key.space.0 + key.space.1, key.id);
         Some(RowUse {
             row,
             mode,
@@ -50,12 +60,12 @@ pub enum Grain {
 
 #[derive(Clone, Debug)]
 pub struct Changeset {
-    /// The slot of its session, and the number by which that knows it. A decision has none.
-    pub session: Option<(u32, u64)>,
     pub xid: u64,
     pub claim: Option<Claim>,
     pub step: Option<Step>,
-    pub snapshot: Gid,
+    pub changes_schema: bool,
+    /// How many further values of the sequence it asks for.
+    pub values: u64,
     /// The locks that it has from the group.
     pub locks: Vec<(Lock, Gid)>,
     pub rows: Vec<RowUse>,
@@ -63,19 +73,50 @@ pub struct Changeset {
 }
 
 impl Changeset {
-    /// COMMIT PREPARED or ROLLBACK PREPARED.
-    pub fn decision(xid: u64, commits: bool, snapshot: Gid) -> Changeset {
-        let name = xid.to_le_bytes().to_vec();
+    /// One without rows and locks.
+    pub fn empty(xid: u64, step: Option<Step>) -> Changeset {
         Changeset {
-            session: None,
             xid,
             claim: None,
-            step: Some(Step::Decide { name, commits }),
-            snapshot,
+            step,
+            changes_schema: false,
+            values: 0,
             locks: Vec::new(),
             rows: Vec::new(),
             grain: Grain::Exact,
         }
+    }
+
+    /// The flags of its header, in a group of this release and mode. A plant gives some changesets
+    /// the rules of release 0.3.0.
+    pub fn flags(&self, release: Release, mode: GroupMode, plant: Plant) -> u16 {
+        let is_lax = match plant {
+            Plant::TrustsPrepared => matches!(self.step, Some(Step::Decide { .. })),
+            Plant::TrustsExpelled => self.step == Some(Step::Use {}) && self.grain != Grain::Twins,
+            Plant::TrustsTwins => self.step.is_none(),
+            _ => false,
+        };
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        flag(!is_lax, FLAG_STRICT)
+            | flag(self.claim.is_none() || self.is_hold(), FLAG_DETACHED)
+            | flag(self.step.is_some(), FLAG_PINS)
+            | flag(self.changes_schema, FLAG_SCHEMA)
+            | flag(
+                self.changes_schema && mode.trusts_locks_of_schema_changes(),
+                FLAG_TABLES_COVERED,
+            )
+            | flag(release >= Release::V0_5, FLAG_RISING_TIME)
+    }
+
+    /// A builder with its entries.
+    pub fn entries(&self) -> Builder<Vec<u8>> {
+        let mut builder = Builder::new(Vec::new(), Vec::new());
+        if let Some(step) = &self.step {
+            builder
+                .message(pins::PREFIX, &step.encoded())
+                .expect("a Vec is never full");
+        }
+        builder
     }
 
     /// Whether its transaction goes on, and keeps its locks.

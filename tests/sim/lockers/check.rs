@@ -1,0 +1,188 @@
+//! What must hold of locks, leases and values. The checker sees the total order, and what sessions
+//! hold and are told. Of the lock managers it sees only the directory.
+
+use super::changeset::Changeset;
+use super::reference::Reference;
+use pgr_core::certifier::pins::Step;
+use pgr_core::ids::{Gid, Incarnation, MemberId};
+use pgr_core::locks::directory::{Directory, Order};
+use pgr_core::locks::key::{Lock, Space};
+use pgr_core::sequence::Range;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Who has sent a changeset: its member, the slot of its session, and its number there.
+pub type Sender = (MemberId, Incarnation, usize, u64);
+
+/// How often each kind of thing has happened.
+pub type Counts = BTreeMap<&'static str, u64>;
+
+#[derive(Default)]
+pub struct Checker {
+    pub counts: Counts,
+    /// The directory at the end of the order.
+    pub directory: Directory,
+    /// When a member has last begun to hold locks, in µs.
+    pub complete_since: u64,
+    /// The changesets that were sent, by their bytes.
+    sent: BTreeMap<Vec<u8>, (Sender, Changeset)>,
+    /// Those that have passed. For other members, their rows are free.
+    pub passed: BTreeSet<Sender>,
+    /// Ids of the prepared transactions.
+    pub prepared: Vec<u64>,
+    /// The transactions whose keys are pinned while foreign servers commit, with the GID of that.
+    holds: BTreeMap<u64, Gid>,
+    /// The values of the sequence that changesets have got.
+    pub ranges: BTreeMap<Gid, Range>,
+    /// On how many members each job was done.
+    pub jobs: BTreeMap<u64, usize>,
+    pub reference: Reference,
+    /// Last GID that was committed under each lock.
+    committed: BTreeMap<Lock, Gid>,
+    /// Highest GID whose client was told of its commit.
+    pub acknowledged: Gid,
+    values: BTreeMap<Space, BTreeSet<i64>>,
+}
+
+impl Checker {
+    pub fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// The number of members that hold locks.
+    pub fn members(&self) -> usize {
+        self.directory.tenures.len()
+    }
+
+    /// A member has this directory, at this time.
+    pub fn follow(&mut self, directory: &Directory, now: u64) {
+        if directory.version > self.directory.version {
+            if directory.tenures.len() > self.members() {
+                self.complete_since = now;
+            }
+            self.directory = directory.clone();
+        }
+    }
+
+    pub fn sent(&mut self, bytes: Vec<u8>, sender: Sender, changeset: Changeset) {
+        self.sent.insert(bytes, (sender, changeset));
+    }
+
+    /// Whether these are the bytes of a changeset of [`Checker::sent`].
+    pub fn knows(&self, bytes: &[u8]) -> bool {
+        self.sent.contains_key(bytes)
+    }
+
+    /// Such a changeset has its place in the order, and this GID if it has passed.
+    pub fn judged(&mut self, bytes: &[u8], gid: Option<Gid>) {
+        let (sender, changeset) = self.sent[bytes].clone();
+        let (xid, step) = (changeset.xid, changeset.step.as_ref());
+        let has_locks = !changeset
+            .claim
+            .is_some_and(|claim| self.directory.fences(sender.0, claim));
+        let locks = if has_locks { &changeset.locks[..] } else { &[] };
+        self.ordered(locks);
+        let ends_hold = matches!(step, Some(Step::Use {} | Step::Release { .. }));
+        let was_held = ends_hold && self.holds.remove(&xid).is_some();
+        let Some(gid) = gid else {
+            return assert!(!was_held, "pinned keys fail");
+        };
+        assert!(
+            has_locks || was_held,
+            "GID {gid} has lost its locks, and passes"
+        );
+        match step {
+            Some(Step::Prepare { .. }) => self.prepared.push(xid),
+            Some(Step::Decide { .. }) => {
+                self.prepared.retain(|other| *other != xid);
+                self.count("decision");
+            }
+            Some(Step::Hold { .. }) => drop(self.holds.insert(xid, gid)),
+            Some(Step::Use {}) if !has_locks => self.count("pins without locks"),
+            _ if changeset.changes_schema => self.count("schema change"),
+            _ => {}
+        }
+        if changeset.values > 0 {
+            let first = 1 + (self.ranges.len() as u64 * changeset.values) as i64;
+            self.ranges.insert(
+                gid,
+                Range {
+                    first,
+                    step: 1,
+                    count: changeset.values,
+                },
+            );
+        }
+        let wrong = self.reference.passed(gid, &changeset);
+        assert_eq!(wrong, None);
+        if !changeset.is_hold() {
+            self.passed.insert(sender);
+            self.committed
+                .extend(locks.iter().map(|(lock, _)| (*lock, gid)));
+        }
+        self.count("commit");
+    }
+
+    /// The group has given up on the foreign commit that has pinned its keys at this GID.
+    pub fn unpinned(&mut self, gid: Gid) {
+        self.holds.retain(|_, held| *held != gid);
+    }
+
+    /// A message of a lock manager has its place in the order.
+    pub fn order(&mut self, order: Order) {
+        self.count(match order {
+            Order::Expel { .. } => "expel",
+            Order::Revoke { .. } => "revoke",
+            Order::Move { .. } => "move",
+            Order::Leave { .. } => "leave",
+            Order::Return { .. } => "return",
+            Order::Yield { .. } => "yield",
+            Order::Update { .. } => "new defaults",
+            _ => "other order",
+        });
+    }
+
+    /// The last GID that the next holder of a lock must see.
+    pub fn last_rival(&self, lock: Lock) -> Gid {
+        let is_rival =
+            |(other, _): &(&Lock, &Gid)| other.key == lock.key && other.mode.conflicts(lock.mode);
+        self.committed
+            .iter()
+            .filter(is_rival)
+            .map(|(_, gid)| *gid)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// A transaction is about to be certified. It has taken each lock when its member showed that
+    /// GID.
+    fn ordered(&self, locks: &[(Lock, Gid)]) {
+        for (lock, seen) in locks
+            .iter()
+            .filter(|(lock, _)| lock.key.space.is_relation())
+        {
+            let last = self.last_rival(*lock);
+            assert!(
+                last <= *seen,
+                "lost update: {lock:?} is held since {seen}, before {last}"
+            );
+        }
+    }
+
+    /// The highest value of a sequence that a session has got.
+    pub fn highest(&self, space: Space) -> i64 {
+        self.values
+            .get(&space)
+            .and_then(|all| all.last().copied())
+            .unwrap_or(0)
+    }
+
+    /// A session gets a value. `before` was the highest when it asked.
+    pub fn value(&mut self, space: Space, value: i64, before: i64) {
+        let is_new = self.values.entry(space).or_default().insert(value);
+        assert!(
+            is_new && value > before,
+            "{space:?} goes back to {value}, after {before}"
+        );
+        self.count("value");
+    }
+}

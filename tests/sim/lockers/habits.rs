@@ -1,0 +1,102 @@
+//! What a seed decides about the sessions that take the group's locks.
+
+use crate::scenario::Plant;
+use pgr_core::mode::{CURRENT_EDITION, EDITION_0_4};
+use support::rng::Rng;
+
+/// Rates are per thousand steps or transactions.
+#[derive(Clone, Debug)]
+pub struct Habits {
+    /// Whether anything can happen that may cost a member its locks.
+    pub has_faults: bool,
+    /// The edition of the defaults with which the group begins. Unless that is the current one,
+    /// its first members begin with the previous release.
+    pub edition: u8,
+    /// All transactions lock in one order, so there is no deadlock.
+    pub has_order: bool,
+    /// Steps in which a session is idle in its transaction.
+    pub dawdling: u64,
+    /// Steps in which a session that waits is cancelled.
+    pub cancelling: u64,
+    /// Requests that ask for the home of their relation.
+    pub fetching: u64,
+    /// Statements that draw a value of the sequence, in place of a transaction.
+    pub drawing: u64,
+    /// The values that the home of the sequence gets at a time.
+    pub stock: u64,
+    /// Transactions that ask for their locks ahead.
+    pub guessing: u64,
+    /// Transactions that are prepared.
+    pub preparing: u64,
+    /// Transactions that commit on foreign servers.
+    pub holding: u64,
+    /// Transactions that change the schema.
+    pub migrating: u64,
+    /// Transactions with keys of whole tables or of equal rows.
+    pub blurring: u64,
+    /// Transactions that use a row without the group's lock.
+    pub trespassing: u64,
+    /// Steps of a foreign commit in which its member gives up all locks.
+    pub resigning: u64,
+}
+
+impl Habits {
+    /// Those of a seed. A plant turns on the habits without which it can't show.
+    pub fn of(rng: &mut Rng, has_faults: bool, plant: Plant) -> Habits {
+        let any = Habits::random(rng, has_faults);
+        let busy = Habits {
+            dawdling: any.dawdling.min(900),
+            trespassing: 0,
+            blurring: 900,
+            ..any
+        };
+        match plant {
+            Plant::TrustsPrepared | Plant::TrustsTwins => Habits {
+                preparing: 200,
+                ..busy
+            },
+            Plant::TrustsExpelled => Habits {
+                preparing: 0,
+                holding: 500,
+                resigning: 30,
+                ..busy
+            },
+            Plant::ValuesWithoutLease => Habits {
+                drawing: 1000,
+                stock: 5000,
+                ..any
+            },
+            Plant::KeepsEarly => Habits {
+                has_order: true,
+                guessing: 1000,
+                ..any
+            },
+            Plant::IgnoresOldMembers => Habits {
+                edition: EDITION_0_4,
+                ..any
+            },
+            _ => any,
+        }
+    }
+
+    fn random(rng: &mut Rng, has_faults: bool) -> Habits {
+        let current = CURRENT_EDITION;
+        Habits {
+            has_faults,
+            edition: rng.pick(&[current, current, current, EDITION_0_4, 0]),
+            has_order: rng.per_mille(300),
+            dawdling: rng.pick(&[0, 500, 900, 995]),
+            cancelling: rng.pick(&[0, 0, 20]),
+            fetching: rng.pick(&[0, 100]),
+            drawing: rng.pick(&[250, 250, 250, 950]),
+            stock: rng.pick(&[8, 8, 500]),
+            guessing: rng.pick(&[0, 300, 1000]),
+            preparing: rng.pick(&[0, 0, 200]),
+            holding: rng.pick(&[0, 500]),
+            migrating: rng.pick(&[0, 200]),
+            blurring: rng.pick(&[0, 300, 900]),
+            trespassing: rng.pick(&[0, 0, 0, 100]),
+            resigning: rng.pick(&[0, 30]),
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The sessions that take the group's locks, draw values of a sequence and read under leases. They
+//! change no rows, but their changesets go through the same order as all others.
+
+pub mod changeset;
+pub mod check;
+mod deputies;
+pub mod habits;
+mod reference;
+pub mod session;
+
+use deputies::Deputies;
+use session::Session;
+use support::machine::SLOTS;
+
+/// The coordinator knows the session in slot `n` as worker `FIRST_WORKER + n`.
+pub const FIRST_WORKER: u32 = 100;
+
+/// Those of one incarnation.
+pub struct Lockers {
+    pub sessions: Vec<Session>,
+    pub deputies: Deputies,
+    /// How many decisions on prepared transactions the member has sent.
+    pub decisions: u64,
+}
+
+impl Lockers {
+    pub fn new() -> Lockers {
+        Lockers {
+            sessions: (0..SLOTS).map(Session::new).collect(),
+            deputies: Deputies::default(),
+            decisions: 0,
+        }
+    }
+}
