@@ -60,7 +60,7 @@ pub(super) fn begin() -> Result<bool> {
     let has_group = is_default
         && Standing::Online.holds()
         && Standing::Granting.holds()
-        && session::await_tenure()?.is_some();
+        && session::await_fencing_token()?.is_some();
     REACH.set(match (has_group, guc::maintains_member_only()) {
         (true, false) => Reach::Group,
         (true, true) => Reach::InvalidIndexes,

@@ -145,7 +145,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     }
     channel::attach(false);
     let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
-    while let Some(tenure) = session::await_tenure()? {
+    while let Some(fencing_token) = session::await_fencing_token()? {
         let is_confirmed = shmem::board().is_confirmed(since_boot(), READ_LEASE);
         let (own, last_set) = with_table(|table| {
             (
@@ -163,7 +163,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
                         after,
                         fetches,
                     },
-                    tenure,
+                    fencing_token,
                 )?
             }
         };
@@ -205,9 +205,9 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     if early::has_value(space) {
         early::give_back();
     }
-    while let Some(tenure) = session::await_tenure()? {
+    while let Some(fencing_token) = session::await_fencing_token()? {
         session::check()?;
-        match ask::ask_for_value(Question::Peek { space, last }, tenure)? {
+        match ask::ask_for_value(Question::Peek { space, last }, fencing_token)? {
             Answer::Value { value } => {
                 let before = value
                     .checked_sub(rule.increment)

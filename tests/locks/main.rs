@@ -189,7 +189,7 @@ fn a_large_commit_frees_its_rows_at_once() {
         group.acquire_many(row);
         assert!(!group.acquire(OTHER, &[row(1)]));
         let claim = Claim {
-            tenure: group.directory.tenure(id(1)),
+            fencing_token: group.directory.fencing_token(id(1)),
             ..Claim::default()
         };
         (0..3)
@@ -217,12 +217,12 @@ fn a_new_home_grants_nothing_before_the_last_slice_of_a_report() {
         assert!(!group.acquire(OTHER, &[row(rows() / 2)]));
         group.settle_in_slices();
         assert!(!group.is_granted(OTHER));
-        let tenure = group.directory.tenure(id(1));
+        let fencing_token = group.directory.fencing_token(id(1));
         group.order(
             0,
             Order::Expel {
                 member: id(1),
-                tenure,
+                fencing_token,
             },
         );
         assert!(group.is_granted(OTHER));

@@ -174,7 +174,7 @@ impl Running {
                 return session.verdict = Some(Some(gid));
             }
             Outcome::Unknown => {
-                self.machine.board.resign(session.tenure);
+                self.machine.board.resign(session.fencing_token);
                 "unknown"
             }
             Outcome::Fenced => "fenced",
@@ -215,8 +215,8 @@ impl World {
     }
 
     /// Whether a session could still commit under its locks.
-    fn has_tenure(&self, server: &Server, session: &Session) -> bool {
-        self.ctx.check.locks.directory.tenure(server.me()) == session.tenure
+    fn has_fencing_token(&self, server: &Server, session: &Session) -> bool {
+        self.ctx.check.locks.directory.fencing_token(server.me()) == session.fencing_token
     }
 
     /// A session that has got a lock sees what was committed under it, and has no rival elsewhere.
@@ -226,7 +226,7 @@ impl World {
             return;
         };
         let is_advisory = lock.key.space.is_advisory();
-        if self.has_tenure(server, &running.lockers.sessions[slot]) {
+        if self.has_fencing_token(server, &running.lockers.sessions[slot]) {
             let last = check.last_rival(lock);
             assert!(
                 server.db.committed >= last,
@@ -255,10 +255,15 @@ impl World {
                 let runs = !self.paused.contains_key(&other.site) && !other.is_stopping();
                 let (counts, kind) = match is_advisory {
                     true => (
-                        runs || machine.board.keeps_advisory(session.tenure, machine.now()),
+                        runs || machine
+                            .board
+                            .keeps_advisory(session.fencing_token, machine.now()),
                         "an advisory lock",
                     ),
-                    false => (self.has_tenure(other, session) && !has_passed, "a lock"),
+                    false => (
+                        self.has_fencing_token(other, session) && !has_passed,
+                        "a lock",
+                    ),
                 };
                 assert!(
                     !counts,

@@ -51,7 +51,7 @@ pub enum Plant {
     IgnoresGid,
     /// A session releases its locks without the GID that the next holder must see.
     ReleasesWithoutGid,
-    /// A changeset does not name the tenure of its locks.
+    /// A changeset does not name the fencing token of its locks.
     NoFence,
     /// A session keeps its advisory locks although its member is cut off.
     NoTimer,

@@ -35,7 +35,7 @@ fn is_covered(header: &Header, claim: Option<Claim>) -> bool {
 /// Whether they stand for its keys in the tables of users.
 fn covers_tables(header: &Header, claim: Option<Claim>) -> bool {
     header.flags & (FLAG_SCHEMA | FLAG_TABLES_COVERED) != FLAG_SCHEMA
-        && claim.is_some_and(|c| c.is_covered && c.tenure != 0)
+        && claim.is_some_and(|c| c.is_covered && c.fencing_token != 0)
 }
 
 impl Replicated {
@@ -77,7 +77,8 @@ impl Replicated {
         (header, step): (&Header, Option<&Step>),
         claim: Option<Claim>,
     ) -> bool {
-        // Pins outlast locks: those that PREPARE gives up, and those of a tenure that ends.
+        // Pins outlast locks: those that PREPARE gives up, and those of a fencing token that
+        // expires.
         let had_only_pins = matches!(step, Some(Step::Decide { commits: true, .. }))
             || self.has_lost_locks(header, claim);
         header.flags & FLAG_STRICT != 0 && had_only_pins

@@ -456,7 +456,7 @@ pub enum Outcome {
     },
     /// The transaction had to be compared with keys that the certifier has dropped (40001).
     BelowFloor,
-    /// The member has lost its tenure, and so the locks of the transaction (40001).
+    /// The member has lost its fencing token, and so the locks of the transaction (40001).
     Fenced,
     /// The changeset does not agree with the prepared transactions.
     Refused(Refusal),

@@ -67,11 +67,11 @@ impl Coordinator {
             .map(|m| m.id)
             .filter(|id| *id != self.config.me);
         let directory = &self.replicated.directory;
-        let silence = |id| match directory.mode().applies_large_ahead() && directory.tenure(id) != 0
-        {
-            true => 0,
-            false => PACE_TICKS - PACE_FIRST_TICKS,
-        };
+        let silence =
+            |id| match directory.mode().applies_large_ahead() && directory.fencing_token(id) != 0 {
+                true => 0,
+                false => PACE_TICKS - PACE_FIRST_TICKS,
+            };
         let paced = self
             .flow_control
             .paced
@@ -126,7 +126,8 @@ impl Coordinator {
                 let directory = &self.replicated.directory;
                 paced.members.retain(|member, (_, ticks)| {
                     *ticks += 1;
-                    *ticks <= PACE_TICKS && !(directory.is_on && directory.tenure(*member) == 0)
+                    *ticks <= PACE_TICKS
+                        && !(directory.is_on && directory.fencing_token(*member) == 0)
                 });
             }
             self.go_on(first, out);

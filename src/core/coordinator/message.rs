@@ -582,7 +582,7 @@ mod tests {
     #[test]
     fn golden_bytes_of_a_claim_and_an_order() {
         let claimed = Claim {
-            tenure: 0x0102,
+            fencing_token: 0x0102,
             slot: 3,
             round: 4,
             is_covered: true,
@@ -597,7 +597,7 @@ mod tests {
         assert_eq!(parse(&bytes), Ok(Message::Changeset(REPORT, "rows".into())));
         let order = Order::Expel {
             member: MemberId(5),
-            tenure: 0x0102,
+            fencing_token: 0x0102,
         };
         let bytes = locks(REPORT, order);
         assert_eq!(bytes[..2], [10, 4]);

@@ -123,7 +123,7 @@ impl Bars {
         self.is_due = true;
     }
 
-    /// Notes a strong lock that its owner got before this member had its tenure.
+    /// Notes a strong lock that its owner got before this member had its fencing token.
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
         server.board().raise_bar(lock);
         self.held
@@ -226,7 +226,7 @@ impl Bars {
         }
     }
 
-    /// Forgets a member whose tenure has ended at `gid`.
+    /// Forgets a member whose fencing token has expired at `gid`.
     pub fn forget_member(&mut self, server: &impl Server, member: MemberId, gid: Gid) {
         self.remove(server, gid, |entry| entry.wait.owner.member == member);
         for key in Vec::from_iter(self.held.keys().copied()) {

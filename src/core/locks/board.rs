@@ -20,20 +20,20 @@ pub struct Board {
     /// The last group that the server has left locks across members.
     pub(super) was_on: AtomicBool,
     pub(super) has_lease: AtomicBool,
-    /// Other members have a tenure, too.
+    /// Other members have a fencing token, too.
     pub(super) has_peers: AtomicBool,
     /// This member is the home of all spaces.
     pub(super) serves_all: AtomicBool,
     pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
-    pub(super) tenure: AtomicU64,
-    /// The last tenure that has ended because no other member needs locks any more.
+    pub(super) fencing_token: AtomicU64,
+    /// The last fencing token that has expired because no other member needs locks any more.
     pub(super) waived: AtomicU64,
-    /// The last tenure that the member has given up. Sessions write it, too.
+    /// The last fencing token that the member has given up. Sessions write it, too.
     resigned: AtomicU64,
-    /// When the last read barrier of the tenure was asked for that was answered, in µs; 0 if none
-    /// was.
+    /// When the last read barrier of the fencing token was asked for that was answered, in µs; 0 if
+    /// none was.
     pub(super) confirmed: AtomicU64,
     /// Until when sessions keep their advisory locks because of that, in µs.
     advisory_until: AtomicU64,
@@ -73,7 +73,7 @@ impl Default for Board {
             serves_all: AtomicBool::default(),
             leads: AtomicBool::default(),
             has_readers: AtomicBool::default(),
-            tenure: AtomicU64::default(),
+            fencing_token: AtomicU64::default(),
             waived: AtomicU64::default(),
             resigned: AtomicU64::default(),
             confirmed: AtomicU64::default(),
@@ -130,29 +130,35 @@ impl Board {
         self.was_on.store(was_on, SeqCst);
     }
 
-    /// This member's tenure, once it can take locks; otherwise 0.
+    /// This member's fencing token, once it can take locks; otherwise 0.
     #[must_use]
-    pub fn tenure(&self) -> u64 {
-        self.tenure.load(SeqCst)
+    pub fn fencing_token(&self) -> u64 {
+        self.fencing_token.load(SeqCst)
     }
 
-    /// What changes when a session that waits for the tenure should look again.
+    /// What changes when a session that waits for the fencing token should look again.
     #[must_use]
     pub fn standing(&self) -> (bool, u64, u64) {
-        (self.is_on(), self.tenure(), self.confirmed.load(SeqCst))
+        (
+            self.is_on(),
+            self.fencing_token(),
+            self.confirmed.load(SeqCst),
+        )
     }
 
-    /// Whether locks that were taken in this tenure may be given to others.
+    /// Whether locks that were taken under this fencing token may be given to others.
     #[must_use]
-    pub fn has_lost(&self, tenure: u64) -> bool {
+    pub fn has_lost(&self, fencing_token: u64) -> bool {
         // The manager writes these in the opposite order.
-        self.tenure() != tenure && self.waived.load(SeqCst) != tenure
+        self.fencing_token() != fencing_token && self.waived.load(SeqCst) != fencing_token
     }
 
-    /// Gives up a tenure. Sessions release nothing any more, and the manager has it ended.
-    pub fn resign(&self, tenure: u64) {
-        self.resigned.fetch_max(tenure, SeqCst);
-        let _ = self.tenure.compare_exchange(tenure, 0, SeqCst, SeqCst);
+    /// Gives up a fencing token. Sessions release nothing any more, and the manager has it ended.
+    pub fn resign(&self, fencing_token: u64) {
+        self.resigned.fetch_max(fencing_token, SeqCst);
+        let _ = self
+            .fencing_token
+            .compare_exchange(fencing_token, 0, SeqCst, SeqCst);
     }
 
     pub(super) fn confirm(&self, asked: u64, advisory_lease: Duration) {
@@ -161,32 +167,32 @@ impl Board {
         self.confirmed.store(asked, SeqCst);
     }
 
-    pub(super) fn has_resigned(&self, tenure: u64) -> bool {
-        self.resigned.load(SeqCst) == tenure
+    pub(super) fn has_resigned(&self, fencing_token: u64) -> bool {
+        self.resigned.load(SeqCst) == fencing_token
     }
 
-    /// Forgets the tenures of an earlier group, whose numbers the next one uses again.
+    /// Forgets the fencing tokens of an earlier group, whose numbers the next one uses again.
     pub fn forget_group(&self) {
         self.is_on.store(false, SeqCst);
         self.resigned.store(0, SeqCst);
         self.edition.store(0, SeqCst);
     }
 
-    /// Whether this member has learnt within `lease` that it still has its tenure.
+    /// Whether this member has learnt within `lease` that it still has its fencing token.
     #[must_use]
     pub fn is_confirmed(&self, now: Duration, lease: Duration) -> bool {
         let confirmed = self.confirmed.load(SeqCst);
         confirmed != 0 && now < Duration::from_micros(confirmed) + lease
     }
 
-    /// Whether nobody else can have an advisory lock that was taken in this tenure.
+    /// Whether nobody else can have an advisory lock that was taken under this fencing token.
     #[must_use]
-    pub fn keeps_advisory(&self, tenure: u64, now: Duration) -> bool {
+    pub fn keeps_advisory(&self, fencing_token: u64, now: Duration) -> bool {
         let is_confirmed = self.confirmed.load(SeqCst) != 0;
         is_confirmed
             && now < Duration::from_micros(self.advisory_until.load(SeqCst))
-            && self.tenure() == tenure
-            || self.waived.load(SeqCst) == tenure
+            && self.fencing_token() == fencing_token
+            || self.waived.load(SeqCst) == fencing_token
     }
 
     /// The GID that a statement must see, to see all that was acknowledged anywhere before `now`.

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 /// A member's right to hold locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Tenure {
-    /// Version of the directory with which it began. It names the tenure.
+pub struct FencingToken {
+    /// Version of the directory with which it began. It names the fencing token.
     pub since: u64,
     /// The incarnation that has it.
     pub incarnation: Incarnation,
@@ -21,14 +21,14 @@ pub struct Tenure {
 /// The member that grants the locks of a space.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Home {
-    /// That member; 0 while nobody has a tenure.
+    /// That member; 0 while nobody has a fencing token.
     pub member: MemberId,
     /// Version of the directory from which it does.
     pub epoch: u64,
 }
 
-/// A message of the total order that changes the directory. One that names an outdated tenure,
-/// lease or epoch is ignored, so it may be sent again.
+/// A message of the total order that changes the directory. One that names an outdated fencing
+/// token, lease or epoch is ignored, so it may be sent again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
     /// The group begins or ceases to lock across members.
@@ -36,19 +36,19 @@ pub enum Order {
         /// Whether it does from now on.
         is_on: bool,
     },
-    /// The sender begins a tenure.
+    /// The sender gets a fencing token.
     Enter {},
-    /// The sender ends its tenure. None of its sessions relies on it any more.
+    /// The sender returns its fencing token. None of its sessions relies on it any more.
     Leave {
-        /// That tenure.
-        tenure: u64,
+        /// That fencing token.
+        fencing_token: u64,
     },
-    /// A tenure ends, although sessions may not know it yet.
+    /// A fencing token expires, although sessions may not know it yet.
     Expel {
         /// Whose.
         member: MemberId,
-        /// That tenure.
-        tenure: u64,
+        /// That fencing token.
+        fencing_token: u64,
     },
     /// The sender begins a read lease.
     Lease {},
@@ -88,8 +88,8 @@ pub enum Order {
 variants!(Order {
     1 => Switch { is_on },
     2 => Enter {},
-    3 => Leave { tenure },
-    4 => Expel { member, tenure },
+    3 => Leave { fencing_token },
+    4 => Expel { member, fencing_token },
     5 => Lease {},
     6 => Revoke { member, lease },
     7 => Move { space, member, epoch },
@@ -115,9 +115,9 @@ impl Order {
 /// What a changeset says about the locks of its transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Claim {
-    /// The tenure on which the transaction or its session relies; 0 for none. The changeset fails
-    /// if it has ended.
-    pub tenure: u64,
+    /// The fencing token on which the transaction or its session relies; 0 for none. The changeset
+    /// fails if it has ended.
+    pub fencing_token: u64,
     /// Process slot of the session.
     pub slot: u32,
     /// Its row locks up to this round end with the changeset, if it passes.
@@ -131,7 +131,7 @@ pub struct Claim {
 }
 
 fields!(Claim {
-    tenure,
+    fencing_token,
     slot,
     round,
     is_covered,
@@ -156,7 +156,7 @@ impl Claim {
     }
 }
 
-/// Tenures, leases and homes. It depends on the total order alone.
+/// Fencing tokens, leases and homes. It depends on the total order alone.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Directory {
     /// Number of changes so far. 0 in a group that has never locked across members.
@@ -164,12 +164,12 @@ pub struct Directory {
     /// Whether the group does so now.
     pub is_on: bool,
     /// The members that may hold locks.
-    pub tenures: BTreeMap<MemberId, Tenure>,
+    pub fencing_tokens: BTreeMap<MemberId, FencingToken>,
     /// Home of all other spaces.
     pub default: Home,
     /// Relations with a home of their own.
     pub homes: BTreeMap<Space, Home>,
-    /// Last version that took a tenure from a member without its consent.
+    /// Last version that took a fencing token from a member without its consent.
     pub expelled: u64,
     /// Likewise for a read lease.
     pub revoked: u64,
@@ -179,7 +179,7 @@ pub struct Directory {
     pub edition: u8,
 }
 
-fields!(Tenure {
+fields!(FencingToken {
     since,
     incarnation,
     lease
@@ -202,7 +202,7 @@ impl Directory {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = (self.version, self.is_on).encoded();
-        self.tenures.put(&mut out);
+        self.fencing_tokens.put(&mut out);
         self.default.put(&mut out);
         self.homes.put(&mut out);
         ((self.expelled, self.revoked), self.uncovered).put(&mut out);
@@ -217,7 +217,7 @@ impl Directory {
         Some(Directory {
             version: Codec::get(from)?,
             is_on: Codec::get(from)?,
-            tenures: Codec::get(from)?,
+            fencing_tokens: Codec::get(from)?,
             default: Codec::get(from)?,
             homes: Codec::get(from)?,
             expelled: Codec::get(from)?,
@@ -244,24 +244,29 @@ impl Directory {
     /// drained.
     #[must_use]
     pub fn senior(&self) -> Option<(MemberId, Incarnation)> {
-        let lessees = self.tenures.iter().filter(|(_, tenure)| tenure.lease != 0);
-        let (member, tenure) = lessees.min_by_key(|(_, tenure)| tenure.lease)?;
-        Some((*member, tenure.incarnation))
+        let lessees = self
+            .fencing_tokens
+            .iter()
+            .filter(|(_, fencing_token)| fencing_token.lease != 0);
+        let (member, fencing_token) =
+            lessees.min_by_key(|(_, fencing_token)| fencing_token.lease)?;
+        Some((*member, fencing_token.incarnation))
     }
 
     /// The member whose sessions have the shorter lease for advisory locks. No other one knows
     /// their keys, so all advisory locks wait for that lease if it fails.
     #[must_use]
     pub fn short_leased(&self) -> Option<MemberId> {
-        (self.mode().home_follows_leader() && self.tenures.len() > 1).then_some(self.default.member)
+        (self.mode().home_follows_leader() && self.fencing_tokens.len() > 1)
+            .then_some(self.default.member)
     }
 
     /// The members that have lost their locks or their read leases since an earlier directory, each
     /// with the name of what it has lost.
     pub fn losses_since(&self, old: &Directory) -> impl Iterator<Item = (MemberId, &'static str)> {
-        old.tenures.iter().filter_map(|(member, before)| {
+        old.fencing_tokens.iter().filter_map(|(member, before)| {
             let same = self
-                .tenures
+                .fencing_tokens
                 .get(member)
                 .filter(|now| now.since == before.since);
             match same {
@@ -278,10 +283,10 @@ impl Directory {
         self.realms().any(|(_, home)| home.member == member)
     }
 
-    /// The tenure of a member; 0 if it has none.
+    /// The fencing token of a member; 0 if it has none.
     #[must_use]
-    pub fn tenure(&self, member: MemberId) -> u64 {
-        self.tenures.get(&member).map_or(0, |t| t.since)
+    pub fn fencing_token(&self, member: MemberId) -> u64 {
+        self.fencing_tokens.get(&member).map_or(0, |t| t.since)
     }
 
     /// The home of a space.
@@ -309,7 +314,7 @@ impl Directory {
     /// Whether a changeset fails, because locks that it relies on may have been given to others.
     #[must_use]
     pub fn fences(&self, origin: MemberId, claim: Claim) -> bool {
-        self.is_on && claim.tenure != 0 && claim.tenure != self.tenure(origin)
+        self.is_on && claim.fencing_token != 0 && claim.fencing_token != self.fencing_token(origin)
     }
 
     /// Applies a delivered order. `last_gid` is the GID before it.
@@ -319,7 +324,8 @@ impl Directory {
         order: Order,
         last_gid: Gid,
     ) {
-        let own = (self.tenures.get(&sender).copied()).filter(|t| t.incarnation == incarnation);
+        let own =
+            (self.fencing_tokens.get(&sender).copied()).filter(|t| t.incarnation == incarnation);
         let next = self.version + 1;
         match (order, own) {
             (Order::Switch { is_on }, _) if is_on != self.is_on => {
@@ -333,13 +339,13 @@ impl Directory {
                 };
             }
             (Order::Enter {}, None) if self.is_on => {
-                let tenure = Tenure {
+                let fencing_token = FencingToken {
                     since: next,
                     incarnation,
                     lease: 0,
                 };
                 self.expel(sender, sender);
-                self.tenures.insert(sender, tenure);
+                self.fencing_tokens.insert(sender, fencing_token);
                 if self.default.member == MemberId(0) {
                     self.default = Home {
                         member: sender,
@@ -347,22 +353,30 @@ impl Directory {
                     };
                 }
             }
-            (Order::Leave { tenure }, Some(own)) if own.since == tenure => self.end(sender, sender),
-            // A member that was cut off may have sent this long ago. It has lost its tenure then.
-            (Order::Expel { member, tenure }, Some(_))
-                if tenure != 0 && self.tenure(member) == tenure =>
-            {
+            (Order::Leave { fencing_token }, Some(own)) if own.since == fencing_token => {
+                self.end(sender, sender)
+            }
+            // A member that was cut off may have sent this long ago. It has lost its fencing token
+            // then.
+            (
+                Order::Expel {
+                    member,
+                    fencing_token,
+                },
+                Some(_),
+            ) if fencing_token != 0 && self.fencing_token(member) == fencing_token => {
                 self.expel(member, sender);
             }
             (Order::Lease {}, Some(own)) if own.lease == 0 => {
-                self.tenures.insert(sender, Tenure { lease: next, ..own });
+                self.fencing_tokens
+                    .insert(sender, FencingToken { lease: next, ..own });
             }
             (Order::Revoke { member, lease }, _) => {
-                let is_it = |t: &&mut Tenure| lease != 0 && t.lease == lease;
-                let Some(tenure) = self.tenures.get_mut(&member).filter(is_it) else {
+                let is_it = |t: &&mut FencingToken| lease != 0 && t.lease == lease;
+                let Some(fencing_token) = self.fencing_tokens.get_mut(&member).filter(is_it) else {
                     return;
                 };
-                (tenure.lease, self.revoked) = (0, next);
+                (fencing_token.lease, self.revoked) = (0, next);
             }
             (
                 Order::Move {
@@ -372,7 +386,7 @@ impl Directory {
                 },
                 _,
             ) if space.is_relation()
-                && self.tenure(member) != 0
+                && self.fencing_token(member) != 0
                 && self.home(space).epoch == epoch =>
             {
                 self.homes.insert(
@@ -387,10 +401,11 @@ impl Directory {
                 }
             }
             (Order::Return { lease }, Some(own)) if lease != 0 && own.lease == lease => {
-                self.tenures.insert(sender, Tenure { lease: 0, ..own });
+                self.fencing_tokens
+                    .insert(sender, FencingToken { lease: 0, ..own });
             }
             (Order::Yield { heir }, Some(_))
-                if heir != sender && self.tenure(heir) != 0 && self.is_home(sender) =>
+                if heir != sender && self.fencing_token(heir) != 0 && self.is_home(sender) =>
             {
                 self.vacate(sender, heir)
             }
@@ -402,18 +417,18 @@ impl Directory {
         self.version = next;
     }
 
-    /// Ends the tenure of a member that was removed or has closed its database.
+    /// Ends the fencing token of a member that was removed or has closed its database.
     pub fn remove(&mut self, member: MemberId) {
-        if self.tenures.contains_key(&member) {
+        if self.fencing_tokens.contains_key(&member) {
             self.expel(member, member);
             self.version += 1;
         }
     }
 
     fn expel(&mut self, member: MemberId, heir: MemberId) {
-        if let Some(tenure) = self.tenures.get(&member) {
+        if let Some(fencing_token) = self.fencing_tokens.get(&member) {
             self.expelled = self.version + 1;
-            if tenure.lease != 0 {
+            if fencing_token.lease != 0 {
                 self.revoked = self.version + 1;
             }
             self.end(member, heir);
@@ -421,7 +436,7 @@ impl Directory {
     }
 
     fn end(&mut self, member: MemberId, heir: MemberId) {
-        self.tenures.remove(&member);
+        self.fencing_tokens.remove(&member);
         self.vacate(member, heir);
     }
 
@@ -429,8 +444,8 @@ impl Directory {
         let homes = self.homes.len();
         self.homes.retain(|_, home| home.member != member);
         if self.default.member == member {
-            let heir = Some(heir).filter(|heir| self.tenures.contains_key(heir));
-            let lowest = self.tenures.keys().next().copied();
+            let heir = Some(heir).filter(|heir| self.fencing_tokens.contains_key(heir));
+            let lowest = self.fencing_tokens.keys().next().copied();
             self.default.member = heir.or(lowest).unwrap_or_default();
         } else if self.homes.len() == homes {
             return;

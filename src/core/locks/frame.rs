@@ -137,8 +137,8 @@ pub struct Frame {
     pub promised: Gid,
     /// The sender waits for such a promise of this GID.
     pub wanted: Gid,
-    /// Tenures of the sender and the receiver. The other fields count only for this pair.
-    pub tenures: (u64, u64),
+    /// Fencing tokens of the sender and the receiver. The other fields count only for this pair.
+    pub fencing_tokens: (u64, u64),
     /// Number of messages that the sender has got.
     pub received: u64,
     /// Number of messages before the first of this frame.
@@ -154,7 +154,7 @@ fields!(Frame {
     to,
     promised,
     wanted,
-    tenures,
+    fencing_tokens,
     received,
     sent,
     messages

@@ -320,7 +320,7 @@ impl Home {
         });
     }
 
-    /// Forgets a member whose tenure has ended at `gid`. Its advisory locks stay taken if
+    /// Forgets a member whose fencing token has expired at `gid`. Its advisory locks stay taken if
     /// `withholds`, until [`Home::free_withheld`].
     pub fn forget_member(
         &mut self,

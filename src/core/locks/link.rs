@@ -1,4 +1,5 @@
-//! Messages between two tenures arrive once each and in order, whatever happens to connections.
+//! Messages between two fencing tokens arrive once each and in order, whatever happens to
+//! connections.
 
 use super::frame::{Frame, Message};
 use crate::limits::LOCKS_IN_SLICE;
@@ -56,8 +57,8 @@ fn split(message: &mut Message, count: usize) -> Option<Message> {
 /// One end of the link.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// Tenures of this member and the other.
-    pub tenures: (u64, u64),
+    /// Fencing tokens of this member and the other.
+    pub fencing_tokens: (u64, u64),
     /// Ticks since the other end was heard.
     pub silence: u32,
     /// Messages that are not acknowledged. So many came before them, and so many of them were sent.
@@ -74,9 +75,9 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(tenures: (u64, u64)) -> Link {
+    pub fn new(fencing_tokens: (u64, u64)) -> Link {
         Link {
-            tenures,
+            fencing_tokens,
             silence: 0,
             unacknowledged: VecDeque::new(),
             acknowledged: 0,
@@ -99,7 +100,7 @@ impl Link {
 
     /// Adds this link's part to a frame.
     pub fn fill(&mut self, frame: &mut Frame) {
-        (frame.tenures, frame.received) = (self.tenures, self.received);
+        (frame.fencing_tokens, frame.received) = (self.fencing_tokens, self.received);
         frame.sent = self.acknowledged + self.sent as u64;
         let mut locks = 0;
         while let Some(next) = self

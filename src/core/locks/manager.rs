@@ -3,12 +3,12 @@
 
 mod deputies;
 mod early;
+mod fencing_token;
 mod granting;
 mod homes;
 mod promises;
 mod questions;
 mod surveys;
-mod tenure;
 mod ticks;
 mod unused;
 
@@ -25,8 +25,8 @@ use super::survey::Findings;
 use crate::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Frames of tenures that this member doesn't know yet are kept up to this number. Others are sent
-/// again.
+/// Frames of fencing tokens that this member doesn't know yet are kept up to this number. Others
+/// are sent again.
 const PREMATURE_FRAMES_MAX: usize = 256;
 
 /// What the manager is told at each tick.
@@ -92,7 +92,7 @@ pub struct Manager<S> {
     /// Last GID that was delivered.
     last_gid: Gid,
     around: Surroundings,
-    tenure: tenure::State,
+    fencing_token: fencing_token::State,
     links: BTreeMap<MemberId, Link>,
     premature: Vec<Frame>,
     /// Messages of this member to itself, with their versions.
@@ -102,7 +102,7 @@ pub struct Manager<S> {
     bars: Bars,
     granting: granting::State,
     early: early::State,
-    /// Values of sequences on their way back to a stock. They outlast tenures.
+    /// Values of sequences on their way back to a stock. They outlast fencing tokens.
     unused: Vec<Values>,
     homes: homes::State,
     deputies: deputies::State,
@@ -122,7 +122,7 @@ impl<S: Server> Manager<S> {
             directory: Directory::default(),
             last_gid: Gid::ZERO,
             around: Surroundings::default(),
-            tenure: tenure::State::default(),
+            fencing_token: fencing_token::State::default(),
             links: BTreeMap::new(),
             premature: Vec::new(),
             own: VecDeque::new(),
@@ -139,7 +139,7 @@ impl<S: Server> Manager<S> {
             ticks: ticks::State::default(),
             out: Vec::new(),
         };
-        manager.lose_tenure();
+        manager.lose_fencing_token();
         manager.forget_promises();
         manager
     }
@@ -156,7 +156,8 @@ impl<S: Server> Manager<S> {
 
     /// Whether this member has neither a home nor a read lease.
     pub fn has_yielded(&self) -> bool {
-        !self.directory.is_home(self.me) && self.own_tenure().is_none_or(|own| own.lease == 0)
+        !self.directory.is_home(self.me)
+            && self.own_fencing_token().is_none_or(|own| own.lease == 0)
     }
 
     /// Whether no session of the group holds or awaits anything here.
@@ -198,7 +199,10 @@ impl<S: Server> Manager<S> {
         if claim.is_awaited {
             self.awaited(gid, origin, claim.slot);
         }
-        if claim.tenure == 0 || claim.tenure != self.directory.tenure(origin) || self.since() == 0 {
+        if claim.fencing_token == 0
+            || claim.fencing_token != self.directory.fencing_token(origin)
+            || self.since() == 0
+        {
             return;
         }
         let Claim { slot, round, .. } = claim;
@@ -231,7 +235,7 @@ impl<S: Server> Manager<S> {
     }
 
     fn receive(&mut self, frame: Frame) {
-        let (from, (theirs, mine)) = (frame.from, frame.tenures);
+        let (from, (theirs, mine)) = (frame.from, frame.fencing_tokens);
         if theirs.max(mine) > self.directory.version {
             if !frame.messages.is_empty() && self.premature.len() < PREMATURE_FRAMES_MAX {
                 self.premature.push(frame);
@@ -239,7 +243,7 @@ impl<S: Server> Manager<S> {
         } else if let Some(link) = self
             .links
             .get_mut(&from)
-            .filter(|l| l.tenures == (mine, theirs))
+            .filter(|l| l.fencing_tokens == (mine, theirs))
         {
             link.receive(frame);
             self.read_link(from);

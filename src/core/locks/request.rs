@@ -223,7 +223,7 @@ pub enum Answer {
     },
     /// The session must let go of what it has of this lock, and ask again.
     Again {},
-    /// This member has no tenure.
+    /// This member has no fencing token.
     Lost {},
 }
 

@@ -91,8 +91,8 @@ const fn strength(mode: Mode) -> usize {
 #[derive(Debug)]
 #[repr(C)]
 pub struct Head {
-    /// The tenure that all locks belong to.
-    tenure: u64,
+    /// The fencing token that all locks belong to.
+    fencing_token: u64,
     free: u32,
     used: u32,
     /// Records above this index were never used.
@@ -120,7 +120,7 @@ pub struct Head {
 impl Default for Head {
     fn default() -> Head {
         Head {
-            tenure: 0,
+            fencing_token: 0,
             free: NONE,
             used: 0,
             touched: 0,
@@ -164,10 +164,10 @@ pub struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// The tenure that all locks belong to; 0 for none.
+    /// The fencing token that all locks belong to; 0 for none.
     #[must_use]
-    pub fn tenure(&self) -> u64 {
-        self.head.tenure
+    pub fn fencing_token(&self) -> u64 {
+        self.head.fencing_token
     }
 
     /// Epoch in which this member serves a space; 0 if it does not.
@@ -605,9 +605,9 @@ impl Table<'_> {
         uses
     }
 
-    /// Forgets all locks, because the member has another tenure.
-    pub(super) fn clear(&mut self, tenure: u64) {
-        self.head.tenure = tenure;
+    /// Forgets all locks, because the member has another fencing token.
+    pub(super) fn clear(&mut self, fencing_token: u64) {
+        self.head.fencing_token = fencing_token;
         self.serve(std::iter::empty());
         let head = &mut *self.head;
         if head.touched != 0 {

@@ -55,7 +55,7 @@ fn golden_bytes_of_a_frame() {
         to: MemberId(2),
         promised: Gid(3),
         wanted: Gid(4),
-        tenures: (5, 6),
+        fencing_tokens: (5, 6),
         received: 11,
         sent: 12,
         messages: vec![(13, release(8))],
@@ -75,7 +75,7 @@ fn golden_bytes_of_a_frame() {
     assert_eq!(Frame::decode(&[&golden[..], &[0]].concat()), None);
 }
 
-/// A directory in which members 1 to 3 have the tenures 2 to 4.
+/// A directory in which members 1 to 3 have the fencing tokens 2 to 4.
 fn three() -> Directory {
     let mut directory = Directory::switched_on();
     (1..=3).for_each(|member| order(&mut directory, member, Order::Enter {}));
@@ -89,12 +89,12 @@ fn order(directory: &mut Directory, sender: u16, order: Order) {
 #[test]
 fn an_expelled_member_loses_its_homes_and_its_say() {
     let mut directory = three();
-    let expel = |member, tenure| Order::Expel {
+    let expel = |member, fencing_token| Order::Expel {
         member: MemberId(member),
-        tenure,
+        fencing_token,
     };
     let claim = Claim {
-        tenure: 2,
+        fencing_token: 2,
         ..Claim::default()
     };
     assert!(!directory.fences(MemberId(1), claim));
@@ -105,7 +105,7 @@ fn an_expelled_member_loses_its_homes_and_its_say() {
     assert_eq!(directory, before);
     order(&mut directory, 1, Order::Enter {});
     order(&mut directory, 2, expel(1, 2));
-    assert_eq!(directory.tenure(MemberId(1)), 6);
+    assert_eq!(directory.fencing_token(MemberId(1)), 6);
     assert!(directory.fences(MemberId(1), claim));
     assert_eq!(Directory::decode(&directory.encode()), Some(directory));
 }

@@ -8,7 +8,8 @@ use super::sync::{AtomicU32, Ordering, fence};
 /// A kind of news.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
-    /// The state of the group or the member's tenure has changed, or the coordinator has reported.
+    /// The state of the group or the member's fencing token has changed, or the coordinator has
+    /// reported.
     Group = 1,
     /// The coordinator has ended a turn, and so has taken the messages of this server's processes.
     Room = 1 << 1,

@@ -8,24 +8,25 @@ use pgr_core::limits::ADVISORY_CHECK_INTERVAL;
 use pgr_core::shmem::clock::since_boot;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The tenure of the session's advisory locks; 0 while it has none. A signal handler reads it.
-static TENURE: AtomicU64 = AtomicU64::new(0);
+/// The fencing token of the session's advisory locks; 0 while it has none. A signal handler reads
+/// it.
+static FENCING_TOKEN: AtomicU64 = AtomicU64::new(0);
 
-/// Notes that the session has an advisory lock of this tenure.
-pub(super) fn guard(tenure: u64) -> Result<()> {
-    if TENURE.load(Ordering::Relaxed) == 0 {
+/// Notes that the session has an advisory lock of this fencing token.
+pub(super) fn guard(fencing_token: u64) -> Result<()> {
+    if FENCING_TOKEN.load(Ordering::Relaxed) == 0 {
         group_locks::call_every(look, Some(ADVISORY_CHECK_INTERVAL))?;
     }
-    TENURE.store(tenure, Ordering::Relaxed);
+    FENCING_TOKEN.store(fencing_token, Ordering::Relaxed);
     end_if_lost();
     Ok(())
 }
 
 fn is_lost() -> bool {
-    let tenure = TENURE.load(Ordering::Relaxed);
+    let fencing_token = FENCING_TOKEN.load(Ordering::Relaxed);
     // A server that has left one group may be in another one, with another database.
     let has_left = left::database() != 0 && !databases::has_group();
-    tenure != 0 && (has_left || !shmem::board().keeps_advisory(tenure, since_boot()))
+    fencing_token != 0 && (has_left || !shmem::board().keeps_advisory(fencing_token, since_boot()))
 }
 
 extern "C" fn look() {
@@ -36,7 +37,7 @@ extern "C" fn look() {
 
 /// Notes that the session has no advisory lock of the group any more.
 pub(super) fn forget() {
-    if TENURE.swap(0, Ordering::Relaxed) != 0 {
+    if FENCING_TOKEN.swap(0, Ordering::Relaxed) != 0 {
         // A timer that stays finds nothing to do.
         let _ = group_locks::call_every(look, None);
     }

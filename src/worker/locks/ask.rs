@@ -112,23 +112,23 @@ pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) 
     }
 }
 
-/// The answer, if there is one. [`Answer::Lost`] also stands for the end of the tenure.
-fn answer_in(tenure: u64, number: u64) -> Result<Option<Answer>> {
+/// The answer, if there is one. [`Answer::Lost`] also stands for the end of the fencing token.
+fn answer_in(fencing_token: u64, number: u64) -> Result<Option<Answer>> {
     match answer(number) {
-        None if shmem::board().tenure() != tenure => Ok(Some(Answer::Lost {})),
+        None if shmem::board().fencing_token() != fencing_token => Ok(Some(Answer::Lost {})),
         None if abort_request::is_deferred() => Err(serialization()),
         answer => Ok(answer),
     }
 }
 
 /// Asks for a value of a sequence.
-pub fn ask_for_value(question: Question, tenure: u64) -> Result<Answer> {
+pub fn ask_for_value(question: Question, fencing_token: u64) -> Result<Answer> {
     let number = next_number();
     let _trip = Trip::of(question);
     send(number, question).then_some(()).ok_or_else(busy)?;
     Wait::on(sys::WAIT_EVENT_REPLICATION_SEQUENCE)
         .while_member(Standing::Granting)
-        .find(|| answer_in(tenure, number))?
+        .find(|| answer_in(fencing_token, number))?
         .ok_or_else(unavailable)
 }
 
@@ -171,7 +171,7 @@ impl Drop for Trip {
 pub(super) fn ask_ahead(
     request: &Ahead,
     fetches: Option<Space>,
-    tenure: u64,
+    fencing_token: u64,
 ) -> Result<Option<Grant>> {
     let (number, pool) = (next_number(), shmem::shared().pool());
     let Some(chain) = pool.post_bytes(&request.encoded(), shmem::my_slot()) else {
@@ -182,7 +182,7 @@ pub(super) fn ask_ahead(
         request: chain,
         fetches,
     };
-    if !begin_asking(number, tenure) || channel::request(message).is_err() {
+    if !begin_asking(number, fencing_token) || channel::request(message).is_err() {
         pool.free(chain);
         return Ok(None);
     }
@@ -198,7 +198,7 @@ pub(super) fn ask_ahead(
     };
     let look = || match long_answer(number) {
         None if abort_request::is_deferred() => Err(serialization()),
-        None if shmem::board().tenure() == tenure => Ok(None),
+        None if shmem::board().fencing_token() == fencing_token => Ok(None),
         Some(Ok(bytes)) => Ok(Some(Grant::decoded(&bytes))),
         Some(Err(Answer::Granted { gid })) => Ok(Some(Some(Grant {
             gid,
@@ -227,9 +227,10 @@ fn long_answer(wanted: u64) -> Option<std::result::Result<Vec<u8>, Answer>> {
     })
 }
 
-/// Returns false if the tenure has ended.
-fn begin_asking(number: u64, tenure: u64) -> bool {
-    with_table(|t| (t.tenure() == tenure).then(|| t.set_asking(me(), number))).is_some()
+/// Returns false if the fencing token has expired.
+fn begin_asking(number: u64, fencing_token: u64) -> bool {
+    with_table(|t| (t.fencing_token() == fencing_token).then(|| t.set_asking(me(), number)))
+        .is_some()
 }
 
 /// Has the next [`flush`] withdraw the open question.
@@ -247,7 +248,7 @@ pub(super) enum Outcome {
     Busy,
     /// The session must let go of what it has of this lock, and ask again.
     Again,
-    /// The tenure has ended.
+    /// The fencing token has expired.
     Lost,
     /// The member has no majority, or has failed.
     Closed,
@@ -259,11 +260,11 @@ pub(super) enum Outcome {
 pub(super) fn ask(
     question: Question,
     lock: Lock,
-    tenure: u64,
+    fencing_token: u64,
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
     let number = next_number();
-    if !begin_asking(number, tenure) {
+    if !begin_asking(number, fencing_token) {
         return Ok(Outcome::Lost);
     }
     let _trip = Trip::of(question);
@@ -274,7 +275,7 @@ pub(super) fn ask(
     };
     slot().seat.set_waiting(true);
     let outcome = match send(number, question) {
-        true => wait(number, event, lock, tenure, timeout),
+        true => wait(number, event, lock, fencing_token, timeout),
         false => Err(busy()),
     };
     slot().seat.set_waiting(false);
@@ -297,7 +298,7 @@ fn wait(
     number: u64,
     event: u32,
     lock: Lock,
-    tenure: u64,
+    fencing_token: u64,
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
     let wait = Wait::on(event).while_member(Standing::Granting);
@@ -310,7 +311,7 @@ fn wait(
     loop {
         match wait
             .at_most(until_search.min(left()))
-            .find(|| answer_in(tenure, number))?
+            .find(|| answer_in(fencing_token, number))?
         {
             Some(Answer::Granted { gid }) => return Ok(Outcome::Granted(gid)),
             Some(Answer::Deadlock { member, pid }) => {
@@ -393,7 +394,7 @@ pub fn await_grant(gid: Gid) -> Result<()> {
 /// Asks all members that answer soon about their sessions. `None` if this member can't.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     channel::attach(false);
-    let (wanted, is_lost) = (next_number(), || shmem::board().tenure() == 0);
+    let (wanted, is_lost) = (next_number(), || shmem::board().fencing_token() == 0);
     if is_lost() || !send(wanted, Question::Survey { scope }) {
         return Ok(None);
     }
@@ -410,14 +411,16 @@ pub fn survey(scope: Scope) -> Result<Option<Findings>> {
 
 /// Asks for locks at their home, unless the session can take them by itself. `lock_timeout` counts
 /// only if they are not free.
-pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
-    let taken = with_table(|table| match (table.tenure() == tenure, table.room()) {
-        (false, _) => Ok(Some(Outcome::Lost)),
-        (true, 0) if request.keeps => Err(()),
-        (true, _) => Ok(table
-            .take(me(), &request.locks, request.keeps)
-            .map(Outcome::Granted)),
-    });
+pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
+    let taken = with_table(
+        |table| match (table.fencing_token() == fencing_token, table.room()) {
+            (false, _) => Ok(Some(Outcome::Lost)),
+            (true, 0) if request.keeps => Err(()),
+            (true, _) => Ok(table
+                .take(me(), &request.locks, request.keeps)
+                .map(Outcome::Granted)),
+        },
+    );
     if let Some(outcome) = taken.map_err(|()| no_room())? {
         return Ok(outcome);
     }
@@ -430,7 +433,7 @@ pub(super) fn acquire(request: Acquire, tenure: u64) -> Result<Outcome> {
         ask(
             Question::Acquire { request, fetches },
             request.locks[0],
-            tenure,
+            fencing_token,
             timeout,
         )
     })

@@ -67,16 +67,18 @@ pub fn before_multicast(
     check()?;
     Ok(Some(with(|s| {
         let since = match s.transaction.cover {
-            Cover::Since(tenure, gid) if tenure == shmem::board().tenure() => Some((tenure, gid)),
+            Cover::Since(fencing_token, gid) if fencing_token == shmem::board().fencing_token() => {
+                Some((fencing_token, gid))
+            }
             _ => None,
         };
         // The worker of such a transaction has let go of locks that its helper doesn't take.
         let replaced = shmem::order().replaced_gid.load(Ordering::SeqCst);
         Claim {
-            tenure: if s.has_locks() {
-                s.tenure
+            fencing_token: if s.has_locks() {
+                s.fencing_token
             } else {
-                since.map_or(0, |(tenure, _)| tenure)
+                since.map_or(0, |(fencing_token, _)| fencing_token)
             },
             slot: me(),
             round: s

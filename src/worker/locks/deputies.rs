@@ -48,7 +48,7 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
         mode: Mode::ShareUpdateExclusive,
     };
     super::early::give_back();
-    match ask::ask(Question::Collect {}, lock, with(|s| s.tenure), None)? {
+    match ask::ask(Question::Collect {}, lock, with(|s| s.fencing_token), None)? {
         Outcome::Granted(gid) => ask::await_grant(gid).map(|()| None),
         Outcome::Busy => {
             ask::flush();

@@ -1,4 +1,5 @@
-//! The locks and sequence values that a session has got ahead of their use (`src/core/locks/ahead.rs`).
+//! The locks and sequence values that a session has got ahead of their use
+//! (`src/core/locks/ahead.rs`).
 //!
 //! They rest on guesses. So the session gives back what it has not used before it waits for any
 //! lock, and when the statement ends that has asked first.
@@ -29,7 +30,7 @@ pub fn is_on() -> bool {
     let board = shmem::board();
     board.mode().prefetches_locks()
         && board.has_peers()
-        && board.tenure() != 0
+        && board.fencing_token() != 0
         && takes_part()
         && channel::phase() == Phase::Open
         && Standing::Granting.holds()
@@ -81,7 +82,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     if request.locks.len() < 2 && request.draws.is_empty() {
         return Ok(None);
     }
-    let Some(tenure) = begin()? else {
+    let Some(fencing_token) = begin()? else {
         return Ok(None);
     };
     let subtransaction = transaction::current_subtransaction();
@@ -94,7 +95,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
-    let Some(grant) = ask::ask_ahead(&request, fetched(&request), tenure)? else {
+    let Some(grant) = ask::ask_ahead(&request, fetched(&request), fencing_token)? else {
         // The table may have locks whose GID the session doesn't know.
         give_back();
         return Ok(None);
@@ -141,10 +142,11 @@ pub(super) fn before_row() -> Result<()> {
     Ok(())
 }
 
-/// Begins to use an early lock of this tenure that is not that of a row. Returns false if the
-/// session has none.
-pub(super) fn adopt(lock: Lock, tenure: u64) -> bool {
-    with(|s| s.early.is_asked()) && with_table(|t| t.tenure() == tenure && t.adopt(me(), lock))
+/// Begins to use an early lock of this fencing token that is not that of a row. Returns false if
+/// the session has none.
+pub(super) fn adopt(lock: Lock, fencing_token: u64) -> bool {
+    with(|s| s.early.is_asked())
+        && with_table(|t| t.fencing_token() == fencing_token && t.adopt(me(), lock))
 }
 
 /// Takes the next early value of a sequence.

@@ -3,7 +3,7 @@
 use super::advisory;
 use super::ask::{self, Outcome};
 use super::session::{
-    Asker, Cover, TENURE_WAIT, await_tenure, begin, check_alone, takes_part, with,
+    Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
 use super::{early, prepared};
 use crate::capture::scope::{self, Scope};
@@ -132,7 +132,7 @@ fn is_maintenance() -> bool {
 }
 
 pub(super) fn can_ask() -> bool {
-    shmem::board().tenure() != 0 && Standing::Granting.holds()
+    shmem::board().fencing_token() != 0 && Standing::Granting.holds()
 }
 
 /// Takes the lock for work on this member's own files, which goes on without the group if it must.
@@ -184,19 +184,24 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result
 pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
-        let tenure = match shmem::board().tenure() {
-            0 if writes => await_tenure()?.unwrap_or(0),
-            tenure => tenure,
+        let fencing_token = match shmem::board().fencing_token() {
+            0 if writes => await_fencing_token()?.unwrap_or(0),
+            fencing_token => fencing_token,
         };
         if writes {
-            with(|s| s.transaction.locks_in(tenure));
+            with(|s| s.transaction.locks_in(fencing_token));
         }
         let outcome = match shmem::board().admit(&slot().seat, lock) {
             Some(gid) if gid <= shmem::order().shown() => return Ok(true),
-            _ if tenure == 0 || has_it() => return Ok(true),
+            _ if fencing_token == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
             None => ask::patiently(patience, |patience, timeout| {
-                ask::ask(Question::Pass { lock, patience }, lock, tenure, timeout)
+                ask::ask(
+                    Question::Pass { lock, patience },
+                    lock,
+                    fencing_token,
+                    timeout,
+                )
             })?,
         };
         match outcome {
@@ -220,7 +225,7 @@ pub(super) fn strong(lock: Lock, patience: Patience) -> Result<bool> {
 }
 
 fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
-    while let Some(tenure) = begin()? {
+    while let Some(fencing_token) = begin()? {
         // A subtransaction may have failed between the two locks.
         let is_new = with(|s| !s.objects.contains(&lock));
         if !is_new {
@@ -231,7 +236,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
             s.objects.insert(lock);
             s.newest = Some(lock);
         });
-        let outcome = ask_for(lock, patience, bars, tenure);
+        let outcome = ask_for(lock, patience, bars, fencing_token);
         if let Ok(Outcome::Granted(gid)) = outcome {
             early::done(Asker::Request);
             ask::await_grant(gid)?;
@@ -243,7 +248,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
         match outcome {
             Outcome::Busy => return Ok(false),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if had_locks && shmem::board().has_lost(tenure) => {
+            Outcome::Lost if had_locks && shmem::board().has_lost(fencing_token) => {
                 return Err(locks_lost());
             }
             _ => {}
@@ -260,12 +265,12 @@ pub fn has_bars(lock: Lock) -> bool {
         && (lock.mode.bars() || is_relation && shmem::board().mode().waits_at_origin())
 }
 
-fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Outcome> {
+fn ask_for(lock: Lock, patience: Patience, bars: bool, fencing_token: u64) -> Result<Outcome> {
     // One request for both, if nobody is in the way.
     if bars && patience == (Patience::Wait {}) && !lock.key.bars_own_member() {
         early::ask_for_locks(Asker::Request, &[lock, lock.as_bar()])?;
     }
-    let first = match early::adopt(lock, tenure) {
+    let first = match early::adopt(lock, fencing_token) {
         true => Outcome::Granted(Gid::ZERO),
         false => {
             let (locks, keeps) = (Locks::first_of(&[lock]), true);
@@ -275,25 +280,32 @@ fn ask_for(lock: Lock, patience: Patience, bars: bool, tenure: u64) -> Result<Ou
                     patience,
                     keeps,
                 },
-                tenure,
+                fencing_token,
             )?
         }
     };
     let (Outcome::Granted(gid), true) = (first, bars) else {
         return Ok(first);
     };
-    if early::adopt(lock.as_bar(), tenure) {
+    if early::adopt(lock.as_bar(), fencing_token) {
         return Ok(first);
     }
-    Ok(match ask_for_bars(lock, patience, tenure)? {
+    Ok(match ask_for_bars(lock, patience, fencing_token)? {
         Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
         outcome => outcome,
     })
 }
 
-fn ask_for_bars(lock: Lock, patience: Patience, tenure: u64) -> Result<Outcome> {
+fn ask_for_bars(lock: Lock, patience: Patience, fencing_token: u64) -> Result<Outcome> {
     let lock = lock.as_bar();
-    let ask = |patience, timeout| ask::ask(Question::Bar { lock, patience }, lock, tenure, timeout);
+    let ask = |patience, timeout| {
+        ask::ask(
+            Question::Bar { lock, patience },
+            lock,
+            fencing_token,
+            timeout,
+        )
+    };
     ask::patiently(patience, ask)
 }
 
@@ -388,8 +400,8 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::board().is_on() && !is_own) else {
         return Ok(());
     };
-    while let Some(tenure) = begin()? {
-        match ask_for_bars(lock, Patience::Drain {}, tenure)? {
+    while let Some(fencing_token) = begin()? {
+        match ask_for_bars(lock, Patience::Drain {}, fencing_token)? {
             Outcome::Granted(gid) => return ask::await_grant(gid),
             Outcome::Closed => return Err(unavailable()),
             _ => ask::flush(),
@@ -402,14 +414,16 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
 /// wait.
 fn acquire_advisory(lock: Lock, patience: Patience) -> Result<bool> {
     // A member that is cut off would grant the lock, only to end the session.
-    let is_confirmed =
-        || Ok(await_tenure()?.is_none() || shmem::board().is_confirmed(since_boot(), READ_LEASE));
-    if !is_confirmed()? && !TENURE_WAIT.until(is_confirmed)? {
+    let is_confirmed = || {
+        Ok(await_fencing_token()?.is_none()
+            || shmem::board().is_confirmed(since_boot(), READ_LEASE))
+    };
+    if !is_confirmed()? && !FENCING_TOKEN_WAIT.until(is_confirmed)? {
         return Err(unavailable());
     }
     let is_granted = strong(lock, patience)?;
-    if let Some(tenure) = with(|s| s.objects.contains(&lock).then_some(s.tenure)) {
-        advisory::guard(tenure)?;
+    if let Some(fencing_token) = with(|s| s.objects.contains(&lock).then_some(s.fencing_token)) {
+        advisory::guard(fencing_token)?;
     } else {
         // The server may have left meanwhile.
         check_alone()?;

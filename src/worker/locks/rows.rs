@@ -431,11 +431,11 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
     let is_many = locks.len() > KEYS_MAX && patience != (Patience::Try {});
     let mut asks_ahead = is_many;
     while let Some(first) = rest.first() {
-        let Some(tenure) = begin()? else {
+        let Some(fencing_token) = begin()? else {
             return Ok(Some(gid));
         };
         let whole = Lock::new(first.key.space, 0, Mode::Whole);
-        let (request, count) = match next_request(rest, (whole, tenure), keeps) {
+        let (request, count) = match next_request(rest, (whole, fencing_token), keeps) {
             Step::Held => {
                 rest = &rest[1..];
                 continue;
@@ -463,7 +463,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
             ),
         };
         let rows = with(|s| s.transaction.rows);
-        let outcome = ask::acquire(request, tenure);
+        let outcome = ask::acquire(request, fencing_token);
         if let Ok(Outcome::Granted(granted)) = outcome {
             with(|s| {
                 s.transaction.rows += if request.keeps {
@@ -480,7 +480,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
         match outcome? {
             Outcome::Busy => return Ok(None),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if with(|s| s.has_locks()) && shmem::board().has_lost(tenure) => {
+            Outcome::Lost if with(|s| s.has_locks()) && shmem::board().has_lost(fencing_token) => {
                 return Err(locks_lost());
             }
             _ => ask::flush(),
@@ -504,7 +504,7 @@ enum Step {
     Ask(Locks, bool),
 }
 
-fn next_request(locks: &[Lock], (whole, tenure): (Lock, u64), keeps: bool) -> Step {
+fn next_request(locks: &[Lock], (whole, fencing_token): (Lock, u64), keeps: bool) -> Step {
     let (me, subtransaction) = (me(), transaction::current_subtransaction());
     with(|s| {
         let t = &mut s.transaction;
@@ -512,8 +512,11 @@ fn next_request(locks: &[Lock], (whole, tenure): (Lock, u64), keeps: bool) -> St
         with_table(|table| {
             t.round.get_or_insert_with(|| table.next_round(me));
             let first = Locks::first_of(locks);
-            let is_early =
-                |lock| s.early.is_asked() && table.tenure() == tenure && table.has_early(me, lock);
+            let is_early = |lock| {
+                s.early.is_asked()
+                    && table.fencing_token() == fencing_token
+                    && table.has_early(me, lock)
+            };
             match first
                 .iter()
                 .take_while(|lock| !table.holds(me, **lock) && !is_early(**lock))

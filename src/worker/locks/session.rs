@@ -1,4 +1,4 @@
-//! The locks that a session has from the group, and the tenure in which it has them.
+//! The locks that a session has from the group, and the fencing token under which it has them.
 
 use super::advisory::{self, end_if_lost};
 use super::deferrable;
@@ -32,7 +32,7 @@ use std::sync::atomic::Ordering;
 pub(super) enum Cover {
     /// It has none yet.
     Unused,
-    /// It took the first in this tenure, when this GID was visible.
+    /// It took the first under this fencing token, when this GID was visible.
     Since(u64, Gid),
     /// It took some without the group.
     Broken,
@@ -40,8 +40,8 @@ pub(super) enum Cover {
 
 /// What the session has from the group. Borrowed only while no PostgreSQL code runs.
 pub(super) struct Session {
-    /// The tenure of its locks. It counts only while there are any.
-    pub(super) tenure: u64,
+    /// The fencing token of its locks. It counts only while there are any.
+    pub(super) fencing_token: u64,
     /// Advisory locks and strong locks. The lock manager says how long they last.
     pub(super) objects: BTreeSet<Lock>,
     /// The last of them, which the lock manager may not have granted.
@@ -139,11 +139,13 @@ impl Transaction {
         }
     }
 
-    /// Notes that it takes a lock in this tenure; 0 for one without the group.
-    pub(super) fn locks_in(&mut self, tenure: u64) {
+    /// Notes that it takes a lock under this fencing token; 0 for one without the group.
+    pub(super) fn locks_in(&mut self, fencing_token: u64) {
         self.cover = match self.cover {
-            Cover::Unused if tenure != 0 => Cover::Since(tenure, shmem::order().shown()),
-            Cover::Since(first, gid) if first == tenure => Cover::Since(first, gid),
+            Cover::Unused if fencing_token != 0 => {
+                Cover::Since(fencing_token, shmem::order().shown())
+            }
+            Cover::Since(first, gid) if first == fencing_token => Cover::Since(first, gid),
             _ => Cover::Broken,
         };
     }
@@ -174,12 +176,13 @@ impl Session {
 
     /// Runs `body` on the table, if that still has the session's locks and they may be released.
     pub(super) fn release(&mut self, body: impl FnOnce(&mut Table<'_>, u32, Gid) -> Released) {
-        let (tenure, gid) = (
-            self.tenure,
+        let (fencing_token, gid) = (
+            self.fencing_token,
             shmem::order().shown().max(last_commit::gid_in_group()),
         );
-        if shmem::board().tenure() == tenure {
-            let released = with_table(|t| (t.tenure() == tenure).then(|| body(t, me(), gid)));
+        if shmem::board().fencing_token() == fencing_token {
+            let released =
+                with_table(|t| (t.fencing_token() == fencing_token).then(|| body(t, me(), gid)));
             self.released = self.released.max(released.unwrap_or_default());
         }
     }
@@ -188,7 +191,7 @@ impl Session {
 thread_local! {
     static SESSION: ManuallyDrop<RefCell<Session>> = const {
         ManuallyDrop::new(RefCell::new(Session {
-            tenure: 0,
+            fencing_token: 0,
             objects: BTreeSet::new(),
             newest: None,
             released: Released::Quietly,
@@ -259,27 +262,27 @@ pub(super) fn check_alone() -> Result<()> {
     left::check_locks()
 }
 
-/// The member's tenure, for which this waits. `None` if the group doesn't lock across members, or
-/// if this member grants nothing.
-pub fn await_tenure() -> Result<Option<u64>> {
+/// The member's fencing token, for which this waits. `None` if the group doesn't lock across
+/// members, or if this member grants nothing.
+pub fn await_fencing_token() -> Result<Option<u64>> {
     let board = shmem::board();
-    let look = || match (board.is_on(), board.tenure()) {
+    let look = || match (board.is_on(), board.fencing_token()) {
         (true, 0) => None,
-        (is_on, tenure) => Some(is_on.then_some(tenure)),
+        (is_on, fencing_token) => Some(is_on.then_some(fencing_token)),
     };
-    look().map_or_else(|| Ok(TENURE_WAIT.find(|| Ok(look()))?.flatten()), Ok)
+    look().map_or_else(|| Ok(FENCING_TOKEN_WAIT.find(|| Ok(look()))?.flatten()), Ok)
 }
 
-/// The wait for a tenure, or for the news that it still lasts.
-pub(super) const TENURE_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEASE)
+/// The wait for a fencing token, or for the news that it still lasts.
+pub(super) const FENCING_TOKEN_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEASE)
     .woken_by(Topic::Group)
     .while_member(Standing::Granting);
 
 /// Fails if the session's locks may be given to others. Forgets them if nobody needs them any more.
 pub fn check() -> Result<()> {
-    let tenure = with(|s| s.has_locks().then_some(s.tenure));
-    match tenure.filter(|tenure| *tenure != shmem::board().tenure()) {
-        Some(tenure) if shmem::board().has_lost(tenure) => {
+    let fencing_token = with(|s| s.has_locks().then_some(s.fencing_token));
+    match fencing_token.filter(|fencing_token| *fencing_token != shmem::board().fencing_token()) {
+        Some(fencing_token) if shmem::board().has_lost(fencing_token) => {
             end_if_lost();
             Err(locks_lost())
         }
@@ -298,28 +301,29 @@ pub fn check() -> Result<()> {
     }
 }
 
-/// The tenure in which the session takes another lock. `None` if it needs none from the group.
+/// The fencing token under which the session takes another lock. `None` if it needs none from the
+/// group.
 pub(super) fn begin() -> Result<Option<u64>> {
     check()?;
-    let tenure = await_tenure()?;
-    if tenure.is_none() && shmem::board().is_on() {
+    let fencing_token = await_fencing_token()?;
+    if fencing_token.is_none() && shmem::board().is_on() {
         return Err(unavailable());
     }
     check()?;
     with(|s| {
-        s.transaction.locks_in(tenure.unwrap_or(0));
+        s.transaction.locks_in(fencing_token.unwrap_or(0));
         if !s.has_locks() {
-            s.tenure = tenure.unwrap_or(0);
+            s.fencing_token = fencing_token.unwrap_or(0);
         }
     });
-    Ok(tenure)
+    Ok(fencing_token)
 }
 
 /// Has all of the member's locks end in the total order. The session can't wait for its verdict,
 /// and nobody may get its locks before that.
 pub fn resign() {
-    if let Some(tenure) = with(|s| s.has_locks().then_some(s.tenure)) {
-        shmem::board().resign(tenure);
+    if let Some(fencing_token) = with(|s| s.has_locks().then_some(s.fencing_token)) {
+        shmem::board().resign(fencing_token);
     }
 }
 

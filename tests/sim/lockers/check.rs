@@ -50,13 +50,13 @@ impl Checker {
 
     /// The number of members that hold locks.
     pub fn members(&self) -> usize {
-        self.directory.tenures.len()
+        self.directory.fencing_tokens.len()
     }
 
     /// A member has this directory, at this time.
     pub fn follow(&mut self, directory: &Directory, now: u64) {
         if directory.version > self.directory.version {
-            if directory.tenures.len() > self.members() {
+            if directory.fencing_tokens.len() > self.members() {
                 self.complete_since = now;
             }
             self.directory = directory.clone();

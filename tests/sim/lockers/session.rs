@@ -81,7 +81,7 @@ pub struct Session {
     began: Gid,
     /// The locks that the transaction still wants, last first.
     plan: Vec<Lock>,
-    pub tenure: u64,
+    pub fencing_token: u64,
     round: u32,
     /// Strong and advisory locks that it has asked for.
     objects: Vec<Lock>,
@@ -107,7 +107,7 @@ impl Session {
             state: State::Ready,
             began: Gid::ZERO,
             plan: Vec::new(),
-            tenure: 0,
+            fencing_token: 0,
             round: 0,
             objects: Vec::new(),
             trespassed: None,
@@ -122,12 +122,12 @@ impl Session {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.state == State::Ready && self.tenure == 0
+        self.state == State::Ready && self.fencing_token == 0
     }
 
     /// The lowest GID that certification must keep for it.
     pub fn horizon(&self) -> Option<Gid> {
-        (self.tenure != 0).then_some(self.began)
+        (self.fencing_token != 0).then_some(self.began)
     }
 
     /// Whether its changeset is with the group.
@@ -159,7 +159,11 @@ impl Session {
         let has_advisory = self.local(c, |l| {
             l.held.iter().any(|(lock, _)| lock.key.space.is_advisory())
         });
-        let is_lost = has_advisory && !c.machine.board.keeps_advisory(self.tenure, c.machine.now());
+        let is_lost = has_advisory
+            && !c
+                .machine
+                .board
+                .keeps_advisory(self.fencing_token, c.machine.now());
         if is_lost && c.plant != Plant::NoTimer {
             c.check.count("ended");
             self.terminate(c);
@@ -169,7 +173,7 @@ impl Session {
     /// Ends the session. A new one takes its slot.
     pub fn terminate(&mut self, c: &mut Context<'_>) {
         if self.is_committing() {
-            c.machine.board.resign(self.tenure);
+            c.machine.board.resign(self.fencing_token);
             c.told.push(Message::Abandon(self.number));
         }
         self.end(c, Gid::ZERO);
@@ -179,13 +183,13 @@ impl Session {
         let board = &c.machine.board;
         let state = self.state;
         match state {
-            State::Ready if self.tenure == 0 => self.begin(c, may_begin),
+            State::Ready if self.fencing_token == 0 => self.begin(c, may_begin),
             State::Ready
             | State::Asked(..)
             | State::Granted(..)
             | State::Collecting(_)
             | State::Ahead(_)
-                if board.tenure() != self.tenure =>
+                if board.fencing_token() != self.fencing_token =>
             {
                 assert!(c.habits.has_faults, "locks are lost without a fault");
                 self.end(c, Gid::ZERO);
@@ -219,7 +223,7 @@ impl Session {
             State::Held(_)
                 if c.habits.has_faults && may_begin && c.rng.per_mille(c.habits.resigning) =>
             {
-                board.resign(self.tenure)
+                board.resign(self.fencing_token)
             }
             State::Held(gid) if c.machine.visible() >= gid && c.rng.per_mille(25) => {
                 let changeset = self.held.take().expect("its keys are pinned");
@@ -249,7 +253,7 @@ impl Session {
             c.check.count("leased read");
         }
         if !may_begin
-            || board.tenure() == 0
+            || board.fencing_token() == 0
             || !board.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)
         {
             return;
@@ -258,7 +262,7 @@ impl Session {
             self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
             return;
         }
-        (self.tenure, self.began) = (board.tenure(), c.machine.visible());
+        (self.fencing_token, self.began) = (board.fencing_token(), c.machine.visible());
         self.round = c
             .machine
             .with_table(|table| table.next_round(self.slot as u32));
@@ -475,7 +479,7 @@ impl Session {
             });
             self.state = State::Ready;
             self.watch(c);
-            c.taken = Some(lock).filter(|_| self.tenure != 0);
+            c.taken = Some(lock).filter(|_| self.fencing_token != 0);
             let has_jobs = c.machine.board.mode().maintains_all_members();
             if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive && has_jobs {
                 self.delegate(c, lock.key.id as u32);
@@ -506,10 +510,10 @@ impl Session {
     fn commit(&mut self, c: &mut Context<'_>) {
         self.give_back(c);
         let claim = Claim {
-            tenure: if c.plant == Plant::NoFence {
+            fencing_token: if c.plant == Plant::NoFence {
                 0
             } else {
-                self.tenure
+                self.fencing_token
             },
             slot: self.slot as u32,
             round: self.round,
@@ -571,7 +575,7 @@ impl Session {
         };
         self.local(c, |local| (local.held, local.awaited) = (Vec::new(), None));
         let objects = std::mem::take(&mut self.objects);
-        let may_release = c.machine.board.tenure() == self.tenure;
+        let may_release = c.machine.board.fencing_token() == self.fencing_token;
         let mut released = Released::Quietly;
         c.machine.with_table(|table| {
             table.set_asking(slot, 0);
@@ -592,7 +596,7 @@ impl Session {
             self.state,
             State::Asked(..) | State::Collecting(_) | State::Ahead(_)
         );
-        (self.tenure, self.state) = (0, State::Ready);
+        (self.fencing_token, self.state) = (0, State::Ready);
         if let Some(Changeset { xid, .. }) = self.held.take() {
             self.multicast(c, Changeset::empty(xid, Some(Step::Release { xid })));
         }

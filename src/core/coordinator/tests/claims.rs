@@ -16,7 +16,7 @@ use crate::locks::directory::{Claim, Order};
 use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_READ, KEY_RELATION};
 use bytes::Bytes;
 
-const TENURES: [u64; 2] = [2, 3];
+const FENCING_TOKENS: [u64; 2] = [2, 3];
 
 fn from_other(b: &mut Bench, payload: Bytes) {
     let (incarnation, number) = (Incarnation(1), b.seq + 1);
@@ -30,7 +30,7 @@ fn from_other(b: &mut Bench, payload: Bytes) {
     );
 }
 
-/// Both members have a tenure.
+/// Both members have a fencing token.
 fn locking() -> Bench {
     let mut b = Bench::online();
     for order in [Order::Switch { is_on: true }, Order::Enter {}] {
@@ -41,9 +41,9 @@ fn locking() -> Bench {
     b
 }
 
-fn claim(tenure: u64, is_covered: bool) -> Claim {
+fn claim(fencing_token: u64, is_covered: bool) -> Claim {
     Claim {
-        tenure,
+        fencing_token,
         is_covered,
         has_waited: true,
         ..Claim::default()
@@ -76,14 +76,17 @@ fn verdict(b: &mut Bench, claim: Claim, flags: u8) -> Outcome {
 }
 
 #[test]
-fn a_changeset_behind_the_end_of_its_tenure_fails() {
+fn a_changeset_behind_the_end_of_its_fencing_token_fails() {
     let mut b = locking();
     let expel = Order::Expel {
         member: ME,
-        tenure: TENURES[0],
+        fencing_token: FENCING_TOKENS[0],
     };
     from_other(&mut b, message::locks(Report::default(), expel));
-    assert_eq!(verdict(&mut b, claim(TENURES[0], true), 0), Outcome::Fenced);
+    assert_eq!(
+        verdict(&mut b, claim(FENCING_TOKENS[0], true), 0),
+        Outcome::Fenced
+    );
     assert_eq!(
         verdict(&mut b, claim(0, false), 0),
         Outcome::Pass {
@@ -95,7 +98,7 @@ fn a_changeset_behind_the_end_of_its_tenure_fails() {
 
 #[test]
 fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
-    let version = TENURES[0].max(TENURES[1]);
+    let version = FENCING_TOKENS[0].max(FENCING_TOKENS[1]);
     let earlier = version - 1;
     for (stamp, passes) in [
         (Stamp::Granted { version }, true),
@@ -105,10 +108,11 @@ fn a_stamped_changeset_passes_only_with_a_stamp_of_the_present_directory() {
     ] {
         let mut b = locking();
         let theirs = changeset(GROUP, OTHER, Incarnation(1), Gid::ZERO, 0, &[key(0)]);
-        let payload = message::with_stamp(claim(TENURES[1], true), stamp, Vec::new(), &theirs);
+        let payload =
+            message::with_stamp(claim(FENCING_TOKENS[1], true), stamp, Vec::new(), &theirs);
         from_other(&mut b, payload);
         // A changeset with the same key passes only if theirs has not.
-        let mine = verdict(&mut b, claim(TENURES[0], false), 0);
+        let mine = verdict(&mut b, claim(FENCING_TOKENS[0], false), 0);
         assert_eq!(
             mine == Outcome::Pass {
                 gid: Gid(1),
@@ -134,10 +138,14 @@ fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
         let rows = changeset(GROUP, OTHER, Incarnation(1), Gid::ZERO, 0, &written).into();
         from_other(
             &mut b,
-            message::claimed(Report::default(), claim(TENURES[1], theirs), rows).joined(),
+            message::claimed(Report::default(), claim(FENCING_TOKENS[1], theirs), rows).joined(),
         );
         b.committed(1);
-        let outcome = verdict(&mut b, claim(TENURES[0], mine), flags | KEY_CHECK_FROM_LOCK);
+        let outcome = verdict(
+            &mut b,
+            claim(FENCING_TOKENS[0], mine),
+            flags | KEY_CHECK_FROM_LOCK,
+        );
         assert_eq!(
             outcome
                 == Outcome::Pass {
@@ -168,7 +176,7 @@ fn is_excused_after(relation: u32, later: &[(u16, Option<Step>)]) -> bool {
             &[],
         );
         let header = *Changeset::parse(&bytes).expect("a changeset").header();
-        let claim = claim(state.directory.tenure(origin), true);
+        let claim = claim(state.directory.fencing_token(origin), true);
         let verdict = state.judge((&header, step), Some(claim), keys.iter().copied(), 1);
         state = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
         matches!(verdict, Ok(Verdict::Pass { .. }))
@@ -214,7 +222,7 @@ fn a_checkpoint_has_the_directory() {
     let state = locking().core.replicated;
     let read = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
     assert_eq!(
-        [ME, OTHER].map(|member| read.directory.tenure(member)),
-        TENURES
+        [ME, OTHER].map(|member| read.directory.fencing_token(member)),
+        FENCING_TOKENS
     );
 }

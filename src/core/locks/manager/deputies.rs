@@ -1,7 +1,7 @@
 //! Jobs that this member does for sessions of other members.
 //!
-//! A job ends with the bar of its session. So a cancel, an error and a lost tenure need no message
-//! of their own.
+//! A job ends with the bar of its session. So a cancel, an error and a lost fencing token need no
+//! message of their own.
 
 use super::{Manager, Output};
 use crate::codec::Codec;

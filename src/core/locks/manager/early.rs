@@ -154,7 +154,7 @@ impl<S: Server> Manager<S> {
             return;
         }
         let open = self.early.open.remove(&slot).expect("it was just there");
-        // A member with a new tenure was not asked.
+        // A member with a new fencing token was not asked.
         let members = (open.version == self.directory.version).then_some(self.links.len());
         let partial = self.server.with_table(|table| {
             let is_asking = table.is_asking(slot, open.number);
@@ -206,7 +206,7 @@ impl<S: Server> Manager<S> {
         (open.awaited, open.bars.into_keys().collect())
     }
 
-    /// Forgets a member whose tenure has ended.
+    /// Forgets a member whose fencing token has expired.
     pub(super) fn forget_early(&mut self, member: MemberId) {
         let early = &mut self.early;
         early.deferred.retain(|asked| asked.owner.member != member);
@@ -218,7 +218,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Tells all sessions that wait that the tenure is lost.
+    /// Tells all sessions that wait that the fencing token is lost.
     pub(super) fn refuse_early(&mut self) {
         for (slot, Open { number, .. }) in std::mem::take(&mut self.early).open {
             self.answer(Ticket { slot, number }, Answer::Lost {});

@@ -76,7 +76,7 @@ impl<S: Server> Manager<S> {
 
     pub(super) fn is_served(&self, space: Space) -> bool {
         self.granting.is_ready(self.directory.realm(space))
-            && !(space.is_advisory() && self.server.now() < self.tenure.unknown_until)
+            && !(space.is_advisory() && self.server.now() < self.fencing_token.unknown_until)
     }
 
     /// Handles a message for a home.
@@ -218,14 +218,14 @@ impl<S: Server> Manager<S> {
     }
 
     fn reported_bars(&mut self, member: MemberId, held: &[Held], is_last: bool) {
-        if !self.tenure.unreported.contains(&member) {
+        if !self.fencing_token.unreported.contains(&member) {
             return;
         }
         for &Held { slot, lock, .. } in held {
             self.bars.hold(&self.server, Owner { member, slot }, lock);
         }
         if is_last {
-            self.tenure.unreported.remove(&member);
+            self.fencing_token.unreported.remove(&member);
             self.open_if_reported();
         }
     }
@@ -377,7 +377,7 @@ impl<S: Server> Manager<S> {
         self.server.with_table(|table| {
             let stocks = &mut table.head.stocks;
             if !stocks.is_known(space, epoch) {
-                if visible < realm.gid || now < self.tenure.values_until {
+                if visible < realm.gid || now < self.fencing_token.values_until {
                     return None;
                 }
                 stocks.take_over(space, epoch, self.granting.cursors.remove(&space), visible);

@@ -60,7 +60,7 @@ impl<S: Server> Manager<S> {
         let is_same = std::mem::replace(leader, self.around.leader) == self.around.leader;
         *ticks = if is_same { ticks.saturating_add(1) } else { 0 };
         let has_lease =
-            |member| (self.directory.tenures.get(&member)).is_some_and(|t| t.lease != 0);
+            |member| (self.directory.fencing_tokens.get(&member)).is_some_and(|t| t.lease != 0);
         if let (Some(heir), LEAD_TICKS..) = self.homes.leader
             && self.directory.mode().home_follows_leader()
             && self.directory.default.member == self.me

@@ -67,7 +67,7 @@ impl<S: Server> Manager<S> {
     fn lessees(&self) -> impl Iterator<Item = (MemberId, u64)> + use<'_, S> {
         let others = self
             .directory
-            .tenures
+            .fencing_tokens
             .iter()
             .filter(|(m, _)| **m != self.me);
         others
@@ -88,7 +88,7 @@ impl<S: Server> Manager<S> {
             self.promises.frozen_until = self.server.now() + outlasting(READ_LEASE);
         }
         // A new lease begins with the promise of all that was ordered before.
-        let before = |member| old.tenures.get(&member).map_or(0, |t| t.lease);
+        let before = |member| old.fencing_tokens.get(&member).map_or(0, |t| t.lease);
         let is_next = self.directory.version == old.version + 1;
         let new: Vec<_> = self
             .lessees()
@@ -97,7 +97,9 @@ impl<S: Server> Manager<S> {
         for (member, _) in new {
             self.promises.peers.entry(member).or_default().promised = self.last_gid;
         }
-        let lease = self.own_tenure().map_or(0, |tenure| tenure.lease);
+        let lease = self
+            .own_fencing_token()
+            .map_or(0, |fencing_token| fencing_token.lease);
         if lease != before(self.me) {
             self.promise_delivered();
             self.ticks.lease_changed();
@@ -120,7 +122,7 @@ impl<S: Server> Manager<S> {
         self.order(Order::Return { lease });
     }
 
-    /// Lets each member with a tenure hear of this one.
+    /// Lets each member with a fencing token hear of this one.
     pub(super) fn tick_links(&mut self) {
         for (member, link) in &mut self.links {
             link.tick();
@@ -149,7 +151,10 @@ impl<S: Server> Manager<S> {
     /// Handles a commit whose session waits for the promises.
     pub(super) fn awaited(&mut self, gid: Gid, origin: MemberId, slot: u32) {
         if origin != self.me {
-            if self.own_tenure().is_some_and(|tenure| tenure.lease != 0) {
+            if self
+                .own_fencing_token()
+                .is_some_and(|fencing_token| fencing_token.lease != 0)
+            {
                 self.promises
                     .peers
                     .entry(origin)

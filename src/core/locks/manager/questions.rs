@@ -338,7 +338,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Asks a member with a new tenure for the bars that are being raised.
+    /// Asks a member with a new fencing token for the bars that are being raised.
     pub(super) fn ask_for_bars(&mut self, member: MemberId) {
         let mut asked = Vec::new();
         for (slot, pending) in &mut self.pending {
@@ -371,7 +371,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Stops to wait for a member whose tenure has ended.
+    /// Stops to wait for a member whose fencing token has expired.
     pub(super) fn forget_asked(&mut self, member: MemberId) {
         let awaits_it = |(_, p): &(&u32, &Pending)| p.awaited.contains(&member);
         let asked = self.pending.iter().filter(awaits_it);
@@ -394,7 +394,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Tells all sessions that wait that the tenure is lost.
+    /// Tells all sessions that wait that the fencing token is lost.
     pub(super) fn refuse_all(&mut self) {
         for (slot, Pending { number, .. }) in std::mem::take(&mut self.pending) {
             self.answer(Ticket { slot, number }, Answer::Lost {});

@@ -242,7 +242,7 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Stops to wait for a member whose tenure has ended.
+    /// Stops to wait for a member whose fencing token has expired.
     pub(super) fn forget_surveyed(&mut self, member: MemberId) {
         for id in self.surveys.open.keys().copied().collect::<Vec<_>>() {
             self.found(member, id, Findings::default());

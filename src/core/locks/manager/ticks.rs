@@ -1,5 +1,5 @@
-//! What the manager asks of the total order, and when: its own tenure and lease, and the end of
-//! those of silent members.
+//! What the manager asks of the total order, and when: its own fencing token and lease, and the end
+//! of those of silent members.
 
 use super::{Manager, Output, Surroundings};
 use crate::ids::MemberId;
@@ -24,7 +24,8 @@ pub(super) struct State {
     count: u64,
     /// Orders that were sent lately.
     sent: Vec<Order>,
-    /// Ticks for which the tenure has been confirmed without a gap, since the lease has changed.
+    /// Ticks for which the fencing token has been confirmed without a gap, since the lease has
+    /// changed.
     steady: u32,
     /// Whether this incarnation has had a lease.
     had_lease: bool,
@@ -95,22 +96,25 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Asks for the tenure or the lease that this member lacks.
+    /// Asks for the fencing token or the lease that this member lacks.
     pub(super) fn ask_for_standing(&mut self) {
-        if !self.directory.is_on || self.tenure.is_leaving {
+        if !self.directory.is_on || self.fencing_token.is_leaving {
             return;
         }
-        let Some(own) = self.own_tenure() else {
+        let Some(own) = self.own_fencing_token() else {
             return self.order(Order::Enter {});
         };
-        let (member, tenure) = (self.me, own.since);
+        let (member, fencing_token) = (self.me, own.since);
         let is_confirmed = self
             .server
             .board()
             .is_confirmed(self.server.now(), READ_LEASE);
         self.ticks.had_lease |= own.lease != 0;
-        if self.server.board().has_resigned(tenure) {
-            self.order(Order::Expel { member, tenure });
+        if self.server.board().has_resigned(fencing_token) {
+            self.order(Order::Expel {
+                member,
+                fencing_token,
+            });
         } else if !self.server.board().is_confirmed(Duration::ZERO, READ_LEASE) {
             self.ask_for_confirmation();
         } else if own.lease != 0
@@ -153,7 +157,7 @@ impl<S: Server> Manager<S> {
             .filter(|(m, link)| patience(**m).is_some_and(|ticks| link.silence >= ticks));
         let orders = silent.map(|(member, link)| Order::Expel {
             member: *member,
-            tenure: link.tenures.1,
+            fencing_token: link.fencing_tokens.1,
         });
         for order in Vec::from_iter(orders) {
             self.order(order);
@@ -168,11 +172,11 @@ impl<S: Server> Manager<S> {
             }
             is_over
         };
-        if is_over(&mut self.tenure.unknown_until) {
+        if is_over(&mut self.fencing_token.unknown_until) {
             self.server
                 .with_table(|table| table.withhold_advisory(false));
         }
-        if is_over(&mut self.tenure.withheld_until) {
+        if is_over(&mut self.fencing_token.withheld_until) {
             self.home.free_withheld();
         }
     }

@@ -11,7 +11,10 @@ impl<S: Server> Manager<S> {
     /// Passes them to their homes. Here they wait until the stock is open.
     pub(super) fn put_back_unused(&mut self) {
         // After a restart of all members, the directory still names homes that have stopped.
-        if self.since() == 0 || self.tenure.is_leaving || !self.tenure.unreported.is_empty() {
+        if self.since() == 0
+            || self.fencing_token.is_leaving
+            || !self.fencing_token.unreported.is_empty()
+        {
             return;
         }
         for values in std::mem::take(&mut self.unused) {

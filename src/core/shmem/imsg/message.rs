@@ -548,9 +548,9 @@ mod tests {
             owner: u64::MAX - 2,
         };
         let (ticket, gid) = (u64::MAX, Gid(u64::MAX - 1));
-        let (tenure, slot, round, number) = (u64::MAX, (1 << 18) - 1, u32::MAX, u64::MAX);
+        let (fencing_token, slot, round, number) = (u64::MAX, (1 << 18) - 1, u32::MAX, u64::MAX);
         let claim = Claim {
-            tenure,
+            fencing_token,
             slot,
             round,
             is_covered: false,

@@ -1,11 +1,11 @@
-//! Follows the directory: tenures begin and end, and spaces get new homes.
+//! Follows the directory: fencing tokens are issued and expire, and spaces get new homes.
 
 use super::granting::Realm;
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{ADVISORY_LEASE, HOME_ADVISORY_LEASE, READ_LEASE, outlasting};
 use crate::locks::bars::Bars;
-use crate::locks::directory::{Directory, Order, Tenure};
+use crate::locks::directory::{Directory, FencingToken, Order};
 use crate::locks::frame::{Held, Message};
 use crate::locks::home::Home;
 use crate::locks::key::Space;
@@ -18,9 +18,9 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// The members that have not yet told their bars. Sessions get the tenure afterwards.
+    /// The members that have not yet told their bars. Sessions get the fencing token afterwards.
     pub unreported: BTreeSet<MemberId>,
-    /// The last tenure that sessions have got.
+    /// The last fencing token that sessions have got.
     opened: u64,
     /// When the read barrier was asked for that has no answer yet.
     asked: Option<Duration>,
@@ -37,15 +37,16 @@ pub(super) struct State {
 }
 
 impl<S: Server> Manager<S> {
-    /// The tenure of this incarnation.
-    pub(super) fn own_tenure(&self) -> Option<Tenure> {
-        let tenure = self.directory.tenures.get(&self.me).copied();
-        tenure.filter(|tenure| tenure.incarnation == self.incarnation)
+    /// The fencing token of this incarnation.
+    pub(super) fn own_fencing_token(&self) -> Option<FencingToken> {
+        let fencing_token = self.directory.fencing_tokens.get(&self.me).copied();
+        fencing_token.filter(|fencing_token| fencing_token.incarnation == self.incarnation)
     }
 
     /// Its name; 0 without one.
     pub(super) fn since(&self) -> u64 {
-        self.own_tenure().map_or(0, |tenure| tenure.since)
+        self.own_fencing_token()
+            .map_or(0, |fencing_token| fencing_token.since)
     }
 
     /// Handles a change of the directory, or a checkpoint that may skip some. `last_gid` is the GID
@@ -62,7 +63,7 @@ impl<S: Server> Manager<S> {
         let board = self.server.board();
         board.edition.store(self.directory.edition, SeqCst);
         board.is_on.store(self.directory.is_on, SeqCst);
-        let has_peers = self.directory.tenures.keys().any(|m| *m != self.me);
+        let has_peers = self.directory.fencing_tokens.keys().any(|m| *m != self.me);
         let serves_all = self.directory.realms().all(|(_, h)| h.member == self.me);
         board.has_peers.store(has_peers, SeqCst);
         board.serves_all.store(serves_all, SeqCst);
@@ -73,15 +74,15 @@ impl<S: Server> Manager<S> {
         if self.directory.short_leased() != old.short_leased()
             || self.directory.version != old.version + 1
         {
-            self.tenure.long_until = self.server.now() + outlasting(ADVISORY_LEASE);
+            self.fencing_token.long_until = self.server.now() + outlasting(ADVISORY_LEASE);
         }
         self.follow_leases(&old);
         if self.since() != before {
-            self.lose_tenure();
+            self.lose_fencing_token();
             old = Directory::default();
         }
         if self.since() != 0 {
-            self.follow_tenures(&old);
+            self.follow_fencing_tokens(&old);
             self.follow_homes(&old);
             self.open_if_reported();
         }
@@ -99,53 +100,55 @@ impl<S: Server> Manager<S> {
         }
         let now = self.server.now();
         let is_next = self.directory.version == old.version + 1;
-        let is_expelled = |member| self.directory.tenure(member) != old.tenure(member);
+        let is_expelled =
+            |member| self.directory.fencing_token(member) != old.fencing_token(member);
         let until = match is_next && old.short_leased().is_some_and(is_expelled) {
             true => self
-                .tenure
+                .fencing_token
                 .long_until
                 .max(now + outlasting(HOME_ADVISORY_LEASE)),
             false => now + outlasting(ADVISORY_LEASE),
         };
         let knows_keys =
             is_next && self.since() == before && self.granting.is_ready(Space::DEFAULT);
-        self.tenure.values_until = now + outlasting(READ_LEASE);
-        self.tenure.withheld_until = self.tenure.withheld_until.max(until);
+        self.fencing_token.values_until = now + outlasting(READ_LEASE);
+        self.fencing_token.withheld_until = self.fencing_token.withheld_until.max(until);
         if !knows_keys {
-            self.tenure.unknown_until = self.tenure.withheld_until;
+            self.fencing_token.unknown_until = self.fencing_token.withheld_until;
             self.server
                 .with_table(|table| table.withhold_advisory(true));
         }
     }
 
-    /// Forgets all that belonged to the tenure. Its sessions learn of it from the board.
-    pub(super) fn lose_tenure(&mut self) {
+    /// Forgets all that belonged to the fencing token. Its sessions learn of it from the board.
+    pub(super) fn lose_fencing_token(&mut self) {
         let board = self.server.board();
-        board.tenure.store(0, SeqCst);
+        board.fencing_token.store(0, SeqCst);
         board.confirmed.store(0, SeqCst);
         board.reset_bars(Gid::ZERO);
-        let tenure = self.since();
-        self.server.with_table(|table| table.clear(tenure));
+        let fencing_token = self.since();
+        self.server.with_table(|table| table.clear(fencing_token));
         self.refuse_all();
         self.refuse_early();
         // The keys of expelled members go with the home.
-        self.tenure.unknown_until = self.tenure.withheld_until;
-        let withholds = self.server.now() < self.tenure.unknown_until;
+        self.fencing_token.unknown_until = self.fencing_token.withheld_until;
+        let withholds = self.server.now() < self.fencing_token.unknown_until;
         self.server
             .with_table(|table| table.withhold_advisory(withholds));
         (self.home, self.bars) = (Home::new(self.me), Bars::new(self.me));
         self.granting = Default::default();
         self.surveys.clear();
         self.dismiss_all();
-        self.tenure.unreported.clear();
+        self.fencing_token.unreported.clear();
         self.links.clear();
         self.own.clear();
     }
 
-    fn follow_tenures(&mut self, old: &Directory) {
+    fn follow_fencing_tokens(&mut self, old: &Directory) {
         let (since, gid) = (self.since(), self.last_gid);
-        let has_ended =
-            |(member, link): &(&MemberId, &Link)| link.tenures.1 != self.directory.tenure(**member);
+        let has_ended = |(member, link): &(&MemberId, &Link)| {
+            link.fencing_tokens.1 != self.directory.fencing_token(**member)
+        };
         let ended: Vec<MemberId> = self
             .links
             .iter()
@@ -160,20 +163,21 @@ impl<S: Server> Manager<S> {
                 self.home.forget_member(table, member, gid, withholds);
             });
             self.bars.forget_member(&self.server, member, gid);
-            self.tenure.unreported.remove(&member);
+            self.fencing_token.unreported.remove(&member);
             self.granting.forget_member(member, gid);
             self.forget_asked(member);
             self.forget_early(member);
             self.forget_surveyed(member);
         }
-        for (member, tenure) in self.directory.tenures.clone() {
+        for (member, fencing_token) in self.directory.fencing_tokens.clone() {
             if member == self.me || self.links.contains_key(&member) {
                 continue;
             }
-            self.links.insert(member, Link::new((since, tenure.since)));
+            self.links
+                .insert(member, Link::new((since, fencing_token.since)));
             self.promises.peers.entry(member).or_default();
-            if tenure.since < since {
-                self.tenure.unreported.insert(member);
+            if fencing_token.since < since {
+                self.fencing_token.unreported.insert(member);
             } else {
                 let held = self.held(|space| space.is(Space::BARS), false);
                 self.report(member, Space::BARS, held, Vec::new());
@@ -222,8 +226,11 @@ impl<S: Server> Manager<S> {
         }
         self.granting.realms.retain(|realm, _| !has_moved(*realm));
         for (realm, home) in moved.iter().filter(|(_, home)| home.member == self.me) {
-            let tenures = new.tenures.iter().filter(|(_, t)| t.since <= home.epoch);
-            let unreported = tenures.map(|(member, _)| *member).collect();
+            let fencing_tokens = new
+                .fencing_tokens
+                .iter()
+                .filter(|(_, t)| t.since <= home.epoch);
+            let unreported = fencing_tokens.map(|(member, _)| *member).collect();
             let gid = self.last_gid;
             self.granting
                 .realms
@@ -259,26 +266,27 @@ impl<S: Server> Manager<S> {
         self.ask_again(has_moved);
     }
 
-    /// Gives sessions the tenure, once this member knows all bars.
+    /// Gives sessions the fencing token, once this member knows all bars.
     pub(super) fn open_if_reported(&mut self) {
-        let (board, tenure) = (self.server.board(), self.since());
-        if self.tenure.unreported.is_empty() && self.tenure.opened != tenure {
-            self.tenure.opened = tenure;
-            board.tenure.store(
-                if board.has_resigned(tenure) {
+        let (board, fencing_token) = (self.server.board(), self.since());
+        if self.fencing_token.unreported.is_empty() && self.fencing_token.opened != fencing_token {
+            self.fencing_token.opened = fencing_token;
+            board.fencing_token.store(
+                if board.has_resigned(fencing_token) {
                     0
                 } else {
-                    tenure
+                    fencing_token
                 },
                 SeqCst,
             );
         }
     }
 
-    /// Asks for a read barrier, which tells that the tenure has lasted until now.
+    /// Asks for a read barrier, which tells that the fencing token has lasted until now.
     pub(super) fn ask_for_confirmation(&mut self) {
-        if self.tenure.asked.is_none() && self.since() != 0 && !self.tenure.is_leaving {
-            self.tenure.asked = Some(self.server.now());
+        if self.fencing_token.asked.is_none() && self.since() != 0 && !self.fencing_token.is_leaving
+        {
+            self.fencing_token.asked = Some(self.server.now());
             self.out.push(Output::Confirm);
         }
     }
@@ -286,9 +294,9 @@ impl<S: Server> Manager<S> {
     /// Handles the answer to [`Output::Confirm`]. If the barrier `is_reached`, all is delivered
     /// that was ordered before it was asked for.
     pub fn confirmed(&mut self, is_reached: bool) {
-        let asked = self.tenure.asked.take();
+        let asked = self.fencing_token.asked.take();
         if let Some(asked) =
-            asked.filter(|_| is_reached && self.since() != 0 && !self.tenure.is_leaving)
+            asked.filter(|_| is_reached && self.since() != 0 && !self.fencing_token.is_leaving)
         {
             let micros = (asked.as_micros() as u64).max(1);
             let is_short = self.directory.short_leased() == Some(self.me);
@@ -302,22 +310,25 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Gives up the tenure, because the member stops. Returns true if no more can be done for that.
-    /// Otherwise it must be called again.
+    /// Gives up the fencing token, because the member stops. Returns true if no more can be done
+    /// for that. Otherwise it must be called again.
     pub fn leave(&mut self) -> bool {
-        let tenure = self.since();
+        let fencing_token = self.since();
         self.withdraw_stocks();
-        self.tenure.is_leaving = true;
-        if tenure == 0 || !self.around.is_open {
+        self.fencing_token.is_leaving = true;
+        if fencing_token == 0 || !self.around.is_open {
             return true;
         }
         self.server.board().confirmed.store(0, SeqCst);
-        if self.server.board().has_resigned(tenure) {
+        if self.server.board().has_resigned(fencing_token) {
             // Its sessions release nothing any more.
             let member = self.me;
-            self.order(Order::Expel { member, tenure });
+            self.order(Order::Expel {
+                member,
+                fencing_token,
+            });
         } else if self.held(Space::is_advisory, false).is_empty() {
-            self.order(Order::Leave { tenure });
+            self.order(Order::Leave { fencing_token });
         }
         false
     }
@@ -329,11 +340,11 @@ impl<S: Server> Manager<S> {
             board.was_on.store(self.directory.is_on, SeqCst);
             board.is_on.store(false, SeqCst);
         }
-        if has_left && self.since() != 0 && self.directory.tenures.len() == 1 {
+        if has_left && self.since() != 0 && self.directory.fencing_tokens.len() == 1 {
             board.waived.store(self.since(), SeqCst);
         }
         board.has_lease.store(false, SeqCst);
-        self.directory.tenures.clear();
-        self.lose_tenure();
+        self.directory.fencing_tokens.clear();
+        self.lose_fencing_token();
     }
 }
