@@ -95,7 +95,7 @@ pub fn main(number: u32) -> Result<()> {
             Some(ToHelper::Apply(request)) => helper.apply_next(request)?,
             // The transaction is applied at its turn, where crashes count against its GID.
             Some(ToHelper::StreamBegin { first, .. })
-                if helper.dropped.is_some() || helper.crashes.bar_stream(first) =>
+                if helper.dropped.is_some() || helper.crashes.quarantine_stream(first) =>
             {
                 send(ToCoordinator::StreamEnded { first })?;
             }
@@ -182,7 +182,7 @@ impl Helper {
         if is_committed(&request) {
             return applied(request.gid);
         }
-        if self.crashes.bar(request.gid) {
+        if self.crashes.quarantine(request.gid) {
             let message = format!("helpers have crashed {CRASHES_MAX} times on it");
             return failed(&request, "XX000", &message);
         }

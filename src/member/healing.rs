@@ -23,7 +23,8 @@ use transfers::{End, Transfers};
 
 /// Whether helpers have crashed too often on this GID.
 pub(super) fn has_crashed_on(gid: Gid) -> bool {
-    Crashes::read(Path::new(shmem::DATA_DIR), Gid::ZERO).is_ok_and(|crashes| crashes.bar(gid))
+    Crashes::read(Path::new(shmem::DATA_DIR), Gid::ZERO)
+        .is_ok_and(|crashes| crashes.quarantine(gid))
 }
 
 /// The setting that forbids this server to take a copy by itself, if there is one.

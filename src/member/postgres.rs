@@ -99,12 +99,12 @@ impl Server for Postgres {
         Transaction { slot, id }
     }
 
-    fn weak_holders(&self, bar: Lock) -> Vec<Transaction> {
+    fn weak_holders(&self, remote_lock: Lock) -> Vec<Transaction> {
         let database = shmem::group().database.load(Ordering::SeqCst);
-        let Some(tag) = group_locks::tag_of(bar.key, database) else {
+        let Some(tag) = group_locks::tag_of(remote_lock.key, database) else {
             return Vec::new();
         };
-        let found = victim::blockers(&tag, bar.mode.lock_number()).map(|b| b.running);
+        let found = victim::blockers(&tag, remote_lock.mode.lock_number()).map(|b| b.running);
         let all = or_nothing(found).into_iter().map(|local| Transaction {
             slot: local.process.cast_unsigned(),
             id: local.id,

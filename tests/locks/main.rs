@@ -232,22 +232,23 @@ fn a_new_home_grants_nothing_before_the_last_slice_of_a_report() {
 }
 
 #[test]
-fn advisory_locks_and_bars_end_in_any_order() {
+fn advisory_locks_and_remote_locks_end_in_any_order() {
     Group::run("advisory locks and bars", |group| {
         let advisory = |id| Lock::new(Space::ADVISORY, id, Mode::Exclusive);
-        let bars = (1..rows() / 4).map(|id| Lock::new(Space::BARS, id, Mode::AccessExclusive));
+        let remote_locks =
+            (1..rows() / 4).map(|id| Lock::new(Space::REMOTE_LOCKS, id, Mode::AccessExclusive));
         group.acquire_many(advisory);
-        for lock in bars.clone() {
+        for lock in remote_locks.clone() {
             assert!(group.ask(
                 LARGE,
-                Question::Bar {
+                Question::RemoteLock {
                     lock,
                     patience: Patience::Wait {}
                 }
             ));
         }
         let ids = (1..=rows()).step_by(2).chain((2..=rows()).step_by(2));
-        group.release(LARGE, ids.map(advisory).chain(bars));
+        group.release(LARGE, ids.map(advisory).chain(remote_locks));
         group.settle_in_slices();
         group.assert_idle();
     });

@@ -162,8 +162,8 @@ impl Server for Machine {
         slot
     }
 
-    fn weak_holders(&self, bar: Lock) -> Vec<Transaction> {
-        let lock = Lock::new(Space::OBJECTS, bar.key.id, bar.mode);
+    fn weak_holders(&self, remote_lock: Lock) -> Vec<Transaction> {
+        let lock = Lock::new(Space::OBJECTS, remote_lock.key.id, remote_lock.mode);
         let rivals = self.rivals(SLOTS, lock).into_iter();
         rivals.map(|slot| self.transaction(slot as u32)).collect()
     }

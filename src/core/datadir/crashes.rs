@@ -107,7 +107,7 @@ impl Crashes {
 
     /// Whether helpers have crashed too often on this GID.
     #[must_use]
-    pub fn bar(&self, gid: Gid) -> bool {
+    pub fn quarantine(&self, gid: Gid) -> bool {
         let on_it = self
             .0
             .iter()
@@ -117,7 +117,7 @@ impl Crashes {
 
     /// Whether a helper has crashed while it streamed this transaction.
     #[must_use]
-    pub fn bar_stream(&self, first: u64) -> bool {
+    pub fn quarantine_stream(&self, first: u64) -> bool {
         self.0.iter().any(|m| m.stream == first)
     }
 
@@ -148,13 +148,13 @@ mod tests {
             Crashes::read(&dir, Gid(4)).unwrap()
         };
         let streamed = crash(0, 0, 77);
-        assert!(streamed.bar_stream(77) && !streamed.bar_stream(78));
+        assert!(streamed.quarantine_stream(77) && !streamed.quarantine_stream(78));
         assert_eq!(crash(5, 9, 0).last_suspect(), Gid(9));
-        assert!(!crash(7, 7, 0).bar(Gid(7)));
+        assert!(!crash(7, 7, 0).quarantine(Gid(7)));
         let third = crash(7, 7, 0);
-        assert!(third.bar(Gid(7)) && !third.bar(Gid(6)));
+        assert!(third.quarantine(Gid(7)) && !third.quarantine(Gid(6)));
         forget(&dir).unwrap();
-        assert!(!crash(7, 7, 0).bar(Gid(7)));
+        assert!(!crash(7, 7, 0).quarantine(Gid(7)));
         fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::time::Duration;
 
-const BAR_BUCKETS: usize = 1024;
+const REMOTE_LOCK_BUCKETS: usize = 1024;
 
 /// The state of locks and leases on this member. Its manager writes it, unless a field says
 /// otherwise.
@@ -39,12 +39,12 @@ pub struct Board {
     advisory_until: AtomicU64,
     pub(super) must_see: AtomicU64,
     pub(super) acknowledged: AtomicU64,
-    bars: [BarBucket; BAR_BUCKETS],
+    remote_locks: [RemoteLockBucket; REMOTE_LOCK_BUCKETS],
 }
 
 #[repr(C)]
 #[derive(Debug, Default)]
-struct BarBucket {
+struct RemoteLockBucket {
     /// Strong locks that are held or awaited, and those of them that conflict with a weak mode.
     all: AtomicU32,
     against_weak: AtomicU32,
@@ -52,7 +52,7 @@ struct BarBucket {
     last: AtomicU64,
 }
 
-impl BarBucket {
+impl RemoteLockBucket {
     fn count(&self, is_weak: bool) -> &AtomicU32 {
         if is_weak {
             &self.against_weak
@@ -80,7 +80,7 @@ impl Default for Board {
             advisory_until: AtomicU64::default(),
             must_see: AtomicU64::default(),
             acknowledged: AtomicU64::default(),
-            bars: std::array::from_fn(|_| BarBucket::default()),
+            remote_locks: std::array::from_fn(|_| RemoteLockBucket::default()),
         }
     }
 }
@@ -218,40 +218,49 @@ impl Board {
     #[must_use]
     pub fn admit(&self, seat: &Seat, lock: Lock) -> Option<Gid> {
         let id = lock.key.id;
-        // Either this sees a new bar, or the manager sees the announcement.
+        // Either this sees a new remote strong lock, or the manager sees the announcement.
         seat.announce(lock);
-        if self.bar_bucket(id).count(lock.mode.is_weak()).load(SeqCst) != 0 {
+        if self
+            .remote_lock_bucket(id)
+            .count(lock.mode.is_weak())
+            .load(SeqCst)
+            != 0
+        {
             seat.withdraw();
             return None;
         }
-        Some(self.last_bar(id))
+        Some(self.last_remote_lock(id))
     }
 
-    fn bar_bucket(&self, id: u64) -> &BarBucket {
-        let space = Space::BARS;
-        &self.bars[Key { space, id }.bucket(BAR_BUCKETS)]
+    fn remote_lock_bucket(&self, id: u64) -> &RemoteLockBucket {
+        let space = Space::REMOTE_LOCKS;
+        &self.remote_locks[Key { space, id }.bucket(REMOTE_LOCK_BUCKETS)]
     }
 
-    pub(super) fn last_bar(&self, id: u64) -> Gid {
-        Gid(self.bar_bucket(id).last.load(SeqCst))
+    pub(super) fn last_remote_lock(&self, id: u64) -> Gid {
+        Gid(self.remote_lock_bucket(id).last.load(SeqCst))
     }
 
-    pub(super) fn raise_bar(&self, Lock { key, mode }: Lock) {
-        let bucket = self.bar_bucket(key.id);
+    pub(super) fn raise_remote_lock(&self, Lock { key, mode }: Lock) {
+        let bucket = self.remote_lock_bucket(key.id);
         bucket.all.fetch_add(1, SeqCst);
-        bucket.against_weak.fetch_add(mode.bars().into(), SeqCst);
+        bucket
+            .against_weak
+            .fetch_add(mode.is_against_weak().into(), SeqCst);
     }
 
-    pub(super) fn lower_bar(&self, Lock { key, mode }: Lock, gid: Gid) {
-        let bucket = self.bar_bucket(key.id);
+    pub(super) fn lower_remote_lock(&self, Lock { key, mode }: Lock, gid: Gid) {
+        let bucket = self.remote_lock_bucket(key.id);
         bucket.last.fetch_max(gid.0, SeqCst);
         bucket.all.fetch_sub(1, SeqCst);
-        bucket.against_weak.fetch_sub(mode.bars().into(), SeqCst);
+        bucket
+            .against_weak
+            .fetch_sub(mode.is_against_weak().into(), SeqCst);
     }
 
-    /// Forgets all bars. Those that ended unseen did so by `gid`.
-    pub(super) fn reset_bars(&self, gid: Gid) {
-        for bucket in &self.bars {
+    /// Forgets all remote strong locks. Those that ended unseen did so by `gid`.
+    pub(super) fn reset_remote_locks(&self, gid: Gid) {
+        for bucket in &self.remote_locks {
             bucket.last.store(gid.0, SeqCst);
             bucket.all.store(0, SeqCst);
             bucket.against_weak.store(0, SeqCst);
@@ -296,7 +305,7 @@ impl Seat {
         let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|_| word != 0)?;
         let id = word & ((1 << Seat::MODE_SHIFT) - 1);
         Some(Lock::new(
-            Space::BARS.of(self.database.load(Relaxed)),
+            Space::REMOTE_LOCKS.of(self.database.load(Relaxed)),
             id,
             mode,
         ))

@@ -21,8 +21,8 @@ pub(super) enum Remedy {
 fn movable(edge: &Edge, findings: &Findings) -> Option<u64> {
     let wait = findings.wait(edge.blocker).filter(|_| !edge.is_local())?;
     // A strong lock is not had before all members keep out the weak ones.
-    let is_incomplete =
-        wait.lock.key.space.is(Space::BARS) && wait.lock.as_object() == edge.held.as_object();
+    let is_incomplete = wait.lock.key.space.is(Space::REMOTE_LOCKS)
+        && wait.lock.as_object() == edge.held.as_object();
     ((edge.is_queued || is_incomplete) && !wait.weak.conflicts(edge.wanted.mode))
         .then_some(wait.number)
 }

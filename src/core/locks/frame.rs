@@ -45,7 +45,7 @@ pub enum Message {
         request: Acquire,
     },
     /// Asks a member to keep out weak locks. The session itself has the `weak` one.
-    Bar {
+    RemoteLock {
         ticket: Ticket,
         lock: Lock,
         weak: Mode,
@@ -108,7 +108,7 @@ pub enum Message {
 
 variants!(Message {
     1 => Acquire { ticket, round, request },
-    2 => Bar { ticket, lock, weak, patience },
+    2 => RemoteLock { ticket, lock, weak, patience },
     3 => Next { ticket, space, after },
     4 => Release { ticket, locks, gid },
     5 => Answer { ticket, answer },

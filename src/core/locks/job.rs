@@ -90,11 +90,11 @@ fields!(Job {
 });
 
 impl Job {
-    /// The job lasts no longer than its session has a bar on this key.
+    /// The job lasts no longer than its session has a remote strong lock on this key.
     #[must_use]
     pub const fn key(&self) -> Key {
         Key {
-            space: Space::BARS.of(self.database),
+            space: Space::REMOTE_LOCKS.of(self.database),
             id: object(RELATIONS, self.work.table()),
         }
     }

@@ -20,7 +20,7 @@ impl Space {
     /// Strong locks of relations and other objects.
     pub const OBJECTS: Space = Space(3, 0);
     /// The same locks, as they keep out the weak ones. Each member is the home of its weak locks.
-    pub const BARS: Space = Space(4, 0);
+    pub const REMOTE_LOCKS: Space = Space(4, 0);
 
     /// The same space in the database with this number.
     #[must_use]
@@ -37,7 +37,7 @@ impl Space {
     /// Whether this is the space of a relation.
     #[must_use]
     pub const fn is_relation(self) -> bool {
-        self.0 > Space::BARS.0
+        self.0 > Space::REMOTE_LOCKS.0
     }
 
     /// Whether it has advisory locks.
@@ -63,10 +63,10 @@ impl Key {
         Key { space, id: 0 }
     }
 
-    /// Whether the bar of this object is also raised on its owner's member. Other strong locks meet
-    /// the weak ones of that member in its lock manager.
+    /// Whether the remote strong lock of this object is also raised on its owner's member. Other
+    /// strong locks meet the weak ones of that member in its lock manager.
     #[must_use]
-    pub const fn bars_own_member(self) -> bool {
+    pub const fn keeps_out_own_member(self) -> bool {
         self.id == COMMIT_GATE || self.is_database()
     }
 
@@ -85,7 +85,8 @@ impl Key {
     }
 }
 
-/// The id of an object in [`Space::OBJECTS`] and [`Space::BARS`]. OIDs of catalogs have 16 bits.
+/// The id of an object in [`Space::OBJECTS`] and [`Space::REMOTE_LOCKS`]. OIDs of catalogs have 16
+/// bits.
 #[must_use]
 pub const fn object(catalog: u32, oid: u32) -> u64 {
     (catalog as u64) << 32 | oid as u64
@@ -264,7 +265,7 @@ impl Mode {
 
     /// Whether it conflicts with a weak mode.
     #[must_use]
-    pub const fn bars(self) -> bool {
+    pub const fn is_against_weak(self) -> bool {
         self.conflicts(Mode::RowExclusive)
     }
 
@@ -311,21 +312,25 @@ impl Lock {
         }
     }
 
-    /// For a bar, the strong lock that it belongs to. Otherwise the lock itself.
+    /// For a remote strong lock, the strong lock that it belongs to. Otherwise the lock itself.
     #[must_use]
     pub fn as_object(self) -> Lock {
         match self.key.space {
-            space if space.is(Space::BARS) => {
+            space if space.is(Space::REMOTE_LOCKS) => {
                 Lock::new(Space::OBJECTS.of(space.1), self.key.id, self.mode)
             }
             _ => self,
         }
     }
 
-    /// The bar of a lock on an object.
+    /// The remote strong lock of a lock on an object.
     #[must_use]
-    pub const fn as_bar(self) -> Lock {
-        Lock::new(Space::BARS.of(self.key.space.1), self.key.id, self.mode)
+    pub const fn as_remote_lock(self) -> Lock {
+        Lock::new(
+            Space::REMOTE_LOCKS.of(self.key.space.1),
+            self.key.id,
+            self.mode,
+        )
     }
 }
 

@@ -13,12 +13,12 @@ mod ticks;
 mod unused;
 
 use super::ahead::{Grant, Values};
-use super::bars::Bars;
 use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
 use super::home::{Answers, Home};
 use super::key::Owner;
 use super::link::{Link, Slice};
+use super::remote_locks::RemoteLocks;
 use super::request::Answer;
 use super::server::Server;
 use super::survey::Findings;
@@ -99,7 +99,7 @@ pub struct Manager<S> {
     own: VecDeque<(u64, Message)>,
     pending: BTreeMap<u32, questions::Pending>,
     home: Home,
-    bars: Bars,
+    remote_locks: RemoteLocks,
     granting: granting::State,
     early: early::State,
     /// Values of sequences on their way back to a stock. They outlast fencing tokens.
@@ -128,7 +128,7 @@ impl<S: Server> Manager<S> {
             own: VecDeque::new(),
             pending: BTreeMap::new(),
             home: Home::new(me),
-            bars: Bars::new(me),
+            remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
             early: early::State::default(),
             unused: Vec::new(),
@@ -169,7 +169,7 @@ impl<S: Server> Manager<S> {
             && self.pending.is_empty()
             && self.early.is_idle()
             && self.home.is_empty()
-            && self.bars.is_empty()
+            && self.remote_locks.is_empty()
     }
 
     /// Whether [`Manager::drain`] has work as soon as the server shows another GID.

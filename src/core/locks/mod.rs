@@ -1,7 +1,6 @@
 //! Locks, sequences and read leases that span the group. See `README.md`.
 
 pub mod ahead;
-mod bars;
 pub mod board;
 mod deadlock;
 pub mod desks;
@@ -13,6 +12,7 @@ pub mod job;
 pub mod key;
 mod link;
 pub mod manager;
+mod remote_locks;
 pub mod request;
 pub mod server;
 pub mod stock;

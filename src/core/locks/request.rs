@@ -73,7 +73,8 @@ pub enum Patience {
     Try {},
     /// Likewise, but locks of the own member don't count. The session has the local lock already.
     Claim {},
-    /// For a bar: the session waits for those who have a weak lock now, and keeps nobody out.
+    /// For a remote strong lock: the session waits for those who have a weak lock now, and keeps
+    /// nobody out.
     Drain {},
 }
 
@@ -107,15 +108,15 @@ pub enum Question {
         fetches: bool,
     },
     /// Keeps weak locks out on the other members, and waits for those that are held.
-    Bar {
-        /// The strong lock, in [`Space::BARS`].
+    RemoteLock {
+        /// The strong lock, in [`Space::REMOTE_LOCKS`].
         lock: Lock,
         /// What happens while weak locks are held.
         patience: Patience,
     },
-    /// Waits until no bar keeps out a weak lock.
+    /// Waits until no remote strong lock keeps out a weak lock.
     Pass {
-        /// That lock, in [`Space::BARS`].
+        /// That lock, in [`Space::REMOTE_LOCKS`].
         lock: Lock,
         /// What happens while one does.
         patience: Patience,
@@ -183,7 +184,7 @@ pub enum Question {
 
 variants!(Question {
     1 => Acquire { request, fetches },
-    2 => Bar { lock, patience },
+    2 => RemoteLock { lock, patience },
     3 => Pass { lock, patience },
     4 => Next { space, after, fetches },
     5 => Flush {},

@@ -45,8 +45,9 @@ pub trait Server {
     fn seat(&self, slot: u32) -> &Seat;
     /// The current transaction in a slot.
     fn transaction(&self, slot: u32) -> Transaction;
-    /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a bar.
-    fn weak_holders(&self, bar: Lock) -> Vec<Transaction>;
+    /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a remote
+    /// strong lock.
+    fn weak_holders(&self, remote_lock: Lock) -> Vec<Transaction>;
     /// The weak locks that sessions have on users' relations in replicated databases, by slot.
     fn weak_locks(&self) -> Vec<(u32, Lock)>;
     /// Tells that a weak holder has been in the way for so long. Autovacuum may give way then.

@@ -182,8 +182,8 @@ impl Findings {
         Some(self.pids[at].1)
     }
 
-    /// Whether a session still waits for a lock that its home has granted: for bars, or for a
-    /// session of its own member.
+    /// Whether a session still waits for a lock that its home has granted: for remote strong locks,
+    /// or for a session of its own member.
     #[must_use]
     pub fn is_awaited(&self, owner: Owner, lock: Lock) -> bool {
         let is_rival = |blocker| {

@@ -175,7 +175,7 @@ impl Table<'_> {
         let homes = &self.head.homes[..self.head.home_count];
         match homes.binary_search_by_key(&space, |home| home.0) {
             Ok(at) => homes[at].1,
-            Err(_) if space.is(Space::BARS) => 0,
+            Err(_) if space.is(Space::REMOTE_LOCKS) => 0,
             Err(_) => self.head.default,
         }
     }

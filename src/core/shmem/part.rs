@@ -8,9 +8,11 @@ use super::sync::Ordering;
 pub enum Part {
     /// A client's session, or the background worker of an extension.
     Session,
-    /// A parallel worker of a session. Its weak locks pass the bars, like its leader's.
+    /// A parallel worker of a session. Its weak locks pass the remote strong locks, like its
+    /// leader's.
     Parallel,
-    /// All its locks count as weak ones. Bars cancel it as a waiting lock does on one server.
+    /// All its locks count as weak ones. Remote strong locks cancel it as a waiting lock does on
+    /// one server.
     Autovacuum,
     /// It works under the lock of another member's session.
     Deputy,

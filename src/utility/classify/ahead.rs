@@ -133,7 +133,7 @@ impl Guess {
         let lock = Lock::new(space, object(target.class, target.oid), mode);
         self.0.push(lock);
         self.0
-            .extend(objects::has_bars(lock).then(|| lock.as_bar()));
+            .extend(objects::has_remote_locks(lock).then(|| lock.as_remote_lock()));
     }
 
     /// Adds the row of an object in its catalog.

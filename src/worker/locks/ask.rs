@@ -151,7 +151,7 @@ impl Trip {
     fn of(question: Question) -> Option<Trip> {
         match question {
             Question::Acquire { request, .. } => Trip::for_lock(request.locks.space()),
-            Question::Bar { lock, .. } => Trip::for_lock(lock.key.space),
+            Question::RemoteLock { lock, .. } => Trip::for_lock(lock.key.space),
             Question::Next { space, .. } | Question::Peek { space, .. } => {
                 Trip::to(space, Purpose::Values)
             }
@@ -281,7 +281,9 @@ pub(super) fn ask(
     slot().seat.set_waiting(false);
     let is_over = match outcome {
         Ok(Outcome::Granted(_)) => true,
-        Ok(Outcome::Busy) => !matches!(question, Question::Bar { .. } | Question::Collect {}),
+        Ok(Outcome::Busy) => {
+            !matches!(question, Question::RemoteLock { .. } | Question::Collect {})
+        }
         _ => false,
     };
     if !is_over {

@@ -100,13 +100,15 @@ fn gate(mode: Mode) -> Lock {
 /// time. So a changeset that has some goes alone.
 fn pass_gate(is_alone: bool) -> Result<()> {
     if is_alone {
-        // Bars don't keep out each other.
+        // Remote strong locks don't keep out each other.
         group_locks::lock_commits(0)?;
         objects::strong(gate(Mode::AccessExclusive), Patience::Wait {}).map(drop)
     } else {
-        objects::weak(gate(Mode::RowExclusive).as_bar(), Patience::Wait {}, || {
-            false
-        })
+        objects::weak(
+            gate(Mode::RowExclusive).as_remote_lock(),
+            Patience::Wait {},
+            || false,
+        )
         .map(drop)
     }
 }

@@ -80,7 +80,8 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         }
         Ok(is_held(tag, mode) || acquire_advisory(lock, patience)?)
     } else if lock.mode.is_weak() {
-        Ok(passes_prepared(lock, waits)? && weak(lock.as_bar(), patience, || is_held(tag, mode))?)
+        Ok(passes_prepared(lock, waits)?
+            && weak(lock.as_remote_lock(), patience, || is_held(tag, mode))?)
     } else if is_held(tag, mode) || !concerns_others(tag, lock, patience)? {
         Ok(true)
     } else if is_maintenance() || scope::current() == Scope::Local {
@@ -140,7 +141,8 @@ fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
     match shmem::board().mode().waits_at_origin() {
         _ if !can_ask() => Ok(true),
         true => strong(lock, patience),
-        // It raises no bars. So under its first lock, it could block the helper that it waits for.
+        // It raises no remote strong locks. So under its first lock, it could block the helper that
+        // it waits for.
         false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
         false => acquire(lock, patience, false),
     }
@@ -151,11 +153,11 @@ fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patienc
     if !shmem::board().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
-    let pass = || weak(lock.as_bar(), patience, || is_in_lock_manager(lock));
+    let pass = || weak(lock.as_remote_lock(), patience, || is_in_lock_manager(lock));
     match part {
         Part::Parallel if lock.mode.is_weak() => pass(),
-        Part::Autovacuum if !lock.mode.bars() && !is_database(lock) => pass(),
-        Part::Builder if lock.mode.bars() && concerns_others(tag, lock, patience)? => {
+        Part::Autovacuum if !lock.mode.is_against_weak() && !is_database(lock) => pass(),
+        Part::Builder if lock.mode.is_against_weak() && concerns_others(tag, lock, patience)? => {
             strong(lock, patience)
         }
         _ => Ok(true),
@@ -179,8 +181,8 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result
     Ok(matches!(persistence, b'p' | b'u') && !is_brief)
 }
 
-/// Passes the bars for a weak lock, unless the session `has_it`. Reads go on without the group if
-/// they must.
+/// Passes the remote strong locks for a weak lock, unless the session `has_it`. Reads go on without
+/// the group if they must.
 pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
@@ -219,12 +221,13 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
     }
 }
 
-/// Gets a lock from its home. If it conflicts with weak ones, raises its bars on the other members.
+/// Gets a lock from its home. If it conflicts with weak ones, raises its remote strong locks on the
+/// other members.
 pub(super) fn strong(lock: Lock, patience: Patience) -> Result<bool> {
-    acquire(lock, patience, has_bars(lock))
+    acquire(lock, patience, has_remote_locks(lock))
 }
 
-fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
+fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
     while let Some(fencing_token) = begin()? {
         // A subtransaction may have failed between the two locks.
         let is_new = with(|s| !s.objects.contains(&lock));
@@ -236,7 +239,7 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
             s.objects.insert(lock);
             s.newest = Some(lock);
         });
-        let outcome = ask_for(lock, patience, bars, fencing_token);
+        let outcome = ask_for(lock, patience, remote_locks, fencing_token);
         if let Ok(Outcome::Granted(gid)) = outcome {
             early::done(Asker::Request);
             ask::await_grant(gid)?;
@@ -259,16 +262,21 @@ fn acquire(lock: Lock, patience: Patience, bars: bool) -> Result<bool> {
 
 /// Whether a lock keeps out weak ones, or autovacuum.
 #[must_use]
-pub fn has_bars(lock: Lock) -> bool {
+pub fn has_remote_locks(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
     lock.key.space.is(Space::OBJECTS)
-        && (lock.mode.bars() || is_relation && shmem::board().mode().waits_at_origin())
+        && (lock.mode.is_against_weak() || is_relation && shmem::board().mode().waits_at_origin())
 }
 
-fn ask_for(lock: Lock, patience: Patience, bars: bool, fencing_token: u64) -> Result<Outcome> {
+fn ask_for(
+    lock: Lock,
+    patience: Patience,
+    remote_locks: bool,
+    fencing_token: u64,
+) -> Result<Outcome> {
     // One request for both, if nobody is in the way.
-    if bars && patience == (Patience::Wait {}) && !lock.key.bars_own_member() {
-        early::ask_for_locks(Asker::Request, &[lock, lock.as_bar()])?;
+    if remote_locks && patience == (Patience::Wait {}) && !lock.key.keeps_out_own_member() {
+        early::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
     }
     let first = match early::adopt(lock, fencing_token) {
         true => Outcome::Granted(Gid::ZERO),
@@ -284,23 +292,23 @@ fn ask_for(lock: Lock, patience: Patience, bars: bool, fencing_token: u64) -> Re
             )?
         }
     };
-    let (Outcome::Granted(gid), true) = (first, bars) else {
+    let (Outcome::Granted(gid), true) = (first, remote_locks) else {
         return Ok(first);
     };
-    if early::adopt(lock.as_bar(), fencing_token) {
+    if early::adopt(lock.as_remote_lock(), fencing_token) {
         return Ok(first);
     }
-    Ok(match ask_for_bars(lock, patience, fencing_token)? {
+    Ok(match ask_for_remote_locks(lock, patience, fencing_token)? {
         Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
         outcome => outcome,
     })
 }
 
-fn ask_for_bars(lock: Lock, patience: Patience, fencing_token: u64) -> Result<Outcome> {
-    let lock = lock.as_bar();
+fn ask_for_remote_locks(lock: Lock, patience: Patience, fencing_token: u64) -> Result<Outcome> {
+    let lock = lock.as_remote_lock();
     let ask = |patience, timeout| {
         ask::ask(
-            Question::Bar { lock, patience },
+            Question::RemoteLock { lock, patience },
             lock,
             fencing_token,
             timeout,
@@ -309,17 +317,19 @@ fn ask_for_bars(lock: Lock, patience: Patience, fencing_token: u64) -> Result<Ou
     ask::patiently(patience, ask)
 }
 
-/// Releases a lock, with its bars.
+/// Releases a lock, with its remote strong locks.
 pub(super) fn release(lock: Lock) {
     with(|s| {
         if s.objects.remove(&lock) {
             s.release(|table, me, gid| {
-                let bars = lock
+                let remote_locks = lock
                     .key
                     .space
                     .is(Space::OBJECTS)
-                    .then(|| table.release(me, lock.as_bar(), gid));
-                table.release(me, lock, gid).max(bars.unwrap_or_default())
+                    .then(|| table.release(me, lock.as_remote_lock(), gid));
+                table
+                    .release(me, lock, gid)
+                    .max(remote_locks.unwrap_or_default())
             });
         }
     });
@@ -335,7 +345,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     let Some(lock) = lock_of(tag, mode) else {
         return;
     };
-    if slot().seat.announced() == Some(lock.as_bar()) {
+    if slot().seat.announced() == Some(lock.as_remote_lock()) {
         slot().seat.withdraw();
     }
     if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
@@ -401,7 +411,7 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
         return Ok(());
     };
     while let Some(fencing_token) = begin()? {
-        match ask_for_bars(lock, Patience::Drain {}, fencing_token)? {
+        match ask_for_remote_locks(lock, Patience::Drain {}, fencing_token)? {
             Outcome::Granted(gid) => return ask::await_grant(gid),
             Outcome::Closed => return Err(unavailable()),
             _ => ask::flush(),

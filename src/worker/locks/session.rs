@@ -79,7 +79,7 @@ pub enum Asker {
     Query(Query),
     /// A schema change.
     Schema,
-    /// A request for many locks, or for a lock with its bars.
+    /// A request for many locks, or for a lock with its remote strong locks.
     Request,
     /// The COMMIT of a transaction that has put off locks or checks.
     Commit,

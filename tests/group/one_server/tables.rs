@@ -109,7 +109,7 @@ fn a_session_that_ends_in_its_transaction_leaves_no_lock_behind() {
         }
     }
 
-    // It has raised its bar on one member, and waits on another.
+    // It has raised its remote strong lock on one member, and waits on another.
     let mut reader = session(&group, 1, "BEGIN; SELECT FROM t");
     let mut locker = group.client(2);
     let pid = number(&mut locker, "SELECT pg_backend_pid()");

@@ -300,7 +300,7 @@ impl Session {
                     c,
                     lock,
                     Question::Pass {
-                        lock: bar(lock),
+                        lock: remote_lock(lock),
                         patience,
                     },
                     Gid::ZERO,
@@ -360,14 +360,14 @@ impl Session {
     fn granted(&mut self, c: &mut Context<'_>, lock: Lock, patience: Patience, gid: Gid) {
         if lock.mode == Mode::Whole {
             self.state = State::Ready;
-        } else if lock.key.space == Space::OBJECTS && self.adopt(c, bar(lock)) {
+        } else if lock.key.space == Space::OBJECTS && self.adopt(c, remote_lock(lock)) {
             self.state = State::Granted(lock, gid.max(self.early_gid));
         } else if lock.key.space == Space::OBJECTS {
             self.ask_for(
                 c,
                 lock,
-                Question::Bar {
-                    lock: bar(lock),
+                Question::RemoteLock {
+                    lock: remote_lock(lock),
                     patience,
                 },
                 gid,
@@ -404,7 +404,7 @@ impl Session {
             table.set_asking(slot, 0);
             if !lock.key.space.is_relation() {
                 table.release(slot, lock, gid);
-                table.release(slot, bar(lock), gid);
+                table.release(slot, remote_lock(lock), gid);
             }
         });
         self.plan
@@ -581,7 +581,7 @@ impl Session {
             table.set_asking(slot, 0);
             for lock in objects
                 .iter()
-                .flat_map(|lock| [*lock, bar(*lock)])
+                .flat_map(|lock| [*lock, remote_lock(*lock)])
                 .filter(|_| may_release)
             {
                 released = released.max(table.release(slot, lock, gid));
@@ -657,14 +657,14 @@ impl Session {
     }
 }
 
-fn bar(lock: Lock) -> Lock {
+fn remote_lock(lock: Lock) -> Lock {
     // No key of another space is mistaken for that of a table.
     let id = if lock.key.space == Space::OBJECTS {
         lock.key.id
     } else {
         u64::MAX
     };
-    Lock::new(Space::BARS, id, lock.mode)
+    Lock::new(Space::REMOTE_LOCKS, id, lock.mode)
 }
 
 fn choose(rng: &mut Rng, is_bulk: bool) -> Lock {

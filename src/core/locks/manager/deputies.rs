@@ -1,7 +1,7 @@
 //! Jobs that this member does for sessions of other members.
 //!
-//! A job ends with the bar of its session. So a cancel, an error and a lost fencing token need no
-//! message of their own.
+//! A job ends with the remote strong lock of its session. So a cancel, an error and a lost fencing
+//! token need no message of their own.
 
 use super::{Manager, Output};
 use crate::codec::Codec;
@@ -115,12 +115,12 @@ impl<S: Server> Manager<S> {
             return;
         }
         for (owner, mut entry) in std::mem::take(&mut self.deputies.entries) {
-            let has_bar = self.bars.holds(owner, entry.job.key());
-            if has_bar {
+            let has_remote_lock = self.remote_locks.holds(owner, entry.job.key());
+            if has_remote_lock {
                 self.advance(&mut entry);
             }
             // Nobody waits for a sick member. It does the work later.
-            let lasts = has_bar
+            let lasts = has_remote_lock
                 && (matches!(entry.progress, Progress::Finished(_)) || !self.around.is_sick);
             let answer = match entry.progress {
                 Progress::Finished(Some(_)) => Some(Answer::Busy {}),

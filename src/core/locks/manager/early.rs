@@ -20,8 +20,8 @@ struct Open {
     awaited: BTreeSet<MemberId>,
     /// Version of the directory with which it was sent.
     version: u64,
-    /// Its bars, each with the number of members that have raised it.
-    bars: BTreeMap<Lock, usize>,
+    /// Its remote strong locks, each with the number of members that have raised it.
+    remote_locks: BTreeMap<Lock, usize>,
     grant: Grant,
 }
 
@@ -78,9 +78,9 @@ impl<S: Server> Manager<S> {
             number: 0,
             ..ticket
         });
-        let (mut parts, mut bars) = (BTreeMap::<MemberId, Ahead>::new(), BTreeMap::new());
+        let (mut parts, mut remote_locks) = (BTreeMap::<MemberId, Ahead>::new(), BTreeMap::new());
         for lock in request.locks {
-            if lock.key.space.is(Space::BARS) && bars.insert(lock, 0).is_some() {
+            if lock.key.space.is(Space::REMOTE_LOCKS) && remote_locks.insert(lock, 0).is_some() {
                 continue;
             }
             for home in self.homes(lock) {
@@ -95,7 +95,7 @@ impl<S: Server> Manager<S> {
             number: ticket.number,
             awaited: parts.keys().copied().collect(),
             version: self.directory.version,
-            bars,
+            remote_locks,
             grant: Grant::default(),
         };
         self.early.open.insert(ticket.slot, open);
@@ -124,8 +124,12 @@ impl<S: Server> Manager<S> {
         };
         // A new home knows nothing of them. Its predecessor has forgotten them.
         let is_current = |lock: &&Lock| version >= self.directory.home(lock.key.space).epoch;
-        let is_bar = |lock: &&Lock| lock.key.space.is(Space::BARS);
-        let locks = grant.locks.iter().filter(|l| !is_bar(l)).filter(is_current);
+        let is_remote_lock = |lock: &&Lock| lock.key.space.is(Space::REMOTE_LOCKS);
+        let locks = grant
+            .locks
+            .iter()
+            .filter(|l| !is_remote_lock(l))
+            .filter(is_current);
         let record = |table: &mut Table<'_>| {
             let unrecorded = locks.filter(|lock| !table.record_early(ticket.slot, **lock));
             unrecorded.copied().collect::<Vec<_>>()
@@ -138,8 +142,10 @@ impl<S: Server> Manager<S> {
             return;
         };
         open.awaited.remove(&from);
-        for bar in grant.locks.iter().filter(is_bar) {
-            open.bars.entry(*bar).and_modify(|count| *count += 1);
+        for remote_lock in grant.locks.iter().filter(is_remote_lock) {
+            open.remote_locks
+                .entry(*remote_lock)
+                .and_modify(|count| *count += 1);
         }
         open.grant.busy.extend(grant.busy);
         open.grant.changed.extend(grant.changed);
@@ -158,11 +164,11 @@ impl<S: Server> Manager<S> {
         let members = (open.version == self.directory.version).then_some(self.links.len());
         let partial = self.server.with_table(|table| {
             let is_asking = table.is_asking(slot, open.number);
-            let mut bars = open.bars;
-            bars.retain(|bar, count| {
-                !(is_asking && Some(*count) == members && table.record_early(slot, *bar))
+            let mut remote_locks = open.remote_locks;
+            remote_locks.retain(|remote_lock, count| {
+                !(is_asking && Some(*count) == members && table.record_early(slot, *remote_lock))
             });
-            bars.into_keys().collect()
+            remote_locks.into_keys().collect()
         });
         self.give_back(slot, partial);
         let number = open.number;
@@ -193,7 +199,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// Withdraws the open request of a session. Returns the members that were still to answer, and
-    /// the bars that others may have raised.
+    /// the remote strong locks that others may have raised.
     pub(super) fn withdraw_ahead(&mut self, slot: u32) -> (BTreeSet<MemberId>, Vec<Lock>) {
         let Some(open) = self.early.open.remove(&slot) else {
             return Default::default();
@@ -203,7 +209,7 @@ impl<S: Server> Manager<S> {
             let ticket = Ticket { slot, number };
             self.send(*member, Message::Withdraw { ticket });
         }
-        (open.awaited, open.bars.into_keys().collect())
+        (open.awaited, open.remote_locks.into_keys().collect())
     }
 
     /// Forgets a member whose fencing token has expired.
@@ -286,7 +292,7 @@ impl<S: Server> Manager<S> {
     fn can_answer(&mut self, asked: &Asked) -> bool {
         let Ahead { locks, draws, .. } = &asked.request;
         let is_awaited = |space: Space| {
-            !space.is(Space::BARS)
+            !space.is(Space::REMOTE_LOCKS)
                 && self.is_current(space, asked.version)
                 && !self.is_served(space)
         };
@@ -321,9 +327,13 @@ impl<S: Server> Manager<S> {
             grant.values.push(values);
         }
         locks.extend(&asked.request.locks);
-        for bar in locks.extract_if(.., |lock| lock.key.space.is(Space::BARS)) {
-            if owner.member != self.me && self.bars.hold_if_free(&self.server, owner, bar) {
-                grant.locks.push(bar);
+        for remote_lock in locks.extract_if(.., |lock| lock.key.space.is(Space::REMOTE_LOCKS)) {
+            if owner.member != self.me
+                && self
+                    .remote_locks
+                    .hold_if_free(&self.server, owner, remote_lock)
+            {
+                grant.locks.push(remote_lock);
                 grant.gid = self.last_gid;
             }
         }

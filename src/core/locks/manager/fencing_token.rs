@@ -4,12 +4,12 @@ use super::granting::Realm;
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{ADVISORY_LEASE, HOME_ADVISORY_LEASE, READ_LEASE, outlasting};
-use crate::locks::bars::Bars;
 use crate::locks::directory::{Directory, FencingToken, Order};
 use crate::locks::frame::{Held, Message};
 use crate::locks::home::Home;
 use crate::locks::key::Space;
 use crate::locks::link::Link;
+use crate::locks::remote_locks::RemoteLocks;
 use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,8 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// The members that have not yet told their bars. Sessions get the fencing token afterwards.
+    /// The members that have not yet told their remote strong locks. Sessions get the fencing token
+    /// afterwards.
     pub unreported: BTreeSet<MemberId>,
     /// The last fencing token that sessions have got.
     opened: u64,
@@ -125,7 +126,7 @@ impl<S: Server> Manager<S> {
         let board = self.server.board();
         board.fencing_token.store(0, SeqCst);
         board.confirmed.store(0, SeqCst);
-        board.reset_bars(Gid::ZERO);
+        board.reset_remote_locks(Gid::ZERO);
         let fencing_token = self.since();
         self.server.with_table(|table| table.clear(fencing_token));
         self.refuse_all();
@@ -135,7 +136,7 @@ impl<S: Server> Manager<S> {
         let withholds = self.server.now() < self.fencing_token.unknown_until;
         self.server
             .with_table(|table| table.withhold_advisory(withholds));
-        (self.home, self.bars) = (Home::new(self.me), Bars::new(self.me));
+        (self.home, self.remote_locks) = (Home::new(self.me), RemoteLocks::new(self.me));
         self.granting = Default::default();
         self.surveys.clear();
         self.dismiss_all();
@@ -162,7 +163,7 @@ impl<S: Server> Manager<S> {
                 table.raise_floor(gid);
                 self.home.forget_member(table, member, gid, withholds);
             });
-            self.bars.forget_member(&self.server, member, gid);
+            self.remote_locks.forget_member(&self.server, member, gid);
             self.fencing_token.unreported.remove(&member);
             self.granting.forget_member(member, gid);
             self.forget_asked(member);
@@ -179,13 +180,13 @@ impl<S: Server> Manager<S> {
             if fencing_token.since < since {
                 self.fencing_token.unreported.insert(member);
             } else {
-                let held = self.held(|space| space.is(Space::BARS), false);
-                self.report(member, Space::BARS, held, Vec::new());
-                self.ask_for_bars(member);
+                let held = self.held(|space| space.is(Space::REMOTE_LOCKS), false);
+                self.report(member, Space::REMOTE_LOCKS, held, Vec::new());
+                self.ask_for_remote_locks(member);
             }
         }
         if old.version == 0 {
-            self.server.board().reset_bars(gid);
+            self.server.board().reset_remote_locks(gid);
         }
     }
 
@@ -216,7 +217,8 @@ impl<S: Server> Manager<S> {
 
     fn follow_homes(&mut self, old: &Directory) {
         let new = self.directory.clone();
-        let has_moved = |space: Space| !space.is(Space::BARS) && old.home(space) != new.home(space);
+        let has_moved =
+            |space: Space| !space.is(Space::REMOTE_LOCKS) && old.home(space) != new.home(space);
         let moved: Vec<_> = new
             .realms()
             .filter(|(realm, _)| has_moved(*realm))
@@ -266,7 +268,7 @@ impl<S: Server> Manager<S> {
         self.ask_again(has_moved);
     }
 
-    /// Gives sessions the fencing token, once this member knows all bars.
+    /// Gives sessions the fencing token, once this member knows all remote strong locks.
     pub(super) fn open_if_reported(&mut self) {
         let (board, fencing_token) = (self.server.board(), self.since());
         if self.fencing_token.unreported.is_empty() && self.fencing_token.opened != fencing_token {

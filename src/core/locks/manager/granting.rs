@@ -1,4 +1,4 @@
-//! This member as a home: requests of all members for its locks, bars and sequences.
+//! This member as a home: requests of all members for its locks, remote strong locks and sequences.
 
 use super::Manager;
 use crate::ids::{Gid, MemberId};
@@ -107,7 +107,7 @@ impl<S: Server> Manager<S> {
                     .deferred
                     .push(Waiter::new(owner, number, round, request));
             }
-            Message::Bar {
+            Message::RemoteLock {
                 ticket,
                 lock,
                 weak,
@@ -120,10 +120,12 @@ impl<S: Server> Manager<S> {
                     lock,
                     weak,
                 };
-                if !lock.mode.is_weak() && (from != self.me || lock.key.bars_own_member()) {
-                    self.bars.raise(&self.server, wait, patience, &mut answers);
+                if !lock.mode.is_weak() && (from != self.me || lock.key.keeps_out_own_member()) {
+                    self.remote_locks
+                        .raise(&self.server, wait, patience, &mut answers);
                 } else if from == self.me {
-                    self.bars.pass(&self.server, wait, patience, &mut answers);
+                    self.remote_locks
+                        .pass(&self.server, wait, patience, &mut answers);
                 }
             }
             Message::Next {
@@ -182,10 +184,10 @@ impl<S: Server> Manager<S> {
                 }
             }
             Message::Report {
-                realm: Space::BARS,
+                realm: Space::REMOTE_LOCKS,
                 held,
                 ..
-            } => self.reported_bars(from, &held, is_last),
+            } => self.reported_remote_locks(from, &held, is_last),
             Message::Report {
                 realm,
                 gid,
@@ -204,10 +206,11 @@ impl<S: Server> Manager<S> {
         let granting = &mut self.granting;
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
-        self.bars.release(&self.server, owner, locks, gid);
+        self.remote_locks.release(&self.server, owner, locks, gid);
         self.deputies.released(owner);
-        let is_here =
-            |l: &&Lock| !l.key.space.is(Space::BARS) && self.is_current(l.key.space, version);
+        let is_here = |l: &&Lock| {
+            !l.key.space.is(Space::REMOTE_LOCKS) && self.is_current(l.key.space, version)
+        };
         let locks: Vec<Lock> = locks.iter().filter(is_here).copied().collect();
         self.server.with_table(|table| {
             self.home.withdraw(table, |waiter| waiter.owner == owner);
@@ -217,12 +220,13 @@ impl<S: Server> Manager<S> {
         });
     }
 
-    fn reported_bars(&mut self, member: MemberId, held: &[Held], is_last: bool) {
+    fn reported_remote_locks(&mut self, member: MemberId, held: &[Held], is_last: bool) {
         if !self.fencing_token.unreported.contains(&member) {
             return;
         }
         for &Held { slot, lock, .. } in held {
-            self.bars.hold(&self.server, Owner { member, slot }, lock);
+            self.remote_locks
+                .hold(&self.server, Owner { member, slot }, lock);
         }
         if is_last {
             self.fencing_token.unreported.remove(&member);
@@ -326,7 +330,8 @@ impl<S: Server> Manager<S> {
         if has_news {
             self.publish_realms();
         }
-        self.bars.serve(&self.server, self.last_gid, &mut answers);
+        self.remote_locks
+            .serve(&self.server, self.last_gid, &mut answers);
         self.serve_jobs(&mut answers);
         self.put_back_unused();
         let mut nexts = std::mem::take(&mut self.granting.nexts);

@@ -28,7 +28,9 @@ impl Pending {
     pub fn locks(&self) -> &[Lock] {
         match &self.question {
             Question::Acquire { request, .. } => &request.locks,
-            Question::Bar { lock, .. } | Question::Pass { lock, .. } => std::slice::from_ref(lock),
+            Question::RemoteLock { lock, .. } | Question::Pass { lock, .. } => {
+                std::slice::from_ref(lock)
+            }
             _ => &[],
         }
     }
@@ -37,7 +39,9 @@ impl Pending {
     fn kept(&self) -> &[Lock] {
         match self.question {
             Question::Acquire { request, .. } if request.keeps => self.locks(),
-            Question::Bar { patience, .. } if patience != (Patience::Drain {}) => self.locks(),
+            Question::RemoteLock { patience, .. } if patience != (Patience::Drain {}) => {
+                self.locks()
+            }
             _ => &[],
         }
     }
@@ -73,7 +77,7 @@ impl<S: Server> Manager<S> {
             Question::Flush {} => {
                 let awaited = self.flush(ticket);
                 self.home.recheck();
-                self.bars.recheck();
+                self.remote_locks.recheck();
                 self.deputies.is_due = true;
                 self.open(ticket, question, awaited);
             }
@@ -127,12 +131,12 @@ impl<S: Server> Manager<S> {
 
     /// The members that must know of a lock.
     pub(super) fn homes(&self, lock: Lock) -> SmallVec<[MemberId; 4]> {
-        if !lock.key.space.is(Space::BARS) {
+        if !lock.key.space.is(Space::REMOTE_LOCKS) {
             return [self.directory.home(lock.key.space).member]
                 .into_iter()
                 .collect();
         }
-        let own = lock.key.bars_own_member().then_some(self.me);
+        let own = lock.key.keeps_out_own_member().then_some(self.me);
         self.links.keys().copied().chain(own).collect()
     }
 
@@ -172,16 +176,16 @@ impl<S: Server> Manager<S> {
                     after,
                 },
             ),
-            Question::Bar { lock, patience } => {
+            Question::RemoteLock { lock, patience } => {
                 let members = self.homes(lock);
-                let message = self.bar_message(ticket, lock, patience);
+                let message = self.remote_lock_message(ticket, lock, patience);
                 for member in &members {
                     self.send(*member, message.clone());
                 }
                 return members;
             }
             Question::Pass { lock, patience } => {
-                self.send(self.me, self.bar_message(ticket, lock, patience));
+                self.send(self.me, self.remote_lock_message(ticket, lock, patience));
                 return [self.me].into_iter().collect();
             }
             Question::Peek { space, last } => (
@@ -217,9 +221,9 @@ impl<S: Server> Manager<S> {
             // Its grant may be under way.
             locks.extend(pending.kept());
         }
-        let (awaited, bars) = self.withdraw_ahead(ticket.slot);
+        let (awaited, remote_locks) = self.withdraw_ahead(ticket.slot);
         told.extend(awaited.into_iter().map(|member| (member, Vec::new())));
-        locks.extend(bars);
+        locks.extend(remote_locks);
         self.tell_released(ticket, told, locks, gid)
     }
 
@@ -279,7 +283,7 @@ impl<S: Server> Manager<S> {
         };
         match (pending.question, answer) {
             (
-                Question::Acquire { .. } | Question::Bar { .. } | Question::Pass { .. },
+                Question::Acquire { .. } | Question::RemoteLock { .. } | Question::Pass { .. },
                 Answer::Deadlock { .. } | Answer::Again {},
             ) => {
                 // The session withdraws the question.
@@ -293,8 +297,8 @@ impl<S: Server> Manager<S> {
                 pending.gid = pending.gid.max(gid);
                 self.finish_if_complete(ticket.slot);
             }
-            // Other members may have raised the bar, or be at work.
-            (Question::Bar { .. } | Question::Collect {}, _) => self.answer(ticket, answer),
+            // Other members may have raised the remote strong lock, or be at work.
+            (Question::RemoteLock { .. } | Question::Collect {}, _) => self.answer(ticket, answer),
             _ => {
                 self.pending.remove(&ticket.slot);
                 self.answer(ticket, answer);
@@ -306,7 +310,8 @@ impl<S: Server> Manager<S> {
         let pending = &self.pending[&slot];
         // A home records the locks of its own sessions as it grants them.
         let is_recorded = |lock: &Lock| {
-            !lock.key.space.is(Space::BARS) && self.directory.home(lock.key.space).member == self.me
+            !lock.key.space.is(Space::REMOTE_LOCKS)
+                && self.directory.home(lock.key.space).member == self.me
         };
         let record = |table: &mut Table<'_>| {
             let is_asking = table.is_asking(slot, pending.number);
@@ -338,11 +343,11 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Asks a member with a new fencing token for the bars that are being raised.
-    pub(super) fn ask_for_bars(&mut self, member: MemberId) {
+    /// Asks a member with a new fencing token for the remote strong locks that are being raised.
+    pub(super) fn ask_for_remote_locks(&mut self, member: MemberId) {
         let mut asked = Vec::new();
         for (slot, pending) in &mut self.pending {
-            if let Question::Bar { lock, patience } = pending.question {
+            if let Question::RemoteLock { lock, patience } = pending.question {
                 let ticket = Ticket {
                     slot: *slot,
                     number: pending.number,
@@ -352,18 +357,18 @@ impl<S: Server> Manager<S> {
             }
         }
         for (ticket, lock, patience) in asked {
-            self.send(member, self.bar_message(ticket, lock, patience));
+            self.send(member, self.remote_lock_message(ticket, lock, patience));
         }
     }
 
-    fn bar_message(&self, ticket: Ticket, lock: Lock, patience: Patience) -> Message {
+    fn remote_lock_message(&self, ticket: Ticket, lock: Lock, patience: Patience) -> Message {
         // Only a strong lock can be overtaken, so a weak one needs no look into the lock manager.
         let weak = if lock.mode.is_weak() {
             Mode::KeyShare
         } else {
             self.weak_mode(ticket.slot, lock)
         };
-        Message::Bar {
+        Message::RemoteLock {
             ticket,
             lock,
             weak,
@@ -403,38 +408,47 @@ impl<S: Server> Manager<S> {
 
     /// The weak lock that a session has on the object of this lock. Without one, a mode of rows.
     pub(super) fn weak_mode(&self, slot: u32, Lock { key, .. }: Lock) -> Mode {
-        let has = |(_, bar): &(Mode, Mode)| {
-            let holders = self.server.weak_holders(Lock { key, mode: *bar }.as_bar());
+        let has = |(_, remote_lock): &(Mode, Mode)| {
+            let holders = self.server.weak_holders(
+                Lock {
+                    key,
+                    mode: *remote_lock,
+                }
+                .as_remote_lock(),
+            );
             holders.iter().any(|holder| holder.slot == slot)
         };
-        let weakest_bars = [
+        let weakest_remote_locks = [
             (Mode::RowExclusive, Mode::Share),
             (Mode::RowShare, Mode::Exclusive),
             (Mode::AccessShare, Mode::AccessExclusive),
         ];
-        let is_object = key.space.is(Space::OBJECTS) || key.space.is(Space::BARS);
-        let found = weakest_bars.into_iter().filter(|_| is_object).find(has);
+        let is_object = key.space.is(Space::OBJECTS) || key.space.is(Space::REMOTE_LOCKS);
+        let found = weakest_remote_locks
+            .into_iter()
+            .filter(|_| is_object)
+            .find(has);
         found.map_or(Mode::KeyShare, |(weak, _)| weak)
     }
 
     /// As in `JoinWaitQueue`, a session goes before the strong locks that wait for its weak one.
     /// Returns the owner of one that it would have to wait for in turn.
     fn overtake(&mut self, slot: u32, wanted: Lock) -> Option<Owner> {
-        let raised = self.bars.raised_against(wanted);
+        let raised = self.remote_locks.raised_against(wanted);
         if raised.is_empty() {
             return None;
         }
         let own = self.weak_mode(slot, wanted);
-        for bar in raised
+        for remote_lock in raised
             .into_iter()
-            .filter(|bar| bar.lock.mode.conflicts(own))
+            .filter(|remote_lock| remote_lock.lock.mode.conflicts(own))
         {
-            if bar.weak.conflicts(wanted.mode) {
-                return Some(bar.owner);
+            if remote_lock.weak.conflicts(wanted.mode) {
+                return Some(remote_lock.owner);
             }
-            let (slot, number) = (bar.owner.slot, bar.number);
+            let (slot, number) = (remote_lock.owner.slot, remote_lock.number);
             let (ticket, answer) = (Ticket { slot, number }, Answer::Again {});
-            self.send(bar.owner.member, Message::Answer { ticket, answer });
+            self.send(remote_lock.owner.member, Message::Answer { ticket, answer });
         }
         None
     }

@@ -93,7 +93,7 @@ impl<S: Server> Manager<S> {
         }
         // Nobody may seem to wait for a lock that is released.
         self.home.recheck();
-        self.bars.recheck();
+        self.remote_locks.recheck();
         self.grant();
         let processes = self.server.processes().into_iter();
         let wait = |(slot, pending): (&u32, &super::questions::Pending)| {
@@ -122,10 +122,10 @@ impl<S: Server> Manager<S> {
         match scope {
             Scope::Waits {} => {
                 (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
-                self.bars.edges(&self.server, &mut findings.edges);
+                self.remote_locks.edges(&self.server, &mut findings.edges);
                 findings.edges.extend(self.edges_to_deputies());
                 findings.edges.extend(self.edges_to_exporters());
-                self.edges_behind_bars(&mut findings.edges);
+                self.edges_behind_remote_locks(&mut findings.edges);
             }
             Scope::Job { owner } => findings.details.extend(
                 self.deputies
@@ -137,7 +137,7 @@ impl<S: Server> Manager<S> {
                 self.server.with_table(|table| {
                     let held = table
                         .all(false)
-                        .filter(|(_, l)| !l.key.space.is(Space::BARS));
+                        .filter(|(_, l)| !l.key.space.is(Space::REMOTE_LOCKS));
                     findings
                         .held
                         .extend(held.map(|(slot, lock)| (self.owner(slot), lock)));
@@ -193,9 +193,9 @@ impl<S: Server> Manager<S> {
     /// strong locks, and the waits in its lock manager.
     fn weak_blockers(&self, own: &Findings) -> Vec<(Owner, Lock)> {
         let mut edges = Vec::new();
-        self.bars.edges(&self.server, &mut edges);
+        self.remote_locks.edges(&self.server, &mut edges);
         edges.retain(|edge| edge.held == Lock::default());
-        self.edges_behind_bars(&mut edges);
+        self.edges_behind_remote_locks(&mut edges);
         let mut wanted: BTreeSet<_> = edges.iter().map(|e| (e.blocker, e.wanted)).collect();
         for edge in &own.edges {
             let held = own.held.iter().filter(|(owner, _)| *owner == edge.waiter);
@@ -210,12 +210,12 @@ impl<S: Server> Manager<S> {
         wanted.into_iter().filter_map(weak).collect()
     }
 
-    /// A session that waits for its bars has not entered PostgreSQL's lock manager yet. It will
-    /// wait for the weak locks of its own member there, so a cycle through them is a deadlock
-    /// already.
-    fn edges_behind_bars(&self, out: &mut Vec<Edge>) {
+    /// A session that waits for its remote strong locks has not entered PostgreSQL's lock manager
+    /// yet. It will wait for the weak locks of its own member there, so a cycle through them is a
+    /// deadlock already.
+    fn edges_behind_remote_locks(&self, out: &mut Vec<Edge>) {
         for (slot, pending) in &self.pending {
-            if let request::Question::Bar {
+            if let request::Question::RemoteLock {
                 lock,
                 patience: Patience::Wait {},
             } = pending.question

@@ -72,8 +72,8 @@ impl<S: Server> Manager<S> {
         self.server.with_table(|table| table.age_early());
         self.flush_all();
         self.home.recheck();
-        self.bars.recheck();
-        self.bars.urge(&self.server);
+        self.remote_locks.recheck();
+        self.remote_locks.urge(&self.server);
         self.deputies.is_due = true;
         self.tick_promises();
         self.tick_surveys();

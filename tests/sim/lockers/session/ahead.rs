@@ -1,6 +1,6 @@
 //! A session asks for the locks of its transaction at once, as `src/worker/locks/early.rs` does.
 
-use super::{Context, Message, SEQUENCE, Session, State, bar, choose};
+use super::{Context, Message, SEQUENCE, Session, State, choose, remote_lock};
 use crate::scenario::Plant;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Choice, Draw, SerialKey};
@@ -28,7 +28,7 @@ impl Session {
                 request.locks.push(*lock);
                 request
                     .locks
-                    .extend((lock.key.space == Space::OBJECTS).then(|| bar(*lock)));
+                    .extend((lock.key.space == Space::OBJECTS).then(|| remote_lock(*lock)));
             }
         }
         if c.rng.per_mille(200) {
@@ -83,7 +83,7 @@ impl Session {
         let has_it = c.machine.with_table(|t| t.adopt(self.slot as u32, lock));
         if has_it {
             c.check.count(match lock.key {
-                key if key.space == Space::BARS => "early bar",
+                key if key.space == Space::REMOTE_LOCKS => "early bar",
                 key if key.space.is_relation() && key.id > u64::from(u32::MAX) => "serial key",
                 _ => "early lock",
             });

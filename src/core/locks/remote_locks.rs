@@ -1,8 +1,8 @@
 //! Strong locks of other members, as they keep out the weak locks of this one.
 //!
 //! Weak locks are only in PostgreSQL's lock manager, so reads and plain writes send no message. A
-//! strong lock raises a bar on every other member, and waits there for the weak locks that are
-//! held. The locks of autovacuum count as weak ones.
+//! strong lock takes a remote strong lock on every other member, and waits there for the weak locks
+//! that are held. The locks of autovacuum count as weak ones.
 
 use super::frame::Ticket;
 use super::home::Answers;
@@ -30,12 +30,13 @@ struct Entry {
     state: State,
 }
 
-/// The raised bars before some place in the queue, each with the slots that it waits for.
+/// The raised remote strong locks before some place in the queue, each with the slots that it waits
+/// for.
 type Ahead = BTreeMap<Key, Vec<(Wait, BTreeSet<u32>)>>;
 
 impl Entry {
     fn line_up(&self, server: &impl Server, ahead: &mut Ahead) {
-        if self.is_bar() {
+        if self.is_remote_lock() {
             let slots = server
                 .weak_holders(self.wait.lock)
                 .into_iter()
@@ -47,14 +48,14 @@ impl Entry {
         }
     }
 
-    fn is_bar(&self) -> bool {
+    fn is_remote_lock(&self) -> bool {
         matches!(self.state, State::Raised(_))
     }
 }
 
-/// Bars, and the sessions that they keep out.
+/// Remote strong locks, and the sessions that they keep out.
 #[derive(Debug)]
-pub(super) struct Bars {
+pub(super) struct RemoteLocks {
     me: MemberId,
     /// The open questions, at most one of each session, in the order of arrival.
     entries: Vec<Entry>,
@@ -63,9 +64,9 @@ pub(super) struct Bars {
     is_due: bool,
 }
 
-impl Bars {
-    pub fn new(me: MemberId) -> Bars {
-        Bars {
+impl RemoteLocks {
+    pub fn new(me: MemberId) -> RemoteLocks {
+        RemoteLocks {
             me,
             entries: Vec::new(),
             held: BTreeMap::new(),
@@ -111,12 +112,12 @@ impl Bars {
         let state = if patience == (Patience::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
-            server.board().raise_bar(lock);
+            server.board().raise_remote_lock(lock);
             State::Raised(server.now())
         };
         let entry = Entry { wait, state };
         if patience == (Patience::Try {}) && !self.weak_holders(server, owner, lock).is_empty() {
-            server.board().lower_bar(lock, Gid::ZERO);
+            server.board().lower_remote_lock(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
         self.entries.push(entry);
@@ -125,7 +126,7 @@ impl Bars {
 
     /// Notes a strong lock that its owner got before this member had its fencing token.
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
-        server.board().raise_bar(lock);
+        server.board().raise_remote_lock(lock);
         self.held
             .entry(lock.key)
             .or_default()
@@ -164,7 +165,7 @@ impl Bars {
                 .filter(|e| e.wait.lock.key == wait.lock.key);
             let mut ahead = Ahead::new();
             same.for_each(|other| other.line_up(server, &mut ahead));
-            if self.bars_of(server, wait, &ahead).next().is_some() {
+            if self.remote_locks_of(server, wait, &ahead).next().is_some() {
                 return out.push(answer(&entry, Answer::Busy {}));
             }
         }
@@ -172,9 +173,9 @@ impl Bars {
         self.is_due = true;
     }
 
-    /// The bars that keep out a weak lock. As in `JoinWaitQueue`, a session goes before a bar that
-    /// waits for it anyway.
-    fn bars_of(
+    /// The remote strong locks that keep out a weak lock. As in `JoinWaitQueue`, a session goes
+    /// before a remote strong lock that waits for it anyway.
+    fn remote_locks_of(
         &self,
         server: &impl Server,
         wait: Wait,
@@ -185,7 +186,7 @@ impl Bars {
         let held = self.held.get(&lock.key).into_iter().flatten().copied();
         let raised = (ahead.get(&lock.key).into_iter().flatten())
             .filter(move |(_, awaited)| !awaited.contains(&leader))
-            .map(|(bar, _)| (bar.owner, bar.lock.mode));
+            .map(|(remote_lock, _)| (remote_lock.owner, remote_lock.lock.mode));
         (held.chain(raised))
             .filter(move |(other, mode)| *other != owner && mode.conflicts(lock.mode))
             .map(move |(other, mode)| (other, Lock { mode, ..lock }))
@@ -208,7 +209,7 @@ impl Bars {
     pub fn raised_against(&self, wanted: Lock) -> Vec<Wait> {
         let is_rival = |e: &&Entry| {
             matches!(e.state, State::Raised(_))
-                && e.wait.lock.key == wanted.as_bar().key
+                && e.wait.lock.key == wanted.as_remote_lock().key
                 && e.wait.lock.mode.conflicts(wanted.mode)
         };
         self.entries
@@ -218,7 +219,7 @@ impl Bars {
             .collect()
     }
 
-    /// Withdraws the open question of a session, and releases these of its bars.
+    /// Withdraws the open question of a session, and releases these of its remote strong locks.
     pub fn release(&mut self, server: &impl Server, owner: Owner, locks: &[Lock], gid: Gid) {
         self.remove(server, gid, |entry| entry.wait.owner == owner);
         for lock in locks {
@@ -245,7 +246,7 @@ impl Bars {
             return;
         };
         for (_, mode) in holders.extract_if(.., |holder| ends(*holder)) {
-            server.board().lower_bar(Lock { key, mode }, gid);
+            server.board().lower_remote_lock(Lock { key, mode }, gid);
             self.is_due = true;
         }
         if holders.is_empty() {
@@ -255,14 +256,14 @@ impl Bars {
 
     fn remove(&mut self, server: &impl Server, gid: Gid, ends: impl Fn(&Entry) -> bool) {
         for entry in self.entries.extract_if(.., |entry| ends(entry)) {
-            if entry.is_bar() {
-                server.board().lower_bar(entry.wait.lock, gid);
+            if entry.is_remote_lock() {
+                server.board().lower_remote_lock(entry.wait.lock, gid);
                 self.is_due = true;
             }
         }
     }
 
-    /// Whether a session has a bar on an object.
+    /// Whether a session has a remote strong lock on an object.
     pub fn holds(&self, owner: Owner, key: Key) -> bool {
         self.held
             .get(&key)
@@ -299,13 +300,18 @@ impl Bars {
                 ..
             } = entry.wait;
             let gid = match entry.state {
-                State::Kept if self.bars_of(server, entry.wait, &ahead).next().is_none() => {
+                State::Kept
+                    if self
+                        .remote_locks_of(server, entry.wait, &ahead)
+                        .next()
+                        .is_none() =>
+                {
                     server.with_table(|table| {
                         if table.is_asking(owner.slot, number) {
                             server.seat(owner.slot).announce(lock);
                         }
                     });
-                    server.board().last_bar(lock.key.id)
+                    server.board().last_remote_lock(lock.key.id)
                 }
                 State::Raised(_) | State::Draining(_) if self.awaited(server, entry).is_empty() => {
                     last_gid
@@ -315,7 +321,7 @@ impl Bars {
                     return true;
                 }
             };
-            if entry.is_bar() {
+            if entry.is_remote_lock() {
                 self.held
                     .entry(lock.key)
                     .or_default()
@@ -350,7 +356,9 @@ impl Bars {
                 )
             };
             match entry.state {
-                State::Kept => out.extend(self.bars_of(server, entry.wait, &ahead).map(edge)),
+                State::Kept => {
+                    out.extend(self.remote_locks_of(server, entry.wait, &ahead).map(edge))
+                }
                 _ => out.extend(self.awaited(server, entry).into_iter().map(weak).map(edge)),
             }
             entry.line_up(server, &mut ahead);
