@@ -136,7 +136,7 @@ fn has_tables() -> Result<bool> {
 
 /// Does the same for a client that has only named its database. The name is not known at all times,
 /// so [`gate`] follows.
-pub fn early_gate(database: &[u8]) -> Result<()> {
+pub fn prefetched_gate(database: &[u8]) -> Result<()> {
     if shmem::try_shared().is_none() {
         return Ok(());
     }

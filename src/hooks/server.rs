@@ -173,5 +173,5 @@ extern "C" fn pgr_do_lift_read_only() {
 unsafe extern "C" fn pgr_do_client_gate(database: *const c_char) {
     // SAFETY: PostgreSQL passes a C string, or null for a connection without a database.
     let name = unsafe { database.as_ref().map(|first| CStr::from_ptr(first)) };
-    boundary(|| name.map_or(Ok(()), |name| bgworker::early_gate(name.to_bytes())));
+    boundary(|| name.map_or(Ok(()), |name| bgworker::prefetched_gate(name.to_bytes())));
 }

@@ -29,7 +29,7 @@ use crate::pg::guard::{PgError, Result, boundary};
 use crate::pg::relation::{self, Handle};
 use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
-use crate::worker::locks::early;
+use crate::worker::locks::prefetch;
 use crate::worker::locks::session::Asker;
 use crate::worker::{consistency, fairness};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
@@ -111,7 +111,7 @@ unsafe extern "C" fn process_utility(
             reindex::end(by_itself, settles)
         }),
         After::Schema => boundary(|| {
-            early::done(Asker::Schema);
+            prefetch::done(Asker::Schema);
             libraries::check()?;
             if scope::has_query() {
                 captured_schema::query_ended()?;

@@ -1,7 +1,7 @@
 //! nextval and setval in a session, and sequences that its transaction restarts.
 
 use super::detached::{self, Sent};
-use super::locks::{ask, early, session};
+use super::locks::{ask, prefetch, session};
 use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::group_locks::with_table;
@@ -68,7 +68,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
     if sequence::is_new(rel) {
         return take_here(rel);
     }
-    if let Some(value) = early::next_value(Space(oid, membership::number())) {
+    if let Some(value) = prefetch::next_value(Space(oid, membership::number())) {
         taken(oid);
         return Ok(value);
     }
@@ -202,8 +202,8 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     let oid = relation::oid(rel);
     let ((rule, _), space) = (sequence::rule(oid)?, Space(oid, membership::number()));
     // A trigger may alter a sequence whose next values its statement has drawn.
-    if early::has_value(space) {
-        early::give_back();
+    if prefetch::has_value(space) {
+        prefetch::give_back();
     }
     while let Some(fencing_token) = session::await_fencing_token()? {
         session::check()?;
@@ -320,7 +320,7 @@ pub fn setval(rel: Handle, to: State) -> Result<()> {
     if sequence::is_new(rel) {
         return set_here(rel, to);
     }
-    early::drop_values(Space(relation::oid(rel), membership::number()));
+    prefetch::drop_values(Space(relation::oid(rel), membership::number()));
     if without_group(|| set_here(rel, to))?.is_some() {
         return Ok(());
     }

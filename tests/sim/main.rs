@@ -133,9 +133,9 @@ fn seeds_with_group_locks() {
         "deputy dismissed",
         "local deadlock",
         "overflow",
-        "early lock",
-        "early bar",
-        "early value",
+        "prefetched lock",
+        "prefetched strong lock",
+        "prefetched value",
         "serial key",
         "skipped",
         "given back",
@@ -335,8 +335,8 @@ fn plants_in_locks_are_caught() {
         (Plant::TrustsPrepared, "wrong verdict"),
         (Plant::TrustsExpelled, "wrong verdict"),
         (Plant::TrustsTwins, "wrong verdict"),
-        (Plant::IgnoresEarlyGid, "does not see"),
-        (Plant::KeepsEarly, "false deadlock"),
+        (Plant::IgnoresPrefetchedGid, "does not see"),
+        (Plant::KeepsPrefetched, "false deadlock"),
         (Plant::IgnoresOldMembers, "can't read"),
     ] {
         // A plant may first show by another symptom.

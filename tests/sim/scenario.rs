@@ -71,10 +71,10 @@ pub enum Plant {
     TrustsExpelled,
     /// Verdicts take a lock of the same key for one of an equal row.
     TrustsTwins,
-    /// A session uses an early lock before it sees its GID.
-    IgnoresEarlyGid,
-    /// A session waits while it has early locks.
-    KeepsEarly,
+    /// A session uses a prefetched lock before it sees its GID.
+    IgnoresPrefetchedGid,
+    /// A session waits while it has prefetched locks.
+    KeepsPrefetched,
     /// A member sends the formats of its own release, whatever the others run.
     IgnoresOldMembers,
 }

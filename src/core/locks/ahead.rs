@@ -9,7 +9,7 @@ use crate::ids::Gid;
 use crate::writeset::hash::KeyHash;
 
 /// Most locks in a request, and most values of one sequence.
-pub const EARLY_MAX: usize = 4096;
+pub const PREFETCH_MAX: usize = 4096;
 
 /// A request of a session. Each home gets its part.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -92,7 +92,7 @@ pub enum Message {
         after: Gid,
         last: i64,
     },
-    /// Asks a home for early locks and values, for a transaction of this round.
+    /// Asks a home for prefetched locks and values, for a transaction of this round.
     Ahead {
         ticket: Ticket,
         round: u32,

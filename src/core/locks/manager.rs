@@ -2,10 +2,10 @@
 //! its server only through [`Server`].
 
 mod deputies;
-mod early;
 mod fencing_token;
 mod granting;
 mod homes;
+mod prefetch;
 mod promises;
 mod questions;
 mod surveys;
@@ -59,7 +59,7 @@ pub struct Surroundings {
 pub enum Output {
     /// Answers a session.
     Answer(Ticket, Answer),
-    /// Answers its request for early locks and values.
+    /// Answers its request for prefetched locks and values.
     Grant(Ticket, Grant),
     /// Answers its survey.
     Findings(Ticket, Findings),
@@ -101,7 +101,7 @@ pub struct Manager<S> {
     home: Home,
     remote_locks: RemoteLocks,
     granting: granting::State,
-    early: early::State,
+    prefetch: prefetch::State,
     /// Values of sequences on their way back to a stock. They outlast fencing tokens.
     unused: Vec<Values>,
     homes: homes::State,
@@ -130,7 +130,7 @@ impl<S: Server> Manager<S> {
             home: Home::new(me),
             remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
-            early: early::State::default(),
+            prefetch: prefetch::State::default(),
             unused: Vec::new(),
             homes: homes::State::default(),
             deputies: deputies::State::default(),
@@ -167,14 +167,14 @@ impl<S: Server> Manager<S> {
             .with_table(|table| table.all(true).next().is_none());
         is_unused
             && self.pending.is_empty()
-            && self.early.is_idle()
+            && self.prefetch.is_idle()
             && self.home.is_empty()
             && self.remote_locks.is_empty()
     }
 
     /// Whether [`Manager::drain`] has work as soon as the server shows another GID.
     pub fn awaits_apply(&self) -> bool {
-        self.promises.awaits_apply() || self.granting.awaits_apply() || self.early.awaits_apply()
+        self.promises.awaits_apply() || self.granting.awaits_apply() || self.prefetch.awaits_apply()
     }
 
     /// Whether [`Manager::drain`] has another slice of work at once.

@@ -30,7 +30,7 @@ pub struct Record {
     newer: u32,
     mode: Mode,
     /// Whether the session has not used it yet (`ahead.rs`).
-    is_early: bool,
+    is_prefetched: bool,
 }
 
 impl Record {
@@ -39,7 +39,7 @@ impl Record {
     }
 
     fn is_row(&self) -> bool {
-        self.space.is_relation() && !self.is_early
+        self.space.is_relation() && !self.is_prefetched
     }
 }
 
@@ -52,10 +52,10 @@ pub struct Lists {
     row_count: u32,
     /// Newest of its other locks.
     objects: u32,
-    /// Newest of its early locks, of any kind.
-    early: u32,
+    /// Newest of its prefetched locks, of any kind.
+    prefetch: u32,
     /// Ticks since it has got or used one of them.
-    early_idle: u32,
+    prefetched_idle: u32,
     /// Newest of the locks whose homes must be told that they are released, and the GID under them.
     released: u32,
     released_gid: Gid,
@@ -203,62 +203,62 @@ impl Table<'_> {
     #[must_use]
     pub fn holds(&self, slot: u32, lock: Lock) -> bool {
         (self.chain(lock.key))
-            .any(|(_, r)| r.slot == slot && !r.is_early && r.mode.covers(lock.mode))
+            .any(|(_, r)| r.slot == slot && !r.is_prefetched && r.mode.covers(lock.mode))
     }
 
-    /// The early lock of a session that can stand for this one. It is no stronger for other
+    /// The prefetched lock of a session that can stand for this one. It is no stronger for other
     /// lockers. Nor does an unused key of a new row cover anything.
-    fn early(&self, slot: u32, Lock { key, mode }: Lock) -> Option<u32> {
-        let fits = |early: Mode| {
-            early == mode
+    fn prefetch(&self, slot: u32, Lock { key, mode }: Lock) -> Option<u32> {
+        let fits = |prefetch: Mode| {
+            prefetch == mode
                 || matches!(
-                    (early, mode),
+                    (prefetch, mode),
                     (Mode::NoKeyWrite, Mode::NoKeyUpdate)
                         | (Mode::NoKeyUpdate, Mode::NoKeyWrite)
                         | (Mode::Write, Mode::Update)
                 )
         };
-        let is_it = |(_, r): &(u32, &Record)| r.slot == slot && r.is_early && fits(r.mode);
+        let is_it = |(_, r): &(u32, &Record)| r.slot == slot && r.is_prefetched && fits(r.mode);
         self.chain(key).find(is_it).map(|(at, _)| at)
     }
 
     /// Whether a session has this lock early.
     #[must_use]
-    pub fn has_early(&self, slot: u32, lock: Lock) -> bool {
-        self.early(slot, lock).is_some()
+    pub fn has_prefetched(&self, slot: u32, lock: Lock) -> bool {
+        self.prefetch(slot, lock).is_some()
     }
 
-    /// Makes an early lock the newest one that the session uses. Returns false if it has none.
+    /// Makes a prefetched lock the newest one that the session uses. Returns false if it has none.
     pub fn adopt(&mut self, slot: u32, lock: Lock) -> bool {
-        let Some(at) = self.early(slot, lock) else {
+        let Some(at) = self.prefetch(slot, lock) else {
             return false;
         };
         let lock = self.unlink(at).lock();
         self.free(at);
         self.record(slot, lock);
-        self.lists[slot as usize].early_idle = 0;
+        self.lists[slot as usize].prefetched_idle = 0;
         true
     }
 
-    /// The early locks of a session.
-    pub fn early_locks(&self, slot: u32) -> impl Iterator<Item = Lock> {
-        self.listed(self.lists[slot as usize].early)
+    /// The prefetched locks of a session.
+    pub fn prefetched_locks(&self, slot: u32) -> impl Iterator<Item = Lock> {
+        self.listed(self.lists[slot as usize].prefetch)
             .map(Record::lock)
     }
 
     /// Releases them.
-    pub fn release_early(&mut self, slot: u32, gid: Gid) -> Released {
+    pub fn release_prefetched(&mut self, slot: u32, gid: Gid) -> Released {
         let mut released = Released::Quietly;
-        while let at @ 1.. = self.lists[slot as usize].early {
+        while let at @ 1.. = self.lists[slot as usize].prefetch {
             released = released.max(self.release_at(at, gid));
         }
         released
     }
 
-    /// How many early locks a session may get without coming nearer to [`Table::overflows`] than
-    /// half the way.
+    /// How many prefetched locks a session may get without coming nearer to [`Table::overflows`]
+    /// than half the way.
     #[must_use]
-    pub fn early_room(&self, slot: u32) -> usize {
+    pub fn prefetch_room(&self, slot: u32) -> usize {
         self.room().saturating_sub(self.kept_room(slot)) / 2
     }
 
@@ -410,8 +410,8 @@ impl Table<'_> {
 
     fn list(&mut self, record: &Record) -> &mut u32 {
         let lists = &mut self.lists[record.slot as usize];
-        if record.is_early {
-            &mut lists.early
+        if record.is_prefetched {
+            &mut lists.prefetch
         } else if record.space.is_relation() {
             &mut lists.rows
         } else {
@@ -453,31 +453,32 @@ impl Table<'_> {
         self.link(slot, lock, false);
     }
 
-    /// Records an early lock, if there is room for it.
-    pub(super) fn record_early(&mut self, slot: u32, lock: Lock) -> bool {
+    /// Records a prefetched lock, if there is room for it.
+    pub(super) fn record_prefetched(&mut self, slot: u32, lock: Lock) -> bool {
         let has_room = !self.overflows(slot);
         if has_room {
             self.link(slot, lock, true);
-            self.lists[slot as usize].early_idle = 0;
+            self.lists[slot as usize].prefetched_idle = 0;
         }
         has_room
     }
 
-    /// Counts a tick for the sessions that have early locks.
-    pub(super) fn age_early(&mut self) {
-        for lists in self.lists.iter_mut().filter(|lists| lists.early != NONE) {
-            lists.early_idle = lists.early_idle.saturating_add(1);
+    /// Counts a tick for the sessions that have prefetched locks.
+    pub(super) fn age_prefetched(&mut self) {
+        for lists in self.lists.iter_mut().filter(|lists| lists.prefetch != NONE) {
+            lists.prefetched_idle = lists.prefetched_idle.saturating_add(1);
         }
     }
 
-    /// The sessions that have neither got nor used an early lock for so many ticks, and have some.
-    pub(super) fn idle_with_early(&self, ticks: u32) -> Vec<u32> {
-        let is_idle = |lists: &Lists| lists.early != NONE && lists.early_idle >= ticks;
+    /// The sessions that have neither got nor used a prefetched lock for so many ticks, and have
+    /// some.
+    pub(super) fn idle_with_prefetched(&self, ticks: u32) -> Vec<u32> {
+        let is_idle = |lists: &Lists| lists.prefetch != NONE && lists.prefetched_idle >= ticks;
         let slots = (0..).zip(self.lists.iter());
         Vec::from_iter(slots.filter_map(|(slot, lists)| is_idle(lists).then_some(slot)))
     }
 
-    fn link(&mut self, slot: u32, lock: Lock, is_early: bool) {
+    fn link(&mut self, slot: u32, lock: Lock, is_prefetched: bool) {
         let at = match self.head.free {
             NONE => self.head.touched + 1,
             free => free,
@@ -496,7 +497,7 @@ impl Table<'_> {
             older: NONE,
             newer: NONE,
             mode: lock.mode,
-            is_early,
+            is_prefetched,
         };
         record.older = std::mem::replace(self.list(&record), at);
         self.records[record.older as usize].newer = at;
@@ -573,7 +574,7 @@ impl Table<'_> {
     /// All locks with their slots; those of rows only if `with_rows`.
     pub(super) fn all(&self, with_rows: bool) -> impl Iterator<Item = (u32, Lock)> {
         let firsts = (self.lists.iter())
-            .flat_map(move |l| [l.objects, l.early, if with_rows { l.rows } else { NONE }]);
+            .flat_map(move |l| [l.objects, l.prefetch, if with_rows { l.rows } else { NONE }]);
         firsts
             .flat_map(|first| self.listed(first))
             .filter(move |record| with_rows || !record.space.is_relation())

@@ -11,9 +11,9 @@ use crate::pg::schema::Object;
 use crate::pg::{catalog, guess, relation, sys};
 use crate::process::membership;
 use crate::worker::locks::session::Asker;
-use crate::worker::locks::{early, objects, rows};
+use crate::worker::locks::{objects, prefetch, rows};
 use pgr_core::ids::FIRST_NORMAL_OID;
-use pgr_core::locks::ahead::EARLY_MAX;
+use pgr_core::locks::ahead::PREFETCH_MAX;
 use pgr_core::locks::key::{Lock, Mode, Space, object};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
@@ -30,7 +30,7 @@ const SERIAL_TYPES: [&CStr; 6] = [
 
 /// `tables` are the existing ones that the statement locks, and whose owner the user is.
 pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
-    if !early::is_on() || !rows::waits() {
+    if !prefetch::is_on() || !rows::waits() {
         return Ok(());
     }
     // SAFETY: a node begins with its tag.
@@ -58,7 +58,7 @@ pub(super) fn ask(statement: *mut sys::Node, tables: &[u32]) -> Result<()> {
         }
         Ok(guess.0)
     })?;
-    early::ask_for_locks(Asker::Schema, &locks.unwrap_or_default()).map(drop)
+    prefetch::ask_for_locks(Asker::Schema, &locks.unwrap_or_default()).map(drop)
 }
 
 /// Text of a statement.
@@ -250,7 +250,7 @@ impl Guess {
             .map(|oid| Object::relation(*oid))
             .collect();
         let mut seen = BTreeSet::new();
-        while let Some(next) = left.pop().filter(|_| self.0.len() < EARLY_MAX) {
+        while let Some(next) = left.pop().filter(|_| self.0.len() < PREFETCH_MAX) {
             if seen.insert(next) && next.oid >= FIRST_NORMAL_OID {
                 self.strong(next, Mode::AccessExclusive);
                 self.row(next, Use::Delete)?;

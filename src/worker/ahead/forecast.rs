@@ -10,9 +10,9 @@ use crate::pg::plan_rows::{Query, Rows, Serial, Target};
 use crate::pg::references::{self, Reference};
 use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sys, transaction};
-use crate::worker::locks::early;
+use crate::worker::locks::prefetch;
 use pgr_core::changeset::LockMode;
-use pgr_core::locks::ahead::EARLY_MAX;
+use pgr_core::locks::ahead::PREFETCH_MAX;
 use pgr_core::locks::key::Lock;
 use std::cell::Cell;
 use std::collections::btree_map::Entry;
@@ -118,7 +118,7 @@ impl Forecast {
 
     /// How many more locks fit into the request.
     pub fn room(&self) -> usize {
-        EARLY_MAX.saturating_sub(self.found.locks.len() + self.found.later.len())
+        PREFETCH_MAX.saturating_sub(self.found.locks.len() + self.found.later.len())
     }
 
     pub fn finish(self) -> Result<Foreseen> {
@@ -237,7 +237,7 @@ impl Forecast {
                 let usage = Use::Lock(LockMode::KeyShare);
                 let locks = row_locks::of_old_row(path.table, &parent, self.place(*tid), usage)?;
                 match path.reference.is_deferred {
-                    true => early::expect_at_commit(locks.into_iter().flatten()),
+                    true => prefetch::expect_at_commit(locks.into_iter().flatten()),
                     false => self.found.later.extend(locks.into_iter().flatten()),
                 }
             }

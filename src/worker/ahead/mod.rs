@@ -14,7 +14,7 @@ mod node;
 mod values;
 mod window;
 
-use super::locks::early;
+use super::locks::prefetch;
 use super::locks::rows::{self, Policy};
 use super::locks::session::{self, Asker};
 use crate::capture::relation::Relation;
@@ -26,7 +26,7 @@ use crate::pg::relation::{self, Handle, Tuple};
 use crate::pg::{guess, sequence as pg_sequence, shmem, sys, transaction};
 use forecast::Forecast;
 use node::NodeGuess;
-use pgr_core::locks::ahead::{Ahead, EARLY_MAX};
+use pgr_core::locks::ahead::{Ahead, PREFETCH_MAX};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
@@ -81,7 +81,7 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    if !shmem::board().serves_all() && rows::waits() && early::is_on() {
+    if !shmem::board().serves_all() && rows::waits() && prefetch::is_on() {
         query.on_end(ended)?;
         let statement = Statement {
             query,
@@ -118,7 +118,7 @@ pub fn query_done(query: Query) -> Result<()> {
     {
         nodes.iter_mut().flatten().try_for_each(NodeGuess::end)?;
     }
-    early::done(Asker::Query(query));
+    prefetch::done(Asker::Query(query));
     Ok(())
 }
 
@@ -181,7 +181,7 @@ fn before_row(
         };
         let mut missing = locks(&relation)?;
         for node in nodes.iter_mut().filter(|node| may_use(node)) {
-            early::keep_missing(&mut missing);
+            prefetch::keep_missing(&mut missing);
             let is_skipped =
                 |node: &NodeGuess| intent == Intent::LockOrSkip && node.is_busy(&missing);
             news.has_asked |= node.before_row(if is_skipped(node) { &[] } else { &missing })?;
@@ -232,7 +232,7 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
         return Ok(());
     }
     let oid = relation::oid(rel);
-    early::forget_if_set(values::space(oid));
+    prefetch::forget_if_set(values::space(oid));
     with_nodes(|nodes| nodes.iter_mut().try_for_each(|node| node.before_value(oid)))?;
     draw_for_copy(oid)
 }
@@ -240,12 +240,12 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
 /// COPY can't tell how many rows will come, so it asks for more and more values.
 fn draw_for_copy(oid: u32) -> Result<()> {
     let space = values::space(oid);
-    if with_copy(|_, _| ()).is_none() || early::has_value(space) || !session::is_away(space) {
+    if with_copy(|_, _| ()).is_none() || prefetch::has_value(space) || !session::is_away(space) {
         return Ok(());
     }
     let next = with_copy(|query, drawn| {
         let before: u32 = drawn.extract_if(.., |d| d.0 == oid).map(|d| d.1).sum();
-        let count = (before.max(1) * COPY_VALUES).min(EARLY_MAX as u32);
+        let count = (before.max(1) * COPY_VALUES).min(PREFETCH_MAX as u32);
         drawn.push((oid, count));
         (query, count)
     });
@@ -275,5 +275,5 @@ pub fn before_copied_rows(rel: Handle, mut new: impl Iterator<Item = Tuple>) -> 
         forecast.finish()
     })?;
     let locks = foreseen.map_or_else(Vec::new, |f| [f.locks, f.later].concat());
-    early::ask_for_locks(Asker::Query(query), &locks).map(drop)
+    prefetch::ask_for_locks(Asker::Query(query), &locks).map(drop)
 }

@@ -8,10 +8,10 @@ use crate::pg::guard::Result;
 use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
 use crate::process::membership;
-use crate::worker::locks::early;
+use crate::worker::locks::prefetch;
 use crate::worker::locks::session::{self, Asker};
 use crate::worker::sequence;
-use pgr_core::locks::ahead::{Ahead, Choice, EARLY_MAX, SerialKey};
+use pgr_core::locks::ahead::{Ahead, Choice, PREFETCH_MAX, SerialKey};
 use pgr_core::locks::key::{Lock, Space};
 use std::collections::BTreeSet;
 use std::ffi::CStr;
@@ -69,7 +69,7 @@ pub(super) struct NodeGuess {
     reported: usize,
     /// The values that each serial column has taken.
     taken: Vec<usize>,
-    /// The generation of early locks in which it has last asked.
+    /// The generation of prefetched locks in which it has last asked.
     generation: u64,
     /// Whether a home has answered that request, and the first lock that it has not granted.
     is_answered: bool,
@@ -90,11 +90,11 @@ impl NodeGuess {
             stage: Stage::Waiting(0),
             reported: 0,
             taken: vec![0; node.serials().len()],
-            generation: early::generation(),
+            generation: prefetch::generation(),
             is_answered: false,
             refused: None,
             busy: BTreeSet::new(),
-            window: EARLY_MAX,
+            window: PREFETCH_MAX,
             spare: SPARE_CANDIDATES,
         }
     }
@@ -152,7 +152,7 @@ impl NodeGuess {
             }
             Stage::Over => false,
         };
-        if !is_due || early::has_value(values::space(sequence)) || self.is_at_home() {
+        if !is_due || prefetch::has_value(values::space(sequence)) || self.is_at_home() {
             return Ok(());
         }
         let count = self.resized(row);
@@ -175,7 +175,7 @@ impl NodeGuess {
     }
 
     fn has_given_back(&self) -> bool {
-        self.generation != early::generation()
+        self.generation != prefetch::generation()
     }
 
     /// Whether the rows are unlikely to need anything of another member.
@@ -205,13 +205,16 @@ impl NodeGuess {
 
     /// The rows that the node is still going to lock, at most.
     fn needed(&self) -> usize {
-        self.node.rows_needed().unwrap_or(EARLY_MAX).min(EARLY_MAX)
+        self.node
+            .rows_needed()
+            .unwrap_or(PREFETCH_MAX)
+            .min(PREFETCH_MAX)
     }
 
     /// The rows that the next request is for.
     fn count(&self) -> usize {
         match self.node.skips {
-            true => EARLY_MAX.min(self.needed() + self.spare),
+            true => PREFETCH_MAX.min(self.needed() + self.spare),
             false => self.window.min(self.needed()),
         }
     }
@@ -294,11 +297,11 @@ impl NodeGuess {
             locks: [&unforeseen[..], &foreseen.locks, &foreseen.later].concat(),
             ..Ahead::default()
         };
-        let is_answered = early::ask(self.asker(), request)?.is_some();
+        let is_answered = prefetch::ask(self.asker(), request)?.is_some();
         self.note_answer(is_answered);
         // The executor must get to wait for such a lock, and not ask ahead for it again.
         let mut missing = Locks::from_slice(missing);
-        early::keep_missing(&mut missing);
+        prefetch::keep_missing(&mut missing);
         self.refused = missing.first().copied().or(self.refused);
         Ok(())
     }
@@ -313,9 +316,9 @@ impl NodeGuess {
         };
         let is_answered = values::ask(asker, request, sequences, count)?.is_some();
         // Keys of several columns, and those with another home, need the values first.
-        if is_answered && !early::missing(before.into_iter()).contains(&true) {
+        if is_answered && !prefetch::missing(before.into_iter()).contains(&true) {
             self.attempt(|window| window.foresee(count))?;
-            early::ask_for_locks(asker, &self.foreseen().locks)?;
+            prefetch::ask_for_locks(asker, &self.foreseen().locks)?;
         }
         self.note_answer(is_answered);
         Ok(())
@@ -324,14 +327,14 @@ impl NodeGuess {
     /// A home stops at the first lock that is not free. More of those are likely to follow then.
     fn note_answer(&mut self, is_answered: bool) {
         let foreseen = self.foreseen();
-        let missing = early::missing(foreseen.locks.iter().copied());
+        let missing = prefetch::missing(foreseen.locks.iter().copied());
         let refused = missing.iter().position(|is_missing| *is_missing);
         let covered = refused.map_or(foreseen.rows(), |lock| foreseen.row_at(lock) + 1);
         self.refused = refused.map(|lock| foreseen.locks[lock]);
         if is_answered {
-            self.window = (2 * covered).clamp(WINDOW_MIN, EARLY_MAX);
+            self.window = (2 * covered).clamp(WINDOW_MIN, PREFETCH_MAX);
         }
-        (self.is_answered, self.generation) = (is_answered, early::generation());
+        (self.is_answered, self.generation) = (is_answered, prefetch::generation());
     }
 
     /// Asks for the first free candidates of SKIP LOCKED. As on one server, the executor also locks
@@ -345,7 +348,7 @@ impl NodeGuess {
         // A row of a join may be skipped when some of its locks are taken already.
         locks.retain(|lock| foreseen.has_one_lock_a_row() && !self.busy.contains(lock));
         let (mut left, mut limit) = (self.needed(), 0);
-        for (lock, is_missing) in locks.iter().zip(early::missing(locks.iter().copied())) {
+        for (lock, is_missing) in locks.iter().zip(prefetch::missing(locks.iter().copied())) {
             if left == 0 {
                 break;
             }
@@ -360,10 +363,10 @@ impl NodeGuess {
             }),
             draws: Vec::new(),
         };
-        let grant = early::ask(self.asker(), request)?;
-        (self.is_answered, self.generation) = (grant.is_some(), early::generation());
+        let grant = prefetch::ask(self.asker(), request)?;
+        (self.is_answered, self.generation) = (grant.is_some(), prefetch::generation());
         self.busy.extend(grant.into_iter().flat_map(|g| g.busy));
-        self.spare = EARLY_MAX.min(self.spare * SPARE_GROWTH);
+        self.spare = PREFETCH_MAX.min(self.spare * SPARE_GROWTH);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{locks, sys};
 use crate::process::membership;
-use crate::worker::locks::early;
+use crate::worker::locks::prefetch;
 use crate::worker::locks::session::Asker;
 use crate::worker::sequence;
 use pgr_core::ids::Gid;
@@ -36,7 +36,7 @@ pub(super) fn ask(
     let draws = |after: Gid| {
         let draw = |&(oid, key): &(u32, Option<SerialKey>)| Draw {
             sequence: space(oid),
-            count: count.saturating_sub(early::values(space(oid)).len()) as u32,
+            count: count.saturating_sub(prefetch::values(space(oid)).len()) as u32,
             after,
             key,
         };
@@ -44,11 +44,11 @@ pub(super) fn ask(
         all.filter(|draw| draw.count > 0).collect::<Vec<_>>()
     };
     if sequences.is_empty() {
-        return early::ask(asker, request);
+        return prefetch::ask(asker, request);
     }
     let mut after = with_table(|table| table.head.stocks.last_set());
     request.draws = draws(after);
-    let Some(grant) = early::ask(asker, request)? else {
+    let Some(grant) = prefetch::ask(asker, request)? else {
         return Ok(None);
     };
     let is_answered = |draw: &Draw| grant.values.iter().any(|v| v.sequence == draw.sequence);
@@ -59,6 +59,6 @@ pub(super) fn ask(
         draws: draws(after),
         ..Ahead::default()
     };
-    early::ask(asker, again)?;
+    prefetch::ask(asker, again)?;
     Ok(Some(grant))
 }

@@ -9,7 +9,7 @@ use super::values;
 use crate::pg::guard::Result;
 use crate::pg::plan_rows::{self, Query, Rows, Serial};
 use crate::pg::relation::Tuple;
-use crate::worker::locks::early;
+use crate::worker::locks::prefetch;
 use pgr_core::locks::key::Lock;
 use std::collections::VecDeque;
 
@@ -100,7 +100,7 @@ impl Window {
 
     /// Foresees the locks of up to `count` waiting rows, with the values that the session has now.
     pub fn foresee(&mut self, count: usize) -> Result<()> {
-        let known = |serial: &Serial| early::values(values::space(serial.sequence));
+        let known = |serial: &Serial| prefetch::values(values::space(serial.sequence));
         let columns: Vec<Vec<i64>> = self.open.iter().map(known).collect();
         let mut forecast = Forecast::new(self.query);
         for (nth, row) in self.waiting.iter().take(count).enumerate() {

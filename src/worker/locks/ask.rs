@@ -166,8 +166,8 @@ impl Drop for Trip {
     }
 }
 
-/// Asks for early locks and values. `None` if that can't be done now; the ordinary requests that
-/// follow will tell why.
+/// Asks for prefetched locks and values. `None` if that can't be done now; the ordinary requests
+/// that follow will tell why.
 pub(super) fn ask_ahead(
     request: &Ahead,
     fetches: Option<Space>,
@@ -442,14 +442,14 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
 }
 
 /// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
-/// first. So does a session with early locks, which must give them back before it waits.
+/// first. So does a session with prefetched locks, which must give them back before it waits.
 pub(super) fn patiently(
     patience: Patience,
     ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
     let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
     let timeout = group_locks::lock_timeout().filter(|_| waits);
-    let tries = timeout.is_some() || with(|s| s.early.is_asked());
+    let tries = timeout.is_some() || with(|s| s.prefetch.is_asked());
     if tries && patience == (Patience::Wait {}) {
         match ask(Patience::Try {}, None)? {
             Outcome::Busy => {}
@@ -457,7 +457,7 @@ pub(super) fn patiently(
         }
     }
     if waits {
-        with(Session::give_back_early);
+        with(Session::give_back_prefetched);
     }
     ask(patience, timeout)
 }

@@ -1,7 +1,7 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
 use super::session::{Cover, check, me, takes_part, with};
-use super::{ask, early, objects, prepared, rows, turns};
+use super::{ask, objects, prefetch, prepared, rows, turns};
 use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::pg::guard::Result;
@@ -43,7 +43,7 @@ pub fn before_multicast(
             "A transaction of another member has locked a row of {what}."
         )));
     }
-    early::give_back();
+    prefetch::give_back();
     turns::await_others()?;
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));

@@ -47,7 +47,7 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
         key: job.key(),
         mode: Mode::ShareUpdateExclusive,
     };
-    super::early::give_back();
+    super::prefetch::give_back();
     match ask::ask(Question::Collect {}, lock, with(|s| s.fencing_token), None)? {
         Outcome::Granted(gid) => ask::await_grant(gid).map(|()| None),
         Outcome::Busy => {

@@ -1,7 +1,7 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
 use super::session::TAKES_PART;
-use super::{ask, early};
+use super::{ask, prefetch};
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem, sys, victim};
 use crate::process::channel;
@@ -35,7 +35,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     {
         return Ok(());
     }
-    early::give_back();
+    prefetch::give_back();
     let (number, now) = (group_locks::wait_start(), Instant::now());
     let mut next = match WAIT.get().filter(|(known, _)| *known == number) {
         Some((_, next)) => next,

@@ -9,9 +9,9 @@ pub mod ask;
 pub mod commit;
 mod deferrable;
 pub mod deputies;
-pub mod early;
 pub mod local_wait;
 pub mod objects;
+pub mod prefetch;
 mod prepared;
 pub mod rows;
 pub mod session;
@@ -30,7 +30,7 @@ use std::sync::atomic::Ordering;
 /// Called when a transaction has ended at all levels, before its locks of this server end.
 pub fn transaction_ended() {
     with(|s| {
-        s.give_back_early();
+        s.give_back_prefetched();
         if s.transaction.round.is_some() {
             s.release(|table, me, gid| table.release_rows(me, 0, gid));
             group_locks::set_tries_row(false);
@@ -54,8 +54,8 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
         // A statement may catch an error for each of its rows, and still needs the later ones.
-        if with(|s| s.early.subtransaction >= ended) {
-            with(Session::give_back_early);
+        if with(|s| s.prefetch.subtransaction >= ended) {
+            with(Session::give_back_prefetched);
         }
         if let Some(kept) = with(|s| s.transaction.marks.rolled_back(ended)) {
             rows::release(kept);

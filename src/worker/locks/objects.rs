@@ -5,7 +5,7 @@ use super::ask::{self, Outcome};
 use super::session::{
     Asker, Cover, FENCING_TOKEN_WAIT, await_fencing_token, begin, check_alone, takes_part, with,
 };
-use super::{early, prepared};
+use super::{prefetch, prepared};
 use crate::capture::scope::{self, Scope};
 use crate::pg::group_locks::{self, is_held};
 use crate::pg::guard::Result;
@@ -241,7 +241,7 @@ fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
         });
         let outcome = ask_for(lock, patience, remote_locks, fencing_token);
         if let Ok(Outcome::Granted(gid)) = outcome {
-            early::done(Asker::Request);
+            prefetch::done(Asker::Request);
             ask::await_grant(gid)?;
             return Ok(true);
         }
@@ -276,9 +276,9 @@ fn ask_for(
 ) -> Result<Outcome> {
     // One request for both, if nobody is in the way.
     if remote_locks && patience == (Patience::Wait {}) && !lock.key.keeps_out_own_member() {
-        early::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
+        prefetch::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
     }
-    let first = match early::adopt(lock, fencing_token) {
+    let first = match prefetch::adopt(lock, fencing_token) {
         true => Outcome::Granted(Gid::ZERO),
         false => {
             let (locks, keeps) = (Locks::first_of(&[lock]), true);
@@ -295,7 +295,7 @@ fn ask_for(
     let (Outcome::Granted(gid), true) = (first, remote_locks) else {
         return Ok(first);
     };
-    if early::adopt(lock.as_remote_lock(), fencing_token) {
+    if prefetch::adopt(lock.as_remote_lock(), fencing_token) {
         return Ok(first);
     }
     Ok(match ask_for_remote_locks(lock, patience, fencing_token)? {

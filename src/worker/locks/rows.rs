@@ -3,7 +3,7 @@
 use super::ask::{self, Outcome};
 use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
-use super::{early, prepared, turns};
+use super::{prefetch, prepared, turns};
 use crate::capture::relation::{Relation, is_catalog, lookup as relation_of};
 use crate::capture::row_locks::{self, Use, Wanted};
 use crate::capture::scope::{self, Scope};
@@ -72,7 +72,7 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         }
         return Ok(true);
     };
-    early::before_row()?;
+    prefetch::before_row()?;
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
     };
@@ -413,7 +413,7 @@ fn claim_later(locks: &[Lock]) {
 pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
     locks.sort_unstable();
     locks.dedup();
-    early::ask_for_locks(Asker::Commit, locks)?;
+    prefetch::ask_for_locks(Asker::Commit, locks)?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
         if acquire(same, Patience::Claim {}, true)?.is_none() {
             return Ok(Some(same[0].key.space.0));
@@ -442,7 +442,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
             }
             Step::Ask(asked, true) if asked.len() < rest.len() && asks_ahead => {
                 asks_ahead = false;
-                gid = gid.max(early::ask_for_locks(Asker::Request, rest)?);
+                gid = gid.max(prefetch::ask_for_locks(Asker::Request, rest)?);
                 continue;
             }
             Step::Overflow => (
@@ -487,7 +487,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
         }
     }
     if is_many {
-        early::done(Asker::Request);
+        prefetch::done(Asker::Request);
     }
     if patience != (Patience::Claim {}) {
         ask::await_grant(gid)?;
@@ -512,14 +512,14 @@ fn next_request(locks: &[Lock], (whole, fencing_token): (Lock, u64), keeps: bool
         with_table(|table| {
             t.round.get_or_insert_with(|| table.next_round(me));
             let first = Locks::first_of(locks);
-            let is_early = |lock| {
-                s.early.is_asked()
+            let is_prefetched = |lock| {
+                s.prefetch.is_asked()
                     && table.fencing_token() == fencing_token
-                    && table.has_early(me, lock)
+                    && table.has_prefetched(me, lock)
             };
             match first
                 .iter()
-                .take_while(|lock| !table.holds(me, **lock) && !is_early(**lock))
+                .take_while(|lock| !table.holds(me, **lock) && !is_prefetched(**lock))
                 .count()
             {
                 0 => {

@@ -49,11 +49,11 @@ pub(super) struct Session {
     /// What the manager must be told.
     pub(super) released: Released,
     pub(super) transaction: Transaction,
-    pub(super) early: Early,
+    pub(super) prefetch: Prefetched,
 }
 
-/// What the session has got ahead of its use (`early.rs`). The locks are in the table.
-pub(super) struct Early {
+/// What the session has got ahead of its use (`prefetch.rs`). The locks are in the table.
+pub(super) struct Prefetched {
     pub(super) values: Vec<Values>,
     /// The last setval of any sequence that this member had applied before they were drawn.
     pub(super) last_set: Gid,
@@ -65,7 +65,7 @@ pub(super) struct Early {
     pub(super) generation: u64,
 }
 
-impl Early {
+impl Prefetched {
     /// Whether the session may have any locks or values.
     pub(super) fn is_asked(&self) -> bool {
         self.asker.is_some()
@@ -156,13 +156,13 @@ impl Session {
         self.transaction.rows > 0 || !self.objects.is_empty()
     }
 
-    /// Releases the early locks. The manager learns of that with the next question.
-    pub(super) fn give_back_early(&mut self) {
-        if self.early.asker.take().is_some() {
-            self.release(|table, me, gid| table.release_early(me, gid));
+    /// Releases the prefetched locks. The manager learns of that with the next question.
+    pub(super) fn give_back_prefetched(&mut self) {
+        if self.prefetch.asker.take().is_some() {
+            self.release(|table, me, gid| table.release_prefetched(me, gid));
         }
         // A home takes back only the last values that it has handed out.
-        for values in self.early.values.drain(..).rev().filter(|v| v.count > 0) {
+        for values in self.prefetch.values.drain(..).rev().filter(|v| v.count > 0) {
             // If the queue is full, they leave a gap.
             let question = Question::PutBack { values };
             let _ = channel::request(ToCoordinator::Locks {
@@ -170,8 +170,8 @@ impl Session {
                 question,
             });
         }
-        self.early.subtransaction = 0;
-        self.early.generation += 1;
+        self.prefetch.subtransaction = 0;
+        self.prefetch.generation += 1;
     }
 
     /// Runs `body` on the table, if that still has the session's locks and they may be released.
@@ -196,7 +196,7 @@ thread_local! {
             newest: None,
             released: Released::Quietly,
             transaction: Transaction::new(),
-            early: Early {
+            prefetch: Prefetched {
                 values: Vec::new(),
                 last_set: Gid::ZERO,
                 asker: None,

@@ -66,7 +66,7 @@ impl Habits {
                 stock: 5000,
                 ..any
             },
-            Plant::KeepsEarly => Habits {
+            Plant::KeepsPrefetched => Habits {
                 has_order: true,
                 guessing: 1000,
                 ..any

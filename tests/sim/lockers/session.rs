@@ -44,7 +44,7 @@ pub struct Context<'a> {
 /// What a session tells its replica.
 pub enum Message {
     Question(Ticket, Question),
-    /// A request for early locks, and the home that it fetches.
+    /// A request for prefetched locks, and the home that it fetches.
     Ahead(Ticket, Ahead, Option<Space>),
     /// A changeset, and the number by which the session knows it.
     Multicast(u64, Changeset),
@@ -94,8 +94,8 @@ pub struct Session {
     asked_at: u64,
     pub answer: Option<(u64, Answer)>,
     pub grant: Option<(u64, Grant)>,
-    /// The GID of its early locks.
-    early_gid: Gid,
+    /// The GID of its prefetched locks.
+    prefetched_gid: Gid,
     /// The verdict on its changeset: a GID, or none.
     pub verdict: Option<Option<Gid>>,
 }
@@ -116,7 +116,7 @@ impl Session {
             asked_at: 0,
             answer: None,
             grant: None,
-            early_gid: Gid::ZERO,
+            prefetched_gid: Gid::ZERO,
             verdict: None,
         }
     }
@@ -204,7 +204,7 @@ impl Session {
             State::Asked(lock, question, gid) => self.wait(c, lock, question, gid),
             State::Granted(lock, gid) => self.take_locally(c, lock, gid),
             State::Collecting(job) => self.collect(c, job),
-            State::Ahead(before) => self.await_early(c, before),
+            State::Ahead(before) => self.await_prefetch(c, before),
             State::Value(before, after) => self.next_value(c, before, after),
             State::Restocking(before) => {
                 if let Some(gid) = self.verdict.take() {
@@ -311,7 +311,7 @@ impl Session {
         if self.adopt(c, lock) {
             self.objects
                 .extend(Some(lock).filter(|_| !space.is_relation()));
-            return self.granted(c, lock, patience, self.early_gid);
+            return self.granted(c, lock, patience, self.prefetched_gid);
         }
         let whole = Lock::new(space, 0, Mode::Whole);
         let (room, has_whole, overflows) = c
@@ -361,7 +361,7 @@ impl Session {
         if lock.mode == Mode::Whole {
             self.state = State::Ready;
         } else if lock.key.space == Space::OBJECTS && self.adopt(c, remote_lock(lock)) {
-            self.state = State::Granted(lock, gid.max(self.early_gid));
+            self.state = State::Granted(lock, gid.max(self.prefetched_gid));
         } else if lock.key.space == Space::OBJECTS {
             self.ask_for(
                 c,
@@ -587,7 +587,7 @@ impl Session {
                 released = released.max(table.release(slot, lock, gid));
             }
             if may_release {
-                released = released.max(table.release_early(slot, gid));
+                released = released.max(table.release_prefetched(slot, gid));
                 released = released.max(table.release_rows(slot, 0, gid));
             }
         });

@@ -130,7 +130,7 @@ impl<S: Server> Manager<S> {
         let fencing_token = self.since();
         self.server.with_table(|table| table.clear(fencing_token));
         self.refuse_all();
-        self.refuse_early();
+        self.refuse_prefetches();
         // The keys of expelled members go with the home.
         self.fencing_token.unknown_until = self.fencing_token.withheld_until;
         let withholds = self.server.now() < self.fencing_token.unknown_until;
@@ -167,7 +167,7 @@ impl<S: Server> Manager<S> {
             self.fencing_token.unreported.remove(&member);
             self.granting.forget_member(member, gid);
             self.forget_asked(member);
-            self.forget_early(member);
+            self.forget_prefetches(member);
             self.forget_surveyed(member);
         }
         for (member, fencing_token) in self.directory.fencing_tokens.clone() {

@@ -342,7 +342,7 @@ impl<S: Server> Manager<S> {
         });
         self.granting.nexts = nexts;
         self.send_answers(answers);
-        self.grant_early();
+        self.grant_prefetch();
     }
 
     /// The answer to a request for a value, unless it must wait.

@@ -252,8 +252,8 @@ impl<S: Server> Manager<S> {
     pub(super) fn flush_all(&mut self) {
         let slots = self.server.with_table(|table| {
             let mut slots = table.releasing();
-            slots.retain(|slot| !self.pending.contains_key(slot) && !self.early.is_open(*slot));
-            slots.extend(self.early.abandoned(table));
+            slots.retain(|slot| !self.pending.contains_key(slot) && !self.prefetch.is_open(*slot));
+            slots.extend(self.prefetch.abandoned(table));
             let is_void = |(slot, p): &(&u32, &Pending)| {
                 !p.locks().is_empty() && !table.is_asking(**slot, p.number)
             };

@@ -89,7 +89,7 @@ impl<S: Server> Manager<S> {
     /// This member's answer to a survey.
     pub(super) fn findings(&mut self, scope: Scope) -> Findings {
         if matches!(scope, Scope::Waits {}) {
-            self.revoke_idle_early();
+            self.revoke_idle_prefetched();
         }
         // Nobody may seem to wait for a lock that is released.
         self.home.recheck();

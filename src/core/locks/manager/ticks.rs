@@ -69,7 +69,7 @@ impl<S: Server> Manager<S> {
         self.ask_for_confirmation();
         self.expel_silent();
         self.free_advisory(now);
-        self.server.with_table(|table| table.age_early());
+        self.server.with_table(|table| table.age_prefetched());
         self.flush_all();
         self.home.recheck();
         self.remote_locks.recheck();

@@ -34,7 +34,7 @@ pub enum ToCoordinator {
         /// The question.
         question: Question,
     },
-    /// A request for early locks and values. The coordinator now owns the chain.
+    /// A request for prefetched locks and values. The coordinator now owns the chain.
     Ahead {
         /// Its number, as a question.
         number: u64,

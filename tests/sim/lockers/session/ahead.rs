@@ -1,4 +1,4 @@
-//! A session asks for the locks of its transaction at once, as `src/worker/locks/early.rs` does.
+//! A session asks for the locks of its transaction at once, as `src/worker/locks/prefetch.rs` does.
 
 use super::{Context, Message, SEQUENCE, Session, State, choose, remote_lock};
 use crate::scenario::Plant;
@@ -51,7 +51,7 @@ impl Session {
         self.state = State::Ahead(c.check.highest(SEQUENCE));
     }
 
-    pub(super) fn await_early(&mut self, c: &mut Context<'_>, before: i64) {
+    pub(super) fn await_prefetch(&mut self, c: &mut Context<'_>, before: i64) {
         let Some((_, grant)) = self.grant.take_if(|(number, _)| *number == self.number) else {
             if c.rng.per_mille(5 * c.habits.cancelling) {
                 c.check.count("withdrawn");
@@ -59,8 +59,9 @@ impl Session {
             }
             return;
         };
-        let ignores = c.plant == Plant::IgnoresEarlyGid;
-        (self.early_gid, self.state) = (if ignores { Gid::ZERO } else { grant.gid }, State::Ready);
+        let ignores = c.plant == Plant::IgnoresPrefetchedGid;
+        (self.prefetched_gid, self.state) =
+            (if ignores { Gid::ZERO } else { grant.gid }, State::Ready);
         if !grant.busy.is_empty() {
             c.check.count("skipped");
             self.plan.retain(|lock| !grant.busy.contains(lock));
@@ -68,7 +69,7 @@ impl Session {
         for mut values in grant.values {
             for value in std::iter::from_fn(|| values.take()).take(c.rng.between(0, 3) as usize) {
                 c.check.value(SEQUENCE, value, before);
-                c.check.count("early value");
+                c.check.count("prefetched value");
                 self.plan.push(SERIAL.lock(c.machine.hash_integer(value)));
             }
             if values.count > 0 {
@@ -78,28 +79,31 @@ impl Session {
         }
     }
 
-    /// Begins to use an early lock, if the session has it.
+    /// Begins to use a prefetched lock, if the session has it.
     pub(super) fn adopt(&mut self, c: &mut Context<'_>, lock: Lock) -> bool {
         let has_it = c.machine.with_table(|t| t.adopt(self.slot as u32, lock));
         if has_it {
             c.check.count(match lock.key {
-                key if key.space == Space::REMOTE_LOCKS => "early bar",
+                key if key.space == Space::REMOTE_LOCKS => "prefetched strong lock",
                 key if key.space.is_relation() && key.id > u64::from(u32::MAX) => "serial key",
-                _ => "early lock",
+                _ => "prefetched lock",
             });
         }
         has_it
     }
 
     pub(super) fn before_wait(&mut self, c: &mut Context<'_>) {
-        if c.plant != Plant::KeepsEarly {
+        if c.plant != Plant::KeepsPrefetched {
             self.give_back(c);
         }
     }
 
     pub(super) fn give_back(&mut self, c: &mut Context<'_>) {
         let (slot, gid) = (self.slot as u32, c.machine.visible());
-        if c.machine.with_table(|table| table.release_early(slot, gid)) != Released::Quietly {
+        if c.machine
+            .with_table(|table| table.release_prefetched(slot, gid))
+            != Released::Quietly
+        {
             c.check.count("given back");
             self.tell(c, Question::Flush {});
         }

@@ -1,8 +1,9 @@
-//! Requests for early locks and values (`ahead.rs`): on their session's member, and on their homes.
+//! Requests for prefetched locks and values (`ahead.rs`): on their session's member, and on their
+//! homes.
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
-use crate::locks::ahead::{Ahead, EARLY_MAX, Grant, Values};
+use crate::locks::ahead::{Ahead, Grant, PREFETCH_MAX, Values};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::{Answer, Patience};
@@ -10,7 +11,7 @@ use crate::locks::server::Server;
 use crate::locks::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A session that has used none of its early locks for so many ticks may be blocked.
+/// A session that has used none of its prefetched locks for so many ticks may be blocked.
 const IDLE_TICKS: u32 = 3;
 
 /// A request of this member, until all homes have answered.
@@ -98,7 +99,7 @@ impl<S: Server> Manager<S> {
             remote_locks,
             grant: Grant::default(),
         };
-        self.early.open.insert(ticket.slot, open);
+        self.prefetch.open.insert(ticket.slot, open);
         let round = self.server.with_table(|table| table.round(ticket.slot));
         for (home, mut part) in parts {
             part.choice = request.choice;
@@ -119,7 +120,7 @@ impl<S: Server> Manager<S> {
     /// Handles the answer of a home, which was made for this version of the directory.
     pub(super) fn granted(&mut self, from: MemberId, version: u64, ticket: Ticket, grant: Grant) {
         let is_it = |open: &&mut Open| open.number == ticket.number;
-        let Some(open) = self.early.open.get_mut(&ticket.slot).filter(is_it) else {
+        let Some(open) = self.prefetch.open.get_mut(&ticket.slot).filter(is_it) else {
             return;
         };
         // A new home knows nothing of them. Its predecessor has forgotten them.
@@ -131,7 +132,7 @@ impl<S: Server> Manager<S> {
             .filter(|l| !is_remote_lock(l))
             .filter(is_current);
         let record = |table: &mut Table<'_>| {
-            let unrecorded = locks.filter(|lock| !table.record_early(ticket.slot, **lock));
+            let unrecorded = locks.filter(|lock| !table.record_prefetched(ticket.slot, **lock));
             unrecorded.copied().collect::<Vec<_>>()
         };
         // If the session has given up, it withdraws the request, and that takes the grant back.
@@ -156,17 +157,19 @@ impl<S: Server> Manager<S> {
     }
 
     fn finish_ahead(&mut self, slot: u32) {
-        if !self.early.open[&slot].awaited.is_empty() {
+        if !self.prefetch.open[&slot].awaited.is_empty() {
             return;
         }
-        let open = self.early.open.remove(&slot).expect("it was just there");
+        let open = self.prefetch.open.remove(&slot).expect("it was just there");
         // A member with a new fencing token was not asked.
         let members = (open.version == self.directory.version).then_some(self.links.len());
         let partial = self.server.with_table(|table| {
             let is_asking = table.is_asking(slot, open.number);
             let mut remote_locks = open.remote_locks;
             remote_locks.retain(|remote_lock, count| {
-                !(is_asking && Some(*count) == members && table.record_early(slot, *remote_lock))
+                !(is_asking
+                    && Some(*count) == members
+                    && table.record_prefetched(slot, *remote_lock))
             });
             remote_locks.into_keys().collect()
         });
@@ -186,13 +189,13 @@ impl<S: Server> Manager<S> {
         );
     }
 
-    /// Takes their early locks from the sessions that have stopped using them. Called when some
-    /// session has waited for long. The holder may be waiting for that one where no search can see
-    /// it, as through dblink, so a wrong guess would cost more than time.
-    pub(super) fn revoke_idle_early(&mut self) {
+    /// Takes their prefetched locks from the sessions that have stopped using them. Called when
+    /// some session has waited for long. The holder may be waiting for that one where no search can
+    /// see it, as through dblink, so a wrong guess would cost more than time.
+    pub(super) fn revoke_idle_prefetched(&mut self) {
         self.server.with_table(|table| {
-            for slot in table.idle_with_early(IDLE_TICKS) {
-                table.release_early(slot, Gid::ZERO);
+            for slot in table.idle_with_prefetched(IDLE_TICKS) {
+                table.release_prefetched(slot, Gid::ZERO);
             }
         });
         self.flush_all();
@@ -201,7 +204,7 @@ impl<S: Server> Manager<S> {
     /// Withdraws the open request of a session. Returns the members that were still to answer, and
     /// the remote strong locks that others may have raised.
     pub(super) fn withdraw_ahead(&mut self, slot: u32) -> (BTreeSet<MemberId>, Vec<Lock>) {
-        let Some(open) = self.early.open.remove(&slot) else {
+        let Some(open) = self.prefetch.open.remove(&slot) else {
             return Default::default();
         };
         let number = open.number;
@@ -213,11 +216,13 @@ impl<S: Server> Manager<S> {
     }
 
     /// Forgets a member whose fencing token has expired.
-    pub(super) fn forget_early(&mut self, member: MemberId) {
-        let early = &mut self.early;
-        early.deferred.retain(|asked| asked.owner.member != member);
-        early.granted.retain(|owner, _| owner.member != member);
-        let awaited = early.open.iter_mut();
+    pub(super) fn forget_prefetches(&mut self, member: MemberId) {
+        let prefetch = &mut self.prefetch;
+        prefetch
+            .deferred
+            .retain(|asked| asked.owner.member != member);
+        prefetch.granted.retain(|owner, _| owner.member != member);
+        let awaited = prefetch.open.iter_mut();
         let slots = awaited.filter_map(|(slot, o)| o.awaited.remove(&member).then_some(*slot));
         for slot in Vec::from_iter(slots) {
             self.finish_ahead(slot);
@@ -225,8 +230,8 @@ impl<S: Server> Manager<S> {
     }
 
     /// Tells all sessions that wait that the fencing token is lost.
-    pub(super) fn refuse_early(&mut self) {
-        for (slot, Open { number, .. }) in std::mem::take(&mut self.early).open {
+    pub(super) fn refuse_prefetches(&mut self) {
+        for (slot, Open { number, .. }) in std::mem::take(&mut self.prefetch).open {
             self.answer(Ticket { slot, number }, Answer::Lost {});
         }
     }
@@ -241,8 +246,8 @@ impl<S: Server> Manager<S> {
         round: u32,
         mut request: Ahead,
     ) {
-        request.locks.truncate(EARLY_MAX);
-        self.early.deferred.push(Asked {
+        request.locks.truncate(PREFETCH_MAX);
+        self.prefetch.deferred.push(Asked {
             owner: Owner { member: from, slot },
             number,
             round,
@@ -253,8 +258,8 @@ impl<S: Server> Manager<S> {
 
     /// Takes back what a request has got, because its session has not waited for the answer.
     pub(super) fn withdrawn(&mut self, owner: Owner, number: u64, version: u64) {
-        self.early.deferred.retain(|asked| asked.owner != owner);
-        let last = self.early.granted.remove(&owner);
+        self.prefetch.deferred.retain(|asked| asked.owner != owner);
+        let last = self.prefetch.granted.remove(&owner);
         if let Some((_, locks, values)) = last.filter(|last| last.0 == number) {
             self.release(owner, version, &locks, Gid::ZERO);
             values.into_iter().for_each(|values| self.put_back(values));
@@ -270,10 +275,10 @@ impl<S: Server> Manager<S> {
     }
 
     /// Answers the requests whose spaces are served, or have moved away.
-    pub(super) fn grant_early(&mut self) {
-        for asked in std::mem::take(&mut self.early.deferred) {
+    pub(super) fn grant_prefetch(&mut self) {
+        for asked in std::mem::take(&mut self.prefetch.deferred) {
             if !self.can_answer(&asked) {
-                self.early.deferred.push(asked);
+                self.prefetch.deferred.push(asked);
                 continue;
             }
             let (Owner { member, slot }, number) = (asked.owner, asked.number);
@@ -283,7 +288,7 @@ impl<S: Server> Manager<S> {
                 self.granted(member, self.directory.version, ticket, grant);
             } else {
                 let kept = (number, grant.locks.clone(), grant.values.clone());
-                self.early.granted.insert(asked.owner, kept);
+                self.prefetch.granted.insert(asked.owner, kept);
                 self.send(member, Message::Grant { ticket, grant });
             }
         }
@@ -316,7 +321,7 @@ impl<S: Server> Manager<S> {
                 continue;
             }
             let epoch = self.directory.home(draw.sequence).epoch;
-            let count = draw.count.min(EARLY_MAX as u32);
+            let count = draw.count.min(PREFETCH_MAX as u32);
             let values =
                 (self.server).with_table(|t| t.head.stocks.draw(draw.sequence, epoch, count));
             self.homes.count_use(draw.sequence, owner, None);

@@ -13,7 +13,7 @@ use crate::pg::{plan_rows, shmem, transaction};
 use crate::process::channel;
 use crate::process::wait::Standing;
 use pgr_core::ids::Gid;
-use pgr_core::locks::ahead::{Ahead, EARLY_MAX, Grant};
+use pgr_core::locks::ahead::{Ahead, Grant, PREFETCH_MAX};
 use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::table::{Released, Table};
 use pgr_core::session::phase::Phase;
@@ -37,7 +37,7 @@ pub fn is_on() -> bool {
 }
 
 fn is_missing(table: &Table<'_>, lock: Lock) -> bool {
-    !table.serves(lock.key.space) && !table.holds(me(), lock) && !table.has_early(me(), lock)
+    !table.serves(lock.key.space) && !table.holds(me(), lock) && !table.has_prefetched(me(), lock)
 }
 
 /// For each of these locks, whether it would still cost a round trip.
@@ -53,7 +53,7 @@ pub fn keep_missing(locks: &mut Locks) {
 /// Asks for those of some locks that would cost a round trip. Returns the GID of the answer, or 0.
 pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     let request = Ahead {
-        locks: locks[..locks.len().min(EARLY_MAX)].to_vec(),
+        locks: locks[..locks.len().min(PREFETCH_MAX)].to_vec(),
         ..Ahead::default()
     };
     Ok(ask(asker, request)?.map_or(Gid::ZERO, |grant| grant.gid))
@@ -69,7 +69,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     request.locks.retain(|lock| seen.insert(*lock));
     let room = with_table(|table| {
         request.locks.retain(|lock| is_missing(table, *lock));
-        table.early_room(me()).min(EARLY_MAX)
+        table.prefetch_room(me()).min(PREFETCH_MAX)
     });
     let has_overflowed = with(|s| s.transaction.has_overflowed);
     let mut room = if has_overflowed { 0 } else { room };
@@ -87,11 +87,11 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     };
     let subtransaction = transaction::current_subtransaction();
     with(|s| {
-        s.early.asker.get_or_insert(asker);
-        if s.early.values.iter().all(|values| values.count == 0) && !request.draws.is_empty() {
-            s.early.last_set = with_table(|table| table.head.stocks.last_set());
+        s.prefetch.asker.get_or_insert(asker);
+        if s.prefetch.values.iter().all(|values| values.count == 0) && !request.draws.is_empty() {
+            s.prefetch.last_set = with_table(|table| table.head.stocks.last_set());
         }
-        s.early.subtransaction = s.early.subtransaction.max(subtransaction);
+        s.prefetch.subtransaction = s.prefetch.subtransaction.max(subtransaction);
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
@@ -100,7 +100,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         give_back();
         return Ok(None);
     };
-    with(|s| s.early.values.extend(&grant.values));
+    with(|s| s.prefetch.values.extend(&grant.values));
     ask::await_grant(grant.gid)?;
     Ok(Some(grant))
 }
@@ -119,14 +119,14 @@ fn fetched(request: &Ahead) -> Option<Space> {
         .filter(|(of, _)| *of == space)
         .map(|(_, count)| count)
         .sum();
-    (ASKED.with(|asked| asked.add(count)) >= 2 * EARLY_MAX).then_some(space)
+    (ASKED.with(|asked| asked.add(count)) >= 2 * PREFETCH_MAX).then_some(space)
 }
 
 /// Notes the locks that a deferred check is going to take.
 pub fn expect_at_commit(locks: impl Iterator<Item = Lock>) {
     with(|s| {
         let deferred = &mut s.transaction.deferred;
-        deferred.extend(locks.take(EARLY_MAX - deferred.len()));
+        deferred.extend(locks.take(PREFETCH_MAX - deferred.len()));
     });
 }
 
@@ -142,28 +142,28 @@ pub(super) fn before_row() -> Result<()> {
     Ok(())
 }
 
-/// Begins to use an early lock of this fencing token that is not that of a row. Returns false if
-/// the session has none.
+/// Begins to use a prefetched lock of this fencing token that is not that of a row. Returns false
+/// if the session has none.
 pub(super) fn adopt(lock: Lock, fencing_token: u64) -> bool {
-    with(|s| s.early.is_asked())
+    with(|s| s.prefetch.is_asked())
         && with_table(|t| t.fencing_token() == fencing_token && t.adopt(me(), lock))
 }
 
-/// Takes the next early value of a sequence.
+/// Takes the next prefetched value of a sequence.
 #[must_use]
 pub fn next_value(sequence: Space) -> Option<i64> {
     with(|s| {
-        let values = &mut s.early.values;
+        let values = &mut s.prefetch.values;
         values.retain(|values| values.count > 0);
         values.iter_mut().find(|v| v.sequence == sequence)?.take()
     })
 }
 
-/// Gives everything back if the sequence may have been set since its early values were drawn.
+/// Gives everything back if the sequence may have been set since its prefetched values were drawn.
 pub fn forget_if_set(sequence: Space) {
     let is_set = with(|s| {
-        let last_set = s.early.last_set;
-        let first = s.early.values.iter().find(|v| v.sequence == sequence);
+        let last_set = s.prefetch.last_set;
+        let first = s.prefetch.values.iter().find(|v| v.sequence == sequence);
         first.is_some_and(|values| with_table(|t| t.head.stocks.may_be_set(values, last_set)))
     });
     if is_set {
@@ -174,52 +174,56 @@ pub fn forget_if_set(sequence: Space) {
 /// Whether there is one.
 #[must_use]
 pub fn has_value(sequence: Space) -> bool {
-    with(|s| (s.early.values.iter()).any(|v| v.sequence == sequence && v.count > 0))
+    with(|s| (s.prefetch.values.iter()).any(|v| v.sequence == sequence && v.count > 0))
 }
 
 /// The values that [`next_value`] is going to return.
 #[must_use]
 pub fn values(sequence: Space) -> Vec<i64> {
     with(|s| {
-        let own = s.early.values.iter().filter(|v| v.sequence == sequence);
+        let own = s.prefetch.values.iter().filter(|v| v.sequence == sequence);
         own.flat_map(|v| (0..v.count).map(|n| v.nth(n))).collect()
     })
 }
 
 /// Forgets them, because the sequence is being set.
 pub fn drop_values(sequence: Space) {
-    with(|s| s.early.values.retain(|values| values.sequence != sequence));
+    with(|s| {
+        s.prefetch
+            .values
+            .retain(|values| values.sequence != sequence)
+    });
 }
 
 /// Changes whenever the session gives back what it has.
 #[must_use]
 pub fn generation() -> u64 {
-    with(|s| s.early.generation)
+    with(|s| s.prefetch.generation)
 }
 
 /// Gives everything back, and waits for nobody.
 pub fn give_back() {
-    if with(|s| s.early.is_asked()) {
-        with(Session::give_back_early);
+    if with(|s| s.prefetch.is_asked()) {
+        with(Session::give_back_prefetched);
         ask::wake_manager();
     }
 }
 
 /// Called when a statement needs no more locks. If it has asked first, gives everything back.
 pub fn done(asker: Asker) {
-    if with(|s| s.early.asker != Some(asker)) {
+    if with(|s| s.prefetch.asker != Some(asker)) {
         return;
     }
     // No NOWAIT can meet the lock of a name or of a catalog's row.
     let is_seen = asker != Asker::Schema
         || with_table(|table| {
             table
-                .early_locks(me())
+                .prefetched_locks(me())
                 .any(|lock| !lock.key.space.is_relation())
         });
     with(|s| {
         let before = s.released;
-        s.give_back_early();
+        s.give_back_prefetched();
         if !is_seen {
             s.released = before.max(s.released.min(Released::Awaited));
         }
