@@ -162,7 +162,7 @@ fn is_leaving(who: Local, tag: &sys::LOCKTAG, mode: i32) -> bool {
         sys::LOCKTAG_RELATION => is_concurrent && Mode::of_lock(mode).is_weak(),
         _ => false,
     };
-    let is_ours = matches!(slot.part(), Some(Part::Deputy | Part::Builder));
+    let is_ours = matches!(slot.part(), Some(Part::MaintenanceWorker | Part::Builder));
     if is_ours && !is_brief {
         victim::cancel(who);
     }
@@ -175,7 +175,7 @@ fn kind_of(slot: &ProcSlot) -> Option<Kind> {
         Part::Session if slot.upkeep().is_some() => Some(Kind::Maintenance),
         Part::Session | Part::Parallel => Some(Kind::Session),
         Part::Autovacuum => Some(Kind::Autovacuum),
-        Part::Deputy | Part::Builder | Part::Keeper => None,
+        Part::MaintenanceWorker | Part::Builder | Part::Keeper => None,
     }
 }
 

@@ -5,10 +5,10 @@
 //! rebuilt. So is a new index of a large table.
 //!
 //! With the old defaults it also builds the index of a CREATE INDEX CONCURRENTLY, and tells the
-//! others when it has that, or why not. With the new ones a deputy does so, and this process does
-//! the maintenance that was postponed.
+//! others when it has that, or why not. With the new ones a maintenance worker does so, and this
+//! process does the maintenance that was postponed.
 
-use super::{current, deputy, postponed};
+use super::{current, maintenance_worker, postponed};
 use crate::capture::schema;
 use crate::member::{index_builder, prepared};
 use crate::pg::guard::{self, PgError, Result};
@@ -69,7 +69,8 @@ fn is_own_work(state: Unfinished) -> bool {
         || state == Unfinished::New && !shmem::board().mode().maintains_all_members()
 }
 
-/// Whether an index has all entries. A deputy that has failed may have left it half built.
+/// Whether an index has all entries. A maintenance worker that has failed may have left it half
+/// built.
 fn is_complete(state: Unfinished) -> bool {
     state == Unfinished::Built && !shmem::board().mode().may_have_partial_indexes()
 }
@@ -166,7 +167,7 @@ pub fn main() -> Result<()> {
         index_builder::leave();
         return index_builder::go_on();
     };
-    deputy::enter(database, Part::Builder)?;
+    maintenance_worker::enter(database, Part::Builder)?;
     let chores = &shmem::applied().databases;
     if chores.take(database, Chore::Copied) {
         rebuild::build_again()?;
@@ -240,14 +241,15 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
             try_again(BUSY_PAUSE);
             continue;
         }
-        let built = memory.within(|| deputy::perform(Work::Rebuild { table: 0, index }));
+        let built =
+            memory.within(|| maintenance_worker::perform(Work::Rebuild { table: 0, index }));
         if let Err(error) = &built {
             try_again(failures.note(index, &format!("index {index} could not be built"), error));
             // The transaction began in this memory context, and its end makes that the current one.
             memory.within(transaction::abort)?;
             if !gives_way(error)
                 && memory
-                    .within(|| deputy::perform(Work::Tidy { table: 0, index }))
+                    .within(|| maintenance_worker::perform(Work::Tidy { table: 0, index }))
                     .is_err()
             {
                 memory.within(transaction::abort)?;
@@ -263,7 +265,9 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
         memory.reset();
         if !early.is_zero() {
             try_again(early);
-        } else if let Err(error) = memory.within(|| postponed::work_off(work, deputy::perform)) {
+        } else if let Err(error) =
+            memory.within(|| postponed::work_off(work, maintenance_worker::perform))
+        {
             try_again(failures.note(
                 table,
                 &format!("maintenance of table {table} has failed"),

@@ -28,7 +28,7 @@ use super::{rebuild, two_phase, visible};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::replorigin::OriginSession;
 use crate::pg::victim::Cause;
-use crate::pg::{deputy, locks, sys, transaction};
+use crate::pg::{locks, maintenance_worker, sys, transaction};
 use crate::process::channel::{set_phase, slot};
 use crate::process::wait::Wait;
 use crate::worker::inquiry;
@@ -117,7 +117,7 @@ impl Helper {
         slot().ticket.store(ticket, Ordering::SeqCst);
         transaction::xid()?;
         // It renews its snapshot for each fragment, and looks only for rows that are current.
-        deputy::hide_snapshots();
+        maintenance_worker::hide_snapshots();
         let mut applier = Applier::new(&mut self.tables, &self.memory, snapshot)?;
         let mut applied: Vec<Counted> = Vec::new();
         let mut blocked: Option<Blocked> = None;

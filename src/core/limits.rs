@@ -232,7 +232,7 @@ pub const ADVISORY_LEASE: Duration = Duration::from_secs(5);
 /// Those on the home of advisory locks keep them for so long, with the new defaults.
 pub const HOME_ADVISORY_LEASE: Duration = Duration::from_millis(2400);
 /// Jobs that a member does for sessions of others at the same time. Further ones wait.
-pub const DEPUTIES_MAX: usize = 16;
+pub const MAINTENANCE_WORKERS_MAX: usize = 16;
 /// A session with advisory locks looks so often whether it still has them.
 pub const ADVISORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A member loses its read lease if a commit has waited so many ticks for it.

@@ -1,6 +1,6 @@
 //! Main functions of helpers, and of the other background workers.
 
-use crate::apply::{deputy, helper, rebuild};
+use crate::apply::{helper, maintenance_worker, rebuild};
 use crate::commands::{accepting, add_database};
 use crate::member;
 use crate::member::helpers::system_views;
@@ -21,7 +21,7 @@ extern "C" fn PgrHelperMain(number: sys::Datum) {
         };
         match kind {
             Background::IndexBuilder => rebuild::main(),
-            Background::Deputy => deputy::main(),
+            Background::MaintenanceWorker => maintenance_worker::main(),
             Background::ViewMaker => system_views::main(),
             Background::ViewMakerForOne => system_views::main_for_one(),
             Background::CollationSurvey => member::collations::main(),

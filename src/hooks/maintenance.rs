@@ -18,8 +18,8 @@ extern "C" fn pgr_do_rebuilds(index: u32) {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_await_deputies() {
-    boundary(everywhere::await_deputies);
+extern "C" fn pgr_do_await_maintenance_workers() {
+    boundary(everywhere::await_maintenance_workers);
 }
 
 #[unsafe(no_mangle)]

@@ -38,7 +38,7 @@ pub enum Background {
     /// Looks whether it is empty.
     ContentLister,
     /// Does maintenance for a session of another member.
-    Deputy,
+    MaintenanceWorker,
     /// Holds a snapshot that a session of another member has exported.
     SnapshotKeeper,
     /// Copies a template ahead of CREATE DATABASE.
@@ -62,7 +62,7 @@ impl Background {
         Self::DatabaseAdder,
         Self::UnloggedLister,
         Self::ContentLister,
-        Self::Deputy,
+        Self::MaintenanceWorker,
         Self::SnapshotKeeper,
         Self::TemplateCopier,
     ];
@@ -88,7 +88,7 @@ impl Background {
             Self::TableCopier | Self::Sender | Self::Receiver | Self::Inspector => {
                 c"replication copy"
             }
-            Self::Deputy => c"replication deputy",
+            Self::MaintenanceWorker => c"replication deputy",
             Self::SnapshotKeeper => c"replication snapshot keeper",
             Self::TemplateCopier => c"replication template copy",
             Self::SlotKeeper => c"replication slot keeper",

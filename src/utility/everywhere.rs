@@ -2,7 +2,7 @@
 //!
 //! - ANALYZE sends its results with its transaction.
 //! - What keeps writers out is a schema change. Helpers repeat it ahead of its turn.
-//! - What lets them go on is a job for deputies.
+//! - What lets them go on is a job for maintenance workers.
 //! - Locks of catalogs are not the group's, so no member can wait for another one's work there.
 
 use crate::capture::maintenance::{self as captured, Message};
@@ -13,14 +13,15 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::schema::{self, Object};
 use crate::pg::transaction::next_command;
 use crate::pg::{
-    backend, catalog, deputy, elog, guc, local, maintenance, rebuild, shmem, statistics, sys,
+    backend, catalog, elog, guc, local, maintenance, maintenance_worker, rebuild, shmem,
+    statistics, sys,
 };
 use crate::process::view::others;
 use crate::process::wait::Standing;
 use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
-use crate::worker::locks::{deputies, rows, session};
+use crate::worker::locks::{maintenance_workers, rows, session};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::locks::job::{Job, VacuumOptions, Work};
 use std::cell::{Cell, RefCell};
@@ -34,7 +35,7 @@ enum Reach {
     Group,
 }
 
-/// A job that the deputies of this session have.
+/// A job that the maintenance workers of this session have.
 #[derive(Clone, Copy)]
 struct Delegated {
     job: Job,
@@ -108,12 +109,12 @@ fn persistence(rel: Handle) -> u8 {
 pub fn vacuum(table: Option<Handle>, params: &sys::VacuumParams) -> Result<()> {
     let work = |table| Work::Vacuum {
         table: relation::oid(table),
-        options: deputy::options(params),
+        options: maintenance_worker::options(params),
     };
     match table {
         _ if !reaches(Reach::Group) => Ok(()),
-        None => deputies::conclude(0, Work::Horizons {}),
-        Some(table) if is_builtin(table) => deputies::conclude(0, work(table)),
+        None => maintenance_workers::conclude(0, Work::Horizons {}),
+        Some(table) if is_builtin(table) => maintenance_workers::conclude(0, work(table)),
         Some(table) if persistence(table) == b'p' => delegate(work(table), false),
         Some(_) => Ok(()),
     }?;
@@ -169,9 +170,9 @@ pub fn rebuild(index: u32) -> Result<()> {
     Ok(())
 }
 
-/// Has deputies begin. If the work `needs_all` members, this one does it last.
+/// Has maintenance workers begin. If the work `needs_all` members, this one does it last.
 pub(super) fn delegate(work: Work, needs_all: bool) -> Result<()> {
-    let job = deputies::delegate(work)?;
+    let job = maintenance_workers::delegate(work)?;
     DELEGATED.set(Some(Delegated { job, needs_all }));
     // What else makes them fail will make this session fail, too, with a better message.
     match needs_all.then(|| collect(&job)).transpose()?.flatten() {
@@ -184,19 +185,19 @@ fn collect(job: &Job) -> Result<Option<PgError>> {
     if !matches!(job.work, Work::Vacuum { .. }) {
         rebuild::report_members(others().len(), 0)?;
     }
-    deputies::collect(job)
+    maintenance_workers::collect(job)
 }
 
-/// Waits for the deputies, if the session has any.
-pub fn await_deputies() -> Result<()> {
+/// Waits for the maintenance workers, if the session has any.
+pub fn await_maintenance_workers() -> Result<()> {
     let Some(Delegated { job, needs_all }) = DELEGATED.take() else {
         return Ok(());
     };
     collect(&job)?.map_or(Ok(()), Err)?;
     if !needs_all {
-        return deputies::conclude(job.id, job.work);
+        return maintenance_workers::conclude(job.id, job.work);
     }
-    deputies::absentee()?.map_or(Ok(()), |member| {
+    maintenance_workers::absentee()?.map_or(Ok(()), |member| {
         Err(PgError::new(
             "55000",
             format!("member {member} was away or behind while a unique index was built"),
@@ -270,7 +271,7 @@ pub fn analyzed(rel: Handle) -> Result<()> {
             flags: sys::VACOPT_ANALYZE,
             ..VacuumOptions::default()
         };
-        return deputies::conclude(0, Work::Vacuum { table, options });
+        return maintenance_workers::conclude(0, Work::Vacuum { table, options });
     }
     next_command()?;
     rows::await_class_row(rel)?;

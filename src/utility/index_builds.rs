@@ -15,7 +15,7 @@ use crate::pg::{names, rebuild, relation, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
 use crate::worker::inquiry::{self, Need, Poll, Silence};
-use crate::worker::locks::{deputies, rows};
+use crate::worker::locks::{maintenance_workers, rows};
 use pgr_core::ids::Gid;
 use pgr_core::limits::ANSWERS_KEPT;
 use pgr_core::locks::job::Work;
@@ -23,8 +23,8 @@ use pgr_core::shmem::answers::Subject;
 use std::cell::Cell;
 
 thread_local! {
-    /// Whether deputies build the index of the current statement.
-    static HAS_DEPUTIES: Cell<bool> = const { Cell::new(false) };
+    /// Whether maintenance workers build the index of the current statement.
+    static HAS_MAINTENANCE_WORKERS: Cell<bool> = const { Cell::new(false) };
 /// How far the table of answers was before members could answer this session.
 static MARK: Cell<u64> = const { Cell::new(0) }; }
 
@@ -43,7 +43,7 @@ pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
         .check_present()?;
     }
     open_scope(Scope::Schema);
-    for table in tables.iter().filter(|_| HAS_DEPUTIES.get()) {
+    for table in tables.iter().filter(|_| HAS_MAINTENANCE_WORKERS.get()) {
         if let Some(table) = relation::open(*table, sys::ShareUpdateExclusiveLock as i32)? {
             rows::before_storage_change(table)?;
             relation::close(table, 0)?;
@@ -56,7 +56,7 @@ pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
 pub(super) fn open_scope(first: Scope) {
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
-    HAS_DEPUTIES.set(shmem::board().mode().maintains_all_members());
+    HAS_MAINTENANCE_WORKERS.set(shmem::board().mode().maintains_all_members());
     expect_answers();
     scope::begin_until_commit(first, Scope::Local);
 }
@@ -68,19 +68,19 @@ pub fn await_members(index: u32, built: bool) -> Result<()> {
         return Ok(());
     }
     let is_unique = uniqueness(index)?.unwrap_or_default();
-    match (HAS_DEPUTIES.get(), built) {
+    match (HAS_MAINTENANCE_WORKERS.get(), built) {
         (true, false) => {
             let table = names::index_table(index)?.unwrap_or_default();
             everywhere::delegate(Work::Build { table, index }, is_unique)?;
         }
-        (true, true) => everywhere::await_deputies()?,
+        (true, true) => everywhere::await_maintenance_workers()?,
         (false, false) if is_unique => await_answers(index, is_unique, Stage::Tried)?,
         (false, false) => {}
         (false, true) => await_answers(index, is_unique, Stage::Built)?,
     }
     if built {
         // PostgreSQL releases the session's lock before this transaction commits.
-        if let Some(table) = names::index_table(index)?.filter(|_| HAS_DEPUTIES.get()) {
+        if let Some(table) = names::index_table(index)?.filter(|_| HAS_MAINTENANCE_WORKERS.get()) {
             relation::lock(table, sys::ShareUpdateExclusiveLock as i32)?;
         }
         rebuild::finish_new(index)?;
@@ -123,7 +123,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
     let is_new = || rebuild::next_new(index - 1).map(|n| n.is_some_and(|n| n.index == index));
     let is_enough = |poll: &Poll| {
         if let Some(error) = poll.objection().filter(|_| stage != Stage::Tried) {
-            return Err(deputies::build_failed(
+            return Err(maintenance_workers::build_failed(
                 index,
                 error.member,
                 error.sqlstate,

@@ -122,7 +122,7 @@ pub(super) fn certify(
         barrier::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
-    group_locks::deputies::check_builds()?;
+    group_locks::maintenance_workers::check_builds()?;
     let relations = pending.builder.relations();
     let claim = match claimed {
         Some(claim) => claim,

@@ -149,8 +149,10 @@ impl Server {
             Effect::Grant(ticket, grant) => {
                 running.lockers.sessions[ticket.slot as usize].grant = Some((ticket.number, grant));
             }
-            Effect::StartDeputy(desk) => running.lockers.deputies.start(desk),
-            Effect::Signal { pid, .. } => running.lockers.deputies.terminate(pid),
+            Effect::StartMaintenanceWorker(job_slot) => {
+                running.lockers.maintenance_workers.start(job_slot)
+            }
+            Effect::Signal { pid, .. } => running.lockers.maintenance_workers.terminate(pid),
             Effect::Cancel(request) => drop(ctx.cancelled.insert((me, request.pid))),
             Effect::Remember(others) => {
                 running.supervision.remembered = others.iter().map(|m| m.id).collect();

@@ -132,7 +132,7 @@ impl Server {
             lockers, machine, ..
         } = running;
         lockers
-            .deputies
+            .maintenance_workers
             .step(machine, &mut ctx.rng, &mut ctx.check.locks);
         let takes_defaults =
             !machine.board.mode().is_current() && self.oldest_release == Release::CURRENT;
@@ -190,7 +190,7 @@ impl Running {
     /// Whether nothing is held or awaited here, and the member can read under its lease.
     pub fn locks_rest(&self) -> bool {
         self.lockers.sessions.iter().all(Session::is_idle)
-            && self.lockers.deputies.are_gone()
+            && self.lockers.maintenance_workers.are_gone()
             && self.replica.locks().is_idle()
             && self.machine.board.fresh_from(self.machine.now()).is_some()
     }

@@ -130,7 +130,7 @@ fn seeds_with_group_locks() {
         "yield",
         "job done",
         "job failed",
-        "deputy dismissed",
+        "maintenance worker dismissed",
         "local deadlock",
         "overflow",
         "prefetched lock",

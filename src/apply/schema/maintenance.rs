@@ -8,7 +8,9 @@ use crate::capture::maintenance::Message;
 use crate::pg::group_locks::with_table;
 use crate::pg::guard::{Result, internal};
 use crate::pg::schema::Object;
-use crate::pg::{catalog, deputy, elog, local, rebuild, relation, shmem, statistics, sys};
+use crate::pg::{
+    catalog, elog, local, maintenance_worker, rebuild, relation, shmem, statistics, sys,
+};
 use crate::worker::abort_request;
 use pgr_core::codec::Codec;
 use pgr_core::ids::MemberId;
@@ -46,7 +48,7 @@ impl Applier<'_> {
             Message::Statistic { is_extended, tuple } => statistics::store(is_extended, &tuple),
             Message::Due { id, .. }
                 if origin == Some(shmem::group().me())
-                    || with_table(|table| table.head.desks.has_done(id)) =>
+                    || with_table(|table| table.head.job_slots.has_done(id)) =>
             {
                 Ok(())
             }
@@ -76,7 +78,7 @@ impl Applier<'_> {
         let name = relation::name(rel);
         let failure = self.schema.settings.within(|| {
             relation::close(rel, 0)?;
-            deputy::write_anew(rewritten, index)
+            maintenance_worker::write_anew(rewritten, index)
         })?;
         match failure {
             None => catalog::parts(table)?
@@ -105,7 +107,7 @@ impl Applier<'_> {
         let (Work::Build { table, index } | Work::Rebuild { table, index }) = work else {
             return postponed::add(work);
         };
-        // This waits for a deputy that was dismissed.
+        // This waits for a maintenance worker that was dismissed.
         relation::lock(table, sys::ShareUpdateExclusiveLock as i32)?;
         let Some(row) = catalog::row(Object {
             class: sys::IndexRelationId,

@@ -81,7 +81,7 @@ pub enum Message {
     Findings { id: u64, findings: Findings },
     /// Cancels the query of a session, or ends the session.
     Signal { pid: i32, terminates: bool },
-    /// Has a deputy do a job for a session, when its member shows GID `after`.
+    /// Has a maintenance worker do a job for a session, when its member shows GID `after`.
     Delegate { slot: u32, job: Job, after: Gid },
     /// Waits for the end of that job.
     Collect { ticket: Ticket },

@@ -69,7 +69,7 @@ fields!(VacuumOptions {
     nworkers
 });
 
-/// Work that a session has deputies do on the other members.
+/// Work that a session has maintenance workers do on the other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Job {
     /// A random number.
@@ -78,7 +78,7 @@ pub struct Job {
     pub database: u32,
     /// The work.
     pub work: Work,
-    /// The session's values of the settings that `pg::deputy::SETTINGS` names.
+    /// The session's values of the settings that `pg::maintenance_worker::SETTINGS` names.
     pub settings: [u32; 3],
 }
 

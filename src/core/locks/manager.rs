@@ -1,10 +1,10 @@
 //! The lock manager of a member. It is a part of the coordinator's process, does no I/O, and sees
 //! its server only through [`Server`].
 
-mod deputies;
 mod fencing_token;
 mod granting;
 mod homes;
+mod maintenance_workers;
 mod prefetch;
 mod promises;
 mod questions;
@@ -63,10 +63,11 @@ pub enum Output {
     Grant(Ticket, Grant),
     /// Answers its survey.
     Findings(Ticket, Findings),
-    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit; or a deputy.
+    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit; or a
+    /// maintenance worker.
     Wake(u32),
-    /// Starts a process for the desk with this number.
-    StartDeputy(usize),
+    /// Starts a process for the job slot with this number.
+    StartMaintenanceWorker(usize),
     /// Sends a frame over the connection with a member.
     Frame(MemberId, Vec<u8>),
     /// Sends a message into the total order. It may be dropped.
@@ -105,7 +106,7 @@ pub struct Manager<S> {
     /// Values of sequences on their way back to a stock. They outlast fencing tokens.
     unused: Vec<Values>,
     homes: homes::State,
-    deputies: deputies::State,
+    maintenance_workers: maintenance_workers::State,
     promises: promises::State,
     surveys: surveys::State,
     ticks: ticks::State,
@@ -133,7 +134,7 @@ impl<S: Server> Manager<S> {
             prefetch: prefetch::State::default(),
             unused: Vec::new(),
             homes: homes::State::default(),
-            deputies: deputies::State::default(),
+            maintenance_workers: maintenance_workers::State::default(),
             promises: promises::State::default(),
             surveys: surveys::State::default(),
             ticks: ticks::State::default(),

@@ -3,12 +3,12 @@
 pub mod ahead;
 pub mod board;
 mod deadlock;
-pub mod desks;
 pub mod directory;
 pub mod frame;
 mod holdings;
 mod home;
 pub mod job;
+pub mod job_slots;
 pub mod key;
 mod link;
 pub mod manager;

@@ -217,18 +217,22 @@ impl Findings {
             || self.edges_of(owner).any(|edge| edge.wait == number)
     }
 
-    /// Lets a session wait for those who are in the way of its deputies, as on one server.
-    pub(super) fn skip_deputies(&mut self) {
-        let is_to_deputy = |edge: &Edge| edge.is_local() && !edge.is_within_member();
-        let to_deputies = self.edges.iter().filter(|edge| is_to_deputy(edge));
-        let onward = to_deputies.flat_map(|edge| {
+    /// Lets a session wait for those who are in the way of its maintenance workers, as on one
+    /// server.
+    pub(super) fn skip_maintenance_workers(&mut self) {
+        let is_to_maintenance_worker = |edge: &Edge| edge.is_local() && !edge.is_within_member();
+        let to_maintenance_workers = self
+            .edges
+            .iter()
+            .filter(|edge| is_to_maintenance_worker(edge));
+        let onward = to_maintenance_workers.flat_map(|edge| {
             self.edges_of(edge.blocker).map(|next| Edge {
                 blocker: next.blocker,
                 ..*edge
             })
         });
         let onward: Vec<Edge> = onward.collect();
-        self.edges.retain(|edge| !is_to_deputy(edge));
+        self.edges.retain(|edge| !is_to_maintenance_worker(edge));
         self.edges.extend(onward);
         self.edges.sort_unstable();
     }

@@ -4,7 +4,7 @@
 //! Sessions of one member don't conflict here, because PostgreSQL lets them wait for each other. So
 //! on its home a session just records a key, unless another member has or wants one in its bucket.
 
-use super::desks::Desks;
+use super::job_slots::JobSlots;
 use super::key::{Key, Lock, Mode, Space};
 use super::request::KEYS_MAX;
 use super::stock::Stocks;
@@ -113,8 +113,8 @@ pub struct Head {
     buckets: [Bucket; BUCKETS],
     /// Values of sequences.
     pub stocks: Stocks,
-    /// Jobs of deputies.
-    pub desks: Desks,
+    /// Jobs of maintenance workers.
+    pub job_slots: JobSlots,
 }
 
 impl Default for Head {
@@ -133,7 +133,7 @@ impl Default for Head {
             uses: [0; USE_BUCKETS],
             buckets: [Bucket::default(); BUCKETS],
             stocks: Stocks::default(),
-            desks: Desks::default(),
+            job_slots: JobSlots::default(),
         }
     }
 }

@@ -147,7 +147,8 @@ pub enum Effect {
     Grant(Ticket, Grant),
     /// Answers a question that was put to all members.
     Findings(Ticket, Findings),
-    /// Wakes the process in this slot, because something that it reads in shared memory has changed.
+    /// Wakes the process in this slot, because something that it reads in shared memory has
+    /// changed.
     Wake(u32),
     /// Sends a message to the helper with this number.
     ToHelper(u32, ToHelper<Bytes>),
@@ -158,8 +159,9 @@ pub enum Effect {
         /// Number of the database; 0 if the helper is not to start again.
         database: u32,
     },
-    /// Starts a process for the desk with this number. The lock manager asks again if none comes.
-    StartDeputy(usize),
+    /// Starts a process for the job slot with this number. The lock manager asks again if none
+    /// comes.
+    StartMaintenanceWorker(usize),
     /// Cancels the query of a process, or ends its session.
     Signal {
         /// That process.

@@ -383,7 +383,7 @@ fn for_whom(output: Output) -> Addressee {
         Output::Grant(ticket, grant) => Effect::Grant(ticket, grant),
         Output::Findings(ticket, findings) => Effect::Findings(ticket, findings),
         Output::Wake(slot) => Effect::Wake(slot),
-        Output::StartDeputy(desk) => Effect::StartDeputy(desk),
+        Output::StartMaintenanceWorker(job_slot) => Effect::StartMaintenanceWorker(job_slot),
         Output::Signal { pid, terminates } => Effect::Signal { pid, terminates },
     })
 }

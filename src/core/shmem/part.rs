@@ -15,7 +15,7 @@ pub enum Part {
     /// one server.
     Autovacuum,
     /// It works under the lock of another member's session.
-    Deputy,
+    MaintenanceWorker,
     /// The process that catches up on maintenance. It gives way to everybody at once.
     Builder,
     /// It holds an exported snapshot, for which a concurrent build of an index may wait.
@@ -27,7 +27,8 @@ pub enum Part {
 pub enum Upkeep {
     /// VACUUM FULL, CLUSTER and plain REINDEX keep writers out.
     Exclusive = 1,
-    /// REINDEX CONCURRENTLY and deputies keep them out only for a moment, to swap a file.
+    /// REINDEX CONCURRENTLY and maintenance workers keep them out only for a moment, to swap a
+    /// file.
     Concurrent = 2,
     /// Plain VACUUM and ANALYZE do so only to truncate.
     Lazy = 3,
@@ -40,7 +41,7 @@ impl ProcSlot {
             Part::Session,
             Part::Parallel,
             Part::Autovacuum,
-            Part::Deputy,
+            Part::MaintenanceWorker,
             Part::Builder,
             Part::Keeper,
         ];

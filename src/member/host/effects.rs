@@ -51,7 +51,9 @@ impl PgHost {
             Effect::Wake(slot) => self.outbox.wake_soon(SlotNo(slot)),
             Effect::ToHelper(helper, message) => self.tell_helper(helper, message),
             Effect::MoveHelper { helper, database } => self.helpers.move_to(helper, database),
-            Effect::StartDeputy(desk) => drop(Background::Deputy.start(desk as u32)),
+            Effect::StartMaintenanceWorker(job_slot) => {
+                drop(Background::MaintenanceWorker.start(job_slot as u32))
+            }
             Effect::Signal { pid, terminates } => Postgres(self.shared).signal(pid, terminates),
             Effect::Cancel(request) => cancels::serve(&request),
             Effect::AbortIdle(of) => self.abort(SlotNo(of.worker), of.ticket, Cause::LOG),

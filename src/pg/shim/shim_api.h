@@ -1029,7 +1029,7 @@ extern int	pgr_shim_store_statistic(bool is_extended, const uint8 *bytes, uint32
 									 ErrorData **edata);
 extern int	pgr_shim_store_size(Relation rel, float4 rows, BlockNumber pages, ErrorData **edata);
 
-/* shim_deputy.c */
+/* shim_maintenance_worker.c */
 struct VacuumParams;
 extern int	pgr_shim_override_setting(const char *name, const char *value, ErrorData **edata);
 extern int	pgr_shim_vacuum(Oid table, const struct VacuumParams *params, ErrorData **edata);

@@ -3,12 +3,12 @@
 
 pub mod changeset;
 pub mod check;
-mod deputies;
 pub mod habits;
+mod maintenance_workers;
 mod reference;
 pub mod session;
 
-use deputies::Deputies;
+use maintenance_workers::MaintenanceWorkers;
 use session::Session;
 use support::machine::SLOTS;
 
@@ -18,7 +18,7 @@ pub const FIRST_WORKER: u32 = 100;
 /// Those of one incarnation.
 pub struct Lockers {
     pub sessions: Vec<Session>,
-    pub deputies: Deputies,
+    pub maintenance_workers: MaintenanceWorkers,
     /// How many decisions on prepared transactions the member has sent.
     pub decisions: u64,
 }
@@ -27,7 +27,7 @@ impl Lockers {
     pub fn new() -> Lockers {
         Lockers {
             sessions: (0..SLOTS).map(Session::new).collect(),
-            deputies: Deputies::default(),
+            maintenance_workers: MaintenanceWorkers::default(),
             decisions: 0,
         }
     }

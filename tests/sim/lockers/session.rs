@@ -4,8 +4,8 @@ mod ahead;
 
 use super::changeset::{Changeset, Grain, RowUse};
 use super::check::Checker;
-use super::deputies::ENDLESS;
 use super::habits::Habits;
+use super::maintenance_workers::ENDLESS;
 use crate::scenario::Plant;
 use pgr_core::certifier::pins::Step;
 use pgr_core::ids::Gid;
@@ -63,7 +63,7 @@ enum State {
     /// It waits for the home of the sequence, or for its own request for values.
     Value(i64, Option<Gid>),
     Restocking(i64),
-    /// It waits for its deputies.
+    /// It waits for its maintenance workers.
     Collecting(u64),
     Flushing,
     Multicast,

@@ -207,7 +207,7 @@ impl<S: Server> Manager<S> {
         granting.deferred.retain(|waiter| waiter.owner != owner);
         (granting.nexts).retain(|next| (next.from, next.ticket.slot) != (owner.member, owner.slot));
         self.remote_locks.release(&self.server, owner, locks, gid);
-        self.deputies.released(owner);
+        self.maintenance_workers.released(owner);
         let is_here = |l: &&Lock| {
             !l.key.space.is(Space::REMOTE_LOCKS) && self.is_current(l.key.space, version)
         };

@@ -78,7 +78,7 @@ impl<S: Server> Manager<S> {
                 let awaited = self.flush(ticket);
                 self.home.recheck();
                 self.remote_locks.recheck();
-                self.deputies.is_due = true;
+                self.maintenance_workers.is_due = true;
                 self.open(ticket, question, awaited);
             }
             _ => {

@@ -123,12 +123,12 @@ impl<S: Server> Manager<S> {
             Scope::Waits {} => {
                 (self.server).with_table(|table| self.home.edges(table, &mut findings.edges));
                 self.remote_locks.edges(&self.server, &mut findings.edges);
-                findings.edges.extend(self.edges_to_deputies());
+                findings.edges.extend(self.edges_to_maintenance_workers());
                 findings.edges.extend(self.edges_to_exporters());
                 self.edges_behind_remote_locks(&mut findings.edges);
             }
             Scope::Job { owner } => findings.details.extend(
-                self.deputies
+                self.maintenance_workers
                     .result(owner)
                     .map(|result| (self.owner(0), result)),
             ),
@@ -293,7 +293,7 @@ impl<S: Server> Manager<S> {
         findings.complete();
         match purpose {
             Purpose::Session(ticket) => {
-                findings.skip_deputies();
+                findings.skip_maintenance_workers();
                 return self.out.push(Output::Findings(ticket, findings));
             }
             Purpose::Search(mut suspects) => {

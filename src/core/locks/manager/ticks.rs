@@ -74,7 +74,7 @@ impl<S: Server> Manager<S> {
         self.home.recheck();
         self.remote_locks.recheck();
         self.remote_locks.urge(&self.server);
-        self.deputies.is_due = true;
+        self.maintenance_workers.is_due = true;
         self.tick_promises();
         self.tick_surveys();
         self.follow_leader();

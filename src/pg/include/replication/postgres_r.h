@@ -114,7 +114,7 @@ pgr_xid_assigned(void)
 #define PGR_UNLOGGED_LOCAL	2
 
 /* Processes that do maintenance for sessions of other members at the same time. */
-#define PGR_DEPUTIES_MAX 16
+#define PGR_MAINTENANCE_WORKERS_MAX 16
 
 /* Exported snapshots that the members can share at a time. */
 #define PGR_EXPORTS_MAX 16
@@ -176,7 +176,7 @@ extern void pgr_shmem_init(void);
 
 /*
  * Worker slots that are kept for the helpers of the first database and for those
- * of all others, each one more than their setting, for deputies, and for the processes that
+ * of all others, each one more than their setting, for maintenance, and for the processes that
  * keep snapshots, copy templates, rebuild indexes, compare rows, visit databases, and keep
  * and copy slots.
  */
@@ -184,7 +184,7 @@ static inline int
 pgr_helper_slots(void)
 {
 	return pgr_takes_part ?
-		replication_helpers + replication_max_helpers + PGR_DEPUTIES_MAX + PGR_EXPORTS_MAX +
+		replication_helpers + replication_max_helpers + PGR_MAINTENANCE_WORKERS_MAX + PGR_EXPORTS_MAX +
 		PGR_TEMPLATE_COPIES_MAX + 8 : 0;
 }
 

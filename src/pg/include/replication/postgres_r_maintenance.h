@@ -29,13 +29,13 @@ pgr_rebuilds(Oid index)
 }
 
 /* Waits until the other members have done what the last of these has begun. */
-extern void pgr_do_await_deputies(void);
+extern void pgr_do_await_maintenance_workers(void);
 
 static inline void
-pgr_await_deputies(void)
+pgr_await_maintenance_workers(void)
 {
 	if (unlikely(pgr_enabled))
-		pgr_do_await_deputies();
+		pgr_do_await_maintenance_workers();
 }
 
 /* ANALYZE has written the statistics of a table. */

@@ -1,4 +1,4 @@
-//! A session's side of the jobs that deputies do for it on the other members.
+//! A session's side of the jobs that maintenance workers do for it on the other members.
 
 use super::ask::{self, Outcome};
 use super::session::{self, me, with};
@@ -7,7 +7,7 @@ use crate::capture::message::MAINTENANCE;
 use crate::capture::schema;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::settings::Settings;
-use crate::pg::{deputy, relation, shmem};
+use crate::pg::{maintenance_worker, relation, shmem};
 use crate::process::membership;
 use crate::process::view::others;
 use crate::worker::errors::{locks_lost, unavailable};
@@ -35,7 +35,7 @@ pub fn delegate(work: Work) -> Result<Job> {
         id: RandomState::new().hash_one(shmem::order().shown().0),
         database: membership::number(),
         work,
-        settings: deputy::settings(),
+        settings: maintenance_worker::settings(),
     };
     ask::tell(Question::Delegate { job }).map(|()| job)
 }

@@ -1,10 +1,10 @@
-//! Where the manager gives jobs to deputies, and gets their results. The desks are in the table of
-//! locks. All bytes 0 are their initial state.
+//! Where the manager gives jobs to maintenance workers, and gets their results. The job slots are
+//! in the table of locks. All bytes 0 are their initial state.
 
 use super::job::{Failure, Job};
 use crate::codec::Codec;
 use crate::ids::Gid;
-use crate::limits::DEPUTIES_MAX;
+use crate::limits::MAINTENANCE_WORKERS_MAX;
 
 /// Room for a job, or for a failure with most of its message.
 const NOTE_BYTES: usize = 512;
@@ -20,31 +20,31 @@ enum Stage {
     Taken,
     /// The note has the result.
     Finished,
-    /// The deputy was told to end.
+    /// The maintenance worker was told to end.
     Dismissed,
 }
 
-/// The process at a desk.
+/// The process in a job slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(C)]
-pub struct Deputy {
+pub struct MaintenanceWorker {
     /// Its slot.
     pub slot: u32,
     /// Its PID; 0 for no process.
     pub pid: i32,
 }
 
-/// The place of one deputy.
+/// The place of one maintenance worker.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
-pub struct Desk {
+pub struct JobSlot {
     stage: Stage,
     database: u32,
-    deputy: Deputy,
+    maintenance_worker: MaintenanceWorker,
     note: [u8; NOTE_BYTES],
 }
 
-impl Desk {
+impl JobSlot {
     fn write(&mut self, stage: Stage, note: &impl Codec) {
         note.put(&mut &mut self.note[..]);
         self.stage = stage;
@@ -58,14 +58,14 @@ impl Desk {
 
     /// Its process.
     #[must_use]
-    pub fn deputy(&self) -> Option<Deputy> {
-        Some(self.deputy).filter(|deputy| deputy.pid != 0)
+    pub fn maintenance_worker(&self) -> Option<MaintenanceWorker> {
+        Some(self.maintenance_worker).filter(|maintenance_worker| maintenance_worker.pid != 0)
     }
 
     /// Seats a new process. Returns the number of its database, unless it is not needed.
-    pub fn sit_down(&mut self, deputy: Deputy) -> Option<u32> {
-        (self.stage == Stage::Offered && self.deputy().is_none()).then(|| {
-            self.deputy = deputy;
+    pub fn attach(&mut self, maintenance_worker: MaintenanceWorker) -> Option<u32> {
+        (self.stage == Stage::Offered && self.maintenance_worker().is_none()).then(|| {
+            self.maintenance_worker = maintenance_worker;
             self.database
         })
     }
@@ -88,7 +88,7 @@ impl Desk {
     /// Called when the process ends. A job that it has not taken gets another one.
     pub fn leave(&mut self, unfinished: Failure) {
         self.finish(Some(unfinished));
-        self.deputy.pid = 0;
+        self.maintenance_worker.pid = 0;
         if self.stage == Stage::Dismissed {
             self.stage = Stage::Vacant;
         }
@@ -99,58 +99,60 @@ impl Desk {
     }
 
     /// Takes the job back. Returns the process that must be ended for that.
-    pub(super) fn dismiss(&mut self) -> Option<Deputy> {
+    pub(super) fn dismiss(&mut self) -> Option<MaintenanceWorker> {
         let works = matches!(self.stage, Stage::Taken | Stage::Dismissed);
         self.stage = if works {
             Stage::Dismissed
         } else {
             Stage::Vacant
         };
-        self.deputy().filter(|_| works)
+        self.maintenance_worker().filter(|_| works)
     }
 }
 
-/// All desks.
+/// All job slots.
 #[derive(Debug)]
 #[repr(C)]
-pub struct Desks {
+pub struct JobSlots {
     /// By their numbers.
-    pub all: [Desk; DEPUTIES_MAX],
+    pub all: [JobSlot; MAINTENANCE_WORKERS_MAX],
     done: [u64; DONE_KEPT],
     next_done: usize,
 }
 
-impl Default for Desks {
-    fn default() -> Desks {
-        let desk = Desk {
+impl Default for JobSlots {
+    fn default() -> JobSlots {
+        let job_slot = JobSlot {
             stage: Stage::Vacant,
             database: 0,
-            deputy: Deputy { slot: 0, pid: 0 },
+            maintenance_worker: MaintenanceWorker { slot: 0, pid: 0 },
             note: [0; NOTE_BYTES],
         };
-        Desks {
-            all: [desk; DEPUTIES_MAX],
+        JobSlots {
+            all: [job_slot; MAINTENANCE_WORKERS_MAX],
             done: [0; DONE_KEPT],
             next_done: 0,
         }
     }
 }
 
-impl Desks {
-    /// Puts a job on a desk, if possible on one whose deputy is in its database already.
+impl JobSlots {
+    /// Puts a job on a job slot, if possible on one whose maintenance worker is in its database
+    /// already.
     pub(super) fn offer(&mut self, job: Job, after: Gid) -> Option<usize> {
-        let fits = |desk: &Desk| {
-            desk.stage == Stage::Vacant
-                && (desk.deputy().is_none() || desk.database == job.database)
+        let fits = |job_slot: &JobSlot| {
+            job_slot.stage == Stage::Vacant
+                && (job_slot.maintenance_worker().is_none() || job_slot.database == job.database)
         };
         let fitting = self
             .all
             .iter_mut()
             .enumerate()
-            .filter(|(_, desk)| fits(desk));
-        let (number, desk) = fitting.min_by_key(|(_, desk)| desk.deputy().is_none())?;
-        desk.database = job.database;
-        desk.write(Stage::Offered, &(job, after));
+            .filter(|(_, job_slot)| fits(job_slot));
+        let (number, job_slot) =
+            fitting.min_by_key(|(_, job_slot)| job_slot.maintenance_worker().is_none())?;
+        job_slot.database = job.database;
+        job_slot.write(Stage::Offered, &(job, after));
         Some(number)
     }
 

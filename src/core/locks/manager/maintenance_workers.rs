@@ -6,10 +6,10 @@
 use super::{Manager, Output};
 use crate::codec::Codec;
 use crate::ids::Gid;
-use crate::locks::desks::{Deputy, Desk};
 use crate::locks::frame::Ticket;
 use crate::locks::home::Answers;
 use crate::locks::job::{Failure, Job};
+use crate::locks::job_slots::{JobSlot, MaintenanceWorker};
 use crate::locks::key::Owner;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
@@ -17,15 +17,15 @@ use crate::locks::survey::Edge;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A process that has not come to its desk is asked for again after this time.
+/// A process that has not come to its job slot is asked for again after this time.
 const START_PATIENCE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 enum Progress {
-    /// No desk is free.
+    /// No job slot is free.
     Queued,
-    /// Its desk, and when a process was last asked for.
-    AtDesk(usize, Duration),
+    /// Its job slot, and when a process was last asked for.
+    JobInSlot(usize, Duration),
     Finished(Option<Failure>),
 }
 
@@ -61,7 +61,7 @@ impl State {
     }
 }
 
-fn end(Deputy { pid, .. }: Deputy) -> Output {
+fn end(MaintenanceWorker { pid, .. }: MaintenanceWorker) -> Output {
     Output::Signal {
         pid,
         terminates: true,
@@ -76,45 +76,51 @@ impl<S: Server> Manager<S> {
             progress: Progress::Queued,
             collector: None,
         };
-        if let Some(earlier) = self.deputies.entries.insert(owner, entry) {
+        if let Some(earlier) = self.maintenance_workers.entries.insert(owner, entry) {
             self.dismiss(&earlier);
         }
-        self.deputies.is_due = true;
+        self.maintenance_workers.is_due = true;
     }
 
     /// Lets a session wait for its job. Returns false if this member has none.
     pub(super) fn collect(&mut self, owner: Owner, number: u64) -> bool {
-        self.deputies.is_due = true;
-        let entry = self.deputies.entries.get_mut(&owner);
+        self.maintenance_workers.is_due = true;
+        let entry = self.maintenance_workers.entries.get_mut(&owner);
         entry.map(|entry| entry.collector = Some(number)).is_some()
     }
 
-    fn at_desk<T>(&self, desk: usize, body: impl FnOnce(&mut Desk) -> T) -> T {
+    fn job_in_slot<T>(&self, job_slot: usize, body: impl FnOnce(&mut JobSlot) -> T) -> T {
         self.server
-            .with_table(|table| body(&mut table.head.desks.all[desk]))
+            .with_table(|table| body(&mut table.head.job_slots.all[job_slot]))
     }
 
     fn dismiss(&mut self, entry: &Entry) {
-        if let Progress::AtDesk(desk, _) = entry.progress {
-            self.out.extend(self.at_desk(desk, Desk::dismiss).map(end));
+        if let Progress::JobInSlot(job_slot, _) = entry.progress {
+            self.out
+                .extend(self.job_in_slot(job_slot, JobSlot::dismiss).map(end));
         }
     }
 
     /// Ends all jobs, also those of an earlier incarnation.
     pub(super) fn dismiss_all(&mut self) {
-        self.deputies = State::default();
+        self.maintenance_workers = State::default();
         self.server.with_table(|table| {
-            let working = table.head.desks.all.iter_mut().filter_map(Desk::dismiss);
+            let working = table
+                .head
+                .job_slots
+                .all
+                .iter_mut()
+                .filter_map(JobSlot::dismiss);
             self.out.extend(working.map(end));
         });
     }
 
     /// Starts and ends jobs, and answers the sessions that need not wait any more.
     pub(super) fn serve_jobs(&mut self, answers: &mut Answers) {
-        if !std::mem::take(&mut self.deputies.is_due) {
+        if !std::mem::take(&mut self.maintenance_workers.is_due) {
             return;
         }
-        for (owner, mut entry) in std::mem::take(&mut self.deputies.entries) {
+        for (owner, mut entry) in std::mem::take(&mut self.maintenance_workers.entries) {
             let has_remote_lock = self.remote_locks.holds(owner, entry.job.key());
             if has_remote_lock {
                 self.advance(&mut entry);
@@ -124,7 +130,7 @@ impl<S: Server> Manager<S> {
                 && (matches!(entry.progress, Progress::Finished(_)) || !self.around.is_sick);
             let answer = match entry.progress {
                 Progress::Finished(Some(_)) => Some(Answer::Busy {}),
-                Progress::Queued | Progress::AtDesk(..) if lasts => None,
+                Progress::Queued | Progress::JobInSlot(..) if lasts => None,
                 _ => Some(Answer::Granted { gid: self.last_gid }),
             };
             if let Some(answer) = answer
@@ -132,7 +138,7 @@ impl<S: Server> Manager<S> {
             {
                 if matches!(entry.progress, Progress::Finished(None)) {
                     self.server
-                        .with_table(|table| table.head.desks.note_done(entry.job.id));
+                        .with_table(|table| table.head.job_slots.note_done(entry.job.id));
                 }
                 answers.push((
                     owner.member,
@@ -144,7 +150,7 @@ impl<S: Server> Manager<S> {
                 ));
             }
             if lasts {
-                self.deputies.entries.insert(owner, entry);
+                self.maintenance_workers.entries.insert(owner, entry);
             } else {
                 self.dismiss(&entry);
             }
@@ -156,42 +162,49 @@ impl<S: Server> Manager<S> {
         let called = match entry.progress {
             Progress::Queued if !self.around.is_sick => self
                 .server
-                .with_table(|table| table.head.desks.offer(entry.job, entry.after)),
-            Progress::AtDesk(desk, asked) => {
-                match self.at_desk(desk, |desk| (desk.take_result(), desk.deputy())) {
+                .with_table(|table| table.head.job_slots.offer(entry.job, entry.after)),
+            Progress::JobInSlot(job_slot, asked) => {
+                match self.job_in_slot(job_slot, |job_slot| {
+                    (job_slot.take_result(), job_slot.maintenance_worker())
+                }) {
                     (Some(result), _) => {
                         entry.progress = Progress::Finished(result);
                         None
                     }
-                    (None, deputy) => {
-                        (deputy.is_none() && now > asked + START_PATIENCE).then_some(desk)
-                    }
+                    (None, maintenance_worker) => (maintenance_worker.is_none()
+                        && now > asked + START_PATIENCE)
+                        .then_some(job_slot),
                 }
             }
             _ => None,
         };
-        if let Some(desk) = called {
-            entry.progress = Progress::AtDesk(desk, now);
-            self.out
-                .push(match self.at_desk(desk, |desk| desk.deputy()) {
-                    Some(deputy) => Output::Wake(deputy.slot),
-                    None => Output::StartDeputy(desk),
-                });
+        if let Some(job_slot) = called {
+            entry.progress = Progress::JobInSlot(job_slot, now);
+            self.out.push(
+                match self.job_in_slot(job_slot, |job_slot| job_slot.maintenance_worker()) {
+                    Some(maintenance_worker) => Output::Wake(maintenance_worker.slot),
+                    None => Output::StartMaintenanceWorker(job_slot),
+                },
+            );
         }
     }
 
-    /// The sessions that wait for deputies of this member.
-    pub(super) fn edges_to_deputies(&self) -> impl Iterator<Item = Edge> {
-        self.deputies.entries.iter().filter_map(|(owner, entry)| {
-            let Progress::AtDesk(desk, _) = entry.progress else {
-                return None;
-            };
-            let deputy = self.at_desk(desk, |desk| desk.deputy())?;
-            Some(Edge::local(
-                *owner,
-                entry.collector?,
-                self.owner(deputy.slot),
-            ))
-        })
+    /// The sessions that wait for maintenance workers of this member.
+    pub(super) fn edges_to_maintenance_workers(&self) -> impl Iterator<Item = Edge> {
+        self.maintenance_workers
+            .entries
+            .iter()
+            .filter_map(|(owner, entry)| {
+                let Progress::JobInSlot(job_slot, _) = entry.progress else {
+                    return None;
+                };
+                let maintenance_worker =
+                    self.job_in_slot(job_slot, |job_slot| job_slot.maintenance_worker())?;
+                Some(Edge::local(
+                    *owner,
+                    entry.collector?,
+                    self.owner(maintenance_worker.slot),
+                ))
+            })
     }
 }

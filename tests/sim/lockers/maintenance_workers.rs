@@ -1,8 +1,8 @@
-//! The processes that do jobs. They use their desks as `src/apply/deputy.rs` does.
+//! The processes that do jobs. They use their job slots as `src/apply/maintenance_worker.rs` does.
 
 use super::check::Checker;
-use pgr_core::locks::desks::{Deputy, Desk};
 use pgr_core::locks::job::Failure;
+use pgr_core::locks::job_slots::{JobSlot, MaintenanceWorker};
 use pgr_core::locks::server::Server;
 use support::machine::{Machine, SLOTS};
 use support::rng::Rng;
@@ -11,26 +11,26 @@ use support::rng::Rng;
 pub const ENDLESS: u64 = 5;
 
 struct Process {
-    desk: usize,
+    job_slot: usize,
     pid: i32,
-    is_seated: bool,
+    is_attached: bool,
     is_terminated: bool,
     job: Option<u64>,
 }
 
 #[derive(Default)]
-pub struct Deputies {
+pub struct MaintenanceWorkers {
     running: Vec<Process>,
     last_pid: i32,
 }
 
-impl Deputies {
-    pub fn start(&mut self, desk: usize) {
+impl MaintenanceWorkers {
+    pub fn start(&mut self, job_slot: usize) {
         self.last_pid += 1;
         self.running.push(Process {
-            desk,
+            job_slot,
             pid: self.last_pid,
-            is_seated: false,
+            is_attached: false,
             is_terminated: false,
             job: None,
         });
@@ -50,7 +50,7 @@ impl Deputies {
         self.running.retain_mut(|process| {
             rng.per_mille(700)
                 || machine.with_table(|table| {
-                    process.step(&mut table.head.desks.all[process.desk], rng, check)
+                    process.step(&mut table.head.job_slots.all[process.job_slot], rng, check)
                 })
         });
     }
@@ -58,36 +58,36 @@ impl Deputies {
 
 impl Process {
     /// Returns whether the process goes on.
-    fn step(&mut self, desk: &mut Desk, rng: &mut Rng, check: &mut Checker) -> bool {
+    fn step(&mut self, job_slot: &mut JobSlot, rng: &mut Rng, check: &mut Checker) -> bool {
         let failure = Failure {
             sqlstate: 1,
             message: vec![b'x'; 1000],
         };
-        if !self.is_seated {
+        if !self.is_attached {
             // A fork can fail.
-            let deputy = Deputy {
-                slot: (SLOTS + self.desk) as u32,
+            let maintenance_worker = MaintenanceWorker {
+                slot: (SLOTS + self.job_slot) as u32,
                 pid: self.pid,
             };
-            self.is_seated = rng.per_mille(950) && desk.sit_down(deputy).is_some();
-            return self.is_seated;
+            self.is_attached = rng.per_mille(950) && job_slot.attach(maintenance_worker).is_some();
+            return self.is_attached;
         }
         if self.is_terminated || self.job.is_none() && rng.per_mille(50) {
             check.count(if self.is_terminated {
-                "deputy dismissed"
+                "maintenance worker dismissed"
             } else {
-                "deputy idle"
+                "maintenance worker idle"
             });
-            desk.leave(failure);
+            job_slot.leave(failure);
             return false;
         }
         match self.job {
-            None => self.job = desk.take().map(|(job, _)| job.id),
+            None => self.job = job_slot.take().map(|(job, _)| job.id),
             Some(id) if id.is_multiple_of(ENDLESS) => {}
             Some(id) => {
                 let fails = rng.per_mille(50);
                 *check.jobs.entry(id).or_default() += usize::from(!fails);
-                desk.finish(fails.then_some(failure));
+                job_slot.finish(fails.then_some(failure));
                 self.job = None;
             }
         }

@@ -1,26 +1,26 @@
-//! A deputy: the process that does a job for a session of another member, outside of the order of
-//! commits (`locks/manager/deputies.rs`).
+//! A maintenance worker: the process that does a job for a session of another member, outside of
+//! the order of commits (`locks/manager/maintenance_workers.rs`).
 
 use super::postponed;
 use crate::capture::scope::{self, Scope};
 use crate::commands::start_stop::flush_all_wal;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{self, Result};
-use crate::pg::{self, deputy, elog, heap, rebuild, shmem, sys, transaction};
+use crate::pg::{self, elog, heap, maintenance_worker, rebuild, shmem, sys, transaction};
 use crate::process::databases;
 use crate::process::wait::Wait;
 use crate::utility::maintenance;
 use crate::worker::fresh;
 use crate::worker::locks::{ask, session};
 use pgr_core::ids::Gid;
-use pgr_core::locks::desks::{Deputy, Desk};
 use pgr_core::locks::job::{Failure, Job, VacuumOptions, Work};
+use pgr_core::locks::job_slots::{JobSlot, MaintenanceWorker};
 use pgr_core::shmem::part::{Part, Upkeep};
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::time::Duration;
 
-/// A deputy waits so long for another job. A statement may have one for each table.
+/// A maintenance worker waits so long for another job. A statement may have one for each table.
 const LINGER: Duration = Duration::from_millis(300);
 
 thread_local! {
@@ -28,9 +28,9 @@ thread_local! {
     static UNFINISHED: Cell<Option<Work>> = const { Cell::new(None) };
 }
 
-fn at_desk<T>(body: impl FnOnce(&mut Desk) -> T) -> T {
+fn job_in_slot<T>(body: impl FnOnce(&mut JobSlot) -> T) -> T {
     let number = pg::databases::of_worker() as usize;
-    with_table(|table| body(&mut table.head.desks.all[number]))
+    with_table(|table| body(&mut table.head.job_slots.all[number]))
 }
 
 fn failure(sqlstate: &str, message: &str) -> Failure {
@@ -42,20 +42,20 @@ fn failure(sqlstate: &str, message: &str) -> Failure {
 
 /// Main function of the process.
 pub fn main() -> Result<()> {
-    let me = Deputy {
+    let me = MaintenanceWorker {
         slot: shmem::my_slot().0,
         pid: group_locks::identity().0,
     };
-    let Some(database) = at_desk(|desk| desk.sit_down(me)) else {
+    let Some(database) = job_in_slot(|job_slot| job_slot.attach(me)) else {
         return Ok(());
     };
     transaction::before_exit(ended)?;
-    enter(databases::oid(database), Part::Deputy)?;
+    enter(databases::oid(database), Part::MaintenanceWorker)?;
     // An error that ends the process lies in this memory when it is reported.
-    let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr deputy")?);
+    let memory = ManuallyDrop::new(heap::Context::scratch(c"pgr maintenance")?);
     while let Some((job, after)) = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN)
         .at_most(LINGER)
-        .find(|| Ok(at_desk(Desk::take)))?
+        .find(|| Ok(job_in_slot(JobSlot::take)))?
     {
         memory.reset();
         let failed = memory
@@ -66,7 +66,7 @@ pub fn main() -> Result<()> {
             memory.within(transaction::abort)?;
             tidy_up();
         }
-        at_desk(|desk| desk.finish(failed));
+        job_in_slot(|job_slot| job_slot.finish(failed));
         ask::wake_manager();
     }
     Ok(())
@@ -77,13 +77,13 @@ pub(super) fn enter(database: u32, part: Part) -> Result<()> {
     rebuild::connect(database)?;
     scope::replace(Scope::Local);
     session::take_part_as(part);
-    deputy::set(c"default_transaction_isolation", "read committed")?;
-    deputy::set(c"transaction_timeout", "0")
+    maintenance_worker::set(c"default_transaction_isolation", "read committed")?;
+    maintenance_worker::set(c"transaction_timeout", "0")
 }
 
 fn run(job: &Job, after: Gid) -> Result<()> {
-    for (name, value) in deputy::SETTINGS.into_iter().zip(job.settings) {
-        deputy::set(name, &value.to_string())?;
+    for (name, value) in maintenance_worker::SETTINGS.into_iter().zip(job.settings) {
+        maintenance_worker::set(name, &value.to_string())?;
     }
     ask::await_grant(after)?;
     fresh::await_invalidations()?;
@@ -98,16 +98,16 @@ pub(super) fn perform(work: Work) -> Result<()> {
     postponed::settings(work.relation())?.adopt()?;
     maintenance::begin(Upkeep::Concurrent)?;
     match work {
-        Work::Build { table, index } if deputy::build(table, index)? => {}
+        Work::Build { table, index } if maintenance_worker::build(table, index)? => {}
         Work::Build { index, .. } | Work::Rebuild { index, .. } => {
             rebuild::drop_leftovers(index)?;
             rebuild::rebuild(index)?;
         }
         Work::Tidy { index, .. } => rebuild::drop_leftovers(index)?,
-        Work::Vacuum { table, options } => deputy::vacuum(table, options)?,
+        Work::Vacuum { table, options } => maintenance_worker::vacuum(table, options)?,
         Work::Horizons {} => {
             let flags = sys::VACOPT_VACUUM | sys::VACOPT_ONLY_DATABASE_STATS;
-            deputy::vacuum(
+            maintenance_worker::vacuum(
                 0,
                 VacuumOptions {
                     flags,
@@ -138,8 +138,8 @@ fn tidy_up() {
 
 extern "C" fn ended(_code: std::ffi::c_int, _argument: sys::Datum) {
     guard::boundary_nofail(|| {
-        at_desk(|desk| {
-            desk.leave(failure(
+        job_in_slot(|job_slot| {
+            job_slot.leave(failure(
                 "57P01",
                 "the process that did the work was terminated",
             ))

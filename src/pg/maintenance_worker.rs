@@ -3,11 +3,11 @@
 use super::guard::{self, PgError, Result};
 use super::sys;
 use super::text::c_string;
-use pgr_core::limits::DEPUTIES_MAX;
+use pgr_core::limits::MAINTENANCE_WORKERS_MAX;
 use pgr_core::locks::job::VacuumOptions;
 use std::ffi::CStr;
 
-const _: () = assert!(DEPUTIES_MAX == sys::PGR_DEPUTIES_MAX as usize);
+const _: () = assert!(MAINTENANCE_WORKERS_MAX == sys::PGR_MAINTENANCE_WORKERS_MAX as usize);
 
 /// The settings of a session that come with each job. Release 0.4.0 sends no others.
 pub const SETTINGS: [&CStr; 3] = [
