@@ -53,7 +53,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         return Ok(());
     }
     let blockers = victim::blockers(tag, mode)?;
-    if shmem::board().mode().waits_at_origin()
+    if shmem::lock_state().mode().waits_at_origin()
         && !blockers.prepared
         && kind != sys::LOCKTAG_ADVISORY
     {

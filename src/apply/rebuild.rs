@@ -66,13 +66,13 @@ pub(super) fn go_on() -> Result<()> {
 /// Whether the process builds such an index without being asked.
 fn is_own_work(state: Unfinished) -> bool {
     state == Unfinished::Aside
-        || state == Unfinished::New && !shmem::board().mode().maintains_all_members()
+        || state == Unfinished::New && !shmem::lock_state().mode().maintains_all_members()
 }
 
 /// Whether an index has all entries. A maintenance worker that has failed may have left it half
 /// built.
 fn is_complete(state: Unfinished) -> bool {
-    state == Unfinished::Built && !shmem::board().mode().may_have_partial_indexes()
+    state == Unfinished::Built && !shmem::lock_state().mode().may_have_partial_indexes()
 }
 
 fn go_on_with_postponed() -> Result<()> {
@@ -281,7 +281,7 @@ fn build_all(memory: &heap::Context, failures: &mut Failures) -> Result<Option<D
 
 /// Whether the process was cancelled, as it is by all who need its table.
 fn gives_way(error: &PgError) -> bool {
-    error.sqlstate() == "57014" && shmem::board().mode().maintains_all_members()
+    error.sqlstate() == "57014" && shmem::lock_state().mode().maintains_all_members()
 }
 
 /// Tells all members which new indexes this one has. An earlier process can have ended before it

@@ -330,11 +330,11 @@ impl Applier<'_> {
                     // origin's lock.
                     let form = relation::index_form(handle);
                     let may_wait = relation::form(table).relpersistence as u8 == b'p'
-                        && !shmem::board().is_on()
+                        && !shmem::lock_state().is_on()
                         || !form.indisunique && !form.indisexclusion;
                     // Only the origin waits for a transaction that is applied ahead of its turn.
                     let holds_up =
-                        current::is_placed() || !shmem::board().mode().applies_large_ahead();
+                        current::is_placed() || !shmem::lock_state().mode().applies_large_ahead();
                     if is_unbuilt
                         || !again
                             && may_wait

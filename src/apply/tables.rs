@@ -471,7 +471,7 @@ fn describe(oid: u32, handle: Handle, indexes: Vec<(u32, Handle)>) -> Result<Tab
         table.is_unique |= form.indisunique && form.indimmediate;
         // The members that have not built it yet let duplicates in. Its origin builds it last, and
         // finds them.
-        let is_enforced = form.indisvalid || !shmem::board().mode().maintains_all_members();
+        let is_enforced = form.indisvalid || !shmem::lock_state().mode().maintains_all_members();
         let is_btree = relation::form(index).relam == sys::BTREE_AM_OID;
         let checks = form.indisunique || form.indisexclusion;
         let is_sorted = is_btree && !checks && index::has_prefixes(index)?;

@@ -45,7 +45,9 @@ pub(super) fn is_sent(
     let is_deleted = matches!(change, Change::Delete(_));
     let (Change::Insert(tuple) | Change::Update(_, tuple) | Change::Delete(tuple)) = change;
     // With earlier defaults, an origin that a function creates or drops is this server's own.
-    if catalog == replorigin::CATALOG && !is_announced && shmem::board().mode().replicates_origins()
+    if catalog == replorigin::CATALOG
+        && !is_announced
+        && shmem::lock_state().mode().replicates_origins()
     {
         return schema::enter().map(|()| true);
     }

@@ -21,7 +21,7 @@ thread_local! {
 pub fn notify(channel: &CStr, payload: &CStr) -> Result<()> {
     transaction::enter()?;
     if NAMED.replace(local_id()) != local_id()
-        && shmem::board().mode().has_group_pids()
+        && shmem::lock_state().mode().has_group_pids()
         && shmem::group().all_run(Release::V0_4)
     {
         let pid = pids::of_group(shmem::group().me(), std::process::id().cast_signed());

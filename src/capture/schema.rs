@@ -149,7 +149,7 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
             )
         };
         if [SHARE_UPDATE_EXCLUSIVE, EXCLUSIVE].contains(&mode)
-            && shmem::board().mode().waits_at_origin()
+            && shmem::lock_state().mode().waits_at_origin()
         {
             // These conflict with each other, but neither with those who refer to the object, nor
             // with an update of its row, which has the same key.
@@ -164,8 +164,8 @@ pub fn locked(object: Object, mode: i32) -> Result<()> {
     // PostgreSQL releases a lock early if its object was renamed or dropped meanwhile, or if it has
     // only looked at a relation. But certification and helpers would still go by the lock, and fail
     // those who came after it.
-    let is_kept = mode >= STRONG || is_relation && shmem::board().mode().waits_at_origin();
-    if is_kept && shmem::board().is_on() {
+    let is_kept = mode >= STRONG || is_relation && shmem::lock_state().mode().waits_at_origin();
+    if is_kept && shmem::lock_state().is_on() {
         group_locks::keep(object.class, object.oid, mode)?;
     }
     let weakest = if is_relation {
@@ -367,7 +367,7 @@ pub fn index_built(table: Handle, index: Handle, again: bool) -> Result<bool> {
         again,
     })?;
     let is_ahead = pages > INDEX_AHEAD_PAGES
-        || runs_foreign_code && shmem::board().mode().applies_large_ahead();
+        || runs_foreign_code && shmem::lock_state().mode().applies_large_ahead();
     if is_ahead {
         builds_ahead(relation::oid(index));
     }

@@ -52,7 +52,7 @@ pub fn is_tracked() -> bool {
 /// Whether SERIALIZABLE transactions ignore the rows that this one writes, as on one server.
 pub fn is_plain() -> bool {
     !transaction::is_serializable()
-        && shmem::board().mode().serializes_like_one_server()
+        && shmem::lock_state().mode().serializes_like_one_server()
         && shmem::group().all_run(Release::V0_4)
 }
 

@@ -125,7 +125,7 @@ pub fn locked(relation: u32, mode: i32, children: bool) -> Result<()> {
 /// definition may refer to the relation.
 pub fn held(relation: u32, mode: i32) -> Result<()> {
     match table_mode::keys(mode) {
-        [] if shmem::board().mode().trusts_locks_of_schema_changes() => {
+        [] if shmem::lock_state().mode().trusts_locks_of_schema_changes() => {
             append(relation, mode, &[table_mode::REFERRER])
         }
         [] => append(relation, mode, &[table_mode::ROW_LOCKER]),

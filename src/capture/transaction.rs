@@ -181,7 +181,7 @@ pub fn excess() -> Excess {
             let is_huge = large && (state.changes_schema || state.ahead_bytes + entries > limit);
             Excess {
                 entries: entries > entries_max
-                    || is_slow && shmem::board().mode().applies_large_ahead(),
+                    || is_slow && shmem::lock_state().mode().applies_large_ahead(),
                 keys: b.has_many_keys()
                     && (is_huge || keys > limit || keys_count > CHANGESET_KEYS_MAX / 2),
             }
@@ -478,7 +478,7 @@ impl Pending {
         );
         let goes_ahead = match self.changes_schema {
             true => is_large || are_many,
-            false => is_large && are_many && shmem::board().mode().applies_large_ahead(),
+            false => is_large && are_many && shmem::lock_state().mode().applies_large_ahead(),
         };
         (has_entries && goes_ahead).then(|| builder.take_entries(sink(), []))
     }

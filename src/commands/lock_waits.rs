@@ -44,7 +44,7 @@ fn shown_pid(findings: &Findings, owner: Owner) -> Option<i32> {
 /// `None` if the group doesn't lock across members. The coordinator can't ask itself.
 pub(super) fn survey(scope: Scope) -> Result<Option<Findings>> {
     let may_ask =
-        shmem::try_shared().is_some() && group_locks::is_session() && shmem::board().is_on();
+        shmem::try_shared().is_some() && group_locks::is_session() && shmem::lock_state().is_on();
     Ok(may_ask.then(|| ask::survey(scope)).transpose()?.flatten())
 }
 
@@ -179,7 +179,7 @@ pub unsafe fn add_blockers(pid: i32, found: *mut *mut sys::Datum, count: *mut c_
                 == pid
         };
         let slot = (0..shared.slots().len() as u32).find(is_it);
-        !is_local || slot.is_some_and(|slot| shared.slot(SlotNo(slot)).seat.is_waiting())
+        !is_local || slot.is_some_and(|slot| shared.slot(SlotNo(slot)).backend_state.is_waiting())
     };
     let findings = match shmem::try_shared() {
         Some(shared) if may_wait(shared) => survey(Scope::Waits {})?.unwrap_or_default(),

@@ -50,13 +50,15 @@ pub fn switch(is_on: bool) -> Result<()> {
     }
     channel::attach(false);
     order(Question::Switch { is_on }, || {
-        shmem::board().is_on() == is_on
+        shmem::lock_state().is_on() == is_on
     })
 }
 
 /// Gives a group that locks across members the defaults of this release.
 pub fn update() -> Result<()> {
-    order(Question::Update {}, || shmem::board().mode().is_current())
+    order(Question::Update {}, || {
+        shmem::lock_state().mode().is_current()
+    })
 }
 
 fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {
@@ -68,7 +70,7 @@ fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {
         ask::tell(question)?;
         wait.at_most(REPEAT_INTERVAL).until(|| Ok(is_done()))?;
     }
-    if shmem::board().is_on() {
+    if shmem::lock_state().is_on() {
         wait.at_most(PATIENCE).until(have_all_followed)?;
     }
     Ok(())

@@ -192,7 +192,7 @@ unsafe extern "C" fn pg_stat_get_replication_lock_waits(call: sys::FunctionCallI
 
 /// Whether the group of this server locks across members; `None` without a group.
 fn group_has_locks() -> Option<bool> {
-    databases::has_group().then(|| shmem::board().is_on())
+    databases::has_group().then(|| shmem::lock_state().is_on())
 }
 
 #[unsafe(no_mangle)]

@@ -125,7 +125,7 @@ fn left() -> Result<()> {
     })?;
     if let Some(left) = left {
         process::databases::begin_with(&List::of_one(left.group, left.database.0));
-        shmem::board().recall(left.has_locks);
+        shmem::lock_state().recall(left.has_locks);
         shmem::group().left.store(left.database.0, Ordering::SeqCst);
         shmem::group().epoch.fetch_add(1, Ordering::SeqCst);
     }

@@ -29,7 +29,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::group().recovered_gid.store(gid.0, Ordering::Relaxed);
     with_ranges(Ranges::clear);
     crate::pg::group_locks::with_table(|table| table.head.stocks.clear());
-    shmem::board().forget_group();
+    shmem::lock_state().forget_group();
     shmem::order().replaced_gid.store(0, Ordering::SeqCst);
     shmem::reports().login_gid.store(0, Ordering::SeqCst);
     shmem::shared().answers().clear();
@@ -91,7 +91,7 @@ fn leaves() -> Option<Left> {
         group: shmem::group().id(),
         database,
         members: others.into_iter().map(|m| m.address).collect(),
-        has_locks: shmem::board().was_on() || shmem::board().is_on(),
+        has_locks: shmem::lock_state().was_on() || shmem::lock_state().is_on(),
         name: shmem::group().group_name.get(),
     })
 }

@@ -202,7 +202,7 @@ impl Host for PgHost {
         }
         self.outbox.wake();
         wait::notify(Topic::Room);
-        let standing = shmem::board().standing();
+        let standing = shmem::lock_state().standing();
         if std::mem::replace(&mut self.standing, standing) != standing {
             wait::notify(Topic::Group);
         }

@@ -8,8 +8,8 @@ use crate::pg::{activity, elog, group_locks, heap, latch, shmem, sys, victim};
 use crate::process::{databases, failover};
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
-use pgr_core::locks::board::{Board, Seat};
 use pgr_core::locks::key::{Lock, Mode};
+use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::server::{Exported, Server, Transaction};
 use pgr_core::locks::survey::{Activity, Login};
 use pgr_core::locks::table::Table;
@@ -74,8 +74,8 @@ impl Server for Postgres {
         shmem::order().shown()
     }
 
-    fn board(&self) -> &Board {
-        shmem::board()
+    fn lock_state(&self) -> &SharedLockState {
+        shmem::lock_state()
     }
 
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
@@ -90,8 +90,8 @@ impl Server for Postgres {
         self.0.slots().len() as u32
     }
 
-    fn seat(&self, slot: u32) -> &Seat {
-        &self.slot(slot).seat
+    fn backend_state(&self, slot: u32) -> &BackendLockState {
+        &self.slot(slot).backend_state
     }
 
     fn transaction(&self, slot: u32) -> Transaction {
@@ -111,7 +111,7 @@ impl Server for Postgres {
         });
         let is_awaited = |t: &Transaction| match (
             self.slot(t.slot).part(),
-            shmem::board().mode().waits_at_origin(),
+            shmem::lock_state().mode().waits_at_origin(),
         ) {
             (Some(Part::Session | Part::Parallel | Part::Autovacuum), true) => true,
             // Helpers deal with maintenance, as they do without the group's locks.
@@ -169,7 +169,7 @@ impl Server for Postgres {
             for slot in slots.values() {
                 let (since, pids) = group_locks::blocking_pids(*slot)?;
                 let leader = self.leader(*slot);
-                if leader != *slot && (since != 0 || self.seat(*slot).is_waiting()) {
+                if leader != *slot && (since != 0 || self.backend_state(*slot).is_waiting()) {
                     waits.push((leader, 0, *slot));
                 }
                 waits.extend(

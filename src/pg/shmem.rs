@@ -3,7 +3,7 @@
 use super::guard::{self, Result};
 use super::{guc, sys};
 use pgr_core::datadir::group_file;
-use pgr_core::locks::board::Board;
+use pgr_core::locks::lock_state::SharedLockState;
 use pgr_core::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
 use pgr_core::shmem::{Shape, Shared, SlotNo};
 use std::path::Path;
@@ -230,6 +230,6 @@ pub fn bell() -> &'static Bell {
 
 /// Locks and leases that span the group.
 #[must_use]
-pub fn board() -> &'static Board {
-    &reports().board
+pub fn lock_state() -> &'static SharedLockState {
+    &reports().lock_state
 }

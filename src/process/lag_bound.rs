@@ -9,7 +9,7 @@ const GENTLE: Duration = Duration::from_secs(2);
 const GENTLE_PAUSE: Duration = Duration::from_millis(10);
 
 fn firm() -> Option<Duration> {
-    guc::max_lag().or(shmem::board().is_on().then_some(USUAL))
+    guc::max_lag().or(shmem::lock_state().is_on().then_some(USUAL))
 }
 
 /// The lag that origins try to stay below; `None` for any.

@@ -73,7 +73,7 @@ pub fn check_locks() -> Result<()> {
 
 /// Likewise for a lock of rows or of a table. With local locks, these never excluded other members.
 pub fn check_data_locks() -> Result<()> {
-    if shmem::board().was_on() {
+    if shmem::lock_state().was_on() {
         check_locks()
     } else {
         Ok(())

@@ -34,7 +34,7 @@ pub const fn plain(pid: i32) -> i32 {
 pub fn shows_group() -> bool {
     databases::has_group()
         && shmem::group().me().0 != 0
-        && shmem::board().mode().has_group_pids()
+        && shmem::lock_state().mode().has_group_pids()
         && !guc::shows_member_pids()
 }
 

@@ -44,7 +44,7 @@ pub fn update() -> Result<()> {
     }
     start_server(&c_string(shmem::group().group_name.get().as_bytes())?, None)?;
     set_locks::switch(true)?;
-    let had_group_xids = shmem::board().mode().has_group_xids();
+    let had_group_xids = shmem::lock_state().mode().has_group_xids();
     set_locks::update()?;
     if had_group_xids {
         return Ok(());

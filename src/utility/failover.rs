@@ -109,7 +109,7 @@ fn await_free(id: Gid, name: &[u8]) -> Result<Slot> {
 /// Whether the permanent logical slots of this session belong to the group, whatever it asks for.
 fn shares_all() -> bool {
     is_shared(backend::database())
-        && shmem::board().mode().shares_all_slots()
+        && shmem::lock_state().mode().shares_all_slots()
         && !guc::keeps_slots_on_member()
 }
 

@@ -56,7 +56,7 @@ pub fn begin(is_unique: bool, tables: &[u32]) -> Result<()> {
 pub(super) fn open_scope(first: Scope) {
     // The session keeps a lock on the table, which a replay would release.
     transaction::local_effect();
-    HAS_MAINTENANCE_WORKERS.set(shmem::board().mode().maintains_all_members());
+    HAS_MAINTENANCE_WORKERS.set(shmem::lock_state().mode().maintains_all_members());
     expect_answers();
     scope::begin_until_commit(first, Scope::Local);
 }
@@ -130,7 +130,7 @@ pub(super) fn await_answers(index: u32, is_unique: bool, stage: Stage) -> Result
                 &error.message,
             ));
         }
-        if shmem::board().mode().maintains_all_members() {
+        if shmem::lock_state().mode().maintains_all_members() {
             return Err(PgError::new(
                 "55000",
                 "the replication group got new defaults while an index was built",

@@ -53,7 +53,7 @@ pub fn stays_invalid(index: u32) -> Result<bool> {
 
 /// Called before REINDEX, VACUUM or CLUSTER.
 pub fn begin() -> Result<()> {
-    BEFORE.set(if shmem::board().mode().maintains_all_members() {
+    BEFORE.set(if shmem::lock_state().mode().maintains_all_members() {
         Vec::new()
     } else {
         new_indexes()?

@@ -135,7 +135,7 @@ fn answer(wanted: u64) -> Option<Option<Gid>> {
 /// session's `reads` may rely on one.
 pub(super) fn acknowledged(reads: Reads, gives_up: impl Fn() -> bool) -> Result<Option<Gid>> {
     match (reads == Reads::Fresh)
-        .then(|| shmem::board().fresh_from(since_boot()))
+        .then(|| shmem::lock_state().fresh_from(since_boot()))
         .flatten()
     {
         None => ask_unless(|ticket| ToCoordinator::ReadBarrier { ticket }, gives_up),

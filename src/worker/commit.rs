@@ -243,7 +243,7 @@ fn multicast(
     }
     if pending.changes_schema {
         flags |= FLAG_SCHEMA;
-        if shmem::board().mode().trusts_locks_of_schema_changes() {
+        if shmem::lock_state().mode().trusts_locks_of_schema_changes() {
             flags |= FLAG_TABLES_COVERED;
         }
     } else if serializable::is_plain() {

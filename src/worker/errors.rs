@@ -17,7 +17,7 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
         "the same data"
     };
     let own = origin.0 == shmem::group().me().0;
-    let have_met = own || shmem::board().is_on();
+    let have_met = own || shmem::lock_state().is_on();
     could_not_serialize(match own {
         // Two writers of the same row would have met at its lock. So the conflict must be a
         // read/write dependency.

@@ -100,7 +100,7 @@ fn publish() {
 /// Records that the current transaction has failed certification in this relation.
 pub fn outdated(relation: u32) {
     let is_of_reads = transaction::is_serializable() && relation >= FIRST_NORMAL_OID;
-    if !is_of_reads || !shmem::board().mode().serializes_like_one_server() {
+    if !is_of_reads || !shmem::lock_state().mode().serializes_like_one_server() {
         return;
     }
     let mut outdated = OUTDATED.get();
@@ -117,7 +117,7 @@ pub fn outdated(relation: u32) {
 pub fn lock_outdated() -> Result<()> {
     let (mut outdated, id) = (OUTDATED.get(), transaction::local_id());
     let may_write = transaction::is_serializable() && !transaction::is_read_only();
-    if outdated.turns == 0 || outdated.locked == id || !may_write || !shmem::board().is_on() {
+    if outdated.turns == 0 || outdated.locked == id || !may_write || !shmem::lock_state().is_on() {
         return Ok(());
     }
     (outdated.turns, outdated.locked) = (outdated.turns - 1, id);
@@ -162,7 +162,7 @@ pub fn overtaken() {
 pub fn expect(relations: &[u32]) {
     let mut record = RECORD.get();
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if relations.is_empty() || is_late || record.holds || shmem::board().is_on() {
+    if relations.is_empty() || is_late || record.holds || shmem::lock_state().is_on() {
         return;
     }
     for relation in relations {
@@ -176,7 +176,10 @@ pub fn expect(relations: &[u32]) {
 /// must not wait for what other members have left to do of earlier statements.
 pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
     let mut record = RECORD.get();
-    if relations.is_empty() || !shmem::board().is_on() || record.asked == transaction::local_id() {
+    if relations.is_empty()
+        || !shmem::lock_state().is_on()
+        || record.asked == transaction::local_id()
+    {
         return Ok(());
     }
     record.asked = transaction::local_id();
@@ -190,7 +193,7 @@ pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
 pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
     let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
     if relations.is_empty()
-        || shmem::board().is_on()
+        || shmem::lock_state().is_on()
         || keeps_losing()
         || Duration::from_micros(quiet) < QUIET
         || shmem::reports().apply_queue.load(Ordering::Relaxed) > 0
@@ -223,7 +226,7 @@ pub fn wants() -> bool {
         && record.relations[0] != 0
         && record.asked != transaction::local_id()
         && !transaction::is_read_only()
-        && !shmem::board().is_on()
+        && !shmem::lock_state().is_on()
 }
 
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.

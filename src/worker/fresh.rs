@@ -26,7 +26,7 @@ thread_local! {
 /// What statements of this session wait for now.
 #[must_use]
 pub fn reads() -> Reads {
-    match (guc::reads(), shmem::board().is_on()) {
+    match (guc::reads(), shmem::lock_state().is_on()) {
         _ if is_repairing() => Reads::Eventual,
         (Reads::Auto | Reads::Fresh, true) => Reads::Fresh,
         (Reads::Auto, false) => Reads::Eventual,
@@ -39,7 +39,7 @@ pub fn reads() -> Reads {
 /// Whether commits of this session wait until statements on all members see them.
 #[must_use]
 pub fn is_awaited() -> bool {
-    shmem::board().is_on()
+    shmem::lock_state().is_on()
         && backend::is_client()
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
@@ -55,7 +55,7 @@ pub fn note(is_fresh: bool) {
 /// Whether the current statement must not read replicated rows, because they may be old.
 #[must_use]
 pub fn refuses_rows() -> bool {
-    IS_WARNED.get() && shmem::board().mode().refuses_stale_reads() && reads() == Reads::Fresh
+    IS_WARNED.get() && shmem::lock_state().mode().refuses_stale_reads() && reads() == Reads::Fresh
 }
 
 /// Tells a session once that its server has left the group, unless it accepts old data.
@@ -110,7 +110,7 @@ pub fn await_invalidations() -> Result<()> {
 }
 
 fn is_acknowledged(gid: Gid) -> bool {
-    shmem::board().acknowledged() >= gid || !shmem::board().is_on()
+    shmem::lock_state().acknowledged() >= gid || !shmem::lock_state().is_on()
 }
 
 /// Waits until statements on all members see the session's commit. Returns false if that can't be

@@ -44,7 +44,7 @@ pub fn is_wanted() -> bool {
 fn is_default() -> bool {
     let (transaction, (of, _)) = (transaction::local_id(), DEFAULT.get());
     if transaction == 0 || transaction != of {
-        DEFAULT.set((transaction, shmem::board().mode().has_group_xids()));
+        DEFAULT.set((transaction, shmem::lock_state().mode().has_group_xids()));
     }
     DEFAULT.get().1
 }

@@ -52,7 +52,7 @@ fn opts_out() -> Result<bool> {
 /// Refuses a new session if those of all members exceed a CONNECTION LIMIT. Other members must see
 /// it already. So of two that come at once, at least one counts the other.
 pub fn check_limits() -> Result<()> {
-    if !shmem::board().mode().limits_connections_of_group() {
+    if !shmem::lock_state().mode().limits_connections_of_group() {
         return Ok(());
     }
     let room = login::room()?;

@@ -101,7 +101,7 @@ pub fn nextval(rel: Handle) -> Result<i64> {
 /// Whether a sequence with this CACHE has a home that hands out its values.
 fn has_home(cache: i64) -> bool {
     cache == 1
-        && shmem::board().is_on()
+        && shmem::lock_state().is_on()
         && guc::sequence_range().is_none()
         && membership::is_member()
 }
@@ -146,7 +146,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     channel::attach(false);
     let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
     while let Some(fencing_token) = session::await_fencing_token()? {
-        let is_confirmed = shmem::board().is_confirmed(since_boot(), READ_LEASE);
+        let is_confirmed = shmem::lock_state().is_confirmed(since_boot(), READ_LEASE);
         let (own, last_set) = with_table(|table| {
             (
                 is_confirmed.then(|| table.next_value(space)).flatten(),
@@ -183,7 +183,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
             _ => {}
         }
     }
-    if shmem::board().is_on() {
+    if shmem::lock_state().is_on() {
         Err(errors::unavailable())
     } else {
         Ok(None)
@@ -193,7 +193,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
 /// Where a sequence stands without the stock of its home, if that reaches up to its `last` value.
 /// That stays true only while the session has a lock that keeps nextval out.
 pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
-    if !shmem::board().mode().hides_stocked_values()
+    if !shmem::lock_state().mode().hides_stocked_values()
         || backend::is_helper()
         || sequence::is_new(rel)
     {

@@ -13,7 +13,7 @@ thread_local! {
 
 /// Counts round trips that have just ended. A member that is alone makes none.
 pub fn note(purpose: Purpose, count: u64, since: Instant) {
-    if shmem::board().has_peers() {
+    if shmem::lock_state().has_peers() {
         let time = since.elapsed();
         LAST.set(Some(purpose));
         OWN.with(|own| own.add(purpose, count, time));
@@ -25,7 +25,7 @@ pub fn note(purpose: Purpose, count: u64, since: Instant) {
 /// Counts the wait of a commit for the members with a read lease. On the leader it is part of the
 /// commit's one round trip. Elsewhere it is a second one, which a release of locks shares.
 pub fn note_promises(since: Instant) {
-    let is_shared = shmem::board().leads() || LAST.get() == Some(Purpose::Release);
+    let is_shared = shmem::lock_state().leads() || LAST.get() == Some(Purpose::Release);
     note(Purpose::Commit, (!is_shared).into(), since);
 }
 

@@ -94,7 +94,7 @@ impl Server {
             origin,
             incarnation,
             snapshot: self.db.committed,
-            flags: changeset.flags(release, running.machine.board.mode(), plant),
+            flags: changeset.flags(release, running.machine.lock_state.mode(), plant),
             isolation: 1,
             xid: changeset.xid,
             keys: &changeset.keys(),
@@ -135,7 +135,7 @@ impl Server {
             .maintenance_workers
             .step(machine, &mut ctx.rng, &mut ctx.check.locks);
         let takes_defaults =
-            !machine.board.mode().is_current() && self.oldest_release == Release::CURRENT;
+            !machine.lock_state.mode().is_current() && self.oldest_release == Release::CURRENT;
         if !ctx.check.locks.prepared.is_empty() && !ctx.clients_done && ctx.rng.per_mille(20) {
             let xid = ctx.rng.pick(&ctx.check.locks.prepared);
             let (name, commits) = (xid.to_le_bytes().to_vec(), ctx.rng.per_mille(800));
@@ -174,7 +174,7 @@ impl Running {
                 return session.verdict = Some(Some(gid));
             }
             Outcome::Unknown => {
-                self.machine.board.resign(session.fencing_token);
+                self.machine.lock_state.resign(session.fencing_token);
                 "unknown"
             }
             Outcome::Fenced => "fenced",
@@ -192,7 +192,11 @@ impl Running {
         self.lockers.sessions.iter().all(Session::is_idle)
             && self.lockers.maintenance_workers.are_gone()
             && self.replica.locks().is_idle()
-            && self.machine.board.fresh_from(self.machine.now()).is_some()
+            && self
+                .machine
+                .lock_state
+                .fresh_from(self.machine.now())
+                .is_some()
     }
 }
 
@@ -256,7 +260,7 @@ impl World {
                 let (counts, kind) = match is_advisory {
                     true => (
                         runs || machine
-                            .board
+                            .lock_state
                             .keeps_advisory(session.fencing_token, machine.now()),
                         "an advisory lock",
                     ),

@@ -2,8 +2,8 @@
 //! reports, beside a model of PostgreSQL's lock manager.
 
 use pgr_core::ids::Gid;
-use pgr_core::locks::board::{Board, Seat};
 use pgr_core::locks::key::{Lock, Space};
+use pgr_core::locks::lock_state::{BackendLockState, SharedLockState};
 use pgr_core::locks::request::KEYS_MAX;
 use pgr_core::locks::server::{Server, Transaction};
 use pgr_core::locks::table::{Head, Lists, Record, Table};
@@ -55,10 +55,10 @@ pub struct Shared {
     time: Rc<Cell<u64>>,
     rate: u64,
     pub visible: Cell<Gid>,
-    pub board: Board,
+    pub lock_state: SharedLockState,
     pub reports: Reports,
     pub cancels: Cancels,
-    pub seats: Vec<Seat>,
+    pub backend_states: Vec<BackendLockState>,
     pub locals: RefCell<[Local; SLOTS]>,
     memory: RefCell<Box<Memory>>,
 }
@@ -80,10 +80,10 @@ impl Machine {
             time: Rc::clone(time),
             rate,
             visible: Cell::default(),
-            board: Board::default(),
+            lock_state: SharedLockState::default(),
             reports: Reports::default(),
             cancels: Cancels::default(),
-            seats: (0..slots).map(|_| Seat::default()).collect(),
+            backend_states: (0..slots).map(|_| BackendLockState::default()).collect(),
             locals: RefCell::default(),
             memory: RefCell::new(Memory::new(slots, records)),
         }))
@@ -120,8 +120,8 @@ impl Server for Machine {
         self.visible.get()
     }
 
-    fn board(&self) -> &Board {
-        &self.board
+    fn lock_state(&self) -> &SharedLockState {
+        &self.lock_state
     }
 
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T {
@@ -144,11 +144,11 @@ impl Server for Machine {
     }
 
     fn slots(&self) -> u32 {
-        self.seats.len() as u32
+        self.backend_states.len() as u32
     }
 
-    fn seat(&self, slot: u32) -> &Seat {
-        &self.seats[slot as usize]
+    fn backend_state(&self, slot: u32) -> &BackendLockState {
+        &self.backend_states[slot as usize]
     }
 
     fn transaction(&self, slot: u32) -> Transaction {

@@ -62,7 +62,8 @@ impl JobSlot {
         Some(self.maintenance_worker).filter(|maintenance_worker| maintenance_worker.pid != 0)
     }
 
-    /// Seats a new process. Returns the number of its database, unless it is not needed.
+    /// Backend lock states a new process. Returns the number of its database, unless it is not
+    /// needed.
     pub fn attach(&mut self, maintenance_worker: MaintenanceWorker) -> Option<u32> {
         (self.stage == Stage::Offered && self.maintenance_worker().is_none()).then(|| {
             self.maintenance_worker = maintenance_worker;

@@ -63,7 +63,7 @@ pub enum Output {
     Grant(Ticket, Grant),
     /// Answers its survey.
     Findings(Ticket, Findings),
-    /// Wakes the session in a slot, because `Board::acknowledged` covers its commit; or a
+    /// Wakes the session in a slot, because `SharedLockState::acknowledged` covers its commit; or a
     /// maintenance worker.
     Wake(u32),
     /// Starts a process for the job slot with this number.

@@ -1,7 +1,6 @@
 //! Locks, sequences and read leases that span the group. See `README.md`.
 
 pub mod ahead;
-pub mod board;
 mod deadlock;
 pub mod directory;
 pub mod frame;
@@ -11,6 +10,7 @@ pub mod job;
 pub mod job_slots;
 pub mod key;
 mod link;
+pub mod lock_state;
 pub mod manager;
 mod remote_locks;
 pub mod request;

@@ -80,8 +80,8 @@ impl RemoteLocks {
         let is_rival = |weak: Lock| weak.key == lock.key && weak.mode.conflicts(lock.mode);
         loop {
             // The announcement is replaced only after the lock manager knows the lock.
-            let announced =
-                (0..server.slots()).filter(|s| server.seat(*s).announced().is_some_and(is_rival));
+            let announced = (0..server.slots())
+                .filter(|s| server.backend_state(*s).announced().is_some_and(is_rival));
             let mut holders: Vec<Transaction> =
                 announced.map(|slot| server.transaction(slot)).collect();
             holders.extend(server.weak_holders(lock));
@@ -91,7 +91,7 @@ impl RemoteLocks {
             // One that was not watched may have released its lock just before.
             if holders
                 .iter()
-                .filter(|t| server.seat(t.slot).watch())
+                .filter(|t| server.backend_state(t.slot).watch())
                 .count()
                 == 0
             {
@@ -112,12 +112,12 @@ impl RemoteLocks {
         let state = if patience == (Patience::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
-            server.board().raise_remote_lock(lock);
+            server.lock_state().raise_remote_lock(lock);
             State::Raised(server.now())
         };
         let entry = Entry { wait, state };
         if patience == (Patience::Try {}) && !self.weak_holders(server, owner, lock).is_empty() {
-            server.board().lower_remote_lock(lock, Gid::ZERO);
+            server.lock_state().lower_remote_lock(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
         self.entries.push(entry);
@@ -126,7 +126,7 @@ impl RemoteLocks {
 
     /// Notes a strong lock that its owner got before this member had its fencing token.
     pub fn hold(&mut self, server: &impl Server, owner: Owner, lock: Lock) {
-        server.board().raise_remote_lock(lock);
+        server.lock_state().raise_remote_lock(lock);
         self.held
             .entry(lock.key)
             .or_default()
@@ -199,7 +199,7 @@ impl RemoteLocks {
         };
         // As in `WaitForLockers`, only the end of a transaction counts, and not that of its lock.
         let goes_on = |t: &Transaction| {
-            server.seat(t.slot).watch();
+            server.backend_state(t.slot).watch();
             t.id != 0 && server.transaction(t.slot) == *t
         };
         first.iter().copied().filter(goes_on).collect()
@@ -246,7 +246,9 @@ impl RemoteLocks {
             return;
         };
         for (_, mode) in holders.extract_if(.., |holder| ends(*holder)) {
-            server.board().lower_remote_lock(Lock { key, mode }, gid);
+            server
+                .lock_state()
+                .lower_remote_lock(Lock { key, mode }, gid);
             self.is_due = true;
         }
         if holders.is_empty() {
@@ -257,7 +259,7 @@ impl RemoteLocks {
     fn remove(&mut self, server: &impl Server, gid: Gid, ends: impl Fn(&Entry) -> bool) {
         for entry in self.entries.extract_if(.., |entry| ends(entry)) {
             if entry.is_remote_lock() {
-                server.board().lower_remote_lock(entry.wait.lock, gid);
+                server.lock_state().lower_remote_lock(entry.wait.lock, gid);
                 self.is_due = true;
             }
         }
@@ -308,10 +310,10 @@ impl RemoteLocks {
                 {
                     server.with_table(|table| {
                         if table.is_asking(owner.slot, number) {
-                            server.seat(owner.slot).announce(lock);
+                            server.backend_state(owner.slot).announce(lock);
                         }
                     });
-                    server.board().last_remote_lock(lock.key.id)
+                    server.lock_state().last_remote_lock(lock.key.id)
                 }
                 State::Raised(_) | State::Draining(_) if self.awaited(server, entry).is_empty() => {
                     last_gid

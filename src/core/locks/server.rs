@@ -1,7 +1,7 @@
 //! The server around the lock manager.
 
-use super::board::{Board, Seat};
 use super::key::Lock;
+use super::lock_state::{BackendLockState, SharedLockState};
 use super::survey::Activity;
 use super::table::Table;
 use crate::ids::{Gid, MemberId};
@@ -34,7 +34,7 @@ pub trait Server {
     /// The last GID that the server shows.
     fn visible(&self) -> Gid;
     /// What sessions read without a lock.
-    fn board(&self) -> &Board;
+    fn lock_state(&self) -> &SharedLockState;
     /// Runs `body` under the lock of the table.
     fn with_table<T>(&self, body: impl FnOnce(&mut Table<'_>) -> T) -> T;
     /// The hash of an integer of any size, as keys have it.
@@ -42,7 +42,7 @@ pub trait Server {
     /// Number of process slots.
     fn slots(&self) -> u32;
     /// What the session in a slot tells without a message.
-    fn seat(&self, slot: u32) -> &Seat;
+    fn backend_state(&self, slot: u32) -> &BackendLockState;
     /// The current transaction in a slot.
     fn transaction(&self, slot: u32) -> Transaction;
     /// The transactions of sessions whose locks in PostgreSQL's lock manager conflict with a remote

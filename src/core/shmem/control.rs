@@ -29,7 +29,7 @@ use super::unlogged::Unlogged;
 use super::watchers::Watched;
 use crate::group_state::GroupState;
 use crate::ids::{Gid, GroupId, MemberId};
-use crate::locks::board::Board;
+use crate::locks::lock_state::SharedLockState;
 use crate::mode::Release;
 
 /// All parts. Each begins on a cache line of its own.
@@ -229,7 +229,7 @@ pub struct Reports {
     /// The limit on commits while a member falls behind.
     pub pacer: Pacer,
     /// Locks and leases that span the group.
-    pub board: Board,
+    pub lock_state: SharedLockState,
 }
 
 /// What follows from the changesets that helpers apply. They write it, unless a type says

@@ -10,7 +10,7 @@ use super::slot_no::SlotNo;
 use super::sync::{AtomicU32, AtomicU64};
 use super::watchers::Watched;
 use crate::limits::{HELPER_SMALL_MAX, POOL_BLOCK_BYTES};
-use crate::locks::board::Seat;
+use crate::locks::lock_state::BackendLockState;
 use crate::locks::table::{Head, Lists, Record, Table};
 use std::mem::{align_of, size_of};
 
@@ -101,7 +101,7 @@ pub struct ProcSlot {
     /// Answer to the process's request for sequence values. Under the lock of `Sessions::ranges`.
     pub grant: Grant,
     /// What it tells the lock manager without a message.
-    pub seat: Seat,
+    pub backend_state: BackendLockState,
     /// Number of its last question to the lock manager. Written by the process.
     pub questions: AtomicU64,
     /// Process of a session that takes part in the group's locks; otherwise 0. Written by the

@@ -65,7 +65,7 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
 /// What an LSN stands for. If several members know it, the earliest meaning loses nothing.
 pub(super) fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
     let role = role();
-    let may_ask = shmem::board().is_on() && shmem::group().all_run(Release::V0_4);
+    let may_ask = shmem::lock_state().is_on() && shmem::group().all_run(Release::V0_4);
     let findings = may_ask.then(|| ask::survey(Scope::Lsn { role, lsn }));
     let answers = findings.transpose()?.flatten().unwrap_or_default().details;
     let others = answers.iter().filter_map(|(_, own)| Reading::decoded(own));

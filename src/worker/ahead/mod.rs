@@ -81,7 +81,7 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
     extern "C" fn ended(query: Query) {
         remove(query);
     }
-    if !shmem::board().serves_all() && rows::waits() && prefetch::is_on() {
+    if !shmem::lock_state().serves_all() && rows::waits() && prefetch::is_on() {
         query.on_end(ended)?;
         let statement = Statement {
             query,

@@ -26,7 +26,8 @@ fn is_lost() -> bool {
     let fencing_token = FENCING_TOKEN.load(Ordering::Relaxed);
     // A server that has left one group may be in another one, with another database.
     let has_left = left::database() != 0 && !databases::has_group();
-    fencing_token != 0 && (has_left || !shmem::board().keeps_advisory(fencing_token, since_boot()))
+    fencing_token != 0
+        && (has_left || !shmem::lock_state().keeps_advisory(fencing_token, since_boot()))
 }
 
 extern "C" fn look() {

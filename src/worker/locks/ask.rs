@@ -98,7 +98,7 @@ pub(super) fn flush() {
             || false,
         );
         trips::note(Purpose::Release, 1, since);
-    } else if slot().seat.take_watch() || released == Released::Awaited {
+    } else if slot().backend_state.take_watch() || released == Released::Awaited {
         wake_manager();
     }
 }
@@ -115,7 +115,7 @@ pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) 
 /// The answer, if there is one. [`Answer::Lost`] also stands for the end of the fencing token.
 fn answer_in(fencing_token: u64, number: u64) -> Result<Option<Answer>> {
     match answer(number) {
-        None if shmem::board().fencing_token() != fencing_token => Ok(Some(Answer::Lost {})),
+        None if shmem::lock_state().fencing_token() != fencing_token => Ok(Some(Answer::Lost {})),
         None if abort_request::is_deferred() => Err(serialization()),
         answer => Ok(answer),
     }
@@ -198,7 +198,7 @@ pub(super) fn ask_ahead(
     };
     let look = || match long_answer(number) {
         None if abort_request::is_deferred() => Err(serialization()),
-        None if shmem::board().fencing_token() == fencing_token => Ok(None),
+        None if shmem::lock_state().fencing_token() == fencing_token => Ok(None),
         Some(Ok(bytes)) => Ok(Some(Grant::decoded(&bytes))),
         Some(Err(Answer::Granted { gid })) => Ok(Some(Some(Grant {
             gid,
@@ -273,12 +273,12 @@ pub(super) fn ask(
         Question::Collect {} => sys::WAIT_EVENT_REPLICATION_INDEX_BUILD,
         _ => group_locks::wait_event(lock.key),
     };
-    slot().seat.set_waiting(true);
+    slot().backend_state.set_waiting(true);
     let outcome = match send(number, question) {
         true => wait(number, event, lock, fencing_token, timeout),
         false => Err(busy()),
     };
-    slot().seat.set_waiting(false);
+    slot().backend_state.set_waiting(false);
     let is_over = match outcome {
         Ok(Outcome::Granted(_)) => true,
         Ok(Outcome::Busy) => {
@@ -396,7 +396,7 @@ pub fn await_grant(gid: Gid) -> Result<()> {
 /// Asks all members that answer soon about their sessions. `None` if this member can't.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     channel::attach(false);
-    let (wanted, is_lost) = (next_number(), || shmem::board().fencing_token() == 0);
+    let (wanted, is_lost) = (next_number(), || shmem::lock_state().fencing_token() == 0);
     if is_lost() || !send(wanted, Question::Survey { scope }) {
         return Ok(None);
     }

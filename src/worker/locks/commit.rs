@@ -25,7 +25,7 @@ pub fn before_multicast(
     coarse: &[u32],
     is_awaited: bool,
 ) -> Result<Option<Claim>> {
-    if !shmem::board().is_on() {
+    if !shmem::lock_state().is_on() {
         return Ok(None);
     }
     if !takes_part() {
@@ -67,7 +67,9 @@ pub fn before_multicast(
     check()?;
     Ok(Some(with(|s| {
         let since = match s.transaction.cover {
-            Cover::Since(fencing_token, gid) if fencing_token == shmem::board().fencing_token() => {
+            Cover::Since(fencing_token, gid)
+                if fencing_token == shmem::lock_state().fencing_token() =>
+            {
                 Some((fencing_token, gid))
             }
             _ => None,
@@ -117,7 +119,7 @@ fn leave_gate(is_alone: bool) {
     if is_alone {
         objects::release(gate(Mode::AccessExclusive));
     }
-    slot().seat.withdraw();
+    slot().backend_state.withdraw();
     ask::flush();
 }
 

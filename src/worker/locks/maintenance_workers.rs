@@ -104,7 +104,7 @@ fn order(flags: u16, message: &Message) -> Result<Gid> {
 /// members have applied all fragments, or have given up.
 pub fn check_builds() -> Result<()> {
     let built = schema::take_built_ahead();
-    if built.is_empty() || !shmem::board().mode().maintains_all_members() {
+    if built.is_empty() || !shmem::lock_state().mode().maintains_all_members() {
         return Ok(());
     }
     barrier::catch_up()?;

@@ -92,9 +92,9 @@ pub fn leave() {
         .into_iter()
         .for_each(objects::release);
     advisory::forget();
-    slot().seat.withdraw();
+    slot().backend_state.withdraw();
     slot().pid.store(0, Ordering::SeqCst);
-    if with(|s| s.released != Released::Quietly) || slot().seat.take_watch() {
+    if with(|s| s.released != Released::Quietly) || slot().backend_state.take_watch() {
         ask::wake_manager();
     }
 }

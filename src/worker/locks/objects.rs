@@ -40,7 +40,7 @@ fn lock_of(tag: &sys::LOCKTAG, mode: c_int) -> Option<Lock> {
     })?;
     // Only the databases of a group that has several have the same OIDs on all members.
     let is_shared = || {
-        shmem::board().mode().waits_at_origin()
+        shmem::lock_state().mode().waits_at_origin()
             && databases::are_several()
             && databases::is_replicated(tag.locktag_field3)
     };
@@ -66,7 +66,7 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         return beside_sessions(part, tag, lock, patience);
     }
     let is_advisory = lock.key.space.is_advisory();
-    if !shmem::board().is_on() {
+    if !shmem::lock_state().is_on() {
         if is_advisory {
             check_alone()?;
         }
@@ -113,7 +113,7 @@ pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
     let is_session = slot().part() == Some(Part::Session) && !is_maintenance();
     if !is_session
-        || !shmem::board().mode().waits_at_origin()
+        || !shmem::lock_state().mode().waits_at_origin()
         || !shmem::shared().slots().iter().any(streams)
     {
         return Ok(false);
@@ -133,12 +133,12 @@ fn is_maintenance() -> bool {
 }
 
 pub(super) fn can_ask() -> bool {
-    shmem::board().fencing_token() != 0 && Standing::Granting.holds()
+    shmem::lock_state().fencing_token() != 0 && Standing::Granting.holds()
 }
 
 /// Takes the lock for work on this member's own files, which goes on without the group if it must.
 fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
-    match shmem::board().mode().waits_at_origin() {
+    match shmem::lock_state().mode().waits_at_origin() {
         _ if !can_ask() => Ok(true),
         true => strong(lock, patience),
         // It raises no remote strong locks. So under its first lock, it could block the helper that
@@ -150,7 +150,7 @@ fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
 
 /// [`before_lock`] for a process that is no session.
 fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
-    if !shmem::board().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
+    if !shmem::lock_state().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
     let pass = || weak(lock.as_remote_lock(), patience, || is_in_lock_manager(lock));
@@ -186,14 +186,14 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result
 pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
-        let fencing_token = match shmem::board().fencing_token() {
+        let fencing_token = match shmem::lock_state().fencing_token() {
             0 if writes => await_fencing_token()?.unwrap_or(0),
             fencing_token => fencing_token,
         };
         if writes {
             with(|s| s.transaction.locks_in(fencing_token));
         }
-        let outcome = match shmem::board().admit(&slot().seat, lock) {
+        let outcome = match shmem::lock_state().admit(&slot().backend_state, lock) {
             Some(gid) if gid <= shmem::order().shown() => return Ok(true),
             _ if fencing_token == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
@@ -251,7 +251,7 @@ fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
         match outcome {
             Outcome::Busy => return Ok(false),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if had_locks && shmem::board().has_lost(fencing_token) => {
+            Outcome::Lost if had_locks && shmem::lock_state().has_lost(fencing_token) => {
                 return Err(locks_lost());
             }
             _ => {}
@@ -265,7 +265,8 @@ fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
 pub fn has_remote_locks(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
     lock.key.space.is(Space::OBJECTS)
-        && (lock.mode.is_against_weak() || is_relation && shmem::board().mode().waits_at_origin())
+        && (lock.mode.is_against_weak()
+            || is_relation && shmem::lock_state().mode().waits_at_origin())
 }
 
 fn ask_for(
@@ -345,8 +346,8 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     let Some(lock) = lock_of(tag, mode) else {
         return;
     };
-    if slot().seat.announced() == Some(lock.as_remote_lock()) {
-        slot().seat.withdraw();
+    if slot().backend_state.announced() == Some(lock.as_remote_lock()) {
+        slot().backend_state.withdraw();
     }
     if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
@@ -356,7 +357,7 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
         if !UNLOCKS_ALL.get() {
             ask::flush();
         }
-    } else if slot().seat.take_watch() {
+    } else if slot().backend_state.take_watch() {
         ask::wake_manager();
     }
 }
@@ -388,7 +389,7 @@ pub fn unlocked_all() {
     }
     let held = with(|s| Vec::from_iter(s.objects.iter().copied()));
     (held.into_iter().filter(|lock| !is_in_lock_manager(*lock))).for_each(release);
-    slot().seat.withdraw();
+    slot().backend_state.withdraw();
     ask::flush();
 }
 
@@ -399,7 +400,7 @@ pub(super) fn subtransaction_aborted() {
     {
         release(lock);
     }
-    slot().seat.withdraw();
+    slot().backend_state.withdraw();
     ask::flush();
 }
 
@@ -407,7 +408,7 @@ pub(super) fn subtransaction_aborted() {
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     // A concurrent statement does its local work under a lock of the group.
     let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()));
-    let Some(lock) = lock_of(tag, mode).filter(|_| shmem::board().is_on() && !is_own) else {
+    let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
         return Ok(());
     };
     while let Some(fencing_token) = begin()? {
@@ -426,7 +427,7 @@ fn acquire_advisory(lock: Lock, patience: Patience) -> Result<bool> {
     // A member that is cut off would grant the lock, only to end the session.
     let is_confirmed = || {
         Ok(await_fencing_token()?.is_none()
-            || shmem::board().is_confirmed(since_boot(), READ_LEASE))
+            || shmem::lock_state().is_confirmed(since_boot(), READ_LEASE))
     };
     if !is_confirmed()? && !FENCING_TOKEN_WAIT.until(is_confirmed)? {
         return Err(unavailable());

@@ -27,10 +27,10 @@ thread_local! {
 /// Whether the session can ask ahead, and other members are there to be asked.
 #[must_use]
 pub fn is_on() -> bool {
-    let board = shmem::board();
-    board.mode().prefetches_locks()
-        && board.has_peers()
-        && board.fencing_token() != 0
+    let lock_state = shmem::lock_state();
+    lock_state.mode().prefetches_locks()
+        && lock_state.has_peers()
+        && lock_state.fencing_token() != 0
         && takes_part()
         && channel::phase() == Phase::Open
         && Standing::Granting.holds()

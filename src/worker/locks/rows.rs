@@ -47,7 +47,7 @@ pub enum Policy {
 /// Whether the session gets the group's lock of a row before it touches that.
 #[must_use]
 pub fn waits() -> bool {
-    shmem::board().is_on() && takes_part() && !is_optimistic()
+    shmem::lock_state().is_on() && takes_part() && !is_optimistic()
 }
 
 /// The relation, if the session waits for the group before it touches its rows.
@@ -111,7 +111,7 @@ pub fn before_catalog_row(oid: u32, tid: sys::ItemPointerData) -> Result<()> {
 
 /// Only the lock of its table guards the row of a column, and GRANT changes that row without one.
 fn lock_table_of_column(tid: sys::ItemPointerData) -> Result<()> {
-    if scope::current() != Scope::Schema || !shmem::board().mode().waits_at_origin() {
+    if scope::current() != Scope::Schema || !shmem::lock_state().mode().waits_at_origin() {
         return Ok(());
     }
     let Some(rel) = relation::open_unlocked(sys::AttributeRelationId)? else {
@@ -150,7 +150,7 @@ fn database_of(row: &Row) -> Option<Object> {
 fn may_set_hint(catalog: u32) -> bool {
     catalog == sys::RelationRelationId
         && (scope::current() == Scope::Open || channel::slot().upkeep() == Some(Upkeep::Lazy))
-        && shmem::board().mode().waits_at_origin()
+        && shmem::lock_state().mode().waits_at_origin()
         && super::objects::can_ask()
 }
 
@@ -191,7 +191,7 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
     // DROP DATABASE changes these rows only at its turn, where nobody may be in its way.
     if [sys::DatabaseRelationId, sys::DbRoleSettingRelationId].contains(&oid)
         && locks.is_some()
-        && shmem::board().mode().waits_at_origin()
+        && shmem::lock_state().mode().waits_at_origin()
         && let Some(database) = row_at(rel, tid)?.as_ref().and_then(database_of)
     {
         scope::within(Scope::Local, || {
@@ -285,12 +285,12 @@ pub fn capture(capture: impl FnOnce() -> Result<()>) -> Result<()> {
 
 /// `is_tentative` says that these are keys of a row that is not inserted yet.
 fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result<()> {
-    if !(shmem::board().is_on() && takes_part()) {
+    if !(shmem::lock_state().is_on() && takes_part()) {
         with(|s| s.transaction.cover = Cover::Broken);
         return capture();
     }
     let mut wanted = row_locks::collect(SPARE.take(), capture)?;
-    if !is_optimistic() && shmem::board().mode().waits_at_origin() {
+    if !is_optimistic() && shmem::lock_state().mode().waits_at_origin() {
         for value in wanted.extract_if(.., |wanted| wanted.is_deferrable()) {
             change_deferrable(value.lock, is_tentative)?;
         }
@@ -480,7 +480,9 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
         match outcome? {
             Outcome::Busy => return Ok(None),
             Outcome::Closed => return Err(unavailable()),
-            Outcome::Lost if with(|s| s.has_locks()) && shmem::board().has_lost(fencing_token) => {
+            Outcome::Lost
+                if with(|s| s.has_locks()) && shmem::lock_state().has_lost(fencing_token) =>
+            {
                 return Err(locks_lost());
             }
             _ => ask::flush(),

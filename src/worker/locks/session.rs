@@ -180,7 +180,7 @@ impl Session {
             self.fencing_token,
             shmem::order().shown().max(last_commit::gid_in_group()),
         );
-        if shmem::board().fencing_token() == fencing_token {
+        if shmem::lock_state().fencing_token() == fencing_token {
             let released =
                 with_table(|t| (t.fencing_token() == fencing_token).then(|| body(t, me(), gid)));
             self.released = self.released.max(released.unwrap_or_default());
@@ -265,8 +265,8 @@ pub(super) fn check_alone() -> Result<()> {
 /// The member's fencing token, for which this waits. `None` if the group doesn't lock across
 /// members, or if this member grants nothing.
 pub fn await_fencing_token() -> Result<Option<u64>> {
-    let board = shmem::board();
-    let look = || match (board.is_on(), board.fencing_token()) {
+    let lock_state = shmem::lock_state();
+    let look = || match (lock_state.is_on(), lock_state.fencing_token()) {
         (true, 0) => None,
         (is_on, fencing_token) => Some(is_on.then_some(fencing_token)),
     };
@@ -281,8 +281,10 @@ pub(super) const FENCING_TOKEN_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION
 /// Fails if the session's locks may be given to others. Forgets them if nobody needs them any more.
 pub fn check() -> Result<()> {
     let fencing_token = with(|s| s.has_locks().then_some(s.fencing_token));
-    match fencing_token.filter(|fencing_token| *fencing_token != shmem::board().fencing_token()) {
-        Some(fencing_token) if shmem::board().has_lost(fencing_token) => {
+    match fencing_token
+        .filter(|fencing_token| *fencing_token != shmem::lock_state().fencing_token())
+    {
+        Some(fencing_token) if shmem::lock_state().has_lost(fencing_token) => {
             end_if_lost();
             Err(locks_lost())
         }
@@ -306,7 +308,7 @@ pub fn check() -> Result<()> {
 pub(super) fn begin() -> Result<Option<u64>> {
     check()?;
     let fencing_token = await_fencing_token()?;
-    if fencing_token.is_none() && shmem::board().is_on() {
+    if fencing_token.is_none() && shmem::lock_state().is_on() {
         return Err(unavailable());
     }
     check()?;
@@ -323,7 +325,7 @@ pub(super) fn begin() -> Result<Option<u64>> {
 /// and nobody may get its locks before that.
 pub fn resign() {
     if let Some(fencing_token) = with(|s| s.has_locks().then_some(s.fencing_token)) {
-        shmem::board().resign(fencing_token);
+        shmem::lock_state().resign(fencing_token);
     }
 }
 

@@ -1,4 +1,5 @@
-//! A client's session. It uses the table, the board and the manager as `src/worker/locks` does.
+//! A client's session. It uses the table, the shared lock state and the manager as
+//! `src/worker/locks` does.
 
 mod ahead;
 
@@ -162,7 +163,7 @@ impl Session {
         let is_lost = has_advisory
             && !c
                 .machine
-                .board
+                .lock_state
                 .keeps_advisory(self.fencing_token, c.machine.now());
         if is_lost && c.plant != Plant::NoTimer {
             c.check.count("ended");
@@ -173,14 +174,14 @@ impl Session {
     /// Ends the session. A new one takes its slot.
     pub fn terminate(&mut self, c: &mut Context<'_>) {
         if self.is_committing() {
-            c.machine.board.resign(self.fencing_token);
+            c.machine.lock_state.resign(self.fencing_token);
             c.told.push(Message::Abandon(self.number));
         }
         self.end(c, Gid::ZERO);
     }
 
     pub fn step(&mut self, c: &mut Context<'_>, may_begin: bool) {
-        let board = &c.machine.board;
+        let lock_state = &c.machine.lock_state;
         let state = self.state;
         match state {
             State::Ready if self.fencing_token == 0 => self.begin(c, may_begin),
@@ -189,7 +190,7 @@ impl Session {
             | State::Granted(..)
             | State::Collecting(_)
             | State::Ahead(_)
-                if board.fencing_token() != self.fencing_token =>
+                if lock_state.fencing_token() != self.fencing_token =>
             {
                 assert!(c.habits.has_faults, "locks are lost without a fault");
                 self.end(c, Gid::ZERO);
@@ -223,7 +224,7 @@ impl Session {
             State::Held(_)
                 if c.habits.has_faults && may_begin && c.rng.per_mille(c.habits.resigning) =>
             {
-                board.resign(self.fencing_token)
+                lock_state.resign(self.fencing_token)
             }
             State::Held(gid) if c.machine.visible() >= gid && c.rng.per_mille(25) => {
                 let changeset = self.held.take().expect("its keys are pinned");
@@ -235,7 +236,7 @@ impl Session {
                 self.state = State::Acknowledging(gid);
             }
             State::Acknowledging(gid)
-                if board.acknowledged() >= gid || c.plant == Plant::EarlyAcknowledgement =>
+                if lock_state.acknowledged() >= gid || c.plant == Plant::EarlyAcknowledgement =>
             {
                 c.check.acknowledged = c.check.acknowledged.max(gid);
                 self.state = State::Flushing;
@@ -246,15 +247,15 @@ impl Session {
     }
 
     fn begin(&mut self, c: &mut Context<'_>, may_begin: bool) {
-        let board = &c.machine.board;
-        if let Some(promised) = board.fresh_from(c.machine.now()) {
+        let lock_state = &c.machine.lock_state;
+        if let Some(promised) = lock_state.fresh_from(c.machine.now()) {
             let (seen, needed) = (promised.max(c.machine.visible()), c.check.acknowledged);
             assert!(seen >= needed, "stale read: {seen} after {needed}");
             c.check.count("leased read");
         }
         if !may_begin
-            || board.fencing_token() == 0
-            || !board.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)
+            || lock_state.fencing_token() == 0
+            || !lock_state.is_confirmed(c.machine.now(), READ_LEASE) && c.rng.per_mille(900)
         {
             return;
         }
@@ -262,7 +263,7 @@ impl Session {
             self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
             return;
         }
-        (self.fencing_token, self.began) = (board.fencing_token(), c.machine.visible());
+        (self.fencing_token, self.began) = (lock_state.fencing_token(), c.machine.visible());
         self.round = c
             .machine
             .with_table(|table| table.next_round(self.slot as u32));
@@ -277,7 +278,7 @@ impl Session {
             self.plan.dedup_by_key(|lock| lock.key);
             self.plan.truncate(2);
         }
-        if c.rng.per_mille(c.habits.guessing) && board.mode().prefetches_locks() {
+        if c.rng.per_mille(c.habits.guessing) && lock_state.mode().prefetches_locks() {
             self.ask_ahead(c);
         }
     }
@@ -294,7 +295,11 @@ impl Session {
         }
         if lock.mode.is_weak() {
             let unannounced = (c.plant == Plant::NoAnnouncement).then_some(Gid::ZERO);
-            match unannounced.or_else(|| c.machine.board.admit(&c.machine.seats[self.slot], lock)) {
+            match unannounced.or_else(|| {
+                c.machine
+                    .lock_state
+                    .admit(&c.machine.backend_states[self.slot], lock)
+            }) {
                 Some(gid) => self.state = State::Granted(lock, gid),
                 None => self.ask_for(
                     c,
@@ -480,7 +485,7 @@ impl Session {
             self.state = State::Ready;
             self.watch(c);
             c.taken = Some(lock).filter(|_| self.fencing_token != 0);
-            let has_jobs = c.machine.board.mode().maintains_all_members();
+            let has_jobs = c.machine.lock_state.mode().maintains_all_members();
             if c.taken.is_some() && lock.mode == Mode::ShareUpdateExclusive && has_jobs {
                 self.delegate(c, lock.key.id as u32);
             }
@@ -568,14 +573,14 @@ impl Session {
 
     /// Ends the transaction, which has committed with `own` unless that is 0.
     fn end(&mut self, c: &mut Context<'_>, own: Gid) {
-        let (slot, seat) = (self.slot as u32, &c.machine.seats[self.slot]);
+        let (slot, backend_state) = (self.slot as u32, &c.machine.backend_states[self.slot]);
         let gid = match c.plant {
             Plant::ReleasesWithoutGid => Gid::ZERO,
             _ => own.max(c.machine.visible()),
         };
         self.local(c, |local| (local.held, local.awaited) = (Vec::new(), None));
         let objects = std::mem::take(&mut self.objects);
-        let may_release = c.machine.board.fencing_token() == self.fencing_token;
+        let may_release = c.machine.lock_state.fencing_token() == self.fencing_token;
         let mut released = Released::Quietly;
         c.machine.with_table(|table| {
             table.set_asking(slot, 0);
@@ -591,7 +596,7 @@ impl Session {
                 released = released.max(table.release_rows(slot, 0, gid));
             }
         });
-        seat.withdraw();
+        backend_state.withdraw();
         let was_asking = matches!(
             self.state,
             State::Asked(..) | State::Collecting(_) | State::Ahead(_)
@@ -604,7 +609,7 @@ impl Session {
         if released == Released::Elsewhere || was_asking {
             self.ask(c, Question::Flush {});
             self.state = State::Flushing;
-        } else if seat.take_watch() || released == Released::Awaited {
+        } else if backend_state.take_watch() || released == Released::Awaited {
             c.told.push(Message::Question(
                 Ticket { slot, number: 0 },
                 Question::Flush {},
@@ -614,7 +619,10 @@ impl Session {
 
     /// `after` is set if the home is to be asked.
     fn next_value(&mut self, c: &mut Context<'_>, before: i64, after: Option<Gid>) {
-        let may_take = c.machine.board.is_confirmed(c.machine.now(), READ_LEASE)
+        let may_take = c
+            .machine
+            .lock_state
+            .is_confirmed(c.machine.now(), READ_LEASE)
             || c.plant == Plant::ValuesWithoutLease;
         let own =
             (after.is_some() && may_take).then(|| c.machine.with_table(|t| t.next_value(SEQUENCE)));

@@ -57,19 +57,19 @@ impl<S: Server> Manager<S> {
         let before = self.since();
         // Nobody would release the locks of the transactions that a checkpoint skips.
         if last_gid != self.last_gid {
-            self.server.board().resign(before);
+            self.server.lock_state().resign(before);
         }
         let mut old = std::mem::replace(&mut self.directory, directory);
         self.last_gid = last_gid;
-        let board = self.server.board();
-        board.edition.store(self.directory.edition, SeqCst);
-        board.is_on.store(self.directory.is_on, SeqCst);
+        let lock_state = self.server.lock_state();
+        lock_state.edition.store(self.directory.edition, SeqCst);
+        lock_state.is_on.store(self.directory.is_on, SeqCst);
         let has_peers = self.directory.fencing_tokens.keys().any(|m| *m != self.me);
         let serves_all = self.directory.realms().all(|(_, h)| h.member == self.me);
-        board.has_peers.store(has_peers, SeqCst);
-        board.serves_all.store(serves_all, SeqCst);
+        lock_state.has_peers.store(has_peers, SeqCst);
+        lock_state.serves_all.store(serves_all, SeqCst);
         if before != 0 && !self.directory.is_on {
-            board.waived.store(before, SeqCst);
+            lock_state.waived.store(before, SeqCst);
         }
         self.outlast_expelled(&old, before);
         if self.directory.short_leased() != old.short_leased()
@@ -121,12 +121,13 @@ impl<S: Server> Manager<S> {
         }
     }
 
-    /// Forgets all that belonged to the fencing token. Its sessions learn of it from the board.
+    /// Forgets all that belonged to the fencing token. Its sessions learn of it from the shared
+    /// lock state.
     pub(super) fn lose_fencing_token(&mut self) {
-        let board = self.server.board();
-        board.fencing_token.store(0, SeqCst);
-        board.confirmed.store(0, SeqCst);
-        board.reset_remote_locks(Gid::ZERO);
+        let lock_state = self.server.lock_state();
+        lock_state.fencing_token.store(0, SeqCst);
+        lock_state.confirmed.store(0, SeqCst);
+        lock_state.reset_remote_locks(Gid::ZERO);
         let fencing_token = self.since();
         self.server.with_table(|table| table.clear(fencing_token));
         self.refuse_all();
@@ -186,7 +187,7 @@ impl<S: Server> Manager<S> {
             }
         }
         if old.version == 0 {
-            self.server.board().reset_remote_locks(gid);
+            self.server.lock_state().reset_remote_locks(gid);
         }
     }
 
@@ -270,11 +271,11 @@ impl<S: Server> Manager<S> {
 
     /// Gives sessions the fencing token, once this member knows all remote strong locks.
     pub(super) fn open_if_reported(&mut self) {
-        let (board, fencing_token) = (self.server.board(), self.since());
+        let (lock_state, fencing_token) = (self.server.lock_state(), self.since());
         if self.fencing_token.unreported.is_empty() && self.fencing_token.opened != fencing_token {
             self.fencing_token.opened = fencing_token;
-            board.fencing_token.store(
-                if board.has_resigned(fencing_token) {
+            lock_state.fencing_token.store(
+                if lock_state.has_resigned(fencing_token) {
                     0
                 } else {
                     fencing_token
@@ -307,7 +308,7 @@ impl<S: Server> Manager<S> {
             } else {
                 ADVISORY_LEASE
             };
-            self.server.board().confirm(micros, lease);
+            self.server.lock_state().confirm(micros, lease);
             self.ask_for_standing();
         }
     }
@@ -321,8 +322,8 @@ impl<S: Server> Manager<S> {
         if fencing_token == 0 || !self.around.is_open {
             return true;
         }
-        self.server.board().confirmed.store(0, SeqCst);
-        if self.server.board().has_resigned(fencing_token) {
+        self.server.lock_state().confirmed.store(0, SeqCst);
+        if self.server.lock_state().has_resigned(fencing_token) {
             // Its sessions release nothing any more.
             let member = self.me;
             self.order(Order::Expel {
@@ -337,15 +338,15 @@ impl<S: Server> Manager<S> {
 
     /// Ends the incarnation. `has_left`: the server is no member any more.
     pub fn close(&mut self, has_left: bool) {
-        let board = self.server.board();
+        let lock_state = self.server.lock_state();
         if has_left {
-            board.was_on.store(self.directory.is_on, SeqCst);
-            board.is_on.store(false, SeqCst);
+            lock_state.was_on.store(self.directory.is_on, SeqCst);
+            lock_state.is_on.store(false, SeqCst);
         }
         if has_left && self.since() != 0 && self.directory.fencing_tokens.len() == 1 {
-            board.waived.store(self.since(), SeqCst);
+            lock_state.waived.store(self.since(), SeqCst);
         }
-        board.has_lease.store(false, SeqCst);
+        lock_state.has_lease.store(false, SeqCst);
         self.directory.fencing_tokens.clear();
         self.lose_fencing_token();
     }

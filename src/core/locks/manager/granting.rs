@@ -374,7 +374,7 @@ impl<S: Server> Manager<S> {
         let realm = self.granting.realms.get(&self.directory.realm(space))?;
         if !realm.unreported.is_empty()
             || visible < after
-            || !self.server.board().is_confirmed(now, READ_LEASE)
+            || !self.server.lock_state().is_confirmed(now, READ_LEASE)
         {
             return None;
         }

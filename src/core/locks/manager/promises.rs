@@ -77,10 +77,10 @@ impl<S: Server> Manager<S> {
 
     /// Resets what an earlier incarnation has published. Its GIDs may be those of another group.
     pub(super) fn forget_promises(&mut self) {
-        let board = self.server.board();
-        board.has_lease.store(false, SeqCst);
-        board.must_see.store(0, SeqCst);
-        board.acknowledged.store(0, SeqCst);
+        let lock_state = self.server.lock_state();
+        lock_state.has_lease.store(false, SeqCst);
+        lock_state.must_see.store(0, SeqCst);
+        lock_state.acknowledged.store(0, SeqCst);
     }
 
     pub(super) fn follow_leases(&mut self, old: &Directory) {
@@ -105,7 +105,7 @@ impl<S: Server> Manager<S> {
             self.ticks.lease_changed();
         }
         self.server
-            .board()
+            .lock_state()
             .has_lease
             .store(lease != 0 && lease != self.promises.returned, SeqCst);
         if !self.directory.is_on {
@@ -118,7 +118,7 @@ impl<S: Server> Manager<S> {
     /// Gives the lease back. Statements stop to rely on it first, so nobody must wait for its end.
     pub(super) fn return_lease(&mut self, lease: u64) {
         self.promises.returned = lease;
-        self.server.board().has_lease.store(false, SeqCst);
+        self.server.lock_state().has_lease.store(false, SeqCst);
         self.order(Order::Return { lease });
     }
 
@@ -144,7 +144,10 @@ impl<S: Server> Manager<S> {
     }
 
     fn promise_delivered(&mut self) {
-        self.server.board().must_see.store(self.last_gid.0, SeqCst);
+        self.server
+            .lock_state()
+            .must_see
+            .store(self.last_gid.0, SeqCst);
         self.promises.promised = self.promises.promised.max(self.last_gid);
     }
 
@@ -206,10 +209,10 @@ impl<S: Server> Manager<S> {
 
     /// Publishes the GID that statements on all members see, and returns it.
     fn acknowledge(&mut self) -> Gid {
-        let board = self.server.board();
+        let lock_state = self.server.lock_state();
         let frozen_until = self.promises.frozen_until;
         if frozen_until != Duration::ZERO && self.server.now() < frozen_until {
-            return board.acknowledged();
+            return lock_state.acknowledged();
         }
         self.promises.frozen_until = Duration::ZERO;
         let promised = |(member, _)| {
@@ -219,7 +222,7 @@ impl<S: Server> Manager<S> {
                 .map_or(Gid::ZERO, |p| p.promised)
         };
         let gid = self.lessees().map(promised).fold(self.last_gid, Gid::min);
-        Gid(board.acknowledged.fetch_max(gid.0, SeqCst)).max(gid)
+        Gid(lock_state.acknowledged.fetch_max(gid.0, SeqCst)).max(gid)
     }
 
     fn release_waiting(&mut self, until: Gid) {
@@ -243,7 +246,7 @@ impl<S: Server> Manager<S> {
         let visible = self.server.visible();
         let is_behind = visible < self.promises.promised;
         let has_readers =
-            self.promises.had_readers || self.server.board().has_readers.load(Relaxed);
+            self.promises.had_readers || self.server.lock_state().has_readers.load(Relaxed);
         self.promises.promised = self.promises.promised.max(visible);
         if self.promises.awaits_apply() && (is_behind || !has_readers) {
             self.promise_delivered();
@@ -263,7 +266,7 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn tick_promises(&mut self) {
-        self.promises.had_readers = self.server.board().has_readers.swap(false, Relaxed);
+        self.promises.had_readers = self.server.lock_state().has_readers.swap(false, Relaxed);
         if self.promises.awaits_apply() {
             self.promise_delivered();
         }

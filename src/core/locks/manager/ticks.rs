@@ -46,7 +46,7 @@ impl<S: Server> Manager<S> {
     /// Handles a tick of the coordinator.
     pub fn tick(&mut self, around: Surroundings) {
         let leads = around.leader == Some(self.me);
-        self.server.board().leads.store(leads, Relaxed);
+        self.server.lock_state().leads.store(leads, Relaxed);
         self.around = around;
         if !self.directory.is_on {
             return;
@@ -57,7 +57,7 @@ impl<S: Server> Manager<S> {
         if ticks.count.is_multiple_of(REPEAT_TICKS) {
             ticks.sent.clear();
         }
-        let is_confirmed = self.server.board().is_confirmed(now, READ_LEASE);
+        let is_confirmed = self.server.lock_state().is_confirmed(now, READ_LEASE);
         ticks.steady = if is_confirmed {
             ticks.steady.saturating_add(1)
         } else {
@@ -107,15 +107,19 @@ impl<S: Server> Manager<S> {
         let (member, fencing_token) = (self.me, own.since);
         let is_confirmed = self
             .server
-            .board()
+            .lock_state()
             .is_confirmed(self.server.now(), READ_LEASE);
         self.ticks.had_lease |= own.lease != 0;
-        if self.server.board().has_resigned(fencing_token) {
+        if self.server.lock_state().has_resigned(fencing_token) {
             self.order(Order::Expel {
                 member,
                 fencing_token,
             });
-        } else if !self.server.board().is_confirmed(Duration::ZERO, READ_LEASE) {
+        } else if !self
+            .server
+            .lock_state()
+            .is_confirmed(Duration::ZERO, READ_LEASE)
+        {
             self.ask_for_confirmation();
         } else if own.lease != 0
             && (self.around.heir.is_some() || own.lease == self.promises.returned)
@@ -138,7 +142,7 @@ impl<S: Server> Manager<S> {
 
     fn yield_homes(&mut self) {
         match self.around.heir {
-            Some(_) if self.around.is_stuck => self.server.board().resign(self.since()),
+            Some(_) if self.around.is_stuck => self.server.lock_state().resign(self.since()),
             Some(heir) if self.directory.is_home(self.me) => self.order(Order::Yield { heir }),
             _ => {}
         }

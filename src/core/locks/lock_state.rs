@@ -14,7 +14,7 @@ const REMOTE_LOCK_BUCKETS: usize = 1024;
 /// otherwise.
 #[repr(C)]
 #[derive(Debug)]
-pub struct Board {
+pub struct SharedLockState {
     pub(super) is_on: AtomicBool,
     pub(super) edition: AtomicU8,
     /// The last group that the server has left locks across members.
@@ -62,9 +62,9 @@ impl RemoteLockBucket {
     }
 }
 
-impl Default for Board {
-    fn default() -> Board {
-        Board {
+impl Default for SharedLockState {
+    fn default() -> SharedLockState {
+        SharedLockState {
             is_on: AtomicBool::default(),
             edition: AtomicU8::default(),
             was_on: AtomicBool::default(),
@@ -85,7 +85,7 @@ impl Default for Board {
     }
 }
 
-impl Board {
+impl SharedLockState {
     /// Whether the group locks across members.
     #[must_use]
     pub fn is_on(&self) -> bool {
@@ -125,7 +125,7 @@ impl Board {
         self.was_on.load(SeqCst)
     }
 
-    /// Restores [`Board::was_on`] after a restart.
+    /// Restores [`SharedLockState::was_on`] after a restart.
     pub fn recall(&self, was_on: bool) {
         self.was_on.store(was_on, SeqCst);
     }
@@ -216,17 +216,17 @@ impl Board {
     /// Announces that a session takes a weak lock. Returns the GID that it must see first. `None`
     /// if it must ask its manager, because somebody may have a strong one.
     #[must_use]
-    pub fn admit(&self, seat: &Seat, lock: Lock) -> Option<Gid> {
+    pub fn admit(&self, backend_state: &BackendLockState, lock: Lock) -> Option<Gid> {
         let id = lock.key.id;
         // Either this sees a new remote strong lock, or the manager sees the announcement.
-        seat.announce(lock);
+        backend_state.announce(lock);
         if self
             .remote_lock_bucket(id)
             .count(lock.mode.is_weak())
             .load(SeqCst)
             != 0
         {
-            seat.withdraw();
+            backend_state.withdraw();
             return None;
         }
         Some(self.last_remote_lock(id))
@@ -271,7 +271,7 @@ impl Board {
 /// What a session tells its manager without a message.
 #[repr(C)]
 #[derive(Debug, Default)]
-pub struct Seat {
+pub struct BackendLockState {
     /// The weak lock that it takes or took last: the mode in the highest byte, and the id. 0 for
     /// none. PostgreSQL's lock manager may not know it yet.
     announced: AtomicU64,
@@ -283,12 +283,15 @@ pub struct Seat {
     is_waiting: AtomicBool,
 }
 
-impl Seat {
+impl BackendLockState {
     const MODE_SHIFT: u32 = 56;
 
     pub(super) fn announce(&self, Lock { key, mode }: Lock) {
         self.database.store(key.space.1, Relaxed);
-        (self.announced).store(key.id | (mode as u64) << Seat::MODE_SHIFT, SeqCst);
+        (self.announced).store(
+            key.id | (mode as u64) << BackendLockState::MODE_SHIFT,
+            SeqCst,
+        );
     }
 
     /// Takes the announcement back, because the lock is released or was not taken.
@@ -302,8 +305,9 @@ impl Seat {
     #[must_use]
     pub fn announced(&self) -> Option<Lock> {
         let word = self.announced.load(SeqCst);
-        let mode = Mode::from_u8((word >> Seat::MODE_SHIFT) as u8).filter(|_| word != 0)?;
-        let id = word & ((1 << Seat::MODE_SHIFT) - 1);
+        let mode =
+            Mode::from_u8((word >> BackendLockState::MODE_SHIFT) as u8).filter(|_| word != 0)?;
+        let id = word & ((1 << BackendLockState::MODE_SHIFT) - 1);
         Some(Lock::new(
             Space::REMOTE_LOCKS.of(self.database.load(Relaxed)),
             id,
@@ -322,7 +326,7 @@ impl Seat {
         self.is_waiting.store(is_waiting, Relaxed);
     }
 
-    /// What [`Seat::set_waiting`] has said.
+    /// What [`BackendLockState::set_waiting`] has said.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.is_waiting.load(Relaxed)
