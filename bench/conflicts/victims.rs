@@ -14,7 +14,7 @@ pub const TABLES: &str = "CREATE TABLE contended (id int4 PRIMARY KEY, v int4); 
     CREATE TABLE copied (id int4 PRIMARY KEY);";
 
 /// Long enough for a loaded machine; a victim that needs it all has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the victim is at.
 #[derive(Clone, Copy)]
@@ -149,7 +149,7 @@ fn rounds_of(
             .get::<_, i32>(0)
             != round
         {
-            if acknowledged.elapsed() > PATIENCE {
+            if acknowledged.elapsed() > TIMEOUT {
                 return Err("it does not give way".into());
             }
         }
@@ -216,7 +216,7 @@ impl Victim {
             if row.map_err(|e| format!("{e:?}"))?.get::<_, i64>(0) == 1 {
                 return Ok(());
             }
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > TIMEOUT {
                 return Err("it does not get into the way".into());
             }
         }
@@ -225,7 +225,7 @@ impl Victim {
     /// It must have lost.
     fn end(&self) -> Result<(), String> {
         self.go.send(()).expect("its thread lives as long");
-        let outcomes = self.outcomes.recv_timeout(PATIENCE);
+        let outcomes = self.outcomes.recv_timeout(TIMEOUT);
         match outcomes.map_err(|e| e.to_string())? {
             (Err(e), Ok(())) if e.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) => Ok(()),
             other => Err(format!("it was to fail with 40001, and go on: {other:?}")),

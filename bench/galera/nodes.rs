@@ -15,7 +15,7 @@ const FIRST_PORT: u16 = 6401;
 const TRAFFIC: u16 = 100;
 const TRANSFER: u16 = 200;
 const COPY: u16 = 300;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 pub const USER: &str = "bench";
 pub const DATABASE: &str = "bench";
 
@@ -120,7 +120,7 @@ impl Cluster {
             .expect("mariadbd");
         self.nodes.push(node);
         let size = (number + 1).to_string();
-        let joined = wait_for(PATIENCE, || {
+        let joined = wait_for(TIMEOUT, || {
             let status = self.ask(
                 number,
                 "SHOW STATUS WHERE Variable_name IN ('wsrep_cluster_size', 'wsrep_ready')",

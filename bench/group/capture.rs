@@ -11,7 +11,7 @@ use std::time::Duration;
 const SHORT: u32 = 100;
 const LONG: u32 = 400;
 /// Under callgrind everything takes fifty times as long.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Instructions a transaction.
 pub struct Capture {
@@ -77,7 +77,7 @@ fn sessions(server: &Server) -> Vec<Profile> {
         .stderr(Stdio::null())
         .spawn()
         .expect("valgrind");
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let mut client = server.connect("app").ok()?;
         let sql = "SELECT state FROM pg_stat_replication_group";
         let state: String = client.query_one(sql, &[]).ok()?.get(0);

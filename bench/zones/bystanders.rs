@@ -7,7 +7,7 @@ use local_group::server::{Server, wait_for};
 use postgres::error::SqlState;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Work on one server. The second is another member, or the primary again.
 type Work<'a> = &'a dyn Fn(&Server, &Server);
@@ -79,7 +79,7 @@ fn await_any(server: &Server, rows: &str, is_over: impl Fn() -> bool) {
         done(server.connect("app")),
         format!("SELECT count(*) FROM {rows}"),
     );
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (is_over() || number(&mut client, &count) > 0).then_some(())
     })
     .expect(rows);

@@ -10,7 +10,7 @@ use pgr_core::limits::{ADVISORY_LEASE, outlasting};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Longer than a silent connection stays open.
 const FAULT_TIME: Duration = Duration::from_secs(7);
 
@@ -47,8 +47,8 @@ pub fn run(hosts: &Hosts, wire: &Wire) -> String {
     table
 }
 
-fn await_state(server: &Server, wanted: &str, patience: Duration) -> Option<()> {
-    wait_for(patience, || {
+fn await_state(server: &Server, wanted: &str, timeout: Duration) -> Option<()> {
+    wait_for(timeout, || {
         status::group_state(server)
             .is_ok_and(|group| group.state == wanted)
             .then_some(())
@@ -64,7 +64,7 @@ fn arrange(hosts: &Hosts, home: usize) {
             .filter(|member| member.number != home + 1)
         {
             set(other, "replication_drain", drains);
-            await_state(other, state, PATIENCE).expect(state);
+            await_state(other, state, TIMEOUT).expect(state);
         }
     }
     // A new home has the longer lease for advisory locks, and the others lack read leases at first.
@@ -100,7 +100,7 @@ fn measure(hosts: &Hosts, wire: &Wire, fault: Fault) -> String {
     wire.cut(BTreeSet::new());
     hosts.slow_down(0, None);
     for member in &hosts.members {
-        await_state(member, "online", PATIENCE).expect("the group heals");
+        await_state(member, "online", TIMEOUT).expect("the group heals");
     }
     format!(
         "write {:.2?}, read {:.2?}, advisory lock {:.2?}; {} commits, {errors} errors{told}",

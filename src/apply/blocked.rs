@@ -225,6 +225,6 @@ fn gives_way_later(blocker: &Blocker, slot: &ProcSlot, now: Instant) -> bool {
     if autovacuum == Autovacuum::No && !is_at_work {
         return false;
     }
-    let used = shmem::applied().patience.waits(clock::now_us());
+    let used = shmem::applied().timeout.waits(clock::now_us());
     guc::max_apply_delay().is_none_or(|delay| Duration::from_micros(used) < delay)
 }

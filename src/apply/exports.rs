@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long the order of commits waits for a snapshot. A keeper needs some milliseconds to start.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message of any member.
 pub(super) fn handle(content: &[u8], header: &Header, gid: Gid) -> Result<()> {
@@ -24,7 +24,7 @@ pub(super) fn handle(content: &[u8], header: &Header, gid: Gid) -> Result<()> {
             if let Some(export) = exports.find(id) {
                 export.question.ask(shmem::my_slot(), 0, gid);
                 wait::notify(Topic::Chores);
-                await_release(&export.question, gid, PATIENCE, || export.id() != id)?;
+                await_release(&export.question, gid, TIMEOUT, || export.id() != id)?;
             }
         }
         // A member that replays its log has no clients, and must not be slowed down.
@@ -56,7 +56,7 @@ fn keep(id: u64, source: Source, header: &Header, gid: Gid) -> Result<bool> {
     let exports = &shmem::chores().exports;
     // An earlier attempt at this GID may have started one.
     if let Some(export) = exports.find(id) {
-        return await_keeper(export, gid, PATIENCE);
+        return await_keeper(export, gid, TIMEOUT);
     }
     let Some(number) = exports.claim(id) else {
         return Ok(false);
@@ -68,12 +68,12 @@ fn keep(id: u64, source: Source, header: &Header, gid: Gid) -> Result<bool> {
     export.gid.store(gid.0, SeqCst);
     export.question.ask(shmem::my_slot(), 0, gid);
     let is_started = Background::SnapshotKeeper.start(number as u32)?;
-    let patience = if is_started { PATIENCE } else { Duration::ZERO };
-    await_keeper(export, gid, patience)
+    let timeout = if is_started { TIMEOUT } else { Duration::ZERO };
+    await_keeper(export, gid, timeout)
 }
 
-fn await_keeper(export: &Export, gid: Gid, patience: Duration) -> Result<bool> {
-    let is_taken = await_release(&export.question, gid, patience, || false)?;
+fn await_keeper(export: &Export, gid: Gid, timeout: Duration) -> Result<bool> {
+    let is_taken = await_release(&export.question, gid, timeout, || false)?;
     if !is_taken {
         export.free();
     }

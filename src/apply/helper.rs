@@ -32,7 +32,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long an index may fail for lack of memory or disk space before it is set aside.
-const LACK_PATIENCE: Duration = Duration::from_secs(60);
+const LACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Main function of helper `number`. Number 0 is reserved for the next GID to commit.
 pub fn main(number: u32) -> Result<()> {
@@ -247,7 +247,7 @@ impl Helper {
             .insert(before.unwrap_or((request.gid, Instant::now())));
         match &sqlstate[..2] {
             "40" | "57" if before.is_none() => return Ok(true),
-            "53" if since.elapsed() < LACK_PATIENCE => return Ok(false),
+            "53" if since.elapsed() < LACK_TIMEOUT => return Ok(false),
             _ => {}
         }
         let index = match failed {

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 /// How long the order of commits waits for the snapshot. The process is there already, so it needs
 /// much less.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_millis(200);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long it waits for a session that also locks all tables, and reads all sequences.
-const COPY_PATIENCE: Duration = Duration::from_secs(2);
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message that [`crate::member::row_check`] has sent on some member.
 pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result<()> {
@@ -32,7 +32,7 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
         Content::Ask { relation } => match checks.process().filter(|_| row_check::is_due_here()) {
             Some(process) => {
                 let about = (process, relation.0);
-                await_snapshot(&checks.question, about, gid, SNAPSHOT_PATIENCE)?;
+                await_snapshot(&checks.question, about, gid, SNAPSHOT_TIMEOUT)?;
             }
             None => {
                 row_check::begin_here();
@@ -60,7 +60,7 @@ pub(super) fn handle(content: &[u8], position: Option<(&Header, Gid)>) -> Result
             let slots = shmem::shared().slots().len();
             if is_ours(header) && (session as usize) < slots {
                 let about = (SlotNo(session), session);
-                await_snapshot(&shmem::applied().copy, about, gid, COPY_PATIENCE)?;
+                await_snapshot(&shmem::applied().copy, about, gid, COPY_TIMEOUT)?;
             }
         }
     }
@@ -72,11 +72,11 @@ fn await_snapshot(
     question: &Question,
     (process, about): (SlotNo, u32),
     gid: Gid,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     question.ask(shmem::my_slot(), about, gid);
     latch::wake(process);
-    let waited = await_release(question, gid, patience, || false);
+    let waited = await_release(question, gid, timeout, || false);
     question.close(gid);
     waited.map(drop)
 }
@@ -86,11 +86,11 @@ fn await_snapshot(
 pub(super) fn await_release(
     question: &Question,
     gid: Gid,
-    patience: Duration,
+    timeout: Duration,
     is_gone: impl Fn() -> bool,
 ) -> Result<bool> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
-        .at_most(patience)
+        .at_most(timeout)
         .until(|| Ok(question.asked().is_none() || is_gone()))?;
     Ok(!question.close(gid))
 }

@@ -25,7 +25,7 @@ use std::ffi::CStr;
 use std::time::Duration;
 
 /// COMMIT PREPARED passes its turn a moment before it frees its entry.
-const ENTRY_PATIENCE: Duration = Duration::from_secs(2);
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
     /// Time and owner of the transaction that is being prepared.
@@ -48,7 +48,7 @@ pub fn reserve(name: &CStr) -> Result<Reserved> {
     let reserve = || two_phase::reserve(name, at, owner);
     let entry = Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_by(Topic::Transactions)
-        .at_most(ENTRY_PATIENCE)
+        .at_most(ENTRY_TIMEOUT)
         .find_quietly(|| reserve().ok());
     entry
         .map_or_else(reserve, Ok)

@@ -11,7 +11,7 @@ use crate::pg::guc::Reads;
 use crate::pg::heap::Snapshot;
 use crate::pg::{backend, copy, latch, locks, shmem, snapshots, sys, transaction};
 use crate::process::starting::{self, Stage};
-use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{channel, membership};
 use crate::worker::{barrier, fresh};
 use pgr_core::ids::Gid;
@@ -24,9 +24,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long an exporter waits until its member has come to the message.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it waits until the group knows that the export has ended.
-const END_PATIENCE: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The places of the transaction's exports.
@@ -140,8 +140,8 @@ fn take_in_order(export: &Export) -> Result<Option<Taken>> {
         return Ok(None);
     };
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_APPLY)
-        .while_member(Standing::Applying)
-        .at_most(PATIENCE);
+        .while_member(RequiredState::Applying)
+        .at_most(TIMEOUT);
     let verdict = || match sent.ordered() {
         Ok(None) if shmem::group().is_online() && sent.is_same_incarnation() => None,
         verdict => Some(verdict.ok().flatten()),
@@ -176,8 +176,8 @@ fn end_last() -> bool {
     // An importer that comes after the end of the transaction must find the message in the order.
     if let Some(sent) = snapshot_keeper::say(Message::End { id }) {
         Wait::on(sys::WAIT_EVENT_REPLICATION_SNAPSHOT)
-            .while_member(Standing::Online)
-            .at_most(END_PATIENCE)
+            .while_member(RequiredState::Online)
+            .at_most(END_TIMEOUT)
             .until_quietly(|| !matches!(sent.ordered(), Ok(None)) || backend::is_terminated());
     }
     true

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// Without a timeout, a session waits so long for the end of one of another member. Its next
 /// statement would otherwise often come sooner than that end.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
     /// The PID for which a signal has just gone through the group.
@@ -286,7 +286,7 @@ pub fn await_end(pid: i32, timeout_ms: u32) -> Result<bool> {
     let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
     let has_ended = Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION)
         .polling()
-        .at_most(timeout.unwrap_or(END_PATIENCE))
+        .at_most(timeout.unwrap_or(END_TIMEOUT))
         .until(|| Ok(find(pid)?.is_none()))?;
     if has_ended || timeout.is_none() {
         return Ok(true);

@@ -24,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// How long it waits for that.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Rows are sent in pieces of this many bytes, or a little more.
 const PIECE_BYTES: usize = 4 << 20;
 
@@ -125,7 +125,7 @@ fn await_order() -> Result<Gid> {
     };
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_APPLY)
         .while_member(sent.standing())
-        .at_most(PATIENCE);
+        .at_most(TIMEOUT);
     Ok(wait
         .find(|| sent.ordered().map(|_| asked()))?
         .ok_or_else(busy)?

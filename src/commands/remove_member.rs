@@ -5,7 +5,7 @@ use super::start_stop::{not_in_block, privileged, replicated};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::channel;
-use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::worker::errors;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::shmem::members::MemberRow;
@@ -44,7 +44,7 @@ pub fn remove(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     channel::attach(false);
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
         .woken_by(Topic::Group)
-        .while_member(Standing::Online);
+        .while_member(RequiredState::Online);
     while member(number).is_some() {
         if !shmem::group().is_online() {
             return Err(errors::closed());

@@ -13,9 +13,9 @@ use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
 /// Longest wait for the member to be in step and elected.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for its vitals, which follow a change of its state or settings by a moment.
-const NEWS_PATIENCE: Duration = Duration::from_secs(1);
+const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a member can't lead, or would not stay the leader.
 fn obstacle(member: &MemberRow) -> Option<PgError> {
@@ -59,7 +59,7 @@ pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     let leads = || {
         let member = remove_member::named(number)?;
         match obstacle(&member) {
-            Some(error) if begun.elapsed() > NEWS_PATIENCE => Err(error),
+            Some(error) if begun.elapsed() > NEWS_TIMEOUT => Err(error),
             Some(_) => Ok(false),
             // A member that leads already must also learn that it was chosen.
             None => Ok(
@@ -70,7 +70,7 @@ pub fn set(name: &CStr, number: i32, top_level: bool) -> Result<()> {
     };
     if Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
         .woken_by(Topic::Group)
-        .at_most(PATIENCE)
+        .at_most(TIMEOUT)
         .until(leads)?
     {
         return Ok(());

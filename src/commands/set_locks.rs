@@ -4,7 +4,7 @@ use super::start_stop::{not_in_block, privileged, replicated};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{shmem, sys};
 use crate::process::channel;
-use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::worker::errors::unavailable;
 use crate::worker::locks::ask;
 use pgr_core::group_state::GroupState;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The order is sent again after this time. It may have been dropped.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for the other members to follow.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns when the members that are online have followed. `value` is `None` for DEFAULT and RESET.
 pub fn set(name: &CStr, value: Option<&str>, top_level: bool) -> Result<()> {
@@ -64,14 +64,14 @@ pub fn update() -> Result<()> {
 fn order(question: Question, is_done: impl Fn() -> bool) -> Result<()> {
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).woken_by(Topic::Group);
     while !is_done() {
-        if !Standing::Granting.holds() {
+        if !RequiredState::Granting.holds() {
             return Err(unavailable());
         }
         ask::tell(question)?;
         wait.at_most(REPEAT_INTERVAL).until(|| Ok(is_done()))?;
     }
     if shmem::lock_state().is_on() {
-        wait.at_most(PATIENCE).until(have_all_followed)?;
+        wait.at_most(TIMEOUT).until(have_all_followed)?;
     }
     Ok(())
 }

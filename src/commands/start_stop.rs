@@ -25,7 +25,7 @@ use std::time::Duration;
 pub(super) mod suitable;
 
 /// How long to wait for an answer of another member's host.
-const HOST_PATIENCE: Duration = Duration::from_secs(1);
+const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// ALTER DATABASE `name` START REPLICATION IN GROUP `group` [USING `gcs`].
 ///
@@ -286,7 +286,7 @@ fn others_are_down() -> bool {
     others.retain(|m| u32::from(m.id.0) != me);
     let is_down = |address: &str| {
         resolve::first(address)
-            .and_then(|address| TcpStream::connect_timeout(&address, HOST_PATIENCE))
+            .and_then(|address| TcpStream::connect_timeout(&address, HOST_TIMEOUT))
             .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
     };
     // A server that has just started does not know the members yet.

@@ -5,7 +5,7 @@
 
 use crate::pg::{elog, group_locks, shmem, sys};
 use crate::process::{channel, pids, wait};
-use pgr_core::coordinator::cancel::PATIENCE;
+use pgr_core::coordinator::cancel::TIMEOUT;
 use pgr_core::shmem::cancels::Request;
 use pgr_core::shmem::imsg::wake;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ pub fn forward(pid: i32, key: Vec<u8>) -> bool {
     // Two machines can have the same PID, so the request goes on even if this one has it.
     serve(request);
     let begun = Instant::now();
-    while shmem::sessions().cancels.is_open(ticket) && begun.elapsed() < PATIENCE {
+    while shmem::sessions().cancels.is_open(ticket) && begun.elapsed() < TIMEOUT {
         wait::pause(RECHECK_INTERVAL, sys::WAIT_EVENT_REPLICATION_ANSWER);
     }
     true

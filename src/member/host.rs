@@ -67,7 +67,7 @@ pub struct PgHost {
     transfers: Transfers,
     long_answers: LongAnswers,
     /// What sessions wait for to get the group's locks, as it was after the last turn.
-    standing: (bool, u64, u64),
+    wake_condition: (bool, u64, u64),
     /// Set while this member is a witness.
     healer: Option<Healer>,
     /// The healer's last step, until the loop has learnt of it.
@@ -106,7 +106,7 @@ impl PgHost {
             moving,
             transfers: Transfers::default(),
             long_answers: LongAnswers::default(),
-            standing: Default::default(),
+            wake_condition: Default::default(),
             healer: None,
             step: None,
             collations: kind::versions(&site.fingerprint),
@@ -202,8 +202,8 @@ impl Host for PgHost {
         }
         self.outbox.wake();
         wait::notify(Topic::Room);
-        let standing = shmem::lock_state().standing();
-        if std::mem::replace(&mut self.standing, standing) != standing {
+        let wake_condition = shmem::lock_state().wake_condition();
+        if std::mem::replace(&mut self.wake_condition, wake_condition) != wake_condition {
             wait::notify(Topic::Group);
         }
     }

@@ -17,7 +17,7 @@ use crate::pg::background::Background;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, guc, heap, latch, locks, query, rebuild, shmem, sys, transaction};
-use crate::process::wait::{LOOK_INTERVAL, Standing, Topic, Wait};
+use crate::process::wait::{LOOK_INTERVAL, RequiredState, Topic, Wait};
 use crate::process::{channel, databases, membership};
 use crate::worker::detached::{self, Sent};
 use crate::worker::errors;
@@ -50,7 +50,7 @@ const REST: u32 = 33;
 /// more than once a second.
 const CHANGES_PER_PASS: u32 = 1440;
 /// How long a member is waited for, beside ten times as long as this one needed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a process needs that reads a whole table with one snapshot.
 const SCAN_SETTINGS: [(&str, &str); 5] = [
@@ -142,7 +142,7 @@ pub fn main() -> Result<()> {
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN);
     if !wait
         .woken_by(Topic::Group)
-        .while_member(Standing::InGroup)
+        .while_member(RequiredState::InGroup)
         .until(|| Ok(shmem::group().is_open()))?
     {
         return Ok(());
@@ -282,7 +282,7 @@ impl Checker<'_> {
         let finding = judge(own.digest, &digests, &voters);
         let (name, gid) = (&own.name, own.gid);
         match &finding {
-            Finding::Open if own.since.elapsed() < PATIENCE + own.took * 10 => return Ok(None),
+            Finding::Open if own.since.elapsed() < TIMEOUT + own.took * 10 => return Ok(None),
             Finding::Open | Finding::Equal => {}
             Finding::Wrong => give_up(own)?,
             Finding::Others(members) => {

@@ -6,7 +6,7 @@ use crate::capture::message::EXPORTS;
 use crate::pg::guard::{self, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::{self, backend, elog, rebuild, shmem, snapshots, sys, transaction};
-use crate::process::wait::{self, Standing, Topic, Wait};
+use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::process::{channel, databases, view};
 use crate::worker::detached::{self, Sent};
 use crate::worker::locks::session;
@@ -102,7 +102,7 @@ pub fn main() -> Result<()> {
     let (id, member) = (export.id(), MemberId(export.member.load(SeqCst) as u16));
     let has_ended = || {
         export.ended.load(SeqCst) == id
-            || !Standing::InGroup.holds()
+            || !RequiredState::InGroup.holds()
             || !databases::is_usable(database)
     };
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_HELPER_MAIN).woken_by(Topic::Chores);

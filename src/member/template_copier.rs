@@ -9,7 +9,7 @@ use crate::pg::background::Background;
 use crate::pg::databases as pg;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, elog, latch, rebuild, shmem, sys, transaction, victim};
-use crate::process::wait::{self, Standing, Topic, Wait};
+use crate::process::wait::{self, RequiredState, Topic, Wait};
 use pgr_core::shmem::clock;
 use pgr_core::shmem::template_copies::{Stage, Target, TemplateCopies, TemplateCopy};
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long the order of commits waits for the process. It needs some milliseconds to start.
-const START_PATIENCE: Duration = Duration::from_secs(2);
+const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// A copy is removed if its session has not asked for it for so long. Its member may have crashed.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
@@ -64,8 +64,8 @@ pub fn begin(target: Target) -> Result<()> {
     copy.asked_at.store(clock::now_us(), SeqCst);
     let has_begun = || Ok(copy.pid.load(SeqCst) != 0 || copies().find(target.database).is_none());
     let started = (Background::TemplateCopier.start(target.database)).and_then(|is_started| {
-        let patience = START_PATIENCE * u32::from(is_started);
-        copy_wait().at_most(patience).until(has_begun)
+        let timeout = START_TIMEOUT * u32::from(is_started);
+        copy_wait().at_most(timeout).until(has_begun)
     });
     if copy.advance(Stage::Claimed, Stage::CalledOff) {
         copy.free();
@@ -177,7 +177,7 @@ pub fn main() -> Result<()> {
     };
     let is_over = || matches!(copy.stage(), Stage::Taken | Stage::CalledOff) || is_forgotten();
     (copy_wait().every(Duration::from_secs(1)))
-        .while_member(Standing::InGroup)
+        .while_member(RequiredState::InGroup)
         .until(|| Ok(is_over()))
         .map(drop)
 }

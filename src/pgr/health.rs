@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// How long the member may take to accept a connection, and for each answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request waits for the member. A server that stands still enforces no timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Further requests that would wait for the member are answered with 503 at once.
@@ -50,8 +50,8 @@ pub fn listen(address: &str) -> Result<TcpListener> {
 
 pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
     target.conninfo = (target.conninfo)
-        .with("connect_timeout", PATIENCE.as_secs())
-        .with("tcp_user_timeout", PATIENCE.as_millis())
+        .with("connect_timeout", TIMEOUT.as_secs())
+        .with("tcp_user_timeout", TIMEOUT.as_millis())
         .with_default("application_name", "pgr health");
     let mut member = Member {
         target,
@@ -129,7 +129,7 @@ impl Member {
             Some(client) => client,
             None => {
                 let mut client = self.target.open().map_err(libpq::Error::new)?;
-                client.execute(&format!("SET statement_timeout = {}", PATIENCE.as_millis()))?;
+                client.execute(&format!("SET statement_timeout = {}", TIMEOUT.as_millis()))?;
                 client
             }
         };

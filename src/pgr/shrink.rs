@@ -12,7 +12,7 @@ use pgr_core::gcs::options::Address;
 use std::time::Duration;
 
 /// How long the members that stay may take to be ready for the next step.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn shrink(peers: &str, connection: Option<&str>) -> Result<()> {
     let peers = peers::list(peers)?;
@@ -24,7 +24,7 @@ pub fn shrink(peers: &str, connection: Option<&str>) -> Result<()> {
     loop {
         let peers = peers.clone();
         let next = move |session: &mut Connection| surplus(wait::online(session)?, &peers, gone);
-        let next = wait::until(&target, PATIENCE, next).map_err(during("checking the group"))?;
+        let next = wait::until(&target, TIMEOUT, next).map_err(during("checking the group"))?;
         let Some(member) = next else {
             return Ok(());
         };

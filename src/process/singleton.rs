@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// A worker that waits ends if there is no coordinator for so long. Its own handler may have taken
 /// the signal to shut down.
-const COORDINATOR_PATIENCE: Duration = Duration::from_secs(5);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 thread_local! {
     static IS_ONE: Cell<bool> = const { Cell::new(false) };
@@ -79,7 +79,7 @@ pub fn enter(take_over: fn() -> Result<()>) -> Result<()> {
         }
         if channel::has_coordinator() {
             coordinated = Instant::now();
-        } else if coordinated.elapsed() > COORDINATOR_PATIENCE {
+        } else if coordinated.elapsed() > COORDINATOR_TIMEOUT {
             return Err(PgError::new(
                 "57P03",
                 "the replication group has no coordinator here",

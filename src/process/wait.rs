@@ -23,7 +23,7 @@ const POLL_MAX: Duration = Duration::from_millis(32);
 
 /// What a member must be, if a wait is to be of any use.
 #[derive(Clone, Copy)]
-pub enum Standing {
+pub enum RequiredState {
     /// It has neither left nor failed.
     InGroup,
     /// Besides, its disks take writes.
@@ -36,20 +36,20 @@ pub enum Standing {
     OpenIn(u32),
 }
 
-impl Standing {
+impl RequiredState {
     /// Whether the member is that now.
     #[must_use]
     pub fn holds(self) -> bool {
         use GroupState::{Joining, Online, Recovering};
         let group = shmem::group();
         match self {
-            Standing::InGroup => !group.has_ended(),
-            Standing::Applying => !group.has_ended() && !disks::is_stalled(),
-            Standing::Granting => {
+            RequiredState::InGroup => !group.has_ended(),
+            RequiredState::Applying => !group.has_ended() && !disks::is_stalled(),
+            RequiredState::Granting => {
                 matches!(group.state(), Online | Recovering | Joining) && !disks::is_stalled()
             }
-            Standing::Online => group.is_online(),
-            Standing::OpenIn(incarnation) => group.is_open_in(incarnation),
+            RequiredState::Online => group.is_online(),
+            RequiredState::OpenIn(incarnation) => group.is_open_in(incarnation),
         }
     }
 }
@@ -60,7 +60,7 @@ impl Standing {
 pub struct Wait {
     event: u32,
     deadline: Option<Instant>,
-    standing: Option<Standing>,
+    required: Option<RequiredState>,
     ends_at_interrupt: bool,
     topics: u32,
     gid: Option<Gid>,
@@ -74,7 +74,7 @@ impl Wait {
         Wait {
             event,
             deadline: None,
-            standing: None,
+            required: None,
             ends_at_interrupt: false,
             topics: 0,
             gid: None,
@@ -89,8 +89,8 @@ impl Wait {
     }
 
     /// It gives up when the member is no longer this.
-    pub const fn while_member(mut self, standing: Standing) -> Wait {
-        self.standing = Some(standing);
+    pub const fn while_member(mut self, required: RequiredState) -> Wait {
+        self.required = Some(required);
         self
     }
 
@@ -175,7 +175,7 @@ impl Wait {
                 .deadline
                 .map(|deadline| deadline.saturating_duration_since(Instant::now()));
             if left == Some(Duration::ZERO)
-                || self.standing.is_some_and(|standing| !standing.holds())
+                || self.required.is_some_and(|required| !required.holds())
                 || self.ends_at_interrupt && backend::is_interrupted()
             {
                 return Ok(None);

@@ -33,10 +33,10 @@ use std::time::{Duration, Instant};
 /// Pause before the members are asked again, or the checks are made again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long sessions of other members may take to leave a database, as in `CountOtherDBBackends`.
-const SESSIONS_PATIENCE: Duration = Duration::from_secs(5);
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that says nothing for this long is not waited for, beside the time that the change has
 /// taken here.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A statement about a database.
 #[derive(Clone, Copy)]
@@ -204,7 +204,7 @@ fn check(node: &sys::Node, text: &CStr) -> Result<pg::Plan> {
         match pg::check(node, text) {
             Err(_)
                 if pg::has_met_sessions()
-                    && first_met.get_or_insert_with(Instant::now).elapsed() < SESSIONS_PATIENCE =>
+                    && first_met.get_or_insert_with(Instant::now).elapsed() < SESSIONS_TIMEOUT =>
             {
                 Wait::on(sys::WAIT_EVENT_BACKEND_TERMINATION).rest(RETRY_INTERVAL)?;
             }
@@ -379,7 +379,7 @@ pub(super) fn await_others(gid: Gid, taken: Duration) {
     };
     if !Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS)
         .woken_by(Topic::Group)
-        .at_most(MEMBER_PATIENCE + taken)
+        .at_most(MEMBER_TIMEOUT + taken)
         .or_interrupt()
         .until_quietly(have_it)
     {
@@ -401,7 +401,7 @@ fn await_consent(change: &Change) -> Result<()> {
 /// Pauses if an objection is about sessions that may still leave. Otherwise fails with it.
 fn bear(error: Answer, first_refused: &mut Option<Instant>) -> Result<()> {
     let waited = first_refused.get_or_insert_with(Instant::now).elapsed();
-    if guard::unpack_sqlstate(error.sqlstate) != "55006" || waited > SESSIONS_PATIENCE {
+    if guard::unpack_sqlstate(error.sqlstate) != "55006" || waited > SESSIONS_TIMEOUT {
         return Err(refused(error));
     }
     Wait::on(sys::WAIT_EVENT_REPLICATION_MEMBERS).rest(RETRY_INTERVAL)
@@ -413,7 +413,7 @@ fn ask(change: &Change) -> Result<Option<Answer>> {
         return Ok(None);
     }
     let sent = messages::send(change, inquiry::TASK.0, &[])?;
-    let silence = Silence::Consents(MEMBER_PATIENCE, "it can make this change");
+    let silence = Silence::Consents(MEMBER_TIMEOUT, "it can make this change");
     Ok(inquiry::ask(&sent, silence)?.objection().cloned())
 }
 

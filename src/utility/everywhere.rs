@@ -17,7 +17,7 @@ use crate::pg::{
     statistics, sys,
 };
 use crate::process::view::others;
-use crate::process::wait::Standing;
+use crate::process::wait::RequiredState;
 use crate::process::{channel, failover};
 use crate::worker::inquiry::Need;
 use crate::worker::large;
@@ -59,8 +59,8 @@ pub(super) fn begin() -> Result<bool> {
     BUILT.take();
     let is_default = shmem::lock_state().mode().maintains_all_members() && !backend::is_helper();
     let has_group = is_default
-        && Standing::Online.holds()
-        && Standing::Granting.holds()
+        && RequiredState::Online.holds()
+        && RequiredState::Granting.holds()
         && session::await_fencing_token()?.is_some();
     REACH.set(match (has_group, guc::maintains_member_only()) {
         (true, false) => Reach::Group,

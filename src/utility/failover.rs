@@ -28,19 +28,19 @@ use std::time::{Duration, Instant};
 
 /// How long a session waits for the keeper of a member to do what is due: to make or drop a copy,
 /// or to end the hold of a consumer that has gone.
-const KEEPER_PATIENCE: Duration = Duration::from_secs(5);
+const KEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 thread_local! {
     /// The id of the slot that this session has announced.
     static ANNOUNCED: Cell<Option<Gid>> = const { Cell::new(None) };
 }
 
-/// Returns whether a condition has come true within [`KEEPER_PATIENCE`].
+/// Returns whether a condition has come true within [`KEEPER_TIMEOUT`].
 fn await_keeper(is_done: impl FnMut() -> Result<bool>) -> Result<bool> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_FAILOVER_SLOT)
         .woken_by(Topic::Slots)
         .woken_by(Topic::Group)
-        .at_most(KEEPER_PATIENCE)
+        .at_most(KEEPER_TIMEOUT)
         .until(is_done)
 }
 
@@ -225,7 +225,7 @@ fn await_copies(slot: &Slot) -> Result<Option<Answer>> {
     // A member may just have opened, and not have told the others yet.
     let is_online = |id: MemberId| {
         shmem::reports().health.of(id).state == Some(GroupState::Online)
-            || begun.elapsed() < KEEPER_PATIENCE
+            || begun.elapsed() < KEEPER_TIMEOUT
     };
     let is_enough = |poll: &Poll| match poll.objection() {
         None if !shmem::group().is_open() || failover::by_id(slot.id).is_none() => {

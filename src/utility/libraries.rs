@@ -16,7 +16,7 @@ use std::ffi::{CStr, CString};
 use std::time::Duration;
 
 /// A member that applies nothing for this long is not waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
     /// Libraries that all members had when this session asked.
@@ -44,7 +44,7 @@ fn ask(name: &CStr) -> Result<()> {
         name,
     })?;
     let whether = format!("it has library \"{}\"", name.to_string_lossy());
-    let poll = inquiry::ask(&sent, Silence::Consents(PATIENCE, &whether))?;
+    let poll = inquiry::ask(&sent, Silence::Consents(TIMEOUT, &whether))?;
     poll.objection()
         .map_or(Ok(()), |error| Err(missing(name, error)))
 }

@@ -19,7 +19,7 @@ const LARGE_BYTES: u64 = 16 << 20;
 /// Pause between two questions. They also tell the members that the session is still there.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 /// A member that says nothing for this long is not waited for.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a template of this size is copied ahead.
 #[must_use]
@@ -60,7 +60,7 @@ impl Copies {
             let counts = |answer: &&Answer| answer.sqlstate != 0 && is_healthy(answer.member);
             poll.answers.values().find(counts).cloned()
         };
-        let silence = Silence::Consents(MEMBER_PATIENCE, "it has copied the template");
+        let silence = Silence::Consents(MEMBER_TIMEOUT, "it has copied the template");
         let poll = inquiry::gather(Subject::Question(gid), Gid::ZERO, silence, |poll| {
             Ok(objection(poll).is_some() || !poll.awaited.iter().copied().any(is_healthy))
         })?;

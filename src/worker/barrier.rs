@@ -5,7 +5,7 @@ use crate::pg::guard::Result;
 use crate::pg::guc::Reads;
 use crate::pg::{shmem, sys};
 use crate::process::channel;
-use crate::process::wait::{Standing, Wait};
+use crate::process::wait::{RequiredState, Wait};
 use pgr_core::changeset::LockMode;
 use pgr_core::ids::Gid;
 use pgr_core::shmem::clock::since_boot;
@@ -40,7 +40,7 @@ pub fn await_visible_unless(gid: Gid, event: u32, gives_up: impl Fn() -> bool) -
     let is_visible = || shmem::order().shown() >= gid;
     Wait::on(event)
         .woken_at(gid)
-        .while_member(Standing::InGroup)
+        .while_member(RequiredState::InGroup)
         .until(|| Ok(is_visible() || gives_up()))?;
     Ok(is_visible())
 }
@@ -49,7 +49,7 @@ pub fn await_visible_unless(gid: Gid, event: u32, gives_up: impl Fn() -> bool) -
 pub(super) fn await_own_commit(gid: Gid) -> bool {
     Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_at(gid)
-        .while_member(Standing::Applying)
+        .while_member(RequiredState::Applying)
         .or_interrupt()
         .until_quietly(|| shmem::order().shown() >= gid)
 }
@@ -78,7 +78,10 @@ pub(super) fn ask_unless(
         return Ok(None);
     }
     let look = || Ok(answer(wanted).or_else(|| gives_up().then_some(None)));
-    Ok(wait.while_member(Standing::Online).find(look)?.flatten())
+    Ok(wait
+        .while_member(RequiredState::Online)
+        .find(look)?
+        .flatten())
 }
 
 /// The lowest GID above `after` at which a transaction was prepared that holds a key in conflict
@@ -96,7 +99,7 @@ pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Optio
     }
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY);
     let reply = wait
-        .while_member(Standing::Online)
+        .while_member(RequiredState::Online)
         .find(|| Ok(reply(wanted)))?;
     Ok(match reply.flatten() {
         Some(Reply { gid, is_holder }) => (await_visible(gid)? && is_holder).then_some(gid),
@@ -148,7 +151,7 @@ pub(super) fn acknowledged(reads: Reads, gives_up: impl Fn() -> bool) -> Result<
 pub(super) fn await_shown(gid: Gid) -> bool {
     let ticket = next_wait();
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
-        .while_member(Standing::InGroup)
+        .while_member(RequiredState::InGroup)
         .or_interrupt();
     send(ToCoordinator::AwaitVisibleEverywhere { ticket, gid })
         && wait.find_quietly(|| answer(ticket)).flatten().is_some()

@@ -2,7 +2,7 @@
 
 use super::errors::{self, applied_already, busy, closed, serialization};
 use super::locks::{self as group_locks, session};
-use super::outgoing::{self, count_sent, finish, has_group, header, is_impatient};
+use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
     last_commit, outcome, retry, sequence, trips,
@@ -183,7 +183,7 @@ fn last_locks(relations: &[u32], coarse: &[u32]) -> Result<Option<Claim>> {
 fn await_disk() -> Result<()> {
     if disks::is_stalled()
         && !Wait::on(sys::WAIT_EVENT_REPLICATION_DISK)
-            .at_most(outgoing::patience())
+            .at_most(outgoing::timeout())
             .until(|| Ok(!disks::is_stalled() || !shmem::group().is_open()))?
     {
         return Err(errors::closed_in(GroupState::Stalled));
@@ -406,7 +406,7 @@ fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -
             }
         }
         // If the coordinator ends, its successor adopts the transactions that wait here.
-        let is_stuck = disks::is_stalled() && is_impatient(sent.since);
+        let is_stuck = disks::is_stalled() && has_timed_out(sent.since);
         // A helper with a lower GID may wait for the end of this process.
         let is_awaited =
             || shmem::applied().databases.closing.load(Ordering::SeqCst) == backend::database();

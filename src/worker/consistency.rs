@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// How long a transaction waits before it tries again to change a table whose unique index is being
 /// built.
-const INDEX_PATIENCE: Duration = Duration::from_secs(10);
+const INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 
 const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_CONSISTENCY;
 
@@ -181,7 +181,7 @@ fn read_after() -> Result<()> {
 fn await_index_builds() -> Result<()> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_INDEX_BUILD)
         .woken_by(Topic::Chores)
-        .at_most(INDEX_PATIENCE)
+        .at_most(INDEX_TIMEOUT)
         .until(|| Ok(shmem::chores().rebuilding.load(Ordering::Relaxed) == 0))
         .map(drop)
 }

@@ -6,7 +6,7 @@ use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
 use crate::pg::{elog, shmem, sys};
-use crate::process::wait::{Standing, Wait};
+use crate::process::wait::{RequiredState, Wait};
 use crate::process::{channel, databases};
 use pgr_core::certifier::pins::{self, Step};
 use pgr_core::changeset::Key;
@@ -55,14 +55,14 @@ impl Sent {
             }))
         };
         Wait::on(event)
-            .while_member(Standing::Online)
+            .while_member(RequiredState::Online)
             .find(look)?
             .ok_or_else(errors::closed)
     }
 
     /// What the member must be, for a verdict to come.
-    pub const fn standing(&self) -> Standing {
-        Standing::OpenIn(self.incarnation)
+    pub const fn standing(&self) -> RequiredState {
+        RequiredState::OpenIn(self.incarnation)
     }
 
     /// Whether this member has been in the group since the changeset was sent.

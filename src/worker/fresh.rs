@@ -8,7 +8,7 @@ use crate::pg::guc::{self, Reads};
 use crate::pg::{backend, elog, shmem, sys};
 use crate::process::disks::is_stalled;
 use crate::process::membership::is_repairing;
-use crate::process::wait::{self, Standing, Topic, Wait};
+use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::process::{channel, left};
 use pgr_core::ids::Gid;
 use pgr_core::locks::request::Question;
@@ -121,7 +121,7 @@ pub fn await_commit(gid: Gid) -> bool {
     }
     let since = Instant::now();
     Wait::on(sys::WAIT_EVENT_REPLICATION_CONSISTENCY)
-        .while_member(Standing::Granting)
+        .while_member(RequiredState::Granting)
         .or_interrupt()
         .until_quietly(|| is_acknowledged(gid) || !channel::has_coordinator());
     trips::note_promises(since);

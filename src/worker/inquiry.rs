@@ -9,7 +9,7 @@ use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{elog, shmem, sys};
 use crate::process::membership;
 use crate::process::view::others;
-use crate::process::wait::{self, Standing, Topic, Wait};
+use crate::process::wait::{self, RequiredState, Topic, Wait};
 use pgr_core::changeset::schema::SchemaStep;
 use pgr_core::failover::registry::TASK_MAX;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid, MemberId, Oid};
@@ -110,9 +110,9 @@ pub fn gather(
     silence: Silence<'_>,
     mut is_enough: impl FnMut(&Poll) -> Result<bool>,
 ) -> Result<Poll> {
-    let (patience, awaits): (_, &dyn Fn(&MemberRow) -> bool) = match silence {
-        Silence::Consents(patience, _) => (Some(patience), &MemberRow::answers),
-        Silence::Forbids(patience, _) => (Some(patience), &|_| true),
+    let (timeout, awaits): (_, &dyn Fn(&MemberRow) -> bool) = match silence {
+        Silence::Consents(timeout, _) => (Some(timeout), &MemberRow::answers),
+        Silence::Forbids(timeout, _) => (Some(timeout), &|_| true),
         Silence::Works(awaits) => (None, awaits),
     };
     let wait = match subject {
@@ -122,9 +122,9 @@ pub fn gather(
     let wait = wait
         .woken_by(Topic::Answers)
         .woken_by(Topic::Group)
-        .while_member(Standing::InGroup);
+        .while_member(RequiredState::InGroup);
     let mut poll = Poll::default();
-    let is_complete = wait.at_most(patience).until(|| {
+    let is_complete = wait.at_most(timeout).until(|| {
         if let Silence::Forbids(_, need) = silence {
             need.check_present()?;
         }
@@ -142,7 +142,7 @@ pub fn gather(
     })?;
     match silence {
         _ if is_complete => Ok(poll),
-        Silence::Consents(_, whether) if Standing::InGroup.holds() => {
+        Silence::Consents(_, whether) if RequiredState::InGroup.holds() => {
             for member in &poll.awaited {
                 elog::log(
                     sys::WARNING,
@@ -153,7 +153,7 @@ pub fn gather(
             }
             Ok(poll)
         }
-        Silence::Forbids(_, need) if Standing::InGroup.holds() => {
+        Silence::Forbids(_, need) if RequiredState::InGroup.holds() => {
             Err(PgError::new("55000", format!("cannot {} now", need.what))
                 .detail(format!(
                     "Member {} of the replication group does not answer.",

@@ -8,7 +8,7 @@ use crate::process::wait::{Topic, Wait};
 use std::time::Duration;
 
 /// How long a transaction waits for memory before it fails.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes room before anything more is captured. If the changes need too much memory, sends entries
 /// ahead and replaces keys by keys of whole relations.
@@ -70,7 +70,7 @@ pub fn send_rest(pending: &mut Pending) -> Result<()> {
 fn await_room() -> Result<()> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_BUFFERS)
         .woken_by(Topic::Room)
-        .at_most(PATIENCE)
+        .at_most(TIMEOUT)
         .until(|| Ok(!captured::lacks_room()))
         .map(drop)
 }

@@ -1,11 +1,11 @@
-//! What all that a process sends to its group needs: a group, a header, blocks and patience.
+//! What all that a process sends to its group needs: a group, a header, blocks and timeout.
 
 use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::pg::guard::Result;
 use crate::pg::{backend, guc, replorigin, shmem, sys, transaction};
 use crate::process::channel::set_phase;
 use crate::process::starting::{self, Stage};
-use crate::process::wait::{Standing, Wait};
+use crate::process::wait::{RequiredState, Wait};
 use crate::process::{disks, membership};
 use pgr_core::changeset::header::{FLAG_FURTHER, FLAG_RISING_TIME, FLAG_STRICT, Header};
 use pgr_core::changeset::sink::Sink;
@@ -104,14 +104,14 @@ pub fn count_sent(bytes: u32) {
 }
 
 /// Whether the session wants to wait no longer for a commit that was sent at `since`.
-pub(super) fn is_impatient(since: Instant) -> bool {
+pub(super) fn has_timed_out(since: Instant) -> bool {
     backend::is_interrupted()
         || backend::is_timed_out()
-        || patience().is_some_and(|most| since.elapsed() >= most)
+        || timeout().is_some_and(|most| since.elapsed() >= most)
 }
 
 /// How long the session lets a commit wait. PostgreSQL's own statement timer is off by then.
-pub(super) fn patience() -> Option<Duration> {
+pub(super) fn timeout() -> Option<Duration> {
     [guc::statement_timeout(), guc::commit_timeout()]
         .into_iter()
         .flatten()
@@ -129,8 +129,8 @@ pub(super) fn await_verdict<T>(
     mut verdict: impl FnMut() -> Option<T>,
 ) -> Option<T> {
     let is_stuck = || shmem::group().state() == GroupState::NoQuorum || disks::is_stalled();
-    let gives_up = || is_stuck() && (is_impatient(since) || replorigin::is_subscriber());
-    let wait =
-        Wait::on(sys::WAIT_EVENT_REPLICATION_VERDICT).while_member(Standing::OpenIn(incarnation));
+    let gives_up = || is_stuck() && (has_timed_out(since) || replorigin::is_subscriber());
+    let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_VERDICT)
+        .while_member(RequiredState::OpenIn(incarnation));
     wait.find_quietly(|| verdict().map(Some).or_else(|| gives_up().then_some(None)))?
 }

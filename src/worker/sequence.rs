@@ -12,7 +12,7 @@ use crate::pg::relation::{self, Handle};
 use crate::pg::sequence::{self, Tuple, with_ranges};
 use crate::pg::{backend, extensions, guc, names, shmem, sys, transaction};
 use crate::process::channel::{self, set_phase, slot};
-use crate::process::wait::{Standing, Wait};
+use crate::process::wait::{RequiredState, Wait};
 use crate::process::{left, membership};
 use pgr_core::changeset::entry::SequenceChange;
 use pgr_core::changeset::header::FLAG_AWAITED;
@@ -228,7 +228,7 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
 /// value which a session has got.
 pub fn shown(rel: Handle) -> Result<Option<State>> {
     let may_ask = fresh::reads() != Reads::Eventual
-        && Standing::Granting.holds()
+        && RequiredState::Granting.holds()
         && session::takes_part()
         && has_home(sequence::rule(relation::oid(rel))?.1);
     if !may_ask {
@@ -471,7 +471,7 @@ fn take(oid: u32, want: u32) -> Result<Taken> {
     let is_over = || Ok(shmem::order().shown() >= gid || grant.is_answered());
     if !Wait::on(EVENT)
         .woken_at(gid)
-        .while_member(Standing::Online)
+        .while_member(RequiredState::Online)
         .until(is_over)?
     {
         return Err(errors::closed());

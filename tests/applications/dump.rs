@@ -3,7 +3,7 @@
 use crate::haproxy::HaProxy;
 use local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
-use support::{PATIENCE, Stop, TestGroup, group};
+use support::{Stop, TIMEOUT, TestGroup, group};
 
 const TABLES: u32 = 6;
 
@@ -14,7 +14,7 @@ fn transfer(group: &TestGroup, member: usize, stop: &AtomicBool, commits: &Atomi
         true => Some(None),
         false => server.connect(&group.database).ok().map(Some),
     };
-    while let Some(mut client) = wait_for(PATIENCE, connect).flatten() {
+    while let Some(mut client) = wait_for(TIMEOUT, connect).flatten() {
         for from in (1..TABLES).cycle().take_while(|_| !stop.load(SeqCst)) {
             let to = from + 1;
             let sql = format!("UPDATE t{from} SET n = n - 1; UPDATE t{to} SET n = n + 1");
@@ -58,7 +58,7 @@ fn a_parallel_dump_is_consistent_or_fails_while_members_are_killed() {
     let (stop, commits) = (&AtomicBool::new(false), &AtomicU32::new(0));
     let checked = || {
         let before = commits.load(SeqCst);
-        wait_for(PATIENCE, || (commits.load(SeqCst) > before).then_some(())).expect("a commit");
+        wait_for(TIMEOUT, || (commits.load(SeqCst) > before).then_some(())).expect("a commit");
         let balances = dump(group, balancer.port)?;
         assert_eq!(balances.len(), TABLES as usize);
         assert_eq!(balances.iter().sum::<i64>(), 0, "{balances:?}");
@@ -75,7 +75,7 @@ fn a_parallel_dump_is_consistent_or_fails_while_members_are_killed() {
             let under_way = scope.spawn(checked);
             server.kill().expect("kill");
             drop(under_way.join().expect("a consistent dump, if any"));
-            wait_for(PATIENCE, || checked().ok()).expect("a dump of two members");
+            wait_for(TIMEOUT, || checked().ok()).expect("a dump of two members");
             group.start(server.number);
         }
     });

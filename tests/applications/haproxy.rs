@@ -4,7 +4,7 @@ use local_group::server::wait_for;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const PROGRAM: &str = "/usr/sbin/haproxy";
 
@@ -66,7 +66,7 @@ impl HaProxy {
             .spawn()
             .expect("HAProxy");
         let started = HaProxy { port, process };
-        wait_for(PATIENCE, || TcpStream::connect(("127.0.0.1", port)).ok()).expect("it listens");
+        wait_for(TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok()).expect("it listens");
         started
     }
 }

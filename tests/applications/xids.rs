@@ -5,7 +5,7 @@ use crate::haproxy::HaProxy;
 use local_group::server::wait_for;
 use postgres::{Client, NoTls};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use support::{PATIENCE, Stop, TestGroup, group};
+use support::{Stop, TIMEOUT, TestGroup, group};
 
 /// A session on the next member.
 fn connect(balancer: &HaProxy) -> Result<Client, postgres::Error> {
@@ -21,8 +21,8 @@ fn kill_each(group: &TestGroup, balancer: &HaProxy, progress: &str) {
         Some(row.get(0))
     };
     let grows = || {
-        let before = wait_for(PATIENCE, count).expect(progress);
-        wait_for(PATIENCE, || count().filter(|now| *now >= before + 20)).expect("progress");
+        let before = wait_for(TIMEOUT, count).expect(progress);
+        wait_for(TIMEOUT, || count().filter(|now| *now >= before + 20)).expect("progress");
     };
     for server in &group.servers {
         grows();
@@ -62,7 +62,7 @@ fn an_outbox_reader_misses_nothing_while_members_are_killed() {
     let consume = || connect(balancer)?.batch_execute(CONSUME);
     let repeat = |work: &dyn Fn() -> Result<(), postgres::Error>| {
         while !stop.load(SeqCst) {
-            wait_for(PATIENCE, || work().ok()).expect("a majority");
+            wait_for(TIMEOUT, || work().ok()).expect("a majority");
         }
     };
     std::thread::scope(|scope| {
@@ -75,7 +75,7 @@ fn an_outbox_reader_misses_nothing_while_members_are_killed() {
     let mut client = group.client(1);
     let mut number = |sql: &str| client.query_one(sql, &[]).expect(sql).get::<_, i64>(0);
     let left = "SELECT count(*) FROM outbox WHERE tx > (SELECT max(tx) FROM consumed)";
-    wait_for(PATIENCE, || consume().ok().filter(|()| number(left) == 0)).expect("the last event");
+    wait_for(TIMEOUT, || consume().ok().filter(|()| number(left) == 0)).expect("the last event");
     let missed = "SELECT count(*) FROM (TABLE outbox EXCEPT TABLE consumed)";
     assert_eq!(number(missed), 0);
     group.assert_identical();
@@ -96,7 +96,7 @@ fn sqlalchemy_loses_no_update_with_xmin_as_version_while_members_are_killed() {
         let kills = scope.spawn(|| kill_each(&site.group, &site.balancer, balance));
         let killed = kills.join();
         let stop = || connect(&site.balancer)?.batch_execute("INSERT INTO stop DEFAULT VALUES");
-        wait_for(PATIENCE, || stop().ok()).expect("a majority");
+        wait_for(TIMEOUT, || stop().ok()).expect("a majority");
         killed.and(race.join()).expect("no panic")
     });
     let counts = Vec::from_iter(printed.split_whitespace().flat_map(str::parse::<i64>));

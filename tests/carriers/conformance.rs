@@ -1,7 +1,7 @@
 //! What the tunnel needs of every system. Real daemons are slow to start, so all cases share one
 //! group of three.
 
-use crate::server::{PATIENCE, SHORT, Server, refusal, run_until};
+use crate::server::{SHORT, Server, TIMEOUT, refusal, run_until};
 use pgr_core::transport::carrier::MESSAGE_BYTES_MAX;
 use support::daemons::Daemons;
 
@@ -166,7 +166,7 @@ fn a_daemon_dies_and_returns(daemons: &mut Daemons, servers: &mut Vec<Server>) {
     let error = servers.remove(0).lost.expect("lost");
     assert!(error.starts_with("could not receive from"), "{error}");
     await_gone(servers, 1);
-    let error = refusal(&gcs, PATIENCE);
+    let error = refusal(&gcs, TIMEOUT);
     assert!(error.starts_with("could not connect with"), "{error}");
     daemons.start(1);
     servers.insert(0, Server::join(&gcs));

@@ -1,6 +1,6 @@
 //! The carriers against fake daemons, and against the real ones that the environment names (see
-//! `tests/support/daemons`). Those need a network namespace: `unshare -n sh -c 'ip link set lo up && cargo
-//! test --offline --test carriers'`.
+//! `tests/support/daemons`). Those need a network namespace: `unshare -n sh -c 'ip link set lo up
+//! && cargo test --offline --test carriers'`.
 
 mod conformance;
 mod refusals;
@@ -39,7 +39,7 @@ fn groups_of_corosync_move_to_threads_of_their_own() {
     }
     let groups = ["corosync:group=test-a", "corosync:group=test-b"];
     let servers = groups.map(Server::join);
-    let error = server::refusal(groups[0], server::PATIENCE);
+    let error = server::refusal(groups[0], server::TIMEOUT);
     assert!(error.contains("is in it already"), "{error}");
     std::thread::scope(|scope| {
         for (mut server, group) in servers.into_iter().zip(groups) {

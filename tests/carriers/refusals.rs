@@ -1,6 +1,6 @@
 //! Daemons that can't be used: errors name phase and cause.
 
-use crate::server::{PATIENCE, SHORT, refusal};
+use crate::server::{SHORT, TIMEOUT, refusal};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -46,7 +46,7 @@ fn a_wrong_answer_is_named() {
                 let _ = io::copy(&mut socket, &mut io::sink());
             }
         });
-        let error = refusal(&gcs, PATIENCE);
+        let error = refusal(&gcs, TIMEOUT);
         assert!(error.starts_with(&format!("could not {phase}")), "{error}");
         assert!(error.contains(cause), "{error}");
     }

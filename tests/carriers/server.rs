@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
 
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 /// A time limit that is meant to pass.
 pub const SHORT: Duration = Duration::from_millis(100);
 
@@ -23,10 +23,10 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn try_join(gcs: &str, patience: Duration) -> io::Result<Server> {
+    pub fn try_join(gcs: &str, timeout: Duration) -> io::Result<Server> {
         let options = options::parse(gcs).expect("valid").expect("not empty");
         let mut server = Server {
-            carrier: systems::join_within(&options.network, patience)?,
+            carrier: systems::join_within(&options.network, timeout)?,
             unsent: VecDeque::new(),
             messages: Vec::new(),
             present: Vec::new(),
@@ -39,7 +39,7 @@ impl Server {
     }
 
     pub fn join(gcs: &str) -> Server {
-        Server::try_join(gcs, PATIENCE).expect(gcs)
+        Server::try_join(gcs, TIMEOUT).expect(gcs)
     }
 
     pub fn messages_of(&self, node: u32) -> impl Iterator<Item = &Bytes> {
@@ -81,8 +81,8 @@ impl Server {
 }
 
 /// Why a server can't join.
-pub fn refusal(gcs: &str, patience: Duration) -> String {
-    Server::try_join(gcs, patience)
+pub fn refusal(gcs: &str, timeout: Duration) -> String {
+    Server::try_join(gcs, timeout)
         .err()
         .expect("a refusal")
         .to_string()
@@ -101,7 +101,7 @@ pub fn run_until(servers: &mut [Server], mut is_done: impl FnMut(&mut [Server]) 
                 &s.lost,
             )
         });
-        assert!(begun.elapsed() < PATIENCE, "{:?}", Vec::from_iter(states));
+        assert!(begun.elapsed() < TIMEOUT, "{:?}", Vec::from_iter(states));
         let live: Vec<_> = servers.iter_mut().filter(|s| s.lost.is_none()).collect();
         let mut fds: Vec<_> = live
             .iter()

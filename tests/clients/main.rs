@@ -15,7 +15,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use support::installed::Installed;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 /// What a client says of one of its transactions: its name, the transaction's number, what came of
 /// it.
@@ -151,7 +151,7 @@ fn disturb(group: &mut TestGroup, time: Duration, said: &Receiver<Line>) -> Vec<
 }
 
 fn rows(group: &TestGroup) -> BTreeSet<(String, i32)> {
-    let rows = wait_for(PATIENCE, || {
+    let rows = wait_for(TIMEOUT, || {
         group
             .client(1)
             .query("SELECT name, number FROM done", &[])

@@ -6,7 +6,7 @@ use postgres::{Client, Config, Error, NoTls};
 use std::sync::mpsc::Sender;
 use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
-use support::PATIENCE;
+use support::TIMEOUT;
 
 const UNKNOWN: &str = "PR003";
 const CANCELLED: &str = "57014";
@@ -28,7 +28,7 @@ fn connect(port: u16) -> Client {
         .port(port)
         .user("postgres")
         .dbname("app");
-    wait_for(PATIENCE, || config.connect(NoTls).ok()).expect("the server is up")
+    wait_for(TIMEOUT, || config.connect(NoTls).ok()).expect("the server is up")
 }
 
 /// Clients of each of these ports.

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 use suites::{CORE, Suite};
 use support::wanted;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const SKIPPED: &str = include_str!("skipped.txt");
 
@@ -183,7 +183,7 @@ fn check_members(suite: &Suite, group: &TestGroup, report: &mut Report) {
             group.execute(HOME, checks::SETUP);
             &checks::ALL
         };
-    (group.wait_in_step(PATIENCE)).unwrap_or_else(|e| panic!("{e}"));
+    (group.wait_in_step(TIMEOUT)).unwrap_or_else(|e| panic!("{e}"));
     for (name, check) in checks {
         let start = Instant::now();
         let outcome = check(group).map(|()| report::remark(None, start.elapsed().as_secs_f64()));
@@ -193,7 +193,7 @@ fn check_members(suite: &Suite, group: &TestGroup, report: &mut Report) {
 
 /// `pgr verify` finds no difference in the database of the scripts.
 fn verify_database(group: &LocalGroup) -> Checked {
-    let report = verify::verify_except(group, &["postgres", "template1"], PATIENCE);
+    let report = verify::verify_except(group, &["postgres", "template1"], TIMEOUT);
     let report = report.map_err(|e| e.to_string())?;
     let complaints = [report.unreached, report.differences].concat();
     match complaints.is_empty() {

@@ -5,7 +5,7 @@ use crate::members::Checked;
 use crate::members::past::{self, Past};
 use crate::members::session::Session;
 use crate::members::template::{self, Deck, Filler};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// How many templates each member draws between two groups of scripts.
 const EVENTS: usize = 6;
@@ -43,7 +43,7 @@ impl<'a> Others<'a> {
     /// No script may run meanwhile: it would notice a member that is down.
     pub fn add_past(&mut self) -> Checked {
         self.group
-            .wait_in_step(PATIENCE)
+            .wait_in_step(TIMEOUT)
             .map_err(|e| e.to_string())?;
         let mut catalogs =
             Session::unobserved(&self.group.servers[self.origin - 1], &self.group.database);

@@ -4,7 +4,7 @@ use local_group::Server;
 use local_group::server::StopMode;
 use postgres::error::SqlState;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{PATIENCE, Stop, TestGroup, filled_first, group_with};
+use support::{Stop, TIMEOUT, TestGroup, filled_first, group_with};
 
 const SCHEMA: &str = "
     CREATE ROLE shop LOGIN PASSWORD 'secret'; CREATE ROLE reader; GRANT reader TO shop WITH ADMIN OPTION;
@@ -48,7 +48,7 @@ pub fn other_server(group: &TestGroup) -> Server {
         server.port, like.port
     );
     server.configure(&configuration).expect("configure");
-    server.start(PATIENCE).expect("start");
+    server.start(TIMEOUT).expect("start");
     for (database, sql) in [
         (
             "postgres",
@@ -125,7 +125,7 @@ fn a_server_with_other_databases_takes_that_of_a_group() {
     );
     group.use_local_locks();
     group.execute(2, "TRUNCATE bare");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     copying
         .batch_execute("SELECT 1")
         .expect_err("the copy has ended");
@@ -286,8 +286,8 @@ fn a_server_that_accepts_a_default_group_has_its_ids_and_its_memberships() {
         .execute("app", "a write", "INSERT INTO t VALUES (0)")
         .expect("a row");
     server.kill().expect("a crash");
-    server.start(PATIENCE).expect("start");
-    local_group::status::wait_online(&server, PATIENCE).expect("online");
+    server.start(TIMEOUT).expect("start");
+    local_group::status::wait_online(&server, TIMEOUT).expect("online");
     is_alike(versions);
     is_alike("SELECT pg_current_snapshot()::text");
 

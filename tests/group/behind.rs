@@ -3,7 +3,7 @@
 use local_group::group::query_one;
 use nix::sys::signal::Signal;
 use std::time::Duration;
-use support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group, is_serialization_failure};
 
 const TABLES: &str = "
 CREATE EXTENSION pg_walinspect;
@@ -22,7 +22,7 @@ INSERT INTO t SELECT i, 0, i FROM generate_series(1, 20) i;
 /// committed for those that the order brought.
 fn behind(group: &TestGroup, work: impl FnOnce()) -> (i64, i64) {
     let server = group.member(2).expect("member");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let applied = || -> i64 {
         query_one(
             server,
@@ -39,7 +39,7 @@ fn behind(group: &TestGroup, work: impl FnOnce()) -> (i64, i64) {
     signal(Signal::SIGSTOP);
     work();
     signal(Signal::SIGCONT);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let ends = ask(&format!(
         "SELECT count(*)::text FROM pg_get_wal_records_info('{}', pg_current_wal_lsn()) WHERE record_type IN ('COMMIT', 'ABORT')",
         before.1
@@ -159,7 +159,7 @@ fn a_run_may_have_more_results_than_a_queue_has_places() {
     let server = group.member(2).expect("member");
     let log = std::fs::read_to_string(&server.log).expect("its log");
     assert!(!log.contains("does not take messages"), "{log}");
-    local_group::status::wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_pool_free(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
 }
 
 #[test]

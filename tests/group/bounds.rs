@@ -6,7 +6,7 @@ use local_group::server::{StopMode, wait_for};
 use local_group::status::wait_pool_free;
 use nix::sys::signal::Signal;
 use std::path::PathBuf;
-use support::{PATIENCE, TestGroup, group, group_with, options};
+use support::{TIMEOUT, TestGroup, group, group_with, options};
 
 const TABLES: &str = "CREATE TABLE t (id int4, v text); CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other VALUES (1, 'x');
     ALTER TABLE t ALTER v SET STORAGE external;";
@@ -52,9 +52,9 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     for _ in 0..10 {
         group.execute(1, &rows(600));
     }
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     for member in [1, 2] {
-        let short = wait_for(PATIENCE, || {
+        let short = wait_for(TIMEOUT, || {
             // What is ordered moves on what can go.
             group.execute(1, "UPDATE other SET v = v || '.'");
             (log_bytes(&group, member) <= (64 + 3 * 16) << 20).then_some(())
@@ -80,7 +80,7 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
         group.execute(1, &rows(600));
     }
     group.execute(1, "TRUNCATE t");
-    let gone = wait_for(PATIENCE, || {
+    let gone = wait_for(TIMEOUT, || {
         group.execute(1, "UPDATE other SET v = v || '.'");
         (begins(1) != old).then_some(())
     });
@@ -174,7 +174,7 @@ fn changesets_that_waited_for_a_majority_give_their_memory_back() {
     second.signal_all(Signal::SIGSTOP).expect("pause");
     let commits = sessions.map(|mut c| std::thread::spawn(move || c.batch_execute("COMMIT")));
     let is_alone = || (group.state(1).state != "online").then_some(());
-    let was_alone = wait_for(PATIENCE, is_alone);
+    let was_alone = wait_for(TIMEOUT, is_alone);
     second.signal_all(Signal::SIGCONT).expect("go on");
     was_alone.expect("the majority is gone");
 
@@ -184,7 +184,7 @@ fn changesets_that_waited_for_a_majority_give_their_memory_back() {
     assert!(committed > 0, "{outcomes:?}");
     assert_eq!(group.assert_identical(), committed + 1);
     for server in [first, second] {
-        wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        wait_pool_free(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
@@ -197,9 +197,9 @@ fn a_transaction_is_as_large_as_the_member_with_least_room_takes() {
     small
         .configure("replication_imessage_buffers = 8MB\n")
         .expect("configure");
-    small.start(PATIENCE).expect("start");
+    small.start(TIMEOUT).expect("start");
     group.await_online(2);
-    let refused = wait_for(PATIENCE, || group.client(1).batch_execute(&row(6000)).err());
+    let refused = wait_for(TIMEOUT, || group.client(1).batch_execute(&row(6000)).err());
     let error = refused.expect("the other has no room for it");
     let db = error.as_db_error().unwrap_or_else(|| panic!("{error:?}"));
     assert_eq!(db.code().code(), "54000", "{db:?}");
@@ -220,7 +220,7 @@ fn helpers_let_go_of_tables_that_they_do_not_use() {
     let inserts = "DO $$ BEGIN FOR round IN 0..1 LOOP FOR i IN 1..1500 LOOP
         EXECUTE format('INSERT INTO many_%s VALUES (%s, %s)', i, round, i); COMMIT; END LOOP; END LOOP; END $$";
     group.execute(1, inserts);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     assert_eq!(group.assert_identical(), 3000);
     let helpers: i64 = query_one(
         group.member(2).expect("member"),

@@ -2,7 +2,7 @@
 //! itself would accept, and WAL makes the same of them again.
 
 use local_group::group::query_one;
-use support::{PATIENCE, TestGroup, check_trees, group_with, is_serialization_failure, options};
+use support::{TIMEOUT, TestGroup, check_trees, group_with, is_serialization_failure, options};
 
 const TABLES: &str = "
 CREATE EXTENSION amcheck;
@@ -222,7 +222,7 @@ fn keys_of_deleted_rows_come_again() {
     let second = group.member(2).expect("member");
     let write = |sql: &str| {
         group.execute(1, sql);
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     };
     let refill = "INSERT INTO t SELECT i, 0 FROM generate_series(1, 3000) i ON CONFLICT DO NOTHING";
     write(refill);
@@ -269,7 +269,7 @@ fn old_versions_make_room_in_unique_indexes_unless_a_snapshot_shows_them() {
     let second = group.member(2).expect("member");
     let write = |sql: &str| {
         group.execute(1, sql);
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     };
     write("INSERT INTO t SELECT i, 0, '' FROM generate_series(1, 2000) i ORDER BY md5(i::text)");
     group.execute(2, "REINDEX INDEX t_pkey");
@@ -327,13 +327,13 @@ fn an_open_transaction_that_holds_a_deleted_key_gives_way() {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
         reader.batch_execute(begin).expect("a snapshot");
         group.execute(1, &again.repeat(versions));
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
 
         let mut local = group.optimist(2);
         let insert = format!("BEGIN; INSERT INTO t VALUES ({id}, 2)");
         local.batch_execute(&insert).expect("the key is free");
         group.execute(1, &format!("INSERT INTO t VALUES ({id}, 1)"));
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let error = local.batch_execute("SELECT 1").expect_err("it has lost");
         assert!(is_serialization_failure(&error), "{error:?}");
     }

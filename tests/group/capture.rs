@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::changeset::header::FLAG_LOCAL_EFFECTS;
-use support::{PATIENCE, TestGroup, changesets, group};
+use support::{TIMEOUT, TestGroup, changesets, group};
 
 /// Changesets in a member's log that say that they have local effects, and all of them.
 fn local_effects(group: &TestGroup, number: usize) -> (usize, usize) {
@@ -61,7 +61,7 @@ fn a_primary_key_names_rows_whatever_the_replica_identity_says() {
                 ),
             );
         }
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     assert_eq!(group.assert_identical(), 48);
 }

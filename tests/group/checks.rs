@@ -3,7 +3,7 @@
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use local_group::status;
-use support::{COMPARES_CHANGES, PATIENCE, TestGroup, group_with, options};
+use support::{COMPARES_CHANGES, TIMEOUT, TestGroup, group_with, options};
 
 const TABLES: &str = "CREATE TYPE colour AS ENUM ('red', 'blue');
     CREATE TABLE t (id int4 PRIMARY KEY, v text);
@@ -41,7 +41,7 @@ fn all_tables_are_compared_while_they_are_written() {
         "ALTER DATABASE app SET datestyle = 'German'; ALTER DATABASE app SET timezone = 'Asia/Tokyo'",
     );
     let mut round = 0;
-    let compared = wait_for(PATIENCE, || {
+    let compared = wait_for(TIMEOUT, || {
         round += 1;
         for number in 1..=3 {
             let sql = format!(
@@ -78,7 +78,7 @@ fn plant_bit_flip(group: &TestGroup) {
     let at = bytes.windows(planted.len()).position(|w| w == planted);
     bytes[at.expect("the row")] ^= 1;
     std::fs::write(&path, bytes).expect("write");
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
 }
 
 #[test]
@@ -91,12 +91,12 @@ fn a_member_with_other_rows_leaves_until_it_has_a_new_copy() {
         let state = status::group_state(third).ok()?;
         (state.state == "failed").then_some(state)
     };
-    wait_for(PATIENCE, has_failed).expect("it is found");
+    wait_for(TIMEOUT, has_failed).expect("it is found");
     let failure = "the rows of table public.t differ from those of the other members";
     assert!(log(third).contains(failure), "{}", log(third));
     third.stop(StopMode::Immediate).expect("stop");
-    third.start(PATIENCE).expect("start");
-    wait_for(PATIENCE, has_failed).expect("a restart does not help");
+    third.start(TIMEOUT).expect("start");
+    wait_for(TIMEOUT, has_failed).expect("a restart does not help");
     let copy = group.dir.join("copy").display().to_string();
     let refused = third.run(
         "copying it",
@@ -119,7 +119,7 @@ fn a_change_of_another_row_is_found_before_all_rows_are_read() {
     plant_bit_flip(&group);
     let third = group.member(3).expect("member");
     let mut id = 500;
-    let found = wait_for(PATIENCE, || {
+    let found = wait_for(TIMEOUT, || {
         let next = if id == 500 { 5000 } else { 500 };
         group.execute(2, &format!("UPDATE t SET id = {next} WHERE id = {id}"));
         id = next;
@@ -153,7 +153,7 @@ fn a_member_with_other_rows_takes_a_new_copy_by_itself() {
     group.local_database(3);
     plant_bit_flip(&group);
     let waits = "other databases, such as \"own\", which would be lost";
-    wait_for(PATIENCE, || log(third).contains(waits).then_some(())).expect("it waits");
+    wait_for(TIMEOUT, || log(third).contains(waits).then_some(())).expect("it waits");
     third
         .execute("postgres", "a database", "DROP DATABASE own")
         .expect("drop");

@@ -3,7 +3,7 @@
 
 use crate::libraries::{compile, restart_with};
 use local_group::server::{StopMode, wait_for};
-use support::{PATIENCE, TestGroup, assert_refused, await_state, group};
+use support::{TIMEOUT, TestGroup, assert_refused, await_state, group};
 
 /// Stands in for the libraries of a later operating system.
 const NEWER: &str = r#"#include <string.h>
@@ -29,7 +29,7 @@ fn await_survey(group: &TestGroup, numbers: &[usize], providers: &str) {
                 .ok()
                 .filter(|text| text == providers)
         };
-        wait_for(PATIENCE, is_done).expect("a survey");
+        wait_for(TIMEOUT, is_done).expect("a survey");
     }
 }
 
@@ -59,7 +59,7 @@ fn only_a_library_in_use_must_have_the_same_version() {
     group.servers[2].stop(StopMode::Fast).expect("stop");
     group.start(3);
     let sql = r#"CREATE INDEX sorted ON t (v COLLATE "en-x-icu")"#;
-    wait_for(PATIENCE, || group.client(1).batch_execute(sql).ok()).expect("equal versions");
+    wait_for(TIMEOUT, || group.client(1).batch_execute(sql).ok()).expect("equal versions");
     await_survey(&group, &[1, 2, 3], "i");
     restart_with_newer_libraries(&group, 3);
     await_state(&group.servers[2], "no_quorum");
@@ -83,6 +83,6 @@ fn the_survey_answers_signals_while_it_waits_for_a_lock() {
     let end = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity
         WHERE backend_type = 'replication collation survey' AND wait_event_type = 'Lock'";
     let mut observer = member.connect("postgres").expect("a session");
-    let ended = wait_for(PATIENCE, || observer.query_opt(end, &[]).expect("asked"));
+    let ended = wait_for(TIMEOUT, || observer.query_opt(end, &[]).expect("asked"));
     assert!(ended.expect("a survey waits").get::<_, bool>(0));
 }

@@ -3,9 +3,7 @@
 use postgres::error::SqlState;
 use std::time::Duration;
 use support::storms::{self, Length, Storm};
-use support::{
-    PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure, scale,
-};
+use support::{TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure, scale};
 
 const STORM: Duration = Duration::from_secs(6);
 
@@ -58,7 +56,7 @@ fn a_loser_hears_which_relation_and_which_member_won() {
     // here.
     group.execute(2, "UPDATE t SET v = 2 WHERE id = 1");
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .expect("the idle transaction gives way");
     let error = open.commit().expect_err("it has lost");
     assert_eq!(
@@ -129,7 +127,7 @@ fn every_kind_of_victim_gives_way_while_its_client_is_silent() {
             .expect("lock");
         group.execute(3, &format!("UPDATE t SET v = 3 WHERE id = {id}"));
         group
-            .wait_in_step(PATIENCE)
+            .wait_in_step(TIMEOUT)
             .expect("the holder of the lock gives way");
         let error = client
             .batch_execute("COMMIT")
@@ -146,7 +144,7 @@ fn every_kind_of_victim_gives_way_while_its_client_is_silent() {
         .expect("insert");
     group.execute(2, "INSERT INTO c VALUES (7)");
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .expect("the holder of the index entry gives way");
     assert!(is_serialization_failure(
         &client.batch_execute("SELECT 1").expect_err("it has lost")
@@ -158,7 +156,7 @@ fn every_kind_of_victim_gives_way_while_its_client_is_silent() {
         .batch_execute("BEGIN; LOCK TABLE t IN ROW EXCLUSIVE MODE; SELECT 1")
         .expect("lock");
     group.execute(2, "UPDATE t SET v = 9 WHERE id = 9");
-    group.wait_in_step(PATIENCE).expect("no conflict at all");
+    group.wait_in_step(TIMEOUT).expect("no conflict at all");
     client
         .batch_execute("COMMIT")
         .expect("a weak lock is in nobody's way");
@@ -178,7 +176,7 @@ fn strings_that_a_collation_holds_equal_are_taken_once() {
         let sql = format!("INSERT INTO of_citext VALUES ('{text}')");
         let done = group.client(member).batch_execute(&sql);
         assert_eq!(done.is_ok(), member == 1, "{done:?}");
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     // Nor does it name the row, which goes by all that it holds.
     group.execute(1, "UPDATE of_citext SET k = 'bar'");

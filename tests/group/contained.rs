@@ -2,7 +2,7 @@
 
 use local_group::group::query_one;
 use local_group::server::wait_for;
-use support::{PATIENCE, group};
+use support::{TIMEOUT, group};
 
 /// A trigger that does where rows are applied what they say, for a role and for the superuser.
 const TRIGGERS: &str = "
@@ -43,7 +43,7 @@ fn a_trigger_can_neither_end_nor_hold_up_a_member() {
     for (n, (table, doing)) in doings.iter().enumerate() {
         group.execute(1, &format!("INSERT INTO {table} VALUES ($q${doing}$q$)"));
         group.execute(2, &format!("UPDATE other SET v = 'after {n}'"));
-        group.wait_in_step(PATIENCE).expect(doing);
+        group.wait_in_step(TIMEOUT).expect(doing);
         let errors = group.state(2).trigger_errors;
         assert_eq!(errors, n as u64 + 1, "{doing}");
         // The other trigger of the row has its effect.
@@ -72,7 +72,7 @@ fn a_lack_of_lock_memory_passes() {
     let mut taker = group.local_database(2);
     // A helper runs already, unless it is idle for too long. A new one could not even start.
     group.execute(1, "UPDATE other SET v = v");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     // Until there is no room; what it has taken it keeps.
     let all = "SELECT count(pg_advisory_lock(g)) FROM generate_series(1, 10000000) g";
     let full = taker.batch_execute(all).expect_err("out of shared memory");
@@ -80,7 +80,7 @@ fn a_lack_of_lock_memory_passes() {
     // It needs more locks than other processes may have given back since.
     group.execute(1, "DO $$ BEGIN FOR i IN 1..50 LOOP EXECUTE format('CREATE TABLE t%s (v text)', i); END LOOP; END $$;
         UPDATE other SET v = 'y' WHERE id = 1; INSERT INTO other SELECT i, 'z' FROM generate_series(2, 9) i");
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let log = second.log_tail(1000);
         let attempts =
             ["could not apply transaction", "helper\" (PID"].map(|w| log.matches(w).count());
@@ -90,7 +90,7 @@ fn a_lack_of_lock_memory_passes() {
     taker
         .batch_execute("SELECT pg_advisory_unlock_all()")
         .expect("unlock");
-    group.wait_in_step(PATIENCE).expect("it has passed");
+    group.wait_in_step(TIMEOUT).expect("it has passed");
     let rows: i64 = query_one(second, &group.database, "SELECT count(*) FROM other").expect("rows");
     assert_eq!((rows, &group.state(2).state[..]), (9, "online"));
 }
@@ -117,7 +117,7 @@ fn an_index_that_takes_no_entry_is_set_aside_and_rebuilt() {
         1,
         "INSERT INTO t SELECT i, r(i, i + 1) FROM generate_series(1000, 1500) i; INSERT INTO apart SELECT * FROM t WHERE id >= 1000",
     );
-    group.wait_in_step(PATIENCE).expect("the rows are there");
+    group.wait_in_step(TIMEOUT).expect("the rows are there");
     let aside = "SELECT string_agg(relname || ' ' || indexrelname, ', ' ORDER BY relname) FROM pg_stat_replication_indexes_aside";
     let names: String = query_one(second, &group.database, aside).expect("view");
     assert_eq!(names, "apart apart_r_excl, t t_r");

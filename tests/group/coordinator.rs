@@ -6,7 +6,7 @@ use local_group::UpOptions;
 use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use std::thread::JoinHandle;
-use support::{PATIENCE, TestGroup, group_with, local_locks, options, watch};
+use support::{TIMEOUT, TestGroup, group_with, local_locks, options, watch};
 
 /// A session that is in the middle of its COMMIT: what it hears, and what must be true then.
 type Committing = (
@@ -54,7 +54,7 @@ impl Halted {
             let row = watch(self.server(), "postgres").ok()?.query_one(sql, &[]);
             Some(row.ok()?.get::<_, bool>(0))
         };
-        wait_for(PATIENCE, || is_true().filter(|is| *is)).expect(sql);
+        wait_for(TIMEOUT, || is_true().filter(|is| *is)).expect(sql);
     }
 
     /// Sessions that do something of their own in a transaction, which is at its COMMIT.
@@ -119,7 +119,7 @@ fn with_local_locks_it_keeps_its_advisory_locks_too() {
 /// The group gives the advisory locks of a lost coordinator to others, so their sessions end.
 fn assert_ended(mut client: postgres::Client) {
     let is_ended = || client.batch_execute("SELECT").err();
-    wait_for(PATIENCE, is_ended).expect("the session ends");
+    wait_for(TIMEOUT, is_ended).expect("the session ends");
 }
 
 fn keep_state(halted: Halted, keeps_locks: bool) {
@@ -138,7 +138,7 @@ fn keep_state(halted: Halted, keeps_locks: bool) {
         assert!(is_kept, "{kept}");
     }
     let server = group.member(1).expect("member");
-    local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     group.execute(1, "INSERT INTO t VALUES (3, 0)");
     for server in &group.servers {
         group.await_value(server, "SELECT count(*) FROM t", 7);

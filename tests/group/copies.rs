@@ -5,7 +5,7 @@ use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
-use support::{PATIENCE, TestGroup, await_state, group};
+use support::{TIMEOUT, TestGroup, await_state, group};
 
 const TABLES: &str = "CREATE EXTENSION injection_points; CREATE TABLE t AS SELECT 1 AS id;
     \\c postgres
@@ -31,7 +31,7 @@ pub fn taken(server: &Server) -> usize {
 }
 
 fn await_log(server: &Server, words: &str) {
-    wait_for(PATIENCE, || log(server).contains(words).then_some(())).expect(words);
+    wait_for(TIMEOUT, || log(server).contains(words).then_some(())).expect(words);
 }
 
 fn admin(server: &Server, sql: &str) {
@@ -170,7 +170,7 @@ fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespac
     group.servers[1]
         .execute("shop", "writing", "UPDATE t SET id = 2")
         .expect("a write");
-    wait_for(PATIENCE, || (taken(first) == 1).then_some(())).expect("a copy");
+    wait_for(TIMEOUT, || (taken(first) == 1).then_some(())).expect("a copy");
     group.await_new_copy(first, 1);
 
     first.stop(StopMode::Fast).expect("stop");

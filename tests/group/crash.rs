@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use support::{
-    PATIENCE, Stop, TestGroup, group, group_with, is_serialization_failure, options, scale,
+    Stop, TIMEOUT, TestGroup, group, group_with, is_serialization_failure, options, scale,
 };
 
 const LEDGER: &str = "CREATE TABLE ledger (id int8 PRIMARY KEY, member int4, note text); CREATE TABLE hot (id int4 PRIMARY KEY, n int8); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 4) i;";
@@ -55,7 +55,7 @@ impl Ledger {
     /// Waits until so many more commits were acknowledged.
     fn await_progress(&self, more: usize) {
         let wanted = self.acknowledged() + more * scale() as usize;
-        wait_for(PATIENCE, || (self.acknowledged() >= wanted).then_some(())).unwrap_or_else(|| {
+        wait_for(TIMEOUT, || (self.acknowledged() >= wanted).then_some(())).unwrap_or_else(|| {
             panic!(
                 "only {} of {wanted} commits were acknowledged in time",
                 self.acknowledged()
@@ -68,7 +68,7 @@ impl Ledger {
     fn check(&self, group: &TestGroup) {
         group.assert_identical();
         for server in group.running() {
-            local_group::status::wait_pool_free(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_pool_free(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
             let mut client = server
                 .connect(&group.database)
                 .unwrap_or_else(|e| panic!("{e}"));
@@ -192,13 +192,13 @@ fn a_killed_process_restarts_its_server_only() {
             )
             .expect("kill");
             let gone = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}");
-            wait_for(PATIENCE, || {
+            wait_for(TIMEOUT, || {
                 local_group::group::query_one::<i64>(server, "postgres", &gone)
                     .ok()
                     .filter(|n| *n == 0)
             })
             .expect("the killed process is gone");
-            local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_online(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         }
         ledger.await_progress(50);
     });
@@ -228,7 +228,7 @@ fn process(group: &TestGroup, member: usize, kind: &str) -> nix::unistd::Pid {
     let server = group.member(member).expect("member");
     let sql =
         format!("SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%{kind}%' LIMIT 1");
-    let pid = wait_for(PATIENCE, || {
+    let pid = wait_for(TIMEOUT, || {
         local_group::group::query_one::<i32>(server, "postgres", &sql).ok()
     });
     crate::processes::process_of(pid.unwrap_or_else(|| panic!("member {member} has no {kind}")))
@@ -249,12 +249,12 @@ fn a_coordinator_that_ends_in_order_takes_no_memory_with_it() {
             let member = 1 + round % 3;
             let coordinator = process(&group, member, "replication coordinator");
             nix::sys::signal::kill(coordinator, nix::sys::signal::Signal::SIGTERM).expect("end");
-            wait_for(PATIENCE, || {
+            wait_for(TIMEOUT, || {
                 (process(&group, member, "replication coordinator") != coordinator).then_some(())
             })
             .expect("another coordinator");
             let server = group.member(member).expect("member");
-            local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+            local_group::status::wait_online(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         }
         ledger.await_progress(100);
     });
@@ -304,13 +304,13 @@ fn an_error_between_the_commit_turn_and_the_commit_record_is_a_crash() {
         .batch_execute("INSERT INTO t VALUES (1)")
         .expect_err("the turn ends in an error");
     // The error may come a moment before the end of the session.
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let _ = client.batch_execute("");
         client.is_closed().then_some(())
     })
     .expect("the session goes down with its server");
     let server = group.member(1).expect("member");
-    local_group::status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     // The group had certified it, so it is there, and what comes after it too.
     group.execute(1, "INSERT INTO t VALUES (2)");
     for server in &group.servers {

@@ -72,7 +72,7 @@ fn pg_upgrade_takes_a_database_that_has_left_its_group() {
     .expect("copy");
     std::fs::remove_dir_all(&old.data).expect("remove");
     std::fs::rename(&new.data, &old.data).expect("rename");
-    old.start(support::PATIENCE).expect("start");
+    old.start(support::TIMEOUT).expect("start");
     group.execute(1, "ALTER DATABASE app START REPLICATION IN GROUP again");
     group.await_online(1);
     assert_restores(&group, 1, "restored");

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use support::daemons::Daemons;
 use support::daemons::corosync::Corosync;
-use support::{PATIENCE, Stop, TestGroup, group, group_with, options};
+use support::{Stop, TIMEOUT, TestGroup, group, group_with, options};
 
 pub const TABLE: &str = "CREATE TABLE t (member int4, n int8)";
 
@@ -70,13 +70,13 @@ fn await_failure(group: &TestGroup, member: usize, wanted: Option<&str>) {
         (Some(shown), Some(wanted)) => shown.contains(wanted),
         (shown, wanted) => shown.is_none() && wanted.is_none(),
     };
-    let shown = wait_for(PATIENCE, || is_shown().then_some(()));
+    let shown = wait_for(TIMEOUT, || is_shown().then_some(()));
     assert!(shown.is_some(), "{:?}", group.state(member));
 }
 
 fn await_no_tcp(group: &TestGroup) {
     for server in &group.servers {
-        let closed = wait_for(PATIENCE, || {
+        let closed = wait_for(TIMEOUT, || {
             TcpStream::connect(group.group_address(server)).err()
         });
         closed.expect("the former address is given up");
@@ -145,7 +145,7 @@ fn a_group_goes_from_engine_to_engine_and_outlives_their_daemons() {
         // Member 3 may have been the leader.
         let large =
             "INSERT INTO t SELECT 0, (random() * 1e18)::int8 FROM generate_series(1, 20000)";
-        wait_for(PATIENCE, || group.client(1).batch_execute(large).ok()).expect("the others go on");
+        wait_for(TIMEOUT, || group.client(1).batch_execute(large).ok()).expect("the others go on");
         daemons.start(3);
         await_failure(&group, 3, None);
         (1..=3).for_each(|member| group.await_online(member));

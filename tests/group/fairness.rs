@@ -6,7 +6,7 @@ use pgr_core::limits::LOSSES_BEFORE_RESERVATION;
 use postgres::error::SqlState;
 use postgres::{Client, Error};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use support::{PATIENCE, Stop, TestGroup, group_with_local_locks, is_serialization_failure};
+use support::{Stop, TIMEOUT, TestGroup, group_with_local_locks, is_serialization_failure};
 
 const SCHEMA: &str = "CREATE TABLE hot (id int4 PRIMARY KEY, v int4 NOT NULL); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 50) i;
                       CREATE TABLE cold (id int4 PRIMARY KEY);";
@@ -39,13 +39,13 @@ impl Stream {
         let turns = || self.committed.load(Relaxed) + self.refused.load(Relaxed);
         // The next one to be counted may have been decided already.
         let wanted = turns() + 1 + more;
-        wait_for(PATIENCE, || (turns() >= wanted).then_some(())).expect("the stream goes on");
+        wait_for(TIMEOUT, || (turns() >= wanted).then_some(())).expect("the stream goes on");
     }
 
     fn await_commits(&self, more: u64) {
         let wanted = self.committed.load(Relaxed) + more;
         let there = || (self.committed.load(Relaxed) >= wanted).then_some(());
-        wait_for(PATIENCE, there).expect("short transactions commit again");
+        wait_for(TIMEOUT, there).expect("short transactions commit again");
     }
 }
 
@@ -172,7 +172,7 @@ fn a_member_that_lags_catches_up_before_it_reserves() {
         client
             .batch_execute(&format!("SELECT injection_points_detach({point})"))
             .expect("detach");
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             // This fails when no helper waits any more.
             let _ = client.batch_execute(&format!("SELECT injection_points_wakeup({point})"));
             migration.is_finished().then_some(())
@@ -200,7 +200,7 @@ fn reserve(group: &TestGroup, stream: &Stream) -> Client {
     }
     client.batch_execute("BEGIN; SELECT 1").expect("reserved");
     let refused = stream.refused.load(Relaxed);
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (stream.refused.load(Relaxed) > refused + 5).then_some(())
     })
     .expect("short transactions are refused");

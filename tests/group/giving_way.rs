@@ -11,7 +11,7 @@ use postgres_protocol::message::frontend;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
-use support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group_with_local_locks, is_serialization_failure};
 
 /// Twenty rows; a table without any; one whose index waits for the advisory lock 77 when
 /// maintenance builds it.
@@ -40,7 +40,7 @@ fn lost(error: &Error) -> String {
 fn change_elsewhere(group: &TestGroup, sql: &str) {
     group.execute(2, sql);
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .unwrap_or_else(|e| panic!("nobody gives way to {sql}: {e}"));
 }
 
@@ -112,7 +112,7 @@ fn conflicts_are_counted_by_kind_and_relation_where_they_were_lost() {
         let answered = || local.is_finished().then_some(());
         let waiting = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event = 'ReplicationCommitTurn'";
         let first = group.member(1).expect("member");
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             answered()
                 .or_else(|| (query_one::<i64>(first, "postgres", waiting).ok()? == 1).then_some(()))
         })
@@ -130,7 +130,7 @@ fn conflicts_are_counted_by_kind_and_relation_where_they_were_lost() {
         "UPDATE s.certified SET v = 3 WHERE id = 2",
     );
     lost(&outcome.expect_err("another was ordered first"));
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let so_far = [
         on("public.t", [2, 0, 0, 0, 0]),
         on("s.certified", [0, 1, 0, 0, 0]),
@@ -298,7 +298,7 @@ fn query(sql: &str, bytes: &mut BytesMut) {
 fn silent(group: &TestGroup, messages: impl FnOnce(&mut BytesMut)) -> TcpStream {
     let server = group.member(1).expect("member");
     let mut stream = TcpStream::connect(("127.0.0.1", server.port)).expect("connect");
-    stream.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     let mut bytes = BytesMut::new();
     let parameters = [("user", "postgres"), ("database", group.database.as_str())];
     frontend::startup_message(parameters, &mut bytes).expect("startup");
@@ -458,7 +458,7 @@ fn maintenance_is_given_time() {
         group.execute(2, "UPDATE m SET v = v + 1");
         // Anybody else would be gone.
         let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype = 'relation' AND now() - waitstart > interval '1s'";
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             query_one::<i64>(first, &group.database, waits)
                 .ok()
                 .filter(|n| *n == 1)
@@ -466,7 +466,7 @@ fn maintenance_is_given_time() {
         .expect("a helper waits");
         assert!(!maintenance.is_finished(), "{command} was given no time");
         set("0");
-        group.wait_in_step(PATIENCE).expect("its time is over");
+        group.wait_in_step(TIMEOUT).expect("its time is over");
         let (mut client, outcome) = maintenance.join().expect("session");
         lost(&outcome.expect_err("it was aborted"));
         gate.batch_execute("SELECT pg_advisory_unlock(77)")

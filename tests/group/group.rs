@@ -2,7 +2,7 @@
 
 use local_group::server::wait_for;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{PATIENCE, Stop, group};
+use support::{Stop, TIMEOUT, group};
 
 #[test]
 fn members_join_under_load() {
@@ -64,7 +64,7 @@ fn a_member_without_majority_reads_but_refuses_writes_until_it_is_back() {
         "CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t VALUES (1, 0);",
     );
     group.execute(1, "UPDATE t SET v = 1 WHERE id = 1");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let mut client = group.client(1);
     client
         .batch_execute("SET replication_consistency = eventual")
@@ -77,7 +77,7 @@ fn a_member_without_majority_reads_but_refuses_writes_until_it_is_back() {
             .unwrap_or_else(|e| panic!("{e}"));
     }
     let start = std::time::Instant::now();
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (group.state(1).state == "no_quorum").then_some(())
     })
     .expect("it notices");
@@ -118,7 +118,7 @@ fn a_member_without_majority_reads_but_refuses_writes_until_it_is_back() {
         .expect("reset");
     group.start_quietly(2);
     let start = std::time::Instant::now();
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         client.batch_execute("UPDATE t SET v = 3 WHERE id = 1").ok()
     })
     .expect("it goes on by itself");
@@ -144,14 +144,14 @@ fn a_copy_is_closed_to_clients_until_it_has_joined() {
         .expect("member")
         .stop(local_group::server::StopMode::Fast)
         .unwrap_or_else(|e| panic!("{e}"));
-    copy.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    copy.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     let error = copy
         .connect(&group.database)
         .err()
         .expect("it has not joined");
     assert!(error.cause.contains("57P03"), "{error}");
     group.start(1);
-    local_group::status::wait_online(&copy, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    local_group::status::wait_online(&copy, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     group.execute(2, "INSERT INTO t VALUES (2)");
     group.assert_identical();
 }
@@ -163,7 +163,7 @@ fn a_member_that_stops_replication_leaves_the_others_at_work() {
     group.execute(3, "ALTER DATABASE app STOP REPLICATION");
     group.execute(1, "INSERT INTO t VALUES (1)");
     group.execute(2, "INSERT INTO t VALUES (2)");
-    wait_for(PATIENCE, || (group.state(1).members == 2).then_some(())).expect("two are left");
+    wait_for(TIMEOUT, || (group.state(1).members == 2).then_some(())).expect("two are left");
     group.execute(3, "ALTER DATABASE app ALLOW WRITES");
     group.execute(3, "CREATE TABLE own (a int4)");
     let count: i64 = group

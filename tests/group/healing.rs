@@ -5,7 +5,7 @@ use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
 use local_group::{Server, status};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use support::{PATIENCE, Stop, TestGroup, filled_first, group, group_with};
+use support::{Stop, TIMEOUT, TestGroup, filled_first, group, group_with};
 
 /// A helper that applies a row of `poison` meets an error at the injection point that the row
 /// names. So the fault outlives restarts, and spares the origin's session. An error at the commit
@@ -40,7 +40,7 @@ fn set(server: &Server, setting: &str) {
 }
 
 fn await_failure(server: &Server, words: &str) -> status::GroupState {
-    let found = wait_for(PATIENCE, || {
+    let found = wait_for(TIMEOUT, || {
         let state = status::group_state(server).ok()?;
         (state.state == "failed" && state.failure.as_ref()?.contains(words)).then_some(state)
     });
@@ -49,7 +49,7 @@ fn await_failure(server: &Server, words: &str) -> status::GroupState {
 
 fn await_copies(group: &TestGroup, server: &Server, copies: usize) {
     let has_them = || (log(server).matches(REPLACED).count() == copies).then_some(());
-    wait_for(PATIENCE, has_them).expect("a new copy");
+    wait_for(TIMEOUT, has_them).expect("a new copy");
     group.await_new_copy(server, server.number as i32);
 }
 
@@ -269,7 +269,7 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
             .contains("subscription \"s\" has started")
             .then_some(())
     };
-    wait_for(PATIENCE, runs).expect("member 2 runs the subscription");
+    wait_for(TIMEOUT, runs).expect("member 2 runs the subscription");
 
     admin(first, "SELECT injection_points_detach('replication-apply')");
     set(first, "RESET replication_rejoin_interval");

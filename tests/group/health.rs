@@ -6,7 +6,7 @@ use postgres::error::SqlState;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use support::{PATIENCE, TestGroup, bin_dir, group};
+use support::{TIMEOUT, TestGroup, bin_dir, group};
 
 /// `pgr health` for a member.
 pub struct Health {
@@ -121,7 +121,7 @@ fn clients_find_a_member_that_they_can_use() {
         group.member(number).expect("member").kill().expect("kill");
     }
     let is_alone = || (health.get("/writable") == (503, "no_quorum\n".into())).then_some(());
-    wait_for(PATIENCE, is_alone).expect("it notices");
+    wait_for(TIMEOUT, is_alone).expect("it notices");
     assert!(health.get("/metrics").1.contains("state=\"no_quorum\"} 1"));
     assert_eq!(health.get("/readable").0, 200);
     let mut client = group.client(1);
@@ -147,7 +147,7 @@ fn clients_find_a_member_that_they_can_use() {
     assert_eq!(health.get("/readable").0, 503);
     group.start_quietly(1);
     let is_closed = || (is_ready(&group, 1) == Some(1)).then_some(());
-    wait_for(PATIENCE, is_closed).expect("the database is closed");
+    wait_for(TIMEOUT, is_closed).expect("the database is closed");
     group.start_quietly(2);
     group.start(3);
     group.await_online(1);
@@ -178,10 +178,8 @@ fn no_client_and_no_server_holds_up_an_answer() {
     let answer = health.get("/writable");
     server.signal_all(Signal::SIGCONT).expect("resume");
     assert_eq!(answer, (503, "the server does not answer\n".into()));
-    wait_for(PATIENCE, || {
-        (health.get("/writable").0 == 200).then_some(())
-    })
-    .expect("it answers again");
+    wait_for(TIMEOUT, || (health.get("/writable").0 == 200).then_some(()))
+        .expect("it answers again");
 
     server.stop(StopMode::Fast).expect("stop");
     group.start(1);
@@ -208,7 +206,7 @@ fn a_member_that_is_read_only_by_default_is_not_writable() {
                 .batch_execute("SELECT pg_reload_conf()")
                 .expect("reload");
             let health = Health::of(&group, 1);
-            wait_for(PATIENCE, || {
+            wait_for(TIMEOUT, || {
                 (health.get("/writable").0 == status).then_some(())
             })
             .expect(&sql);
@@ -222,7 +220,7 @@ fn a_standby_is_readable() {
     let mut group = group("health-standby", 1, "");
     let standby = group.prepare_join(&mut |_| {}).expect("a copy");
     std::fs::write(standby.data.join("standby.signal"), "").expect("write");
-    standby.start(PATIENCE).expect("start");
+    standby.start(TIMEOUT).expect("start");
     let health = Health::of(&group, 2);
     assert_eq!(health.get("/readable"), (200, "standby\n".into()));
     assert_eq!(health.get("/writable").0, 503);

@@ -1,7 +1,7 @@
 //! Processes of a member that wait at an injection point. The database has that extension.
 
 use local_group::server::wait_for;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// Whoever comes to the point waits there, until this is dropped. Somebody must come.
 pub struct Held<'a> {
@@ -58,7 +58,7 @@ impl Drop for Held<'_> {
 pub fn await_waiting(group: &TestGroup, member: usize, event: &str) -> i32 {
     let sql = "SELECT min(pid) FROM pg_stat_activity WHERE wait_event = $1";
     let mut watcher = group.watcher(member);
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         watcher.query_one(sql, &[&event]).expect(sql).get(0)
     })
     .unwrap_or_else(|| panic!("nobody waits in {event} on member {member}"))

@@ -5,7 +5,7 @@ use postgres::Client;
 use postgres::error::SqlState;
 use std::sync::atomic::{AtomicBool, Ordering};
 use support::{
-    PATIENCE, Stop, TestGroup, check_trees, group, group_with, group_with_local_locks,
+    Stop, TIMEOUT, TestGroup, check_trees, group, group_with, group_with_local_locks,
     is_serialization_failure, local_locks, until_committed,
 };
 
@@ -284,7 +284,7 @@ fn a_large_index_does_not_hold_up_the_changes_of_others() {
     // Until it has a unique index, a member can't tell whether a row is a duplicate.
     let mut holder = hold(&group, 2);
     group.execute(1, "CREATE UNIQUE INDEX t_once ON t (held(id))");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let mut client = group.client(2);
     let twice = "INSERT INTO t VALUES (9001, 'again'), (-1, 'other')";
     let error = client

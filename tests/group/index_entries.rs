@@ -3,7 +3,7 @@
 
 use local_group::server::StopMode;
 use local_group::verify;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 /// Indexes whose functions need what only a session has: its `search_path`, a setting, a time zone,
 /// a privilege.
@@ -26,7 +26,7 @@ ALTER TABLE t OWNER TO own; ALTER TABLE keyless OWNER TO own; GRANT ALL ON ALL T
 
 /// What an index finds on each member: nothing of it is computed there.
 fn found(group: &TestGroup, condition: &str) -> Vec<Vec<i32>> {
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let sql = format!(
         "SET enable_seqscan = off; SET app.key = 'ours'; SELECT coalesce(array_agg(id ORDER BY id), '{{}}') FROM t WHERE {condition}"
     );
@@ -59,7 +59,7 @@ fn what_a_session_computes_is_what_all_members_store() {
     ];
     for (i, sql) in changes.into_iter().enumerate() {
         group.execute(i % 3 + 1, &format!("{session} {sql}"));
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     let same = |ids: &[i32]| vec![ids.to_vec(); 3];
     assert_eq!(found(&group, "by_path(v) = 'a b'"), same(&[1]));
@@ -87,7 +87,7 @@ fn what_a_session_computes_is_what_all_members_store() {
         2,
         "SET replication_maintenance = member; REINDEX INDEX t_day",
     );
-    let report = verify::verify(&group, PATIENCE).expect("verify");
+    let report = verify::verify(&group, TIMEOUT).expect("verify");
     assert!(report.indexes > 0);
     let day = report.differences.iter().filter(|d| d.contains("t_day"));
     assert_eq!(
@@ -131,7 +131,7 @@ fn what_a_member_computes_of_a_table_it_computes_as_its_owner() {
         1,
         "INSERT INTO bob.g SELECT i, bob.r(i % 300 + 0.5, i % 300 + 1.5) FROM generate_series(1000, 1400) i; UPDATE bob.g SET r = bob.r(id, id + 2) WHERE id < 100",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let log = std::fs::read_to_string(&member.log).expect("a log");
     let said: Vec<&str> = (log[old..].lines())
         .filter_map(|line| line.split_once("bob: ").map(|l| l.1))

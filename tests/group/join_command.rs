@@ -4,7 +4,7 @@ use crate::pgr_command::{contains, pgr};
 use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 /// Runs a command that makes the group's next server from member 1. The group stops that server at
 /// its end.
@@ -137,7 +137,7 @@ fn a_witness_votes_and_a_far_member_does_not() {
     let status = || pgr(&group, &["status", "--json", &url], &[]);
     let is_shown =
         |(succeeded, json): (bool, String)| succeeded && contains(&group, &json, &wanted);
-    wait_for(PATIENCE, || is_shown(status()).then_some(()))
+    wait_for(TIMEOUT, || is_shown(status()).then_some(()))
         .unwrap_or_else(|| panic!("{}", status().1));
     let all = format!(
         "host=127.0.0.1,127.0.0.1,127.0.0.1 port={},{},{} user=postgres",
@@ -158,5 +158,5 @@ fn a_witness_votes_and_a_far_member_does_not() {
             )
             .ok()
     };
-    wait_for(PATIENCE, write).expect("the witness makes a majority");
+    wait_for(TIMEOUT, write).expect("the witness makes a majority");
 }

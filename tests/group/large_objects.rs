@@ -4,7 +4,7 @@ use local_group::verify;
 use postgres::Client;
 use std::collections::BTreeSet;
 use std::thread;
-use support::{PATIENCE, TestGroup, group, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group, is_serialization_failure};
 
 /// What belongs to a large object in other catalogs.
 const BESIDE: &str = "SELECT (SELECT count(*) FROM pg_description WHERE classoid = 'pg_largeobject'::regclass AND objoid = $1)
@@ -76,7 +76,7 @@ fn chosen_by_all_at_once(group: &TestGroup) {
 fn written(group: &TestGroup) {
     // Each works on what another member did before.
     let then = |number, sql| {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.execute(number, sql);
     };
     // 131072 is INV_WRITE, 262144 INV_READ.
@@ -132,13 +132,13 @@ fn owned(group: &TestGroup, clients: &mut [Client]) {
         1,
         "SET ROLE late; SELECT lo_create(6002); GRANT ALL ON LARGE OBJECT 6002 TO bob",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     for (client, late) in clients.iter_mut().zip(["late", "late", "postgres"]) {
         assert_eq!(owner(client, 6001), "bob");
         assert_eq!(beside(client, 6001), 2);
         assert_eq!(owner(client, 6002), late, "no role of that name");
     }
-    let report = verify::verify(group, PATIENCE).expect("verify");
+    let report = verify::verify(group, TIMEOUT).expect("verify");
     assert!(!report.differences.is_empty(), "member 3 has another owner");
 
     group.execute(
@@ -161,7 +161,7 @@ fn owned(group: &TestGroup, clients: &mut [Client]) {
 fn of_two_writers_one_fails(group: &TestGroup, clients: &mut [Client]) {
     group.allow_blockers();
     group.execute(1, "SELECT lo_from_bytea(7001, 'one page')");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     clients[1]
         .batch_execute(
             "BEGIN; SET LOCAL replication_row_locks = commit; SELECT lo_put(7001, 0, 'two')",

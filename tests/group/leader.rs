@@ -3,7 +3,7 @@
 use local_group::server::{StopMode, wait_for};
 use postgres::error::SqlState;
 use std::time::Duration;
-use support::{PATIENCE, TestGroup, group, group_with, options};
+use support::{TIMEOUT, TestGroup, group, group_with, options};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 
@@ -105,7 +105,7 @@ fn draws_the_lead(group: &TestGroup, writer: usize, time: Duration) -> bool {
 #[test]
 fn the_leader_moves_to_a_lone_writer_and_then_rests() {
     let group = group_with("leader-writer", options(3), TABLE);
-    assert!(draws_the_lead(&group, 2, PATIENCE));
+    assert!(draws_the_lead(&group, 2, TIMEOUT));
     assert!(!draws_the_lead(&group, 3, Duration::from_secs(4)));
     group.assert_identical();
 }

@@ -7,7 +7,7 @@ use local_group::server::StopMode;
 use nix::sys::signal::Signal;
 use postgres::Client;
 use postgres::error::DbError;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 pub const TABLES: &str =
     "CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'x');
@@ -80,7 +80,7 @@ fn a_former_member_takes_no_writes_until_it_is_told_to() {
     );
     let third = group.member(3).expect("member").clone();
     third.stop(StopMode::Immediate).expect("stop");
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
     takes_no_writes(&group, 3);
     refused(&mut group.client(3), "SELECT * FROM t FOR UPDATE");
 
@@ -169,7 +169,7 @@ fn a_dead_member_can_be_removed_and_its_vote_no_longer_counts() {
     }
     group.execute(1, "INSERT INTO t VALUES (2, 'y')");
     // It learns of it when it comes back.
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
     let member = "SELECT count(*) FROM pg_stat_replication_group";
     group.await_value(third, member, 0);
     takes_no_writes(&group, 3);
@@ -194,7 +194,7 @@ fn a_member_goes_on_alone_when_the_majority_is_lost() {
     assert!(hint(&mut client, stop).contains("ABANDON REPLICATION"));
     // After a restart it can't even open the database.
     first.stop(StopMode::Immediate).expect("stop");
-    first.start(PATIENCE).expect("start");
+    first.start(TIMEOUT).expect("start");
     let mut beside = first.connect("postgres").expect("connect");
     assert!(hint(&mut beside, stop).contains("ABANDON REPLICATION"));
     beside.batch_execute(abandon).expect(abandon);

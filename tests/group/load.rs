@@ -3,7 +3,7 @@
 use local_group::server::wait_for;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use support::{PATIENCE, Stop, TestGroup, group, group_with, options, scale, until_committed};
+use support::{Stop, TIMEOUT, TestGroup, group, group_with, options, scale, until_committed};
 
 /// pgbench on each of the given members at once; every client must end well.
 pub fn pgbench(group: &TestGroup, members: &[usize], seconds: u32, arguments: &[&str]) {
@@ -161,7 +161,7 @@ fn sessions_pause_while_a_member_falls_behind() {
                 .get::<_, i64>(0)
         };
         let (mut third, mut last) = (group.client(3), (total(), 0));
-        let keeps_up = wait_for(PATIENCE, || {
+        let keeps_up = wait_for(TIMEOUT, || {
             let shown: i64 = third
                 .query_one("SELECT sum(v) FROM t", &[])
                 .expect("a sum")

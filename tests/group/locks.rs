@@ -2,7 +2,7 @@
 
 use postgres::{Error, Transaction};
 use support::{
-    PATIENCE, TestGroup, group_with, group_with_local_locks, local_locks, options, scale,
+    TIMEOUT, TestGroup, group_with, group_with_local_locks, local_locks, options, scale,
     until_committed,
 };
 
@@ -73,7 +73,7 @@ fn give_numbers(has_local_locks: bool) {
     take("LOCK TABLE ticket IN EXCLUSIVE MODE", "ticket");
     // Another table is the mutex, so that nothing of the lock is met when changes are applied.
     take("LOCK TABLE mutex IN SHARE UPDATE EXCLUSIVE MODE", "guarded");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.assert_identical();
 }
 

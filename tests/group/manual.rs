@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use support::stock::stock;
-use support::{PATIENCE, TestGroup, await_state, filled_first, group, group_with, options};
+use support::{TIMEOUT, TestGroup, await_state, filled_first, group, group_with, options};
 
 /// Ends an init file that has created table `t`.
 pub const MORE_DATABASES: &str = "\n\\c postgres
@@ -376,7 +376,7 @@ fn a_subscriber_gets_a_failover_slot() {
                 .ok()
                 .filter(|is| *is)
         };
-        wait_for(PATIENCE, is_true).expect(sql);
+        wait_for(TIMEOUT, is_true).expect(sql);
     };
     psql(
         &subscriber.0,

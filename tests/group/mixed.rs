@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use support::rng::Rng;
-use support::{PATIENCE, Stop, TestGroup, await_state, group_with, options};
+use support::{Stop, TIMEOUT, TestGroup, await_state, group_with, options};
 
 const DATABASES: [&str; 2] = ["app", "second"];
 
@@ -134,7 +134,7 @@ fn all_features_keep_their_promises_under_all_faults() {
         client::consume(group, 1, &mut streamed);
         streamed.is_superset(&deeds[0]).then_some(())
     };
-    wait_for(PATIENCE, has_all).expect("the consumer gets every row");
+    wait_for(TIMEOUT, has_all).expect("the consumer gets every row");
     assert_eq!(streamed, deeds[0], "and no other one");
     group.assert_identical();
 }

@@ -2,7 +2,7 @@
 
 use crate::engines::{TABLE, while_writing};
 use local_group::server::wait_for;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 /// Has a running member listen on another address of this machine.
 fn relocate(group: &TestGroup, member: usize, host: &str) {
@@ -43,7 +43,7 @@ fn members_move_to_other_addresses_while_clients_write() {
         group.member(member).expect("member").kill().expect("kill");
     }
     for server in &group.servers {
-        server.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        server.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     }
     (1..=3).for_each(|member| group.await_online(member));
     group.execute(3, "INSERT INTO t VALUES (3, 0)");
@@ -56,7 +56,7 @@ fn a_member_stays_if_it_can_not_listen_elsewhere() {
     // An address for documentation, which this machine does not have.
     relocate(&group, 2, "192.0.2.1");
     let server = group.member(2).expect("member");
-    let said = wait_for(PATIENCE, || {
+    let said = wait_for(TIMEOUT, || {
         let log = std::fs::read_to_string(&server.log).ok()?;
         log.contains("this member stays at its address")
             .then_some(())

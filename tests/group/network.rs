@@ -3,7 +3,7 @@
 use local_group::network;
 use local_group::server::wait_for;
 use postgres::error::SqlState;
-use support::{PATIENCE, group_with, options};
+use support::{TIMEOUT, group_with, options};
 
 #[test]
 fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {
@@ -18,11 +18,11 @@ fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {
     );
     for victim in [3, 1] {
         group.execute(victim, "UPDATE t SET v = v + 1");
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let server = group.member(victim).expect("member");
         let mut before = group.client(victim);
         network::cut(&group, server).unwrap_or_else(|e| panic!("{e}"));
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             (group.state(victim).state == "no_quorum").then_some(())
         })
         .expect("the lone part notices");
@@ -36,7 +36,7 @@ fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {
             assert!(detail.is_some_and(|d| d.contains("majority")), "{error:?}");
         }
         for number in (1..=3).filter(|n| *n != victim) {
-            wait_for(PATIENCE, || {
+            wait_for(TIMEOUT, || {
                 group
                     .client(number)
                     .batch_execute("UPDATE t SET v = v + 10 WHERE id <= 25")
@@ -45,7 +45,7 @@ fn a_member_cut_off_refuses_writes_and_catches_up_when_the_cut_heals() {
             .expect("the majority goes on");
         }
         network::heal(server).unwrap_or_else(|e| panic!("{e}"));
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             group
                 .client(victim)
                 .batch_execute("UPDATE t SET v = v + 100 WHERE id > 25")

@@ -7,7 +7,7 @@ use postgres::fallible_iterator::FallibleIterator;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use support::{PATIENCE, TestGroup, group_with, options, until_committed};
+use support::{TIMEOUT, TestGroup, group_with, options, until_committed};
 
 /// Each fills a page of the queue.
 const PAGE: &str = "repeat('x', 7900)";
@@ -35,7 +35,7 @@ fn listener(group: &TestGroup, number: usize) -> Client {
 /// The next `n` notifications: payloads and sending processes.
 fn heard(client: &mut Client, n: usize) -> Vec<(String, i32)> {
     let mut notifications = client.notifications();
-    let next = notifications.timeout_iter(PATIENCE).take(n);
+    let next = notifications.timeout_iter(TIMEOUT).take(n);
     let heard = next
         .map(|n| Ok((n.payload().to_owned(), n.process_id())))
         .collect::<Vec<_>>();
@@ -187,7 +187,7 @@ fn a_full_queue_is_an_error_where_it_is_sent_and_ends_who_does_not_read_elsewher
             .expect("NOTIFY");
     }
     assert_eq!(reads.join().expect("no panic"), 100);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let error = lazy.batch_execute("SELECT 1").expect_err("its session");
     assert!(
         error.code() == Some(&SqlState::ADMIN_SHUTDOWN) || error.is_closed(),
@@ -221,7 +221,7 @@ fn a_full_queue_is_an_error_where_it_is_sent_and_ends_who_does_not_read_elsewher
     );
     lazy.batch_execute("COMMIT").expect("it was not ended");
     let works = || client.batch_execute("NOTIFY news").ok();
-    wait_for(PATIENCE, works).expect("the queue was read");
+    wait_for(TIMEOUT, works).expect("the queue was read");
     drop(lazy);
     group.assert_identical();
 }
@@ -251,7 +251,7 @@ fn a_commit_waits_until_its_notifications_can_be_queued() {
         log.contains("could not queue notifications, retrying")
             .then_some(())
     };
-    wait_for(PATIENCE, is_retried).expect("it was tried");
+    wait_for(TIMEOUT, is_retried).expect("it was tried");
     assert!(!commit.is_finished());
     control
         .batch_execute(&format!("SELECT injection_points_detach('{point}')"))

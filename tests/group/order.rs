@@ -5,7 +5,7 @@ use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{PATIENCE, group};
+use support::{TIMEOUT, group};
 
 #[test]
 fn readers_on_all_members_see_commits_in_one_order() {
@@ -41,7 +41,7 @@ fn readers_on_all_members_see_commits_in_one_order() {
     await_waiting(&group, 1, "ReplicationCommitTurn");
     for number in [2, 3] {
         let mut states = Vec::new();
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             states.push(seen(number));
             (states.last().map(Vec::len) == Some(2)).then_some(())
         })
@@ -63,7 +63,7 @@ fn readers_on_all_members_see_commits_in_one_order() {
     let wake = "SELECT injection_points_wakeup('replication-commit-visible')";
     group.watcher(1).batch_execute(wake).expect(wake);
     drop(held.join().expect("the first session"));
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let now = seen(1);
         assert!([&[][..], &[1], &[1, 2]].contains(&&now[..]), "{now:?}");
         (now.len() == 2).then_some(())
@@ -94,7 +94,7 @@ fn a_missing_synchronous_standby_does_not_stop_the_group() {
             .expect("insert");
         answer.store(true, Ordering::Relaxed);
     });
-    let waited = wait_for(PATIENCE, || answered.load(Ordering::Relaxed).then_some(()));
+    let waited = wait_for(TIMEOUT, || answered.load(Ordering::Relaxed).then_some(()));
     assert!(waited.is_some(), "a commit waits for a standby");
     commit.join().expect("commit");
     group.execute(1, "INSERT INTO t VALUES (2)");

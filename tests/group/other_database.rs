@@ -1,7 +1,7 @@
 //! A replicated database is changed by sessions of a local one.
 
 use local_group::group::query_one;
-use support::{PATIENCE, assert_refused, group};
+use support::{TIMEOUT, assert_refused, group};
 
 const FACTS: &str =
     "SELECT concat_ws(' ', datdba::regrole, datacl, datconnlimit, datallowconn, datistemplate,
@@ -16,7 +16,7 @@ fn changes_of_the_database_hold_on_all_members_or_are_refused() {
     );
     let connect = |number| group.local_database(number);
     let facts = || {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let all: Vec<String> = group
             .running()
             .map(|s| query_one(s, "postgres", FACTS).expect(FACTS))

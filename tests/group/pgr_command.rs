@@ -3,7 +3,7 @@
 use local_group::server::{StopMode, wait_for};
 use std::fs;
 use std::process::Command;
-use support::{PATIENCE, TestGroup, bin_dir, group};
+use support::{TIMEOUT, TestGroup, bin_dir, group};
 
 /// Runs `pgr` in the group's folder. Returns whether it succeeded, and all output.
 pub fn pgr(group: &TestGroup, arguments: &[&str], environment: &[(&str, &str)]) -> (bool, String) {
@@ -101,7 +101,7 @@ fn status_fails_while_a_member_is_away() {
     let group = group("pgr-status", 2, "");
     let url = group.servers[0].url("postgres");
     let status = |arguments: &[&str]| pgr(&group, &[&["status"], arguments].concat(), &[]);
-    wait_for(PATIENCE, || status(&[&url]).0.then_some(())).expect("all are sound");
+    wait_for(TIMEOUT, || status(&[&url]).0.then_some(())).expect("all are sound");
     let json = status(&["--json", &url]).1;
     let part = r#"{"group": "app", "state": "online", "members": [{"member_id": 2, "connected": true, "role": "voter"}]}"#;
     assert!(contains(&group, &json, part), "{json}");
@@ -121,7 +121,7 @@ fn status_fails_while_a_member_is_away() {
             && text.contains("member 2 is not connected")
             && text.contains("member 1 is no_quorum")
     };
-    wait_for(PATIENCE, || is_told(status(&[&url])).then_some(())).expect("it notices");
+    wait_for(TIMEOUT, || is_told(status(&[&url])).then_some(())).expect("it notices");
     assert!(is_told(status(&["--json", &url])) && is_told(status(&["-D", "."])));
 }
 

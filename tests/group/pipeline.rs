@@ -4,7 +4,7 @@
 use crate::wire::Answer::{Bound, Closed, Parsed, Ready};
 use crate::wire::{Answer, Session, complete, lost};
 use std::time::Duration;
-use support::{PATIENCE, TestGroup, group_with_local_locks};
+use support::{TIMEOUT, TestGroup, group_with_local_locks};
 
 /// Three members with a table of ten rows.
 pub fn ten_rows(name: &str) -> TestGroup {
@@ -20,11 +20,11 @@ pub fn ten_rows(name: &str) -> TestGroup {
 pub fn change_elsewhere(group: &TestGroup, id: i32) {
     // What member 1 committed before must not be newer than this change's snapshot.
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .expect("member 2 has applied what member 1 committed");
     group.execute(2, &format!("UPDATE t SET v = 100 WHERE id = {id}"));
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .expect("the holder of the row gives way");
 }
 

@@ -6,7 +6,7 @@ use disk::Disk;
 use local_group::server::{StopMode, wait_for};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use support::{PATIENCE, Stop, TestGroup, check_trees, group, scale};
+use support::{Stop, TIMEOUT, TestGroup, check_trees, group, scale};
 
 const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE t (id int8 PRIMARY KEY, v text);
     ALTER TABLE t ALTER v SET STORAGE EXTERNAL";
@@ -68,7 +68,7 @@ fn no_acknowledged_row_is_lost_when_all_members_lose_power() {
             for member in [1, 1, 2, 2, 3, 3] {
                 scope.spawn(move || write(group, member, stop, acknowledged));
             }
-            let written = wait_for(PATIENCE, || (count() >= wanted).then_some(()));
+            let written = wait_for(TIMEOUT, || (count() >= wanted).then_some(()));
             machines.1.iter().for_each(Disk::cut_power);
             for server in &group.servers {
                 // It may have ended at an error of its disk.

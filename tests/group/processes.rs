@@ -2,7 +2,7 @@
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::{PATIENCE, watch};
+use support::{TIMEOUT, watch};
 
 use local_group::server::{Server, wait_for};
 
@@ -16,7 +16,7 @@ pub fn processes(server: &Server, kind: &str) -> Vec<Pid> {
     let sql = format!(
         "SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = '{kind}'"
     );
-    let pids = wait_for(PATIENCE, || {
+    let pids = wait_for(TIMEOUT, || {
         let row = watch(server, "postgres").ok()?.query_one(&sql, &[]);
         row.ok()?.get::<_, Option<String>>(0)
     })

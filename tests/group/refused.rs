@@ -3,7 +3,7 @@
 use local_group::server::wait_for;
 use postgres::error::SqlState;
 use std::io::Write;
-use support::{PATIENCE, group, group_with, one_database};
+use support::{TIMEOUT, group, group_with, one_database};
 
 const REFUSED: &[&str] = &[
     "UPDATE pg_largeobject SET pageno = 1",
@@ -378,7 +378,7 @@ fn nothing_slips_past_by_another_way_than_statements() {
     elsewhere("BEGIN; INSERT INTO prepared VALUES (2); PREPARE TRANSACTION 'x'");
     let refusal = "cannot PREPARE a transaction that has changed data that is replicated";
     let logged = || member.log_tail(400).contains(refusal).then_some(());
-    wait_for(PATIENCE, logged).unwrap_or_else(|| panic!("nobody was told: {refusal}"));
+    wait_for(TIMEOUT, logged).unwrap_or_else(|| panic!("nobody was told: {refusal}"));
     group.await_value(&member, "SELECT count(*) FROM truncated", 0);
     group.join(&mut |_| {}).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(group.assert_identical(), 1);

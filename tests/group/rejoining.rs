@@ -2,7 +2,7 @@
 
 use local_group::server::StopMode;
 use std::net::TcpListener;
-use support::{PATIENCE, await_state, group};
+use support::{TIMEOUT, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY)";
 
@@ -13,7 +13,7 @@ fn a_member_that_has_failed_tries_again() {
     third.stop(StopMode::Fast).expect("stop");
     group.execute(1, "INSERT INTO t VALUES (1)");
     let taken = TcpListener::bind(group.group_address(third)).expect("its address is free");
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
     let failure = await_state(third, "failed").failure.expect("a reason");
     assert!(failure.contains("in use"), "{failure}");
     drop(taken);
@@ -29,13 +29,13 @@ fn a_copy_says_that_nobody_takes_it_in_and_goes_on_asking() {
         .expect("configure");
     let first = group.member(1).expect("member");
     first.stop(StopMode::Fast).expect("stop");
-    copy.start(PATIENCE).expect("start");
+    copy.start(TIMEOUT).expect("start");
     let failure = await_state(&copy, "failed").failure.expect("a reason");
     assert!(
         failure.starts_with("no member has taken this server in: "),
         "{failure}"
     );
-    first.start(PATIENCE).expect("start");
+    first.start(TIMEOUT).expect("start");
     await_state(&copy, "online");
     group.assert_identical();
 }
@@ -49,7 +49,7 @@ fn a_copy_that_nobody_reaches_says_so_and_joins_with_another_address() {
     group.edit_gcs(&copy, "listen=", &format!("{advertise}listen="));
     copy.configure("replication_join_timeout = 1s\n")
         .expect("configure");
-    copy.start(PATIENCE).expect("start");
+    copy.start(TIMEOUT).expect("start");
     let failure = await_state(&copy, "failed").failure.expect("a reason");
     assert!(
         failure.starts_with(&format!(
@@ -59,7 +59,7 @@ fn a_copy_that_nobody_reaches_says_so_and_joins_with_another_address() {
     );
     copy.stop(StopMode::Fast).expect("stop");
     group.edit_gcs(&copy, &advertise, "");
-    copy.start(PATIENCE).expect("start");
+    copy.start(TIMEOUT).expect("start");
     assert_eq!(await_state(&copy, "online").members, 2);
     group.assert_identical();
 }

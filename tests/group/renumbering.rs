@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use support::{PATIENCE, TestGroup, await_state, group};
+use support::{TIMEOUT, TestGroup, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY)";
 
@@ -131,7 +131,7 @@ fn a_member_that_nobody_takes_in_names_the_cure_and_keeps_its_vote() {
         .configure("replication_join_timeout = 1s\n")
         .expect("configure");
     group.edit_gcs(third, "127.0.0.3:", "127.0.0.13:");
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
     let failure = await_state(third, "failed").failure.expect("a reason");
     assert!(
         failure.contains("another address") && failure.contains("STOP REPLICATION"),

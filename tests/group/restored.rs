@@ -5,7 +5,7 @@ use crate::leaving::takes_no_writes;
 use local_group::Server;
 use local_group::group::query_one;
 use local_group::server::StopMode;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 const ROWS: &str = "SELECT count(*) FROM t";
 
@@ -32,7 +32,7 @@ fn is_apart(group: &TestGroup, server: &Server) {
         takes_no_writes(group, server.number);
         group.execute(server.number, "SELECT * FROM t FOR UPDATE");
         server.stop(StopMode::Immediate).expect("stop");
-        server.start(PATIENCE).expect("start");
+        server.start(TIMEOUT).expect("start");
     }
     let member = "SELECT count(*) FROM pg_stat_replication_group";
     group.await_value(server, member, 0);
@@ -54,7 +54,7 @@ fn what_was_restored_or_a_standby_does_not_join() {
         .configure("recovery_target = immediate\nrecovery_target_action = promote\nrestore_command = 'false'\n")
         .expect("configure");
     signal(&restored, "recovery.signal");
-    restored.start(PATIENCE).expect("start");
+    restored.start(TIMEOUT).expect("start");
     is_apart(&group, &restored);
 
     let standby = copy(&mut group);
@@ -62,7 +62,7 @@ fn what_was_restored_or_a_standby_does_not_join() {
         .configure("restore_command = 'false'\n")
         .expect("configure");
     signal(&standby, "standby.signal");
-    standby.start(PATIENCE).expect("start");
+    standby.start(TIMEOUT).expect("start");
     group.await_value(&standby, ROWS, 1);
     let promoted: bool =
         query_one(&standby, "postgres", "SELECT pg_promote()").expect("it is a standby");
@@ -75,7 +75,7 @@ fn a_copy_without_a_group_is_given_back_by_one_statement() {
     let mut group = group("given-back", 2, crate::leaving::TABLES);
     let copy = copy(&mut group);
     copy.configure("replication_gcs = ''\n").expect("configure");
-    copy.start(PATIENCE).expect("start");
+    copy.start(TIMEOUT).expect("start");
     let closed = copy.connect("app").err().expect("it is a member's");
     assert!(closed.to_string().contains("not open"), "{closed}");
     let stop = "ALTER DATABASE app STOP REPLICATION";

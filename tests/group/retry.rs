@@ -5,7 +5,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Error, SimpleQueryMessage};
 use std::process::Stdio;
 use std::thread::JoinHandle;
-use support::{PATIENCE, TestGroup, group_with_local_locks, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group_with_local_locks, is_serialization_failure};
 
 /// A counter, rows, and a function that waits until nobody has the advisory lock 77.
 pub const TABLES: &str = "
@@ -26,7 +26,7 @@ pub fn retries(group: &TestGroup, number: usize) -> i64 {
 pub fn change_elsewhere(group: &TestGroup, id: i32) {
     group.execute(2, &format!("UPDATE t SET v = 100 WHERE id = {id}"));
     group
-        .wait_in_step(PATIENCE)
+        .wait_in_step(TIMEOUT)
         .expect("the holder of the row gives way");
 }
 
@@ -257,7 +257,7 @@ fn what_a_client_may_have_seen_is_not_retried() {
     for (settings, sql) in cases {
         let running = gate.start(settings, &sql);
         change_elsewhere(&group, if sql == rows { 7 } else { 5 });
-        let ended = wait_for(PATIENCE, || running.is_finished().then_some(()));
+        let ended = wait_for(TIMEOUT, || running.is_finished().then_some(()));
         gate.open();
         assert!(ended.is_some(), "{settings}: {sql} goes on");
         let (_, outcome) = running.join().expect("session");

@@ -62,7 +62,7 @@ fn every_covered_statement_ends_the_same_on_all_members() {
                  INSERT INTO indexed VALUES ({k} + 2, 'x', 0) ON CONFLICT DO NOTHING;"
             ),
         );
-        let target = group.wait_in_step(support::PATIENCE).expect("in step");
+        let target = group.wait_in_step(support::TIMEOUT).expect("in step");
         assert!(target > 0);
     }
     assert_eq!(group.assert_identical(), 474);
@@ -230,7 +230,7 @@ fn a_rollback_to_a_savepoint_removes_exactly_its_rows(group: &TestGroup) {
         1,
         "INSERT INTO kept SELECT i, 0 FROM generate_series(1, 10) i",
     );
-    group.wait_in_step(support::PATIENCE).expect("in step");
+    group.wait_in_step(support::TIMEOUT).expect("in step");
     group.execute(
         2,
         "BEGIN; INSERT INTO kept VALUES (100, 1);

@@ -4,7 +4,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Error};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use support::{
-    PATIENCE, Stop, TestGroup, group, group_with_local_locks, is_serialization_failure,
+    Stop, TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure,
     until_committed,
 };
 
@@ -50,7 +50,7 @@ const CHANGES: &[&str] = &[
 fn all_members_have_the_same_catalogs() {
     let group = group("schema", 3, "");
     for (n, sql) in CHANGES.iter().enumerate() {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.execute(n % 3 + 1, sql);
         group.assert_identical();
     }
@@ -78,12 +78,12 @@ fn a_schema_change_is_part_of_its_transaction() {
          SAVEPOINT s3; DROP TABLE kept; ROLLBACK TO s3; ALTER TABLE kept ALTER v TYPE varchar(5); INSERT INTO kept (v) VALUES ('c'); COMMIT",
     );
     assert_eq!(group.state(1).last_committed_gid, gid + 1);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.execute(
         1,
         "BEGIN; CREATE TABLE short (v text); TRUNCATE short; INSERT INTO short VALUES ('x'); DROP TABLE short; CREATE SEQUENCE odd; SELECT nextval('odd'); ALTER SEQUENCE odd SET UNLOGGED; COMMIT",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     // The values that the transaction has taken are used.
     group.execute(2, "INSERT INTO kept (v) VALUES ('d')");
     assert_eq!(group.assert_identical(), 5);
@@ -193,7 +193,7 @@ fn of_two_changes_that_conflict_one_wins() {
          CREATE SCHEMA s; CREATE SCHEMA s2; CREATE TYPE mood AS ENUM ('fine');",
     );
     for (first, second, again) in RACES {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let (mut one, mut two) = (group.client(1), group.client(2));
         one.batch_execute(&format!("BEGIN; {first}")).expect(first);
         let ends = [two.batch_execute(second), one.batch_execute("COMMIT")];
@@ -213,7 +213,7 @@ fn of_two_changes_that_conflict_one_wins() {
             is_serialization_failure(&error),
             "{first} beside {second}: {error:?}"
         );
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let told = loser.batch_execute(sql).err();
         let code = told
             .as_ref()
@@ -275,7 +275,7 @@ fn a_migration_gets_through_under_load() {
             let retries = tried.unwrap_or_else(|e| panic!("{step}: {e:?}"));
             println!("{step}: {retries} retries");
             let goes_on = || (commits.load(Ordering::Relaxed) > before + 20).then_some(());
-            local_group::server::wait_for(PATIENCE, goes_on).expect("the load goes on");
+            local_group::server::wait_for(TIMEOUT, goes_on).expect("the load goes on");
         }
     });
     group.assert_identical();
@@ -336,7 +336,7 @@ fn maintenance_on_one_member_leaves_the_schema_equal() {
         "REINDEX TABLE t",
         "CLUSTER t",
     ] {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.execute(1, sql);
         group.assert_identical();
     }
@@ -384,7 +384,7 @@ fn roles_and_tablespaces_are_known_by_name() {
     ] {
         group.execute(2, sql);
         group.assert_identical();
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     // What a member has elsewhere, because it lacked the tablespace, stays where it is or moves as
     // a whole.
@@ -412,7 +412,7 @@ fn roles_and_tablespaces_are_known_by_name() {
         1,
         "CREATE FUNCTION own() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT current_user'; ALTER FUNCTION own() OWNER TO one",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let runs_as = |member: usize| -> String {
         let sql = "SELECT own()::text";
         group.client(member).query_one(sql, &[]).expect(sql).get(0)
@@ -488,7 +488,7 @@ fn roles_made_in_another_database_reach_all_members() {
     {
         // Each is a transaction of its own, also without waiting for the end of the message.
         connect(n % 3 + 1).execute(sql, &[]).expect(sql);
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         assert_equal_roles(&group, sql);
     }
     // These belong to one server.
@@ -519,7 +519,7 @@ fn an_index_is_built_with_the_settings_of_the_session() {
             "SET TimeZone = 'Asia/Tokyo'; SET app.tenant = 'x'; CREATE INDEX t_day ON t (day(at))",
         )
         .expect("create");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let sql = "SELECT count(*) FROM t WHERE day(at) = '2026-01-02x'";
     for member in 1..=2 {
         let mut client = group.client(member);

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use support::{
-    PATIENCE, Stop, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
+    Stop, TIMEOUT, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
     options,
 };
 
@@ -40,7 +40,7 @@ fn code(result: Result<i64, postgres::Error>) -> Option<SqlState> {
 
 /// What all members store of a sequence, which is the same.
 fn state(group: &TestGroup, sequence: &str) -> (i64, bool) {
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let sql = format!("SELECT last_value, is_called FROM {sequence}");
     let mut states = group.running().map(|server| {
         let row = group
@@ -142,7 +142,7 @@ fn ranges_of_one_are_one_order_without_gaps() {
                 == "10")
                 .then_some(())
         };
-        wait_for(PATIENCE, shows).expect("the setting");
+        wait_for(TIMEOUT, shows).expect("the setting");
     }
     let firsts: Vec<i64> = clients.iter_mut().map(|c| nextval(c, "s")).collect();
     assert_eq!(firsts, [130, 140, 150]);
@@ -320,7 +320,7 @@ fn a_restart_is_part_of_its_transaction() {
     let (mut one, mut two) = (group.client(1), group.client(2));
     assert_eq!([nextval(&mut one, "s"), nextval(&mut two, "s")], [100, 132]);
     // Until member 1 has counted the values of member 2, a restart there gives way.
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     one.batch_execute("BEGIN; ALTER SEQUENCE s RESTART WITH 7")
         .expect("restart");
     assert_eq!(some(&mut one, "s", 2), [7, 8]);
@@ -371,10 +371,10 @@ fn a_restart_is_part_of_its_transaction() {
     one.batch_execute("ALTER SEQUENCE s RESTART WITH 40 INCREMENT 10 CACHE 5")
         .expect("alter");
     assert_eq!(nextval(&mut one, "s"), 40);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     assert!(nextval(&mut two, "s") > 40);
     for sql in ["ALTER SEQUENCE s OWNED BY t.v", "DROP SEQUENCE s"] {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         one.batch_execute(sql).expect(sql);
     }
     assert_eq!(group.assert_identical(), 3);
@@ -409,7 +409,7 @@ fn after_a_crash_nothing_is_handed_out_again() {
     let await_more = || {
         let wanted = seen.lock().expect("lock").len() + 150;
         let more = || (seen.lock().expect("lock").len() >= wanted).then_some(());
-        wait_for(PATIENCE, more).expect("values");
+        wait_for(TIMEOUT, more).expect("values");
     };
     std::thread::scope(|scope| {
         let ends = Stop(&stop);
@@ -460,7 +460,7 @@ fn without_a_majority_there_are_the_values_that_are_here() {
     for number in [2, 3] {
         group.member(number).expect("member").kill().expect("kill");
     }
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (group.state(1).state == "no_quorum").then_some(())
     })
     .expect("no majority");
@@ -492,7 +492,7 @@ fn who_waits_for_values_gives_way_and_can_be_cancelled() {
     let waiting = |event: &str| {
         let sql = format!("SELECT pid FROM pg_stat_activity WHERE wait_event = '{event}'");
         let server = group.member(1).expect("member");
-        wait_for(PATIENCE, || query_one::<i32>(server, "postgres", &sql).ok())
+        wait_for(TIMEOUT, || query_one::<i32>(server, "postgres", &sql).ok())
             .unwrap_or_else(|| panic!("nobody waits in {event}"))
     };
     let asks = |begin: &'static str| {
@@ -529,7 +529,7 @@ fn who_waits_for_values_gives_way_and_can_be_cancelled() {
          SELECT injection_points_wakeup('replication-commit-visible')",
     );
     // What those two asked for is this member's.
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     assert_eq!(state(&group, "s"), (74, true));
     assert_eq!(some(&mut group.client(1), "s", 2), [11, 12]);
     group.assert_identical();

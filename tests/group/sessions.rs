@@ -6,7 +6,7 @@ use local_group::group::query_one;
 use postgres::Client;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use support::{
-    PATIENCE, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
+    TIMEOUT, TestGroup, group, group_with, group_with_local_locks, is_serialization_failure,
     local_locks, options,
 };
 
@@ -89,7 +89,7 @@ fn a_cursor_that_a_failed_commit_has_held_is_gone() {
     let (mut client, done) = commit.join().expect("it ends");
     let error = done.expect_err("the other was first");
     assert!(is_serialization_failure(&error), "{error:?}");
-    group.wait_in_step(PATIENCE).expect("the other is here");
+    group.wait_in_step(TIMEOUT).expect("the other is here");
     client.batch_execute(block).expect("the name is free");
     client
         .batch_execute("COMMIT")
@@ -212,7 +212,7 @@ fn a_message_for_logical_decoding_is_in_the_wal_of_all_members() {
     group.execute(1, "SELECT pg_logical_emit_message(true, 'outbox', 'last')");
     group.member(1).expect("member").kill().expect("kill");
     group.start(1);
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let read = "SELECT count(*) FILTER (WHERE data ~ 'content:order [123]$') * 10 + count(*) FILTER (WHERE data ~ 'content:last$') FROM pg_logical_slot_peek_changes('s', NULL, NULL, 'skip-empty-xacts', '1')";
     // What is flushed is decoded.
     for member in group.running() {

@@ -7,7 +7,7 @@ use postgres::error::SqlState;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
-use support::{PATIENCE, Stop, TestGroup, filled_first, group_with, options, scale};
+use support::{Stop, TIMEOUT, TestGroup, filled_first, group_with, options, scale};
 
 const START: &str = "ALTER SYSTEM START REPLICATION IN GROUP app";
 
@@ -149,7 +149,7 @@ fn a_group_is_formed_under_load() {
                 });
             }
             let more = |than: u32| {
-                wait_for(PATIENCE, || {
+                wait_for(TIMEOUT, || {
                     (written.load(Ordering::Relaxed) > than).then_some(())
                 })
                 .expect("writers go on");

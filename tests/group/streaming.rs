@@ -2,7 +2,7 @@
 
 use crate::large::{SCHEMA, check, insert, large};
 use postgres::Client;
-use support::{PATIENCE, TestGroup, group, group_with_local_locks, is_serialization_failure};
+use support::{TIMEOUT, TestGroup, group, group_with_local_locks, is_serialization_failure};
 
 /// Helpers that have begun to apply something on `big`.
 const STREAMING: &str = "SELECT count(DISTINCT pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -52,7 +52,7 @@ pub fn at_work(group: &TestGroup, mode: &str) -> Vec<AtWork> {
 impl AtWork {
     /// Its transaction has committed, and so many rows are from it.
     pub fn await_rows(&self, group: &TestGroup, rows: i64) {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let mut client = group.client_with(self.number, "replication_group_xids", "off");
         let sql = "SELECT count(*) FROM big WHERE id > 0 AND xmin::text = $1";
         let found: i64 = client.query_one(sql, &[&self.xid]).expect(sql).get(0);
@@ -195,7 +195,7 @@ fn what_is_left_after_a_rollback_at_the_origin_is_applied_before_it_commits() {
         .expect("rollback");
     let mut anew = Vec::new();
     for (number, before) in (2..=3).zip(before) {
-        let begun = local_group::server::wait_for(PATIENCE, || {
+        let begun = local_group::server::wait_for(TIMEOUT, || {
             applying(&group, number).filter(|xid| before.as_ref() != Some(xid))
         });
         anew.push((number, begun.expect("it is begun anew")));

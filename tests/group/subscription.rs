@@ -6,7 +6,7 @@ use local_group::server::{StopMode, wait_for};
 use local_group::{Server, network};
 use nix::sys::signal::Signal;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use support::{PATIENCE, Stop, TestGroup, group_with, is_serialization_failure, options, scale};
+use support::{Stop, TIMEOUT, TestGroup, group_with, is_serialization_failure, options, scale};
 
 const TABLES: &str = "CREATE TABLE keyed (id int8 PRIMARY KEY, note text);
     CREATE TABLE plain (a int8, note text);
@@ -128,7 +128,7 @@ impl Fed {
 
     /// The member that runs the subscription; waits until it is exactly one.
     pub fn runner(&self) -> usize {
-        let running = wait_for(PATIENCE, || {
+        let running = wait_for(TIMEOUT, || {
             let workers = self.group.running().map(|s| (s.number, text(s, WORKERS)));
             let running: Vec<usize> = workers
                 .filter(|(_, workers)| workers.as_deref() == Some("1"))
@@ -163,9 +163,9 @@ impl Fed {
     pub fn await_progress(&self, server: &Server) {
         let sql = "SELECT count(*)::text FROM log";
         let count = || text(server, sql).and_then(|c| c.parse::<u64>().ok());
-        let before = wait_for(PATIENCE, count).expect("it answers");
+        let before = wait_for(TIMEOUT, count).expect("it answers");
         let wanted = before + 20 * u64::from(scale());
-        let more = wait_for(PATIENCE, || count().filter(|now| *now >= wanted));
+        let more = wait_for(TIMEOUT, || count().filter(|now| *now >= wanted));
         assert!(more.is_some(), "member {} receives more", server.number);
     }
 
@@ -255,7 +255,7 @@ fn another_member_goes_on_and_nothing_is_there_twice_or_missing() {
     let publisher = fed.publishing();
     let stopped = publisher.stop(StopMode::Fast);
     stopped.unwrap_or_else(|e| panic!("{e}"));
-    publisher.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    publisher.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     fed.assert_equal(&["keyed", "log"]);
     let v = "SELECT string_agg(v::text, ',' ORDER BY id) FROM hot";
     let member = fed.group.member(1).expect("member");
@@ -318,7 +318,7 @@ fn a_subscription_gives_way_and_goes_on() {
             });
             (conflicts.sum::<u64>() > 20).then_some(())
         };
-        wait_for(PATIENCE, &mut lost).expect("they meet");
+        wait_for(TIMEOUT, &mut lost).expect("they meet");
         for server in fed.group.running() {
             fed.await_progress(server);
         }
@@ -387,7 +387,7 @@ fn a_worker_that_comes_late_applies_nothing_twice() {
     let worker = Stopped::new(processes(server, APPLY_WORKER)[0]);
     holder.batch_execute("ROLLBACK").expect("given back");
     let coordinator = Stopped::new(processes(server, COORDINATOR)[0]);
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         // As a publisher that hears nothing for long does by itself.
         let end = "SELECT string_agg(pg_terminate_backend(active_pid)::text, ',') FROM pg_replication_slots WHERE active_pid IS NOT NULL";
         text(fed.publishing(), end);
@@ -400,7 +400,7 @@ fn a_worker_that_comes_late_applies_nothing_twice() {
     drop(worker);
     let refused = "has applied this transaction of replication origin";
     let logged = || server.log_tail(200).contains(refused).then_some(());
-    wait_for(PATIENCE, logged).expect("the worker that comes late is refused");
+    wait_for(TIMEOUT, logged).expect("the worker that comes late is refused");
     fed.assert_equal(&["keyed", "log"]);
     fed.group.await_value(server, once, 1);
 }
@@ -425,7 +425,7 @@ fn origins_of_sessions_are_replicated() {
     let await_status = |wanted: &str| {
         for server in group.running() {
             let seen = || text(server, status).filter(|s| s == wanted);
-            let last = wait_for(PATIENCE, seen);
+            let last = wait_for(TIMEOUT, seen);
             assert!(last.is_some(), "{wanted}: {:?}", text(server, status));
         }
     };
@@ -436,7 +436,7 @@ fn origins_of_sessions_are_replicated() {
     begin(1, "0/100", 1).batch_execute("COMMIT").expect("first");
     await_status("x 0/100");
     group.execute(1, "INSERT INTO log VALUES (0)");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     // Decoded is what is on disk.
     group.execute(2, "CHECKPOINT");
     for (only_local, rows) in [(0, "2"), (1, "1")] {
@@ -454,7 +454,7 @@ fn origins_of_sessions_are_replicated() {
     second.batch_execute("COMMIT").expect("it is first");
     let late = std::thread::spawn(move || third.batch_execute("COMMIT"));
     // It would wait for its turn, if it passed.
-    wait_for(PATIENCE, || late.is_finished().then_some(()));
+    wait_for(TIMEOUT, || late.is_finished().then_some(()));
     drop(helpers);
     let lost = late.join().expect("no panic");
     let lost = lost.expect_err("it did not see the other");

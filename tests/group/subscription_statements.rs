@@ -8,7 +8,7 @@ use local_group::server::wait_for;
 use nix::sys::signal::Signal;
 use postgres::error::SqlState;
 use std::sync::atomic::AtomicBool;
-use support::{PATIENCE, Stop};
+use support::{Stop, TIMEOUT};
 
 /// What all members must have in common about subscriptions. `verify` compares
 /// `pg_subscription_rel`.
@@ -46,7 +46,7 @@ impl Fed {
     fn subscriptions(&self) -> [String; 2] {
         [SUBSCRIPTIONS, ORIGINS].map(|sql| {
             let mut last = Vec::new();
-            let equal = wait_for(PATIENCE, || {
+            let equal = wait_for(TIMEOUT, || {
                 last = self.group.running().map(|s| text(s, sql)).collect();
                 last.iter().all(|l| *l == last[0]).then_some(())
             });
@@ -192,7 +192,7 @@ fn a_table_is_copied_once_whichever_member_fails() {
         fed.drop_from(runner);
         fed.group
             .execute_caught_up(1, "TRUNCATE keyed, plain, log, hot, mark");
-        fed.group.wait_in_step(PATIENCE).expect("in step");
+        fed.group.wait_in_step(TIMEOUT).expect("in step");
         // The member that runs subscriptions remains the same one until it fails.
         let server = fed.group.member(runner).expect("member");
         let mut holder = fed.group.client(runner);
@@ -269,7 +269,7 @@ fn a_table_catches_up_if_the_member_that_copied_it_is_lost_at_its_last_commit() 
     );
     let coordinator = Stopped::new(processes(server, "replication coordinator")[0]);
     drop(apply);
-    let waiting = wait_for(PATIENCE, || {
+    let waiting = wait_for(TIMEOUT, || {
         let row = server.connect("postgres").ok()?.query_one(&waits, &[]);
         (row.ok()?.get::<_, i64>(0) == 1).then_some(())
     });

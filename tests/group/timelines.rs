@@ -4,7 +4,7 @@ use local_group::Server;
 use local_group::server::{StopMode, wait_for};
 use std::collections::BTreeSet;
 use support::archive::{self, Restored, await_archived, base_backup, restored_value, timeline};
-use support::{PATIENCE, TestGroup, group_with, options};
+use support::{TIMEOUT, TestGroup, group_with, options};
 
 fn archiving_group(name: &str, members: usize) -> TestGroup {
     let mut options = options(members);
@@ -22,7 +22,7 @@ fn assert_apart(group: &TestGroup) {
 
 fn await_line(server: &Server, words: &str) {
     let says = || std::fs::read_to_string(&server.log).ok()?.find(words);
-    wait_for(PATIENCE, says).unwrap_or_else(|| panic!("{words}:\n{}", server.log_tail(30)));
+    wait_for(TIMEOUT, says).unwrap_or_else(|| panic!("{words}:\n{}", server.log_tail(30)));
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn a_copy_takes_a_timeline_whatever_interrupts_its_first_start() {
     for (obstacle, histories) in [("base/5/99999_init", 0), ("pg_group.state.tmp", 1)] {
         let obstacle = copy.data.join(obstacle);
         std::fs::create_dir(&obstacle).expect("a folder");
-        copy.start(PATIENCE).expect_err("an obstacle");
-        wait_for(PATIENCE, || copy.pid().is_none().then_some(())).expect("it ends");
+        copy.start(TIMEOUT).expect_err("an obstacle");
+        wait_for(TIMEOUT, || copy.pid().is_none().then_some(())).expect("it ends");
         std::fs::remove_dir(&obstacle).expect("remove");
         let wal = std::fs::read_dir(copy.data.join("pg_wal")).expect("pg_wal");
         let is_history =

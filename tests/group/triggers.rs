@@ -3,7 +3,7 @@
 
 use postgres::Client;
 use std::collections::BTreeMap;
-use support::{PATIENCE, TestGroup, group, until_committed};
+use support::{TIMEOUT, TestGroup, group, until_committed};
 
 /// A table of each kind with triggers of each kind, that say in an unlogged table that they have
 /// fired. Their names begin with how they are enabled.
@@ -78,7 +78,7 @@ fn each_kind_fires_where_it_should() {
         let origin = i % 3 + 1;
         forget(&group);
         group.execute(origin, sql);
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         let here = seen(&group, origin);
         let always = of(&here, "always");
         assert!(!always.is_empty(), "{sql}");
@@ -109,7 +109,7 @@ fn each_kind_fires_where_it_should() {
         1,
         "SET session_replication_role = replica; INSERT INTO guarded VALUES (5, 'five', 5)",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     for member in 1..=3 {
         let there = seen(&group, member);
         assert_eq!(of(&there, "always").len(), 2, "member {member}");
@@ -186,7 +186,7 @@ fn what_a_trigger_does_elsewhere_changes_nothing_that_is_replicated() {
         ),
     ] {
         group.execute(member, sql);
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     assert_eq!(group.assert_identical(), 3);
     let count = |member: usize, sql: &str| -> i64 {
@@ -251,7 +251,7 @@ fn triggers_of_all_members_meet_in_one_row() {
                 });
             }
         });
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     };
     let counted = |member: usize| -> i64 {
         let sql = "SELECT n FROM counter";

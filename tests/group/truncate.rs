@@ -1,6 +1,6 @@
 //! TRUNCATE on one member empties the table on all.
 
-use support::{PATIENCE, TestGroup, group, group_with, options};
+use support::{TIMEOUT, TestGroup, group, group_with, options};
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v text); CREATE INDEX t_lower ON t (lower(v)); CREATE INDEX ON t USING hash (v);
@@ -25,7 +25,7 @@ fn fill(group: &TestGroup, member: usize) {
          INSERT INTO base SELECT i FROM generate_series(1, 5) i; INSERT INTO derived SELECT i + 10 FROM generate_series(1, 5) i;
          INSERT INTO keyless SELECT 1 FROM generate_series(1, 10);",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
 }
 
 /// Rows of a member, those of a table that is left out not among them.
@@ -51,19 +51,19 @@ fn restart_identity_restarts_sequences_for_all_members() {
     for member in 1..=3 {
         add(member);
     }
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.execute(
         2,
         "BEGIN; TRUNCATE ids RESTART IDENTITY; INSERT INTO ids (v) VALUES (1); ROLLBACK",
     );
     let (id, n) = add(2);
     assert!(id > 3 && n > 3, "a restart that was rolled back: {id}, {n}");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.execute(
         3,
         "BEGIN; TRUNCATE ids RESTART IDENTITY; INSERT INTO ids (v) VALUES (1), (2); COMMIT",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let mut seen = vec![(1, 1), (2, 2)];
     for member in [1, 2, 3, 1] {
         let new = add(member);
@@ -89,7 +89,7 @@ fn truncate_is_applied_as_it_was_run() {
     for part in parts {
         part(&group);
         group.execute(1, &format!("{EMPTY}; TRUNCATE log"));
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
 }
 
@@ -126,7 +126,7 @@ fn what_truncate_reaches_is_empty_on_all_members(group: &TestGroup) {
             member,
             "TRUNCATE t, child, parts, parts_child, base, derived, keyless",
         );
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     assert_eq!(rows(group, "log"), 0);
     // What comes afterwards is found through every index.
@@ -148,7 +148,7 @@ fn what_truncate_reaches_is_empty_on_all_members(group: &TestGroup) {
 fn triggers_of_truncate_fire_where_it_runs(group: &TestGroup) {
     for member in 1..=3 {
         group.execute(member, "TRUNCATE child");
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     assert_eq!(group.assert_identical(), 6);
     let sql =
@@ -184,7 +184,7 @@ fn rows_that_are_copied_in_frozen_arrive(group: &TestGroup) {
     }
     copy.finish().expect("finish");
     t.commit().expect("commit");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.execute(1, "DELETE FROM keyless WHERE v = 3");
     assert_eq!(rows(group, "log"), 105 + 900);
 }
@@ -207,7 +207,7 @@ fn a_publication_of_a_member_has_what_others_changed() {
         "INSERT INTO t VALUES (1, 'a'), (2, 'b'); UPDATE t SET v = 'c' WHERE id = 1; DELETE FROM t WHERE id = 2; TRUNCATE t;
          INSERT INTO whole VALUES (1), (1); DELETE FROM whole WHERE ctid = '(0,1)'",
     );
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     let sql = "SELECT string_agg(kind, '') FROM (SELECT chr(get_byte(data, 0)) kind
                FROM pg_logical_slot_get_binary_changes('s', NULL, NULL, 'proto_version', '1', 'publication_names', 'p')) x WHERE kind IN ('I', 'U', 'D', 'T')";
     let kinds: String = client.query_one(sql, &[]).expect(sql).get(0);
@@ -241,12 +241,12 @@ fn a_lock_may_be_long_before_the_change() {
         group.await_value(group.member(1).expect("member"), waiting, 1);
         for n in 0..10 {
             group.execute(1 + n % 2, "INSERT INTO c (v) VALUES (1)");
-            group.wait_in_step(PATIENCE).expect("in step");
+            group.wait_in_step(TIMEOUT).expect("in step");
         }
         reader.batch_execute("COMMIT").expect("commit");
         let changed = changing.join().expect("the thread ends");
         changed.unwrap_or_else(|e| panic!("{sql}: {e:?}"));
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     }
     assert_eq!(group.assert_identical(), 30);
 }

@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
-use support::{PATIENCE, TestGroup, group};
+use support::{TIMEOUT, TestGroup, group};
 
 fn reload(group: &TestGroup) {
     for number in 1..=3 {
@@ -87,7 +87,7 @@ fn secret_and_certificates_change_while_the_group_runs() {
             .contains("secret and certificates stay as they are")
             .then_some(())
     };
-    wait_for(PATIENCE, said).expect("a warning");
+    wait_for(TIMEOUT, said).expect("a warning");
     group.execute(1, "UPDATE t SET v = v + 1");
     group.await_value(group.member(3).expect("member"), "SELECT v::int8 FROM t", 5);
     group.assert_identical();
@@ -157,12 +157,12 @@ fn a_base_backup_has_an_invitation_in_place_of_the_secret() {
     let settings =
         format!("port = {port}\nreplication_gcs = 'egcs:listen={listen};seeds={address}'\n");
     late.configure(&settings).expect("configure");
-    late.start(PATIENCE).expect("start");
+    late.start(TIMEOUT).expect("start");
     let said = || {
         late.log_tail(50)
             .contains("for 3 days only; copy the group's secret")
     };
-    wait_for(PATIENCE, || said().then_some(())).expect("a reason");
+    wait_for(TIMEOUT, || said().then_some(())).expect("a reason");
     late.stop(StopMode::Immediate).expect("stop");
 
     // Who has left has no access any more.

@@ -2,7 +2,7 @@
 
 use crate::join_command::add;
 use local_group::server::{StopMode, wait_for};
-use support::{PATIENCE, TestGroup, await_state, group};
+use support::{TIMEOUT, TestGroup, await_state, group};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, v int4)";
 
@@ -15,7 +15,7 @@ fn insert(group: &TestGroup, member: usize) {
         Err(error) if error.code().is_some_and(|code| code.code() == "25006") => None,
         done => Some(done),
     };
-    wait_for(PATIENCE, attempt)
+    wait_for(TIMEOUT, attempt)
         .expect("a majority")
         .expect("insert");
 }

@@ -4,7 +4,7 @@
 use local_group::server::{StopMode, wait_for};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{PATIENCE, TestGroup, group_with, options};
+use support::{TIMEOUT, TestGroup, group_with, options};
 
 const TABLES: &str = "
 CREATE TABLE t (id int4 PRIMARY KEY, v int4); INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i;
@@ -101,7 +101,7 @@ fn what_one_member_prepares_the_other_can_finish() {
             }
             run(&mut two, &format!("{decision} PREPARED 'x'"));
             assert_eq!(value(&mut two, content), wanted, "{sql}, {decision}");
-            group.wait_in_step(PATIENCE).expect("in step");
+            group.wait_in_step(TIMEOUT).expect("in step");
             assert_eq!(value(&mut one, content), wanted, "{sql}, {decision}");
         }
     }
@@ -234,14 +234,14 @@ fn what_is_not_replicated_is_prepared_as_ever() {
                     &mut client,
                     "BEGIN; INSERT INTO t VALUES (11, 0); SELECT count(*) FROM t; COMMIT",
                 );
-                group.wait_in_step(PATIENCE).expect(sql);
+                group.wait_in_step(TIMEOUT).expect(sql);
                 run(
                     &mut other,
                     "TRUNCATE parts, t; INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i; SELECT lo_put(4001, 0, 'behind')",
                 );
                 // PREPARE has taken one for its group id, too.
                 gids += 4;
-                group.wait_in_step(PATIENCE).expect(sql);
+                group.wait_in_step(TIMEOUT).expect(sql);
                 assert_eq!(group.state(1).last_committed_gid, gids, "{sql}");
                 assert_eq!(value(&mut client, PREPARED), 1, "{sql}");
                 run(&mut group.client(1), &format!("{end} PREPARED 'x'"));
@@ -260,7 +260,7 @@ fn what_is_not_replicated_is_prepared_as_ever() {
             }
         }
     }
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     for member in 1..=2 {
         // It ends with no place in the order.
         assert_eq!(group.state(member).last_committed_gid, gids);
@@ -290,7 +290,7 @@ fn a_prepared_transaction_outlives_its_server() {
         // What comes meanwhile needs the table for itself.
         let anew = "TRUNCATE t; INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)";
         let again = || group.client(2).batch_execute(anew).ok();
-        wait_for(PATIENCE, again).expect("the others go on");
+        wait_for(TIMEOUT, again).expect("the others go on");
         group.start(1);
         let mut client = group.client(1);
         assert_eq!(value(&mut client, PREPARED), 4 - 2 * i as i64);
@@ -307,7 +307,7 @@ fn a_prepared_transaction_outlives_its_server() {
         ] {
             run(&mut client, sql);
         }
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         assert_eq!(group.assert_identical(), 4 + LARGE_OBJECT_ROWS);
     }
 }
@@ -340,7 +340,7 @@ fn a_trigger_does_not_wait_for_a_prepared_transaction() {
             &mut group.client(one),
             &format!("INSERT INTO t VALUES ({inserted})"),
         );
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
     };
     let mut errors = 0;
     for (taken, restarts) in [
@@ -375,7 +375,7 @@ fn a_trigger_does_not_wait_for_a_prepared_transaction() {
                 .contains("a prepared transaction has a lock that it needs")
                 .then_some(())
         };
-        wait_for(PATIENCE, told).expect("the failure is logged");
+        wait_for(TIMEOUT, told).expect("the failure is logged");
         run(&mut group.client(two), "ROLLBACK PREPARED 'x'");
         let waited = waiter.join().expect("its thread").is_ok();
         let wanted = before + if waited { 1000 } else { 0 };

@@ -5,7 +5,7 @@ use local_group::group::query_one;
 use local_group::server::{Server, StopMode};
 use nix::sys::signal::Signal;
 use postgres::Client;
-use support::{PATIENCE, TestGroup, check_trees, group_with, options};
+use support::{TIMEOUT, TestGroup, check_trees, group_with, options};
 
 const ROWS: i64 = 3000;
 
@@ -52,7 +52,7 @@ fn check_heaps(server: &Server) {
 }
 
 fn in_step(group: &TestGroup) {
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     assert!(group.assert_identical() >= 4 * ROWS as u64);
     for server in group.running() {
         check_heaps(server);
@@ -223,7 +223,7 @@ fn a_row_that_is_updated_again_has_one_version() {
         );
     }
     two.signal_all(Signal::SIGCONT).expect("go on");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.assert_identical();
     for server in group.running() {
         check_heaps(server);

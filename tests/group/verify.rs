@@ -2,7 +2,7 @@
 
 use local_group::server::wait_for;
 use local_group::verify::verify;
-use support::{PATIENCE, group, group_with, options};
+use support::{TIMEOUT, group, group_with, options};
 
 #[test]
 fn settings_and_names_of_one_member_raise_no_alarm() {
@@ -45,7 +45,7 @@ fn settings_and_names_of_one_member_raise_no_alarm() {
     };
     // The next pass may have begun before the rows came.
     let wanted = passes() + 2;
-    wait_for(PATIENCE, || (passes() >= wanted).then_some(())).expect("all tables are equal");
+    wait_for(TIMEOUT, || (passes() >= wanted).then_some(())).expect("all tables are equal");
     group.assert_identical();
 }
 
@@ -74,7 +74,7 @@ fn damage_behind_equal_rows_is_found() {
         }
     });
 
-    let report = verify(&group, PATIENCE).expect("verify");
+    let report = verify(&group, TIMEOUT).expect("verify");
     assert_eq!(report.unchecked, [""; 0]);
     let found = report.differences.join("\n");
     let wanted = "bad_btree bad_hash bad_gist bad_spgist bad_array bad_words bad_expression public.late public.future notes pg_database";
@@ -96,7 +96,7 @@ fn what_is_left_out_in_a_further_database_is_named() {
     group.execute(1, "CREATE DATABASE shop");
     let rename = "ALTER LANGUAGE c RENAME TO other";
     (group.servers[0].execute("shop", "renaming", rename)).expect(rename);
-    let report = verify(&group, PATIENCE).expect("verify");
+    let report = verify(&group, TIMEOUT).expect("verify");
     assert_eq!(report.unchecked.len(), 2, "{:?}", report.unchecked);
     let is_named = |line: &String| line.starts_with("database \"shop\": indexes");
     assert!(

@@ -8,7 +8,7 @@ use local_group::server::wait_for;
 use nix::sys::signal::{Signal, kill};
 use postgres::Client;
 use postgres::error::SqlState;
-use support::{PATIENCE, TestGroup, group, group_with_local_locks};
+use support::{TIMEOUT, TestGroup, group, group_with_local_locks};
 
 const TABLES: &str = "CREATE TABLE t (id int4 GENERATED ALWAYS AS IDENTITY PRIMARY KEY, x text); INSERT INTO t (x) SELECT 'x' FROM generate_series(1, 100);
     CREATE TABLE other (id int4 PRIMARY KEY, v text); INSERT INTO other SELECT i, 'x' FROM generate_series(1, 100) i;
@@ -49,7 +49,7 @@ fn who_has_only_read_is_in_nobodys_way() {
         let (mut client, outcome) = behind(&group, session, "TRUNCATE t");
         outcome.unwrap_or_else(|e| panic!("{session}: {e:?}"));
         client.batch_execute("SELECT count(*) FROM t").expect("on");
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.execute(
             3,
             "INSERT INTO t (x) SELECT 'x' FROM generate_series(1, 10)",
@@ -95,14 +95,14 @@ fn autovacuum_gives_way_as_on_one_server() {
     }
     group.execute(2, "UPDATE large SET v = 'y'");
     let works = "SELECT count(*) FROM pg_stat_progress_vacuum WHERE relid = 'large'::regclass";
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let n: i64 = query_one(server, &group.database, works).ok()?;
         (n > 0).then_some(())
     })
     .expect("autovacuum is at work");
     group.execute(1, "TRUNCATE large");
     group.execute(2, "UPDATE other SET v = 'after' WHERE id = 1");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.assert_identical();
 }
 

@@ -1,7 +1,7 @@
 //! Tables in which nothing but all that a row holds names it.
 
 use local_group::group::query_one;
-use support::{PATIENCE, TestGroup, group, is_serialization_failure, until_committed};
+use support::{TIMEOUT, TestGroup, group, is_serialization_failure, until_committed};
 
 /// `name` is a table of columns `a` and `b` in each of these.
 const TABLES: &str = "
@@ -51,7 +51,7 @@ fn of_equal_rows_exactly_one_goes_whichever_index_there_is() {
             member,
             "DELETE FROM maybe WHERE ctid = (SELECT min(ctid) FROM maybe WHERE a IS NULL)",
         );
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.assert_identical();
     }
     for table in tables {
@@ -96,7 +96,7 @@ fn a_row_is_known_however_it_is_stored() {
                  UPDATE t SET f = 8 WHERE ctid = (SELECT min(ctid) FROM t WHERE a = 50);"
             ),
         );
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         group.assert_identical();
     }
     // 1.0 and 1.00 are equal and not the same.
@@ -186,7 +186,7 @@ fn a_parent_with_unique_values_conflicts_with_a_new_child_as_on_one_server() {
         for order in [[change, child], [child, change]] {
             let reset = "TRUNCATE parent, child; INSERT INTO parent VALUES ('a', NULL, 0)";
             group.execute_caught_up(1, reset);
-            group.wait_in_step(PATIENCE).expect("in step");
+            group.wait_in_step(TIMEOUT).expect("in step");
             let mut clients = [1, other_member].map(|member| group.optimist(member));
             for (client, sql) in clients.iter_mut().zip(order) {
                 client.batch_execute(&format!("BEGIN; {sql}")).expect(sql);

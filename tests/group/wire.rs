@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// What a server answers, as far as it matters here. Rows are in [`Session::rows`].
 #[derive(Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Session {
         let stream = TcpStream::connect(("127.0.0.1", server.port)).expect("connect");
         stream.set_nodelay(true).expect("no delay");
         stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(TIMEOUT))
             .expect("set a timeout");
         let mut session = Session {
             stream,

@@ -1,7 +1,7 @@
 //! What must be judged wrong: two stock servers that replicate to each other, each with what began
 //! on it (origin = none), without any agreement about what meets.
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::members::{CONFIGURATION, folder, programs, schema};
 use local_group::server::StopMode;
 use local_group::{Account, LocalGroupError, Server};
@@ -46,7 +46,7 @@ impl Pair {
                 "port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\nwal_level = logical\n{CONFIGURATION}",
                 server.port
             ))?;
-            server.start(PATIENCE)?;
+            server.start(TIMEOUT)?;
             self.servers.push(server.clone());
             let create = format!("CREATE DATABASE {DATABASE}");
             server.execute("postgres", "creating the database", &create)?;

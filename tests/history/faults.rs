@@ -2,7 +2,7 @@
 //! progress of the others, not for some time, so that it matters on a slow machine as on a fast
 //! one.
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::load::Load;
 use crate::members::Group;
 use local_group::group::query_one;
@@ -158,7 +158,7 @@ impl<'a> Faults<'a> {
             Fault::Pause => member.signal_all(Signal::SIGCONT)?,
             Fault::Cut => network::heal(member)?,
         }
-        status::wait_online(member, PATIENCE)
+        status::wait_online(member, TIMEOUT)
     }
 
     /// Counts it, and notes it in the history.
@@ -198,7 +198,7 @@ impl<'a> Faults<'a> {
             .try_for_each(|member| self.group.start(member))?;
         self.ends(KILL_ALL, first);
         let mut members = self.members.iter();
-        members.try_for_each(|member| status::wait_online(member, PATIENCE))
+        members.try_for_each(|member| status::wait_online(member, TIMEOUT))
     }
 
     /// Clients of a member that knows that it has no majority cancel what they wait for: a COMMIT
@@ -209,7 +209,7 @@ impl<'a> Faults<'a> {
                 .is_ok_and(|g| g.state == "no_quorum")
                 .then_some(())
         };
-        wait_for(PATIENCE, alone).ok_or_else(|| {
+        wait_for(TIMEOUT, alone).ok_or_else(|| {
             LocalGroupError::on(server, "waiting until it misses the others", "it does not")
         })?;
         let cancel = format!(

@@ -1,6 +1,6 @@
 //! Clients on all members, from all of which one history comes.
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::client::Client;
 use crate::level::Level;
 use crate::recorder::{Outcome, Process, Recorder, Tally};
@@ -21,7 +21,7 @@ const SETTLED: usize = 2;
 /// Clients that go from member to member.
 const ROAMING: usize = 3;
 /// How long those wait for an answer before they turn to another member.
-const IMPATIENCE: Duration = Duration::from_secs(1);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long any client leaves a member alone that has said that it can't serve it now.
 const COURTESY: Duration = Duration::from_millis(100);
 /// The member is not in step, or reaches no majority.
@@ -117,7 +117,7 @@ impl<'a> Load<'a> {
     pub fn await_progress(&self, more: u64) {
         let wanted = self.recorder.tally().committed + more as usize;
         let enough = || (self.recorder.tally().committed >= wanted).then_some(());
-        wait_for(PATIENCE, enough)
+        wait_for(TIMEOUT, enough)
             .unwrap_or_else(|| panic!("not {wanted} commits in time: {}", self.recorder.tally()));
     }
 
@@ -125,7 +125,7 @@ impl<'a> Load<'a> {
     /// member failed, it must see again.
     fn settled(&self, server: &Server, mut rng: Rng) {
         let process = self.recorder.process(server.number);
-        while let Some((_, mut client)) = self.client(PATIENCE, || server) {
+        while let Some((_, mut client)) = self.client(TIMEOUT, || server) {
             while self.transaction(&mut client, process, &mut rng).is_some() {}
         }
     }
@@ -133,7 +133,7 @@ impl<'a> Load<'a> {
     /// A client that changes the member now and then, and when the member is unavailable or silent.
     fn roaming(&self, mut rng: Rng) {
         let servers: Vec<&Server> = self.servers.iter().collect();
-        while let Some((server, mut client)) = self.client(IMPATIENCE, || rng.pick(&servers)) {
+        while let Some((server, mut client)) = self.client(SHORT_TIMEOUT, || rng.pick(&servers)) {
             let process = self.recorder.process(server.number);
             let mut left = rng.between(10, 60);
             while left > 0
@@ -148,21 +148,21 @@ impl<'a> Load<'a> {
     /// A session on the first of these servers that takes it; none when it is time to stop.
     fn client<'s>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         mut next: impl FnMut() -> &'s Server,
     ) -> Option<(&'s Server, Client<'_>)> {
         let attempt = || {
             let server = next();
-            let client = self.connect(server, patience).ok();
+            let client = self.connect(server, timeout).ok();
             (self.stopped() || client.is_some()).then_some((server, client))
         };
-        let (server, client) = wait_for(PATIENCE, attempt).expect("a server takes clients");
+        let (server, client) = wait_for(TIMEOUT, attempt).expect("a server takes clients");
         (!self.stopped()).then_some((server, client?))
     }
 
-    fn connect(&self, server: &Server, patience: Duration) -> Result<Client<'_>, Failure> {
+    fn connect(&self, server: &Server, timeout: Duration) -> Result<Client<'_>, Failure> {
         let options = self.level.options();
-        let session = Session::connect(server.port, self.database, options, patience)?;
+        let session = Session::connect(server.port, self.database, options, timeout)?;
         Client::new(session, self.level, &self.values)
     }
 
@@ -203,7 +203,7 @@ impl<'a> Load<'a> {
     /// Without it nobody might have seen the last appends.
     pub fn read_all(&self, server: &Server) -> BTreeSet<(u64, u64)> {
         let mut client = self
-            .connect(server, PATIENCE)
+            .connect(server, TIMEOUT)
             .unwrap_or_else(|e| panic!("member {}: {e:?}", server.number));
         let process = self.recorder.process(server.number);
         let steps = self.keys.read_all();

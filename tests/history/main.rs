@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use support::daemons::corosync;
 
 /// Long enough for a loaded machine; what needs it all has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One in so many transactions must commit, or the history says too little.
 const LEAST_SHARE: usize = 5;

@@ -1,7 +1,7 @@
 //! The group whose history is recorded.
 
 use crate::level::Level;
-use crate::{PATIENCE, reload, sequence};
+use crate::{TIMEOUT, reload, sequence};
 use local_group::group::Beginning;
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, Server, UpOptions, verify};
@@ -73,7 +73,7 @@ impl Group {
     pub fn start(&self, member: &Server) -> Result<()> {
         match &self.1 {
             Some(corosync) => corosync.start(member),
-            None => member.start(PATIENCE),
+            None => member.start(TIMEOUT),
         }
     }
 
@@ -88,13 +88,13 @@ impl Group {
         self.servers[0]
             .execute(&self.database, "choosing the locks", &locks)
             .and_then(|()| self.servers[0].execute(&self.database, "the reset", &sql))
-            .and_then(|()| self.wait_in_step(PATIENCE).map(drop))
+            .and_then(|()| self.wait_in_step(TIMEOUT).map(drop))
             .unwrap_or_else(|e| panic!("{e}"));
     }
 
     /// All members hold the same rows.
     pub fn assert_identical(&self) {
-        let report = verify::verify(self, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        let report = verify::verify(self, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(report.members, self.servers.len());
         assert!(
             report.differences.is_empty(),

@@ -43,16 +43,16 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session with a server on this machine that waits for no answer longer than `patience`.
+    /// A session with a server on this machine that waits for no answer longer than `timeout`.
     pub fn connect(
         port: u16,
         database: &str,
         options: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Session, Failure> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         let mut session = Session {
             stream,
             unread: BytesMut::new(),

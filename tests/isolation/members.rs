@@ -5,7 +5,7 @@ use crate::spec::Locks;
 use postgres::Client;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// Between two looks at something that nobody tells us of.
 pub const LOOK: Duration = Duration::from_millis(1);
@@ -123,7 +123,7 @@ impl<'a> Members<'a> {
             *gid = self.last_committed(member + 1)?;
         }
         let target = shown.iter().copied().max().unwrap_or_default();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for (member, gid) in shown.iter_mut().enumerate() {
             while *gid < target {
                 if Instant::now() > deadline {

@@ -8,7 +8,7 @@ use crate::spec::{Level, Locks, Move, Permutation, Spec};
 use std::collections::VecDeque;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
-use support::PATIENCE;
+use support::TIMEOUT;
 
 /// How long a step may be silent before we look whether it waits for a lock.
 const SILENCE: Duration = Duration::from_millis(5);
@@ -117,7 +117,7 @@ impl Run<'_, '_> {
         let actor = &self.actors[session];
         actor.session.send(sql);
         let name = &self.spec.sessions[session].name;
-        match actor.session.answer(PATIENCE) {
+        match actor.session.answer(TIMEOUT) {
             Some(Answer::Failed(code, text)) => Err(format!("{name}: {sql}: {code} {text}")),
             Some(_) => Ok(()),
             None => Err(format!("{name}: {sql}: no answer")),
@@ -139,7 +139,7 @@ impl Run<'_, '_> {
                 }
             }
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.actors.iter().any(|actor| actor.active.is_some()) {
             self.settle()?;
             if Instant::now() > deadline {
@@ -199,7 +199,7 @@ impl Run<'_, '_> {
 
     /// Until a session has ended its steps, or waits in one.
     fn follow(&mut self, session: usize) -> Result<(), String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while let Some(step) = self.actors[session].active {
             if let Some(answer) = self.actors[session].session.answer(SILENCE) {
                 self.complete(session, step, &answer);

@@ -6,7 +6,7 @@ use pgr_core::locks::directory::{Claim, Directory, Order};
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::manager::{Manager, Output};
-use pgr_core::locks::request::{Acquire, Answer, KEYS_MAX, Locks, Patience, Question};
+use pgr_core::locks::request::{Acquire, Answer, KEYS_MAX, Locks, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -136,7 +136,7 @@ impl Group {
     fn acquire(&mut self, who: Who, locks: &[Lock]) -> bool {
         let request = Acquire {
             locks: Locks::first_of(locks),
-            patience: Patience::Wait {},
+            wait_policy: WaitPolicy::Wait {},
             keeps: true,
         };
         self.ask(
@@ -243,7 +243,7 @@ fn advisory_locks_and_remote_locks_end_in_any_order() {
                 LARGE,
                 Question::RemoteLock {
                     lock,
-                    patience: Patience::Wait {}
+                    wait_policy: WaitPolicy::Wait {}
                 }
             ));
         }

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use support::machine::Machine;
 
 pub const GROUP: GroupId = GroupId(0xfeed);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Member {
     pub site: Site,
@@ -133,12 +133,7 @@ impl MemoryGroup {
     }
 
     /// Asks the group to take a server in, while the group runs.
-    pub fn ask(
-        &mut self,
-        site: &Site,
-        gid: Gid,
-        patience: Duration,
-    ) -> Result<MemberId, JoinError> {
+    pub fn ask(&mut self, site: &Site, gid: Gid, timeout: Duration) -> Result<MemberId, JoinError> {
         let seeds: Vec<String> = self
             .members
             .iter()
@@ -163,7 +158,7 @@ impl MemoryGroup {
             if let Ok(answer) = answer.try_recv() {
                 break answer;
             }
-            stop.store(start.elapsed() > patience, Ordering::Relaxed);
+            stop.store(start.elapsed() > timeout, Ordering::Relaxed);
         };
         asking.join().unwrap();
         answer
@@ -174,7 +169,7 @@ impl MemoryGroup {
         let site = self.site();
         let data = self.members[from].server.0.borrow().data.clone();
         let gid = data.last().map_or(Gid::ZERO, |row| row.gid);
-        self.ask(&site, gid, PATIENCE).unwrap();
+        self.ask(&site, gid, TIMEOUT).unwrap();
         self.come_to_life(site, data);
         let new = self.members.len() - 1;
         self.until("the new member is open", |c| {
@@ -249,7 +244,7 @@ impl MemoryGroup {
 
     /// Lets all run until something holds.
     pub fn until(&mut self, what: &str, holds: impl Fn(&MemoryGroup) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !holds(self) {
             if Instant::now() > deadline {
                 for (i, m) in self.members.iter().enumerate() {

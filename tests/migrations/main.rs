@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Instant;
 use support::installed::Installed;
-use support::{PATIENCE, TestGroup, group_with, options};
+use support::{TIMEOUT, TestGroup, group_with, options};
 use tools::TOOLS;
 
 /// A database of the first member that is not replicated: there the server is an ordinary one.
@@ -84,7 +84,7 @@ fn execute(server: &Server, database: &str, sql: &str) -> Result<(), String> {
 }
 
 fn in_step(group: &TestGroup) -> Result<(), String> {
-    let gid = group.wait_in_step(PATIENCE);
+    let gid = group.wait_in_step(TIMEOUT);
     gid.map(drop).map_err(|e| e.to_string())
 }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// All clients use rows 1 to 3, and each has one of its own.
 const SCHEMA: &str = "
@@ -169,7 +169,7 @@ impl Counters {
             client.batch_execute(BY_INDEX).ok().map(|()| client)
         };
         while !is_over() {
-            let session = wait_for(PATIENCE, || match is_over() {
+            let session = wait_for(TIMEOUT, || match is_over() {
                 true => Some(None),
                 false => connect().map(Some),
             });
@@ -210,7 +210,7 @@ impl Counters {
         let done = |member| self.writer(member).acknowledged.len();
         let wanted = |server: &Server| (server.number, done(server.number) + 2 * KINDS.len());
         for (member, wanted) in Vec::from_iter(group.running().map(wanted)) {
-            let went_on = wait_for(PATIENCE, || {
+            let went_on = wait_for(TIMEOUT, || {
                 assert_eq!(self.failure.get(), None);
                 (done(member) >= wanted).then_some(())
             });

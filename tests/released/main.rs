@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use support::archive;
 use support::archive::{await_archived, base_backup, restored_value, timeline};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 fn folder() -> PathBuf {
     support::checkout().join("tests/released")
@@ -240,7 +240,7 @@ fn open(release: &Release, bin: &Path) -> TestGroup {
     let group = LocalGroup::open(&dir).unwrap_or_else(|e| panic!("{e}"));
     // Only root has got a network of its own. Else another run of this test may have the addresses.
     let is_free = |s| TcpListener::bind(group.group_address(s)).is_ok();
-    wait_for(PATIENCE, || group.servers.iter().all(is_free).then_some(())).expect("free addresses");
+    wait_for(TIMEOUT, || group.servers.iter().all(is_free).then_some(())).expect("free addresses");
     let group = TestGroup::of(Some(group));
     for number in 1..=group.servers.len() {
         group.start_quietly(number);
@@ -284,7 +284,7 @@ fn creates_later_views(group: &TestGroup) {
                 )
                 .ok()
         };
-        wait_for(PATIENCE, ask).expect("the function in postgres");
+        wait_for(TIMEOUT, ask).expect("the function in postgres");
     }
 }
 

@@ -14,7 +14,7 @@ use pgr_core::gcs::egcs::log::{EntryKind, Record};
 use pgr_core::gcs::egcs::segment::{Header, Scan};
 use pgr_core::gcs::egcs::wire::decode_batch;
 use std::collections::{BTreeMap, BTreeSet};
-use support::{PATIENCE, TestGroup, watch};
+use support::{TIMEOUT, TestGroup, watch};
 
 /// The only member that is upgraded.
 pub const NEW: usize = 1;
@@ -100,7 +100,7 @@ fn lead(group: &TestGroup, leader: usize) -> u64 {
     let term = format!(
         "SELECT term FROM pg_stat_replication_health WHERE is_leader AND member_id = {leader}"
     );
-    let term = wait_for(PATIENCE, || {
+    let term = wait_for(TIMEOUT, || {
         let mut client = watch(server, "app").ok()?;
         client.batch_execute(&choose).ok()?;
         Some(client.query_one(&term, &[]).ok()?.get::<_, i64>(0))
@@ -117,7 +117,7 @@ fn await_all_kinds(
     is_wanted: impl Fn(&[Attempt]) -> bool,
 ) {
     let (begun, mut missing) = (counters.sent(), KINDS.to_vec());
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         // A loaded machine may have had an election.
         let term = lead(group, leader);
         let writes = counters.acknowledged_since(&begun);
@@ -138,7 +138,7 @@ fn await_all_kinds(
 /// The new member crashes, and recovers from a log with changesets whose locks were granted.
 fn recovers_granted_changesets(group: &TestGroup, counters: &Counters) {
     let (new, begun) = (&group.servers[NEW - 1], counters.sent());
-    let recovered = wait_for(PATIENCE, || {
+    let recovered = wait_for(TIMEOUT, || {
         counters.go_on(group);
         let writes = counters.acknowledged_since(&begun);
         counters.go_on(group);

@@ -12,7 +12,7 @@ use postgres::Client;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use support::archive::timeline;
-use support::{PATIENCE, Stop, TestGroup, bin_dir};
+use support::{Stop, TIMEOUT, TestGroup, bin_dir};
 
 const WRITERS: i32 = 3;
 /// Numbers of writers in the table, above those of clients that wrote to the stored group.
@@ -29,7 +29,7 @@ fn write(servers: &[Server], table: &str, writer: i32, last: &AtomicI32, stop: &
             "INSERT INTO {table} VALUES ({}, {n}) ON CONFLICT DO NOTHING",
             FIRST_WRITER + writer
         );
-        let written = wait_for(PATIENCE, || {
+        let written = wait_for(TIMEOUT, || {
             let mut open = match client.take() {
                 Some(open) => open,
                 None => {
@@ -50,7 +50,7 @@ fn all_go_on(last: &[AtomicI32]) {
     for one in last {
         let wanted = one.load(Ordering::Relaxed) + 20;
         let went_on = || (one.load(Ordering::Relaxed) >= wanted).then_some(());
-        wait_for(PATIENCE, went_on).expect("the writers go on");
+        wait_for(TIMEOUT, went_on).expect("the writers go on");
     }
 }
 
@@ -184,7 +184,7 @@ fn is_upgraded_under_load(release: &Release) {
         }
     }
     // Schema changes work from now on, which 0.1.0 lacked.
-    let created = wait_for(PATIENCE, || {
+    let created = wait_for(TIMEOUT, || {
         let create = "CREATE TABLE IF NOT EXISTS later (id int4 PRIMARY KEY)";
         group.client(2).batch_execute(create).ok()
     });

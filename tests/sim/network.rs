@@ -182,7 +182,7 @@ impl World {
         let bytes = self.servers[site].join_request().encode();
         let connection = life << 8 | site as u64;
         let listens = to != site && self.servers[to].running.is_some();
-        let patience = if listens {
+        let timeout = if listens {
             JOIN_ANSWER_TICKS * TICK_MS
         } else {
             100
@@ -190,8 +190,7 @@ impl World {
         if listens {
             self.servers[to].input(&mut self.ctx, Input::Join { connection, bytes });
         }
-        self.ctx
-            .later(patience, Happening::AskToJoin { site, life });
+        self.ctx.later(timeout, Happening::AskToJoin { site, life });
     }
 
     pub fn join_answer(&mut self, connection: u64, reply: JoinReply) {

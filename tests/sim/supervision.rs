@@ -2,7 +2,7 @@
 
 use crate::server::{Running, Server};
 use crate::world::{Context, World};
-use pgr_core::coordinator::cancel::PATIENCE;
+use pgr_core::coordinator::cancel::TIMEOUT;
 use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::MemberId;
@@ -105,7 +105,7 @@ impl Running {
         let Some(cancel) = &self.supervision.cancel else {
             return;
         };
-        let is_late = self.machine.now() >= cancel.since + PATIENCE;
+        let is_late = self.machine.now() >= cancel.since + TIMEOUT;
         if self.machine.cancels.is_open(cancel.ticket) {
             return assert!(!is_late, "a cancel request stays open");
         }

@@ -1,6 +1,6 @@
 //! One archive of WAL in the folder of a group, base backups, and restores.
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use local_group::group::query_one;
 use local_group::server::{StopMode, wait_for};
 use local_group::{Result, Server};
@@ -22,7 +22,7 @@ pub fn await_archived(server: &Server) {
     let switch = "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_create_restore_point('p')";
     let last: String = query_one(server, "postgres", switch).expect(switch);
     let done = format!("pg_wal/archive_status/{last}.done");
-    let archived = wait_for(PATIENCE, || {
+    let archived = wait_for(TIMEOUT, || {
         let failed = "SELECT last_failed_wal FROM pg_stat_archiver";
         let failed: Option<String> = query_one(server, "postgres", failed).expect(failed);
         assert_eq!(failed, None, "member {}", server.number);
@@ -46,7 +46,7 @@ impl Restored {
     /// member.
     pub fn start(of: &Server, backup: &str, signal: &str, settings: &str) -> Restored {
         let server = Restored::prepare(of, backup, signal, settings);
-        server.0.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        server.0.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         server
     }
 
@@ -86,6 +86,6 @@ pub fn restored_value(of: &Server, backup: &str, settings: &str, database: &str,
         let done = query_one(&restored.0, "postgres", "SELECT NOT pg_is_in_recovery()");
         done.ok().filter(|done: &bool| *done)
     };
-    wait_for(PATIENCE, is_done).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
+    wait_for(TIMEOUT, is_done).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
     query_one(&restored.0, database, sql).unwrap_or_else(|e| panic!("{e}"))
 }

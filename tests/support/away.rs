@@ -1,6 +1,6 @@
 //! Keeps the lead and all locks on one member, so that sessions of the others must ask for them.
 
-use super::{PATIENCE, TestGroup, watch};
+use super::{TIMEOUT, TestGroup, watch};
 use local_group::server::wait_for;
 use postgres::Client;
 
@@ -57,7 +57,7 @@ impl TestGroup {
             client.batch_execute(lock).ok()?;
             (object_trips(&mut client)? == before).then_some(())
         };
-        wait_for(PATIENCE, is_home).unwrap_or_else(|| panic!("member {home} gets no locks"));
+        wait_for(TIMEOUT, is_home).unwrap_or_else(|| panic!("member {home} gets no locks"));
     }
 
     /// The round trips for rows and keys that the sessions of a member have taken since it started.

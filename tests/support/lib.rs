@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// Long enough for a loaded machine; a test that needs it all has failed.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Lets members compare the hashes of changed rows every second.
 pub const COMPARES_CHANGES: &str = "replication_check_interval = 24min\n";
@@ -359,7 +359,7 @@ impl TestGroup {
     /// and apply left no helper error anywhere, and returns how many rows were compared.
     pub fn assert_identical(&self) -> u64 {
         let report =
-            verify::verify_except(self, self.unused, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+            verify::verify_except(self, self.unused, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         assert!(
             report.differences.is_empty(),
             "members differ:\n{}",
@@ -436,14 +436,14 @@ impl TestGroup {
     /// Starts a member that was killed or stopped, and waits until it is online.
     pub fn start(&self, number: usize) {
         let server = self.member(number).expect("member");
-        server.start(PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        server.start(TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
         self.await_online(number);
     }
 
     /// Waits until a running member is open to clients.
     pub fn await_online(&self, number: usize) {
         let server = self.member(number).expect("member");
-        status::wait_online(server, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+        status::wait_online(server, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     }
 
     /// Waits until a query on a member answers with the wanted value.
@@ -468,7 +468,7 @@ pub fn watch(server: &Server, database: &str) -> Result<Client, Error> {
 
 fn await_answer(server: &Server, connect: impl Fn() -> Option<Client>, sql: &str, wanted: i64) {
     let (mut last, mut client) = (None, None);
-    let seen = local_group::server::wait_for(PATIENCE, || {
+    let seen = local_group::server::wait_for(TIMEOUT, || {
         last = None;
         if let Some(mut open) = client.take().or_else(&connect)
             && let Ok(row) = open.query_one(sql, &[])
@@ -487,7 +487,7 @@ fn await_answer(server: &Server, connect: impl Fn() -> Option<Client>, sql: &str
 
 /// Waits until a server has this state.
 pub fn await_state(server: &Server, wanted: &str) -> status::GroupState {
-    let state = local_group::server::wait_for(PATIENCE, || {
+    let state = local_group::server::wait_for(TIMEOUT, || {
         status::group_state(server)
             .ok()
             .filter(|state| state.state == wanted)
@@ -577,7 +577,7 @@ impl TestGroup {
             let state = status::group_state(server).ok()?;
             (state.state == "online" && state.member == number).then_some(())
         };
-        let back = local_group::server::wait_for(PATIENCE, is_new);
+        let back = local_group::server::wait_for(TIMEOUT, is_new);
         back.unwrap_or_else(|| panic!("no new copy:\n{}", server.log_tail(60)));
     }
 
@@ -620,7 +620,7 @@ impl TestGroup {
     pub fn start_quietly(&self, number: usize) {
         self.member(number)
             .expect("member")
-            .start(PATIENCE)
+            .start(TIMEOUT)
             .unwrap_or_else(|e| panic!("{e}"));
     }
 }

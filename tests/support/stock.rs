@@ -1,6 +1,6 @@
 //! A server without replication beside a group.
 
-use crate::{PATIENCE, TestGroup};
+use crate::{TIMEOUT, TestGroup};
 use local_group::server::{Server, StopMode};
 use postgres::Client;
 
@@ -28,7 +28,7 @@ pub fn stock(group: &TestGroup, configuration: &str, init: &str) -> Stock {
         server.port
     );
     server.configure(&place).expect("configure");
-    server.start(PATIENCE).expect("start");
+    server.start(TIMEOUT).expect("start");
     let stock = Stock(server);
     stock.connect().batch_execute(init).expect("set up");
     stock

@@ -42,7 +42,7 @@ pub fn decode(bytes: &[u8]) -> Option<(u64, Option<Request>)> {
 }
 
 /// Longest wait for the other members.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Passes this server's requests on, and answers those of other members.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl Forwarder {
             }
         }
         let over = self.open.extract_if(.., |_, (since, left)| {
-            left.is_empty() || now() >= *since + PATIENCE
+            left.is_empty() || now() >= *since + TIMEOUT
         });
         over.for_each(|(ticket, _)| cancels.finish(ticket));
     }

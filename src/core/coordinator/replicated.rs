@@ -41,7 +41,7 @@ pub struct Replicated {
     /// that checkpoint. This field differs between members and must not affect any verdict.
     since_any: (u64, u64),
     certifier: Certifier,
-    members: BTreeMap<MemberId, Standing>,
+    members: BTreeMap<MemberId, MemberEntry>,
     digests: Digests,
     /// Digest at the newest GID at which digests are compared.
     point: DigestPoint,
@@ -60,7 +60,7 @@ pub struct Replicated {
 
 /// State of a member in the total order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Standing {
+pub struct MemberEntry {
     /// Whether the member counts in majorities.
     pub voter: bool,
     /// The role in the member's last message.
@@ -178,7 +178,7 @@ impl Replicated {
     }
 
     /// The members and their states.
-    pub fn members(&self) -> &BTreeMap<MemberId, Standing> {
+    pub fn members(&self) -> &BTreeMap<MemberId, MemberEntry> {
         &self.members
     }
 
@@ -220,8 +220,8 @@ impl Replicated {
         if role != Role::Applies {
             self.directory.remove(member);
         }
-        let standing = self.members.get_mut(&member);
-        standing.map_or(role, |m| std::mem::replace(&mut m.role, role))
+        let entry = self.members.get_mut(&member);
+        entry.map_or(role, |m| std::mem::replace(&mut m.role, role))
     }
 
     /// Handles a change of the membership at this point of the order. The horizon of a new member
@@ -242,9 +242,9 @@ impl Replicated {
         }
         for member in &view.members {
             let certifier = &mut self.certifier;
-            let standing = self.members.entry(member.id).or_insert_with(|| {
+            let entry = self.members.entry(member.id).or_insert_with(|| {
                 certifier.member_added(member.id, floor);
-                Standing {
+                MemberEntry {
                     voter: false,
                     role: Role::Applies,
                     report: Report {
@@ -253,7 +253,7 @@ impl Replicated {
                     },
                 }
             });
-            standing.voter = member.voter;
+            entry.voter = member.voter;
         }
     }
 
@@ -319,10 +319,10 @@ impl Replicated {
 
     /// Handles a delivered report of positions.
     pub fn report(&mut self, from: MemberId, report: Report) {
-        let Some(standing) = self.members.get_mut(&from) else {
+        let Some(entry) = self.members.get_mut(&from) else {
             return;
         };
-        let known = &mut standing.report;
+        let known = &mut entry.report;
         known.committed = known.committed.max(report.committed);
         known.flushed = known.flushed.max(report.flushed);
         if report.horizon > known.horizon {
@@ -466,7 +466,7 @@ impl Replicated {
             };
             members.insert(
                 id,
-                Standing {
+                MemberEntry {
                     voter,
                     role,
                     report,

@@ -150,8 +150,7 @@ impl Coordinator {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let unreported = Default::default();
-        let standing =
-            |m: &MemberInfo| *self.replicated.members().get(&m.id).unwrap_or(&unreported);
+        let entry = |m: &MemberInfo| *self.replicated.members().get(&m.id).unwrap_or(&unreported);
         Stats {
             state: self.state,
             failure: self.failure.clone(),
@@ -168,10 +167,10 @@ impl Coordinator {
                         horizon,
                         committed,
                         flushed,
-                    } = standing(m).report;
+                    } = entry(m).report;
                     MemberStats {
                         info: m.clone(),
-                        role: standing(m).role,
+                        role: entry(m).role,
                         last_committed: committed,
                         flushed,
                         horizon,

@@ -280,7 +280,7 @@ impl Directory {
     /// Whether a member is the home of any space.
     #[must_use]
     pub fn is_home(&self, member: MemberId) -> bool {
-        self.realms().any(|(_, home)| home.member == member)
+        self.shards().any(|(_, home)| home.member == member)
     }
 
     /// The fencing token of a member; 0 if it has none.
@@ -297,7 +297,7 @@ impl Directory {
 
     /// The space itself if it has a home of its own, or else [`Space::DEFAULT`].
     #[must_use]
-    pub fn realm(&self, space: Space) -> Space {
+    pub fn shard(&self, space: Space) -> Space {
         if self.homes.contains_key(&space) {
             space
         } else {
@@ -305,8 +305,8 @@ impl Directory {
         }
     }
 
-    /// All homes, each with its [`Directory::realm`].
-    pub fn realms(&self) -> impl Iterator<Item = (Space, Home)> {
+    /// All homes, each with its [`Directory::shard`].
+    pub fn shards(&self) -> impl Iterator<Item = (Space, Home)> {
         let own = self.homes.iter().map(|(space, home)| (*space, *home));
         own.chain([(Space::DEFAULT, self.default)])
     }

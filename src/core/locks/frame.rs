@@ -5,7 +5,7 @@
 use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
 use super::key::{Lock, Mode, Space};
-use super::request::{Acquire, Answer, Patience};
+use super::request::{Acquire, Answer, WaitPolicy};
 use super::stock::Cursor;
 use super::survey::{Findings, Scope};
 use crate::codec::{Codec, fields, variants};
@@ -49,7 +49,7 @@ pub enum Message {
         ticket: Ticket,
         lock: Lock,
         weak: Mode,
-        patience: Patience,
+        wait_policy: WaitPolicy,
     },
     /// Asks the home of a sequence for a value, when it shows GID `after`.
     Next {
@@ -66,9 +66,9 @@ pub enum Message {
     },
     /// The answer to one of these.
     Answer { ticket: Ticket, answer: Answer },
-    /// Tells a new home all that the sender has in its realm, and the sender's last GID.
+    /// Tells a new home all that the sender has in its shard, and the sender's last GID.
     Report {
-        realm: Space,
+        shard: Space,
         gid: Gid,
         held: Vec<Held>,
         cursors: Vec<Cursor>,
@@ -108,11 +108,11 @@ pub enum Message {
 
 variants!(Message {
     1 => Acquire { ticket, round, request },
-    2 => RemoteLock { ticket, lock, weak, patience },
+    2 => RemoteLock { ticket, lock, weak, wait_policy },
     3 => Next { ticket, space, after },
     4 => Release { ticket, locks, gid },
     5 => Answer { ticket, answer },
-    6 => Report { realm, gid, held, cursors },
+    6 => Report { shard, gid, held, cursors },
     7 => Search { ticket },
     8 => Survey { id, scope },
     9 => Findings { id, findings },

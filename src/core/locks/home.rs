@@ -3,7 +3,7 @@
 use super::frame::Ticket;
 use super::holdings::{Holdings, Name};
 use super::key::{Key, Lock, Mode, Owner, Space};
-use super::request::{Acquire, Answer, Locks, Patience};
+use super::request::{Acquire, Answer, Locks, WaitPolicy};
 use super::survey::Edge;
 use super::table::Table;
 use crate::ids::{Gid, MemberId};
@@ -73,7 +73,7 @@ impl Holders {
 
     /// The holders that keep a request from the key.
     fn blockers(&self, waiter: &Waiter, lock: Lock) -> impl Iterator<Item = (Mode, Owner)> {
-        let is_tried = waiter.request.patience == Patience::Try {} && lock.mode != Mode::Whole;
+        let is_tried = waiter.request.wait_policy == WaitPolicy::Try {} && lock.mode != Mode::Whole;
         // A session of the same member whose mode conflicts with one that the owner has is still
         // waiting for it there.
         let own = match is_tried && !lock.key.space.is_relation() {
@@ -108,7 +108,7 @@ impl Holders {
             let passes = !own.is_empty()
                 || self.against(lock.mode).next().is_none()
                 || lock.mode == Mode::Whole
-                || waiter.request.patience == Patience::Claim {};
+                || waiter.request.wait_policy == WaitPolicy::Claim {};
             if passes { 0 } else { ahead.len() }
         } else if own.is_empty() {
             ahead.len()
@@ -203,10 +203,16 @@ impl Home {
     }
 
     /// Whether a request for this lock would be granted at once.
-    pub fn is_free(&self, table: &Table<'_>, owner: Owner, lock: Lock, patience: Patience) -> bool {
+    pub fn is_free(
+        &self,
+        table: &Table<'_>,
+        owner: Owner,
+        lock: Lock,
+        wait_policy: WaitPolicy,
+    ) -> bool {
         let request = Acquire {
             locks: Locks::first_of(&[lock]),
-            patience,
+            wait_policy,
             keeps: true,
         };
         let waiter = Waiter::new(owner, 0, 0, request);
@@ -219,7 +225,7 @@ impl Home {
             self.grant(table, &waiter, out);
             return;
         };
-        if waiter.request.patience == (Patience::Wait {}) {
+        if waiter.request.wait_policy == (WaitPolicy::Wait {}) {
             waiter
                 .request
                 .locks

@@ -43,9 +43,9 @@ fn split(message: &mut Message, count: usize) -> Option<Message> {
             gid: *gid,
         }),
         Message::Report {
-            realm, gid, held, ..
+            shard, gid, held, ..
         } => Some(Message::Report {
-            realm: *realm,
+            shard: *shard,
             gid: *gid,
             held: held.split_off(left),
             cursors: Vec::new(),
@@ -66,7 +66,7 @@ pub(super) struct Link {
     acknowledged: u64,
     sent: usize,
     stalled: u32,
-    patience: u32,
+    timeout: u32,
     received: u64,
     /// Messages that wait for a later directory or another turn, and those behind them.
     inbox: VecDeque<(u64, Message)>,
@@ -83,7 +83,7 @@ impl Link {
             acknowledged: 0,
             sent: 0,
             stalled: 0,
-            patience: RESEND_TICKS,
+            timeout: RESEND_TICKS,
             received: 0,
             inbox: VecDeque::new(),
             budget: LOCKS_IN_SLICE,
@@ -122,7 +122,7 @@ impl Link {
             self.unacknowledged.drain(..count);
             self.acknowledged += count as u64;
             self.sent = self.sent.saturating_sub(count);
-            (self.stalled, self.patience) = (0, RESEND_TICKS);
+            (self.stalled, self.timeout) = (0, RESEND_TICKS);
         }
         if let Some(known) = self.received.checked_sub(frame.sent) {
             let before = self.inbox.len();
@@ -169,9 +169,9 @@ impl Link {
         if self.sent > 0 && self.silence <= RESEND_TICKS {
             self.stalled += 1;
         }
-        if self.stalled >= self.patience {
+        if self.stalled >= self.timeout {
             self.rewind();
-            self.patience = (self.patience * 2).min(RESEND_TICKS_MAX);
+            self.timeout = (self.timeout * 2).min(RESEND_TICKS_MAX);
         }
     }
 }

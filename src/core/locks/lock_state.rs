@@ -138,7 +138,7 @@ impl SharedLockState {
 
     /// What changes when a session that waits for the fencing token should look again.
     #[must_use]
-    pub fn standing(&self) -> (bool, u64, u64) {
+    pub fn wake_condition(&self) -> (bool, u64, u64) {
         (
             self.is_on(),
             self.fencing_token(),

@@ -7,7 +7,7 @@
 use super::frame::Ticket;
 use super::home::Answers;
 use super::key::{Key, Lock, Mode, Owner};
-use super::request::{Answer, Patience};
+use super::request::{Answer, WaitPolicy};
 use super::server::{Server, Transaction};
 use super::survey::{Edge, Wait};
 use crate::ids::{Gid, MemberId};
@@ -105,18 +105,19 @@ impl RemoteLocks {
         &mut self,
         server: &impl Server,
         wait: Wait,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         out: &mut Answers,
     ) {
         let Wait { owner, lock, .. } = wait;
-        let state = if patience == (Patience::Drain {}) {
+        let state = if wait_policy == (WaitPolicy::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
             server.lock_state().raise_remote_lock(lock);
             State::Raised(server.now())
         };
         let entry = Entry { wait, state };
-        if patience == (Patience::Try {}) && !self.weak_holders(server, owner, lock).is_empty() {
+        if wait_policy == (WaitPolicy::Try {}) && !self.weak_holders(server, owner, lock).is_empty()
+        {
             server.lock_state().lower_remote_lock(lock, Gid::ZERO);
             return out.push(answer(&entry, Answer::Busy {}));
         }
@@ -151,14 +152,14 @@ impl RemoteLocks {
         &mut self,
         server: &impl Server,
         wait: Wait,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         out: &mut Answers,
     ) {
         let entry = Entry {
             wait,
             state: State::Kept,
         };
-        if patience == (Patience::Try {}) {
+        if wait_policy == (WaitPolicy::Try {}) {
             let same = self
                 .entries
                 .iter()

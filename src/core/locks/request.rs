@@ -66,7 +66,7 @@ impl Codec for Locks {
 
 /// What happens if a lock is not free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patience {
+pub enum WaitPolicy {
     /// The session waits.
     Wait {},
     /// The answer is [`Answer::Busy`].
@@ -78,7 +78,7 @@ pub enum Patience {
     Drain {},
 }
 
-variants!(Patience { 0 => Wait {}, 1 => Try {}, 2 => Claim {}, 3 => Drain {} });
+variants!(WaitPolicy { 0 => Wait {}, 1 => Try {}, 2 => Claim {}, 3 => Drain {} });
 
 /// A request for locks at their home.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,14 +86,14 @@ pub struct Acquire {
     /// The locks.
     pub locks: Locks,
     /// What happens if one is not free.
-    pub patience: Patience,
+    pub wait_policy: WaitPolicy,
     /// Whether the session holds them afterwards. Otherwise it only waits until they are free.
     pub keeps: bool,
 }
 
 fields!(Acquire {
     locks,
-    patience,
+    wait_policy,
     keeps
 });
 
@@ -112,14 +112,14 @@ pub enum Question {
         /// The strong lock, in [`Space::REMOTE_LOCKS`].
         lock: Lock,
         /// What happens while weak locks are held.
-        patience: Patience,
+        wait_policy: WaitPolicy,
     },
     /// Waits until no remote strong lock keeps out a weak lock.
     Pass {
         /// That lock, in [`Space::REMOTE_LOCKS`].
         lock: Lock,
         /// What happens while one does.
-        patience: Patience,
+        wait_policy: WaitPolicy,
     },
     /// Asks for the next value of a sequence.
     Next {
@@ -184,8 +184,8 @@ pub enum Question {
 
 variants!(Question {
     1 => Acquire { request, fetches },
-    2 => RemoteLock { lock, patience },
-    3 => Pass { lock, patience },
+    2 => RemoteLock { lock, wait_policy },
+    3 => Pass { lock, wait_policy },
     4 => Next { space, after, fetches },
     5 => Flush {},
     6 => Spread { gid },

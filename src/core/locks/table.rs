@@ -581,10 +581,10 @@ impl Table<'_> {
             .map(|record| (record.slot, record.lock()))
     }
 
-    /// Says what this member serves: the epoch of each realm, or 0. Spaces are sorted.
-    pub(super) fn serve(&mut self, realms: impl Iterator<Item = (Space, u64)>) {
+    /// Says what this member serves: the epoch of each shard, or 0. Spaces are sorted.
+    pub(super) fn serve(&mut self, shards: impl Iterator<Item = (Space, u64)>) {
         (self.head.default, self.head.home_count) = (0, 0);
-        for (space, epoch) in realms {
+        for (space, epoch) in shards {
             if space == Space::DEFAULT {
                 self.head.default = epoch;
             } else {

@@ -273,7 +273,7 @@ pub struct Guest {
 
 impl Guest {
     /// Longest wait of [`Guest::receive`]. The caller also has a process to serve.
-    const PATIENCE: Duration = Duration::from_millis(1);
+    const TIMEOUT: Duration = Duration::from_millis(1);
 
     /// Connects to a member. `go_on` is as for [`join`].
     pub fn connect(
@@ -288,7 +288,7 @@ impl Guest {
             Ask::Failed(e) => e,
             Ask::Stopped => ErrorKind::Interrupted.into(),
         })?;
-        wire.tcp.set_read_timeout(Some(Guest::PATIENCE))?;
+        wire.tcp.set_read_timeout(Some(Guest::TIMEOUT))?;
         Ok(Guest { wire, session })
     }
 

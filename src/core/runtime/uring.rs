@@ -535,7 +535,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
     use std::time::Instant;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
     /// More than other programs have waiting for the disk all the time.
     const RINGS: usize = 32;
 
@@ -569,15 +569,15 @@ mod tests {
                     tell.send(std::fs::canonicalize("/proc/thread-self").unwrap())
                         .unwrap();
                     while done.is_empty() {
-                        ring.wait(PATIENCE, &mut done).unwrap();
+                        ring.wait(TIMEOUT, &mut done).unwrap();
                     }
                 });
             }
             let threads: Vec<_> = (0..RINGS)
-                .map_while(|_| threads.recv_timeout(PATIENCE).ok())
+                .map_while(|_| threads.recv_timeout(TIMEOUT).ok())
                 .collect();
             let is_idle = || threads.iter().all(|thread| sleeps(thread)) && blocked() < RINGS / 2;
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             let mut looks =
                 std::iter::repeat_with(is_idle).take_while(|_| Instant::now() < deadline);
             let is_idle = looks.any(|is_idle| is_idle);

@@ -253,7 +253,7 @@ pub struct Applied {
     pub firing: Firing,
     /// Time for which maintenance has delayed apply, limited by `replication_max_apply_delay`.
     /// Written by helpers.
-    pub patience: MaintenanceDelayBudget,
+    pub timeout: MaintenanceDelayBudget,
     /// Local work that has been in the way of helpers.
     pub blockers: Blockers,
     /// Asks the session that gives a copy of the database for its snapshot.

@@ -47,38 +47,38 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     /// Waits for some seconds, with ten calls a second.
-    fn wait(patience: &MaintenanceDelayBudget, from: u64, seconds: u64) -> u64 {
-        (0..=10 * seconds).fold(0, |_, i| patience.waits(from + i * SECOND / 10))
+    fn wait(timeout: &MaintenanceDelayBudget, from: u64, seconds: u64) -> u64 {
+        (0..=10 * seconds).fold(0, |_, i| timeout.waits(from + i * SECOND / 10))
     }
 
     #[test]
     fn what_is_used_up_comes_back_slowly() {
-        let patience = MaintenanceDelayBudget::default();
-        assert_eq!(wait(&patience, 1000 * SECOND, 30), 30 * SECOND);
+        let timeout = MaintenanceDelayBudget::default();
+        assert_eq!(wait(&timeout, 1000 * SECOND, 30), 30 * SECOND);
         // The command is run again at once.
-        assert!(wait(&patience, 1031 * SECOND, 1) > 30 * SECOND);
+        assert!(wait(&timeout, 1031 * SECOND, 1) > 30 * SECOND);
         // After 100 seconds without waiting, 10 have been given back.
-        let used = patience.waits(1132 * SECOND);
+        let used = timeout.waits(1132 * SECOND);
         assert_eq!(used / SECOND, 20);
-        assert_eq!(patience.waits(2000 * SECOND), 0);
+        assert_eq!(timeout.waits(2000 * SECOND), 0);
     }
 
     #[test]
     fn several_that_wait_at_a_time_wait_once() {
-        let patience = MaintenanceDelayBudget::default();
-        patience.waits(SECOND * 50);
+        let timeout = MaintenanceDelayBudget::default();
+        timeout.waits(SECOND * 50);
         for i in 1..=20 {
             for _ in 0..4 {
-                patience.waits(SECOND * 50 + i * SECOND / 10);
+                timeout.waits(SECOND * 50 + i * SECOND / 10);
             }
         }
-        assert_eq!(patience.waits(SECOND * 52), 2 * SECOND);
+        assert_eq!(timeout.waits(SECOND * 52), 2 * SECOND);
     }
 
     #[test]
     fn a_clock_that_is_set_back_takes_nothing() {
-        let patience = MaintenanceDelayBudget::default();
-        patience.waits(SECOND * 50);
-        assert_eq!(patience.waits(SECOND * 40), 0);
+        let timeout = MaintenanceDelayBudget::default();
+        timeout.waits(SECOND * 50);
+        assert_eq!(timeout.waits(SECOND * 40), 0);
     }
 }

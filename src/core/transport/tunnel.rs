@@ -399,7 +399,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Instant;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A system in memory: what each server has not received yet, and what wakes it.
     #[derive(Default)]
@@ -491,10 +491,10 @@ mod tests {
             match tunnel.reach(to) {
                 Ok(address) => {
                     let socket = TcpStream::connect(address).expect("a connection");
-                    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+                    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
                     return socket;
                 }
-                Err(e) => assert!(begun.elapsed() < PATIENCE, "{e}"),
+                Err(e) => assert!(begun.elapsed() < TIMEOUT, "{e}"),
             }
             thread::yield_now();
         }

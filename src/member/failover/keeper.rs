@@ -31,7 +31,7 @@ const PAUSE_FACTOR: u32 = 20;
 /// The longest pause after a move, or after a failure to make a copy.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A slot is given up if its creator is absent for so long.
-const CREATOR_PATIENCE: Duration = Duration::from_secs(10);
+const CREATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
     /// When the coordinator has last started the process.
@@ -251,7 +251,7 @@ impl Keeper {
             let has_ended = if hold.member == shmem::group().me() {
                 !named(copies, slot).is_some_and(|copy| failover::is_used(&copy.local))
             } else if slot.is_announced() && !can_hold(hold.member) {
-                abandoned.get_or_insert_with(Instant::now).elapsed() > CREATOR_PATIENCE
+                abandoned.get_or_insert_with(Instant::now).elapsed() > CREATOR_TIMEOUT
             } else {
                 *abandoned = None;
                 false

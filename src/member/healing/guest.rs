@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 /// How long a member may take to describe its group.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Is called again and again, at times with the progress. Returns false to end the attempt.
 pub type GoOn<'a> = &'a mut dyn FnMut(Option<&str>) -> bool;
@@ -58,7 +58,7 @@ fn describe(site: &Site, seed: &str, group: GroupId, go_on: GoOn<'_>) -> Result<
         .send(&Frame::Describe.encode(0))
         .map_err(|e| e.to_string())?;
     let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    while begun.elapsed() < TIMEOUT {
         check(go_on, None)?;
         if let Some(bytes) = guest.receive().map_err(|e| e.to_string())? {
             return match Frame::decode(bytes) {

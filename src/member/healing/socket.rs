@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long the process may take to start.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it serves interrupts while it waits.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -82,7 +82,7 @@ impl ToProcess {
     fn stream(&mut self) -> io::Result<&UnixStream> {
         let stream = match self.stream.take() {
             Some(stream) => stream,
-            None if self.since.elapsed() > START_PATIENCE => {
+            None if self.since.elapsed() > START_TIMEOUT => {
                 return Err(io::Error::other("its process did not start"));
             }
             None => {

@@ -12,8 +12,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a new member may make no progress.
-const PATIENCE: Duration = Duration::from_secs(600);
-const SEEDS_PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(600);
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between two lines about progress.
 const SAY_INTERVAL: Duration = Duration::from_secs(5);
@@ -125,7 +125,7 @@ fn watch(
         let row = session.query_opt(STATE).map_err(|e| e.to_string())?;
         let Some(row) = row else {
             // A witness first asks its seeds for the group.
-            if said_at.elapsed() > SEEDS_PATIENCE {
+            if said_at.elapsed() > SEEDS_TIMEOUT {
                 return Err("the server has found no group at its seeds".into());
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -146,8 +146,8 @@ fn watch(
         if now != said && said_at.elapsed() > SAY_INTERVAL {
             say(&now);
             (said, said_at) = (now, Instant::now());
-        } else if said_at.elapsed() > PATIENCE {
-            return Err(format!("no progress for {} s: {now}", PATIENCE.as_secs()));
+        } else if said_at.elapsed() > TIMEOUT {
+            return Err(format!("no progress for {} s: {now}", TIMEOUT.as_secs()));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -170,7 +170,7 @@ fn knock(database: &Conninfo) -> std::result::Result<(), String> {
         if let Err(refusal) = Connection::open(database)
             && (refusal.message.contains(HAS_FAILED)
                 || ping == Ping::Silent
-                || begun.elapsed() > PATIENCE)
+                || begun.elapsed() > TIMEOUT)
         {
             return Err(refusal.message);
         }

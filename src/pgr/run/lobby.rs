@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const GREETING: &[u8] = b"pgr lobby 1\n";
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// Further connections are closed at once.
 const ASKERS_MAX: usize = 128;
@@ -80,7 +80,7 @@ impl Drop for Lobby {
 }
 
 fn answer(mut stream: TcpStream, secret: &Secret, text: &[u8]) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut question = [0; GREETING.len() + size_of::<Secret>()];
     stream.read_exact(&mut question)?;
     let nonce = question
@@ -93,8 +93,8 @@ fn answer(mut stream: TcpStream, secret: &Secret, text: &[u8]) -> io::Result<()>
 pub fn ask(peer: &Address, place: &Place, secrets: &[Secret]) -> Answer<()> {
     let exchange = || {
         let (nonce, mut answer) = (secret::random()?, Vec::new());
-        let mut stream = TcpStream::connect_timeout(&resolve::first(&peer.to_string())?, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = TcpStream::connect_timeout(&resolve::first(&peer.to_string())?, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(&[GREETING, &nonce].concat())?;
         stream
             .take(ANSWER_BYTES_MAX)

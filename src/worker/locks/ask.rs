@@ -5,14 +5,14 @@ use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, sys, transaction, victim};
 use crate::process::channel::{self, slot};
-use crate::process::wait::{Standing, Wait};
+use crate::process::wait::{RequiredState, Wait};
 use crate::worker::errors::{busy, serialization, unavailable};
 use crate::worker::{abort_request, barrier, trips};
 use pgr_core::codec::Codec;
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::locks::ahead::{Ahead, Grant};
 use pgr_core::locks::key::{Lock, Mode, Space};
-use pgr_core::locks::request::{Acquire, Answer, Patience, Question};
+use pgr_core::locks::request::{Acquire, Answer, Question, WaitPolicy};
 use pgr_core::locks::survey::{Findings, Scope};
 use pgr_core::locks::table::Released;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
@@ -22,9 +22,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Longest wait until a silent home knows of a release. It learns of it later in any case.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for a survey. The manager itself waits less for other members.
-const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// As on one server, the wait that closes a cycle finds it. But a search can get lost with a
 /// member.
 const SEARCH_AGAIN: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ pub(super) fn flush() {
         let since = Instant::now();
         ask_quietly(
             Question::Flush {},
-            Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(FLUSH_PATIENCE),
+            Wait::on(sys::WAIT_EVENT_REPLICATION_LOCK_RELEASE).at_most(FLUSH_TIMEOUT),
             || false,
         );
         trips::note(Purpose::Release, 1, since);
@@ -107,7 +107,7 @@ pub(super) fn flush() {
 pub fn ask_quietly(question: Question, wait: Wait, gives_up: impl Fn() -> bool) {
     let number = next_number();
     if channel::has_coordinator() && send(number, question) {
-        wait.while_member(Standing::Granting)
+        wait.while_member(RequiredState::Granting)
             .until_quietly(|| answer(number).is_some() || gives_up() || backend::is_terminated());
     }
 }
@@ -127,7 +127,7 @@ pub fn ask_for_value(question: Question, fencing_token: u64) -> Result<Answer> {
     let _trip = Trip::of(question);
     send(number, question).then_some(()).ok_or_else(busy)?;
     Wait::on(sys::WAIT_EVENT_REPLICATION_SEQUENCE)
-        .while_member(Standing::Granting)
+        .while_member(RequiredState::Granting)
         .find(|| answer_in(fencing_token, number))?
         .ok_or_else(unavailable)
 }
@@ -206,7 +206,9 @@ pub(super) fn ask_ahead(
         }))),
         _ => Ok(Some(None)),
     };
-    let grant = Wait::on(event).while_member(Standing::Granting).find(look);
+    let grant = Wait::on(event)
+        .while_member(RequiredState::Granting)
+        .find(look);
     if !matches!(grant, Ok(Some(Some(_)))) {
         give_up();
     }
@@ -303,7 +305,7 @@ fn wait(
     fencing_token: u64,
     timeout: Option<Duration>,
 ) -> Result<Outcome> {
-    let wait = Wait::on(event).while_member(Standing::Granting);
+    let wait = Wait::on(event).while_member(RequiredState::Granting);
     let (begun, mut until_search) = (Instant::now(), victim::deadlock_timeout());
     let left = || {
         timeout.map_or(Duration::MAX, |timeout| {
@@ -327,7 +329,7 @@ fn wait(
             Some(Answer::Again {}) => return Ok(Outcome::Again),
             Some(Answer::Lost {}) => return Ok(Outcome::Lost),
             Some(Answer::Busy {} | Answer::Value { .. }) => return Ok(Outcome::Busy),
-            None if !Standing::Granting.holds() => return Ok(Outcome::Closed),
+            None if !RequiredState::Granting.holds() => return Ok(Outcome::Closed),
             None if left().is_zero() => {
                 return Err(PgError::new(
                     "55P03",
@@ -406,7 +408,7 @@ pub fn survey(scope: Scope) -> Result<Option<Findings>> {
             .or_else(|| is_lost().then_some(None))
     };
     let found = Wait::on(sys::WAIT_EVENT_REPLICATION_ANSWER)
-        .at_most(SURVEY_PATIENCE)
+        .at_most(SURVEY_TIMEOUT)
         .find(|| Ok(look()))?;
     Ok(found.flatten().and_then(|bytes| Findings::decode(&bytes)))
 }
@@ -427,9 +429,9 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
         return Ok(outcome);
     }
     let fetches = fetches();
-    patiently(request.patience, |patience, timeout| {
+    patiently(request.wait_policy, |wait_policy, timeout| {
         let request = Acquire {
-            patience,
+            wait_policy,
             ..request
         };
         ask(
@@ -441,17 +443,17 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     })
 }
 
-/// Asks with this patience. A round trip is no wait for a lock, so with `lock_timeout` it tries
+/// Asks with this wait policy. A round trip is no wait for a lock, so with `lock_timeout` it tries
 /// first. So does a session with prefetched locks, which must give them back before it waits.
 pub(super) fn patiently(
-    patience: Patience,
-    ask: impl Fn(Patience, Option<Duration>) -> Result<Outcome>,
+    wait_policy: WaitPolicy,
+    ask: impl Fn(WaitPolicy, Option<Duration>) -> Result<Outcome>,
 ) -> Result<Outcome> {
-    let waits = matches!(patience, Patience::Wait {} | Patience::Drain {});
+    let waits = matches!(wait_policy, WaitPolicy::Wait {} | WaitPolicy::Drain {});
     let timeout = group_locks::lock_timeout().filter(|_| waits);
     let tries = timeout.is_some() || with(|s| s.prefetch.is_asked());
-    if tries && patience == (Patience::Wait {}) {
-        match ask(Patience::Try {}, None)? {
+    if tries && wait_policy == (WaitPolicy::Wait {}) {
+        match ask(WaitPolicy::Try {}, None)? {
             Outcome::Busy => {}
             outcome => return Ok(outcome),
         }
@@ -459,7 +461,7 @@ pub(super) fn patiently(
     if waits {
         with(Session::give_back_prefetched);
     }
-    ask(patience, timeout)
+    ask(wait_policy, timeout)
 }
 
 fn no_room() -> PgError {

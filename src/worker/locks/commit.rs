@@ -8,12 +8,12 @@ use crate::pg::guard::Result;
 use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::channel::slot;
 use crate::process::membership;
-use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode, Space};
-use pgr_core::locks::request::Patience;
+use pgr_core::locks::request::WaitPolicy;
 use pgr_core::shmem::conflicts::Kind;
 use std::sync::atomic::Ordering;
 
@@ -104,11 +104,11 @@ fn pass_gate(is_alone: bool) -> Result<()> {
     if is_alone {
         // Remote strong locks don't keep out each other.
         group_locks::lock_commits(0)?;
-        objects::strong(gate(Mode::AccessExclusive), Patience::Wait {}).map(drop)
+        objects::strong(gate(Mode::AccessExclusive), WaitPolicy::Wait {}).map(drop)
     } else {
         objects::weak(
             gate(Mode::RowExclusive).as_remote_lock(),
-            Patience::Wait {},
+            WaitPolicy::Wait {},
             || false,
         )
         .map(drop)
@@ -132,7 +132,7 @@ fn await_twins() -> Result<()> {
         .woken_by(Topic::Room)
         .woken_by(Topic::Transactions);
     ask::await_grant(
-        wait.while_member(Standing::Granting)
+        wait.while_member(RequiredState::Granting)
             .find(look)?
             .ok_or_else(unavailable)?,
     )

@@ -13,13 +13,13 @@ use crate::pg::victim::{self, Local};
 use crate::pg::{backend, relation, shmem, sys, transaction};
 use crate::process::channel::{self, slot};
 use crate::process::databases;
-use crate::process::wait::Standing;
+use crate::process::wait::RequiredState;
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::fairness::is_optimistic;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
 use pgr_core::limits::READ_LEASE;
 use pgr_core::locks::key::{Lock, Mode, Space};
-use pgr_core::locks::request::{Acquire, Locks, Patience, Question};
+use pgr_core::locks::request::{Acquire, Locks, Question, WaitPolicy};
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::part::Part;
@@ -57,13 +57,13 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
     let Some(lock) = lock_of(tag, mode).filter(|_| channel::phase() == Phase::Open) else {
         return Ok(true);
     };
-    let patience = if waits {
-        Patience::Wait {}
+    let wait_policy = if waits {
+        WaitPolicy::Wait {}
     } else {
-        Patience::Try {}
+        WaitPolicy::Try {}
     };
     if let Some(part) = slot().part().filter(|part| *part != Part::Session) {
-        return beside_sessions(part, tag, lock, patience);
+        return beside_sessions(part, tag, lock, wait_policy);
     }
     let is_advisory = lock.key.space.is_advisory();
     if !shmem::lock_state().is_on() {
@@ -78,16 +78,16 @@ pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: boo
         if !is_session {
             with(|s| s.transaction.advisory.insert(lock));
         }
-        Ok(is_held(tag, mode) || acquire_advisory(lock, patience)?)
+        Ok(is_held(tag, mode) || acquire_advisory(lock, wait_policy)?)
     } else if lock.mode.is_weak() {
         Ok(passes_prepared(lock, waits)?
-            && weak(lock.as_remote_lock(), patience, || is_held(tag, mode))?)
-    } else if is_held(tag, mode) || !concerns_others(tag, lock, patience)? {
+            && weak(lock.as_remote_lock(), wait_policy, || is_held(tag, mode))?)
+    } else if is_held(tag, mode) || !concerns_others(tag, lock, wait_policy)? {
         Ok(true)
     } else if is_maintenance() || scope::current() == Scope::Local {
-        maintain(lock, patience)
+        maintain(lock, wait_policy)
     } else {
-        Ok(strong(lock, patience)? && passes_prepared(lock, waits)?)
+        Ok(strong(lock, wait_policy)? && passes_prepared(lock, waits)?)
     }
 }
 
@@ -133,39 +133,50 @@ fn is_maintenance() -> bool {
 }
 
 pub(super) fn can_ask() -> bool {
-    shmem::lock_state().fencing_token() != 0 && Standing::Granting.holds()
+    shmem::lock_state().fencing_token() != 0 && RequiredState::Granting.holds()
 }
 
 /// Takes the lock for work on this member's own files, which goes on without the group if it must.
-fn maintain(lock: Lock, patience: Patience) -> Result<bool> {
+fn maintain(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     match shmem::lock_state().mode().waits_at_origin() {
         _ if !can_ask() => Ok(true),
-        true => strong(lock, patience),
+        true => strong(lock, wait_policy),
         // It raises no remote strong locks. So under its first lock, it could block the helper that
         // it waits for.
         false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
-        false => acquire(lock, patience, false),
+        false => acquire(lock, wait_policy, false),
     }
 }
 
 /// [`before_lock`] for a process that is no session.
-fn beside_sessions(part: Part, tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
+fn beside_sessions(
+    part: Part,
+    tag: &sys::LOCKTAG,
+    lock: Lock,
+    wait_policy: WaitPolicy,
+) -> Result<bool> {
     if !shmem::lock_state().mode().waits_at_origin() || !can_ask() || lock.key.space.is_advisory() {
         return Ok(true);
     }
-    let pass = || weak(lock.as_remote_lock(), patience, || is_in_lock_manager(lock));
+    let pass = || {
+        weak(lock.as_remote_lock(), wait_policy, || {
+            is_in_lock_manager(lock)
+        })
+    };
     match part {
         Part::Parallel if lock.mode.is_weak() => pass(),
         Part::Autovacuum if !lock.mode.is_against_weak() && !is_database(lock) => pass(),
-        Part::Builder if lock.mode.is_against_weak() && concerns_others(tag, lock, patience)? => {
-            strong(lock, patience)
+        Part::Builder
+            if lock.mode.is_against_weak() && concerns_others(tag, lock, wait_policy)? =>
+        {
+            strong(lock, wait_policy)
         }
         _ => Ok(true),
     }
 }
 
 /// Whether sessions of other members can be in the way of a strong lock.
-fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result<bool> {
+fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     // The creator of an object has this mode from the beginning.
     if is_held(tag, sys::AccessExclusiveLock as c_int) {
         return Ok(false);
@@ -177,13 +188,13 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, patience: Patience) -> Result
     let is_brief = lock.mode == Mode::AccessExclusive
         && scope::current() == Scope::Local
         && slot().maintains_concurrently()
-        && (kind == b'i' || patience == Patience::Try {});
+        && (kind == b'i' || wait_policy == WaitPolicy::Try {});
     Ok(matches!(persistence, b'p' | b'u') && !is_brief)
 }
 
 /// Passes the remote strong locks for a weak lock, unless the session `has_it`. Reads go on without
 /// the group if they must.
-pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) -> Result<bool> {
+pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
         let fencing_token = match shmem::lock_state().fencing_token() {
@@ -197,9 +208,9 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
             Some(gid) if gid <= shmem::order().shown() => return Ok(true),
             _ if fencing_token == 0 || has_it() => return Ok(true),
             Some(gid) => Outcome::Granted(gid),
-            None => ask::patiently(patience, |patience, timeout| {
+            None => ask::patiently(wait_policy, |wait_policy, timeout| {
                 ask::ask(
-                    Question::Pass { lock, patience },
+                    Question::Pass { lock, wait_policy },
                     lock,
                     fencing_token,
                     timeout,
@@ -207,7 +218,7 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
             })?,
         };
         match outcome {
-            Outcome::Granted(gid) if Standing::Granting.holds() => {
+            Outcome::Granted(gid) if RequiredState::Granting.holds() => {
                 // Helpers apply the change that the strong lock was for. They would abort a reader.
                 return ask::await_grant(gid).map(|()| true);
             }
@@ -223,11 +234,11 @@ pub(super) fn weak(lock: Lock, patience: Patience, has_it: impl Fn() -> bool) ->
 
 /// Gets a lock from its home. If it conflicts with weak ones, raises its remote strong locks on the
 /// other members.
-pub(super) fn strong(lock: Lock, patience: Patience) -> Result<bool> {
-    acquire(lock, patience, has_remote_locks(lock))
+pub(super) fn strong(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
+    acquire(lock, wait_policy, has_remote_locks(lock))
 }
 
-fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
+fn acquire(lock: Lock, wait_policy: WaitPolicy, remote_locks: bool) -> Result<bool> {
     while let Some(fencing_token) = begin()? {
         // A subtransaction may have failed between the two locks.
         let is_new = with(|s| !s.objects.contains(&lock));
@@ -239,7 +250,7 @@ fn acquire(lock: Lock, patience: Patience, remote_locks: bool) -> Result<bool> {
             s.objects.insert(lock);
             s.newest = Some(lock);
         });
-        let outcome = ask_for(lock, patience, remote_locks, fencing_token);
+        let outcome = ask_for(lock, wait_policy, remote_locks, fencing_token);
         if let Ok(Outcome::Granted(gid)) = outcome {
             prefetch::done(Asker::Request);
             ask::await_grant(gid)?;
@@ -271,12 +282,12 @@ pub fn has_remote_locks(lock: Lock) -> bool {
 
 fn ask_for(
     lock: Lock,
-    patience: Patience,
+    wait_policy: WaitPolicy,
     remote_locks: bool,
     fencing_token: u64,
 ) -> Result<Outcome> {
     // One request for both, if nobody is in the way.
-    if remote_locks && patience == (Patience::Wait {}) && !lock.key.keeps_out_own_member() {
+    if remote_locks && wait_policy == (WaitPolicy::Wait {}) && !lock.key.keeps_out_own_member() {
         prefetch::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
     }
     let first = match prefetch::adopt(lock, fencing_token) {
@@ -286,7 +297,7 @@ fn ask_for(
             ask::acquire(
                 Acquire {
                     locks,
-                    patience,
+                    wait_policy,
                     keeps,
                 },
                 fencing_token,
@@ -299,23 +310,29 @@ fn ask_for(
     if prefetch::adopt(lock.as_remote_lock(), fencing_token) {
         return Ok(first);
     }
-    Ok(match ask_for_remote_locks(lock, patience, fencing_token)? {
-        Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
-        outcome => outcome,
-    })
+    Ok(
+        match ask_for_remote_locks(lock, wait_policy, fencing_token)? {
+            Outcome::Granted(other) => Outcome::Granted(gid.max(other)),
+            outcome => outcome,
+        },
+    )
 }
 
-fn ask_for_remote_locks(lock: Lock, patience: Patience, fencing_token: u64) -> Result<Outcome> {
+fn ask_for_remote_locks(
+    lock: Lock,
+    wait_policy: WaitPolicy,
+    fencing_token: u64,
+) -> Result<Outcome> {
     let lock = lock.as_remote_lock();
-    let ask = |patience, timeout| {
+    let ask = |wait_policy, timeout| {
         ask::ask(
-            Question::RemoteLock { lock, patience },
+            Question::RemoteLock { lock, wait_policy },
             lock,
             fencing_token,
             timeout,
         )
     };
-    ask::patiently(patience, ask)
+    ask::patiently(wait_policy, ask)
 }
 
 /// Releases a lock, with its remote strong locks.
@@ -412,7 +429,7 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
         return Ok(());
     };
     while let Some(fencing_token) = begin()? {
-        match ask_for_remote_locks(lock, Patience::Drain {}, fencing_token)? {
+        match ask_for_remote_locks(lock, WaitPolicy::Drain {}, fencing_token)? {
             Outcome::Granted(gid) => return ask::await_grant(gid),
             Outcome::Closed => return Err(unavailable()),
             _ => ask::flush(),
@@ -421,9 +438,9 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
     Ok(())
 }
 
-/// Gets an advisory lock from the group. Returns false if it is not free and `patience` doesn't
+/// Gets an advisory lock from the group. Returns false if it is not free and `wait_policy` doesn't
 /// wait.
-fn acquire_advisory(lock: Lock, patience: Patience) -> Result<bool> {
+fn acquire_advisory(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     // A member that is cut off would grant the lock, only to end the session.
     let is_confirmed = || {
         Ok(await_fencing_token()?.is_none()
@@ -432,7 +449,7 @@ fn acquire_advisory(lock: Lock, patience: Patience) -> Result<bool> {
     if !is_confirmed()? && !FENCING_TOKEN_WAIT.until(is_confirmed)? {
         return Err(unavailable());
     }
-    let is_granted = strong(lock, patience)?;
+    let is_granted = strong(lock, wait_policy)?;
     if let Some(fencing_token) = with(|s| s.objects.contains(&lock).then_some(s.fencing_token)) {
         advisory::guard(fencing_token)?;
     } else {

@@ -11,7 +11,7 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{plan_rows, shmem, transaction};
 use crate::process::channel;
-use crate::process::wait::Standing;
+use crate::process::wait::RequiredState;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Grant, PREFETCH_MAX};
 use pgr_core::locks::key::{Lock, Space};
@@ -33,7 +33,7 @@ pub fn is_on() -> bool {
         && lock_state.fencing_token() != 0
         && takes_part()
         && channel::phase() == Phase::Open
-        && Standing::Granting.holds()
+        && RequiredState::Granting.holds()
 }
 
 fn is_missing(table: &Table<'_>, lock: Lock) -> bool {

@@ -21,7 +21,7 @@ use pgr_core::changeset::LockMode;
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
 use pgr_core::limits::KEYS_EXACT_MAX;
 use pgr_core::locks::key::{Lock, Mode};
-use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
+use pgr_core::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::part::Upkeep;
 use pgr_core::writeset::key::KEY_WRITES_ONLY;
@@ -76,13 +76,13 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, usage)? else {
         return Ok(true);
     };
-    let patience = if policy == Policy::Wait {
-        Patience::Wait {}
+    let wait_policy = if policy == Policy::Wait {
+        WaitPolicy::Wait {}
     } else {
-        Patience::Try {}
+        WaitPolicy::Try {}
     };
     begin_try();
-    if acquire(&locks, patience, true)?.is_some()
+    if acquire(&locks, wait_policy, true)?.is_some()
         && prepared::before_row(&locks, policy == Policy::Wait)?
     {
         return Ok(true);
@@ -200,7 +200,7 @@ fn lock_catalog_row(oid: u32, tid: sys::ItemPointerData, usage: Use, keeps: bool
     }
     relation::close(rel, 0)?;
     if let Some(locks) = locks {
-        acquire(&locks, Patience::Wait {}, keeps)?;
+        acquire(&locks, WaitPolicy::Wait {}, keeps)?;
     }
     Ok(())
 }
@@ -215,7 +215,7 @@ pub fn before_new(rel: Handle, tuple: Tuple) -> Result<bool> {
             shmem::order().shown(),
         );
         begin_try();
-        if acquire(&locks, Patience::Wait {}, true)? > Some(seen) {
+        if acquire(&locks, WaitPolicy::Wait {}, true)? > Some(seen) {
             done(false);
             return Ok(false);
         }
@@ -235,7 +235,7 @@ pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
     let Some(locks) = row_locks::of_old_row(rel, &relation, place, Use::Duplicate)? else {
         return Ok(true);
     };
-    acquire(&locks, Patience::Wait {}, false)?;
+    acquire(&locks, WaitPolicy::Wait {}, false)?;
     Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
 }
 
@@ -302,7 +302,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
         } else {
             // The heap has changed, so what was tried stays.
             with(|s| s.transaction.tried = None);
-            acquire(&locks, Patience::Wait {}, true)?;
+            acquire(&locks, WaitPolicy::Wait {}, true)?;
         }
     }
     for Wanted {
@@ -340,12 +340,12 @@ fn change_deferrable(value: Lock, is_tentative: bool) -> Result<()> {
     if value.mode != Mode::Insert {
         acquire(
             &[of_removal(value, Mode::RowShared)],
-            Patience::Wait {},
+            WaitPolicy::Wait {},
             true,
         )?;
         return note_value(value, -1, None);
     }
-    let granted = acquire(&[value], Patience::Claim {}, true)?;
+    let granted = acquire(&[value], WaitPolicy::Claim {}, true)?;
     match granted {
         Some(gid) => ask::await_grant(gid)?,
         None => {
@@ -373,12 +373,12 @@ pub fn before_check(rel: Handle, index: u32, tuple: Tuple) -> Result<()> {
         return Ok(());
     };
     if rechecks {
-        acquire(&[value], Patience::Wait {}, true)?;
+        acquire(&[value], WaitPolicy::Wait {}, true)?;
         note_value(value, 0, Some(captured::now()))?;
     }
     acquire(
         &[of_removal(value, Mode::NoKeyUpdate)],
-        Patience::Wait {},
+        WaitPolicy::Wait {},
         false,
     )
     .map(drop)
@@ -415,20 +415,20 @@ pub(super) fn claim(locks: &mut Vec<Lock>) -> Result<Option<u32>> {
     locks.dedup();
     prefetch::ask_for_locks(Asker::Commit, locks)?;
     for same in locks.chunk_by(|a, b| a.key.space == b.key.space) {
-        if acquire(same, Patience::Claim {}, true)?.is_none() {
+        if acquire(same, WaitPolicy::Claim {}, true)?.is_none() {
             return Ok(Some(same[0].key.space.0));
         }
     }
     Ok(None)
 }
 
-/// Gets locks, waits for their GID, and returns that. `None` if one is not free and `patience`
+/// Gets locks, waits for their GID, and returns that. `None` if one is not free and `wait_policy`
 /// doesn't wait. The session holds them afterwards if `keeps`.
-fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid>> {
+fn acquire(locks: &[Lock], wait_policy: WaitPolicy, keeps: bool) -> Result<Option<Gid>> {
     let mut rest = locks;
     let mut gid = Gid::ZERO;
     // After each ordinary request, which may have waited, it asks for all the rest again.
-    let is_many = locks.len() > KEYS_MAX && patience != (Patience::Try {});
+    let is_many = locks.len() > KEYS_MAX && wait_policy != (WaitPolicy::Try {});
     let mut asks_ahead = is_many;
     while let Some(first) = rest.first() {
         let Some(fencing_token) = begin()? else {
@@ -448,7 +448,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
             Step::Overflow => (
                 Acquire {
                     locks: Locks::first_of(&[whole]),
-                    patience,
+                    wait_policy,
                     keeps: true,
                 },
                 0,
@@ -456,7 +456,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
             Step::Ask(locks, keeps) => (
                 Acquire {
                     locks,
-                    patience,
+                    wait_policy,
                     keeps,
                 },
                 locks.len(),
@@ -491,7 +491,7 @@ fn acquire(locks: &[Lock], patience: Patience, keeps: bool) -> Result<Option<Gid
     if is_many {
         prefetch::done(Asker::Request);
     }
-    if patience != (Patience::Claim {}) {
+    if wait_policy != (WaitPolicy::Claim {}) {
         ask::await_grant(gid)?;
     }
     Ok(Some(gid))

@@ -7,7 +7,7 @@ use crate::pg::guard::Result;
 use crate::pg::plan_rows::Query;
 use crate::pg::{backend, shmem, sys};
 use crate::process::channel::{self, slot};
-use crate::process::wait::{Standing, Topic, Wait};
+use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::process::{left, membership};
 use crate::worker::errors::{locks_lost, unavailable};
 use crate::worker::last_commit;
@@ -276,7 +276,7 @@ pub fn await_fencing_token() -> Result<Option<u64>> {
 /// The wait for a fencing token, or for the news that it still lasts.
 pub(super) const FENCING_TOKEN_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEASE)
     .woken_by(Topic::Group)
-    .while_member(Standing::Granting);
+    .while_member(RequiredState::Granting);
 
 /// Fails if the session's locks may be given to others. Forgets them if nobody needs them any more.
 pub fn check() -> Result<()> {

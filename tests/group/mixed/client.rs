@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::rng::Rng;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// Between two steps of a client, so that the load leaves the machine to the members.
 const THINK_TIME: Duration = Duration::from_millis(100);
@@ -62,7 +62,7 @@ impl Ledger {
                 .zip(&before)
                 .all(|(m, before)| count(m) > before + 2)
         };
-        let went_on = wait_for(PATIENCE, || have_more().then_some(()));
+        let went_on = wait_for(TIMEOUT, || have_more().then_some(()));
         went_on.unwrap_or_else(|| {
             panic!(
                 "{}: one of members {members:?} commits nothing",

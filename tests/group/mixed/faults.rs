@@ -4,7 +4,7 @@ use local_group::server::{StopMode, wait_for};
 use local_group::{Server, network};
 use nix::sys::signal::Signal;
 use support::rng::Rng;
-use support::{PATIENCE, TestGroup, await_state};
+use support::{TIMEOUT, TestGroup, await_state};
 
 /// Waits until the clients of these members have committed more.
 type GoesOn<'a> = &'a dyn Fn(&[usize]);
@@ -39,7 +39,7 @@ fn choose<'a>(group: &'a TestGroup, rng: &mut Rng, first: u64) -> (&'a Server, V
 fn lead(group: &TestGroup, rng: &mut Rng, _: GoesOn<'_>) {
     let member = group.state(choose(group, rng, 1).0.number).member;
     let sql = format!("ALTER DATABASE app SET LEADER NUMBER {member}");
-    wait_for(PATIENCE, || group.client(1).batch_execute(&sql).ok()).expect(&sql);
+    wait_for(TIMEOUT, || group.client(1).batch_execute(&sql).ok()).expect(&sql);
 }
 
 fn restart(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>, end: fn(&Server)) {
@@ -56,7 +56,7 @@ fn heal(group: &TestGroup, rng: &mut Rng, goes_on: GoesOn<'_>) {
         server.number,
         "SELECT injection_points_attach('replication-apply', 'error')",
     );
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (crate::copies::taken(server) > before).then_some(())
     })
     .expect("a new copy");

@@ -3,7 +3,7 @@
 use super::failover_slots::text;
 use super::{TABLE, Waiting, connect, fails, number, run, session, whole};
 use local_group::server::wait_for;
-use support::{PATIENCE, group_with, one_database};
+use support::{TIMEOUT, group_with, one_database};
 
 const MINE: &str = "SET application_name = 'mine'";
 const COUNT: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mine'";
@@ -116,7 +116,7 @@ fn a_join_of_pg_locks_finds_the_blocker_on_every_member() {
             let sessions: Vec<_> = cases.into_iter().enumerate().map(begin).collect();
             for asked in 1..=3 {
                 let (mut client, mut last) = (group.client(asked), String::new());
-                let found = wait_for(PATIENCE, || {
+                let found = wait_for(TIMEOUT, || {
                     last = text(&mut client, pairs);
                     (last == wanted).then_some(())
                 });

@@ -4,7 +4,7 @@ use super::{TABLE, Waiting, code, number, run, session, three};
 use local_group::network;
 use local_group::server::wait_for;
 use postgres::Client;
-use support::PATIENCE;
+use support::TIMEOUT;
 
 fn tries(client: &mut Client, function: &str) -> bool {
     number(client, &format!("SELECT pg_try_advisory_{function}::int4")) == 1
@@ -97,7 +97,7 @@ fn a_holder_that_is_cut_off_has_ended_when_another_gets_the_lock() {
                 .batch_execute("UPDATE t SET v = v")
                 .ok()
         };
-        wait_for(PATIENCE, writes).expect("it is back");
+        wait_for(TIMEOUT, writes).expect("it is back");
     }
     assert_eq!(number(&mut group.client(3), "SELECT sum(v) FROM t"), 20);
     group.assert_identical();

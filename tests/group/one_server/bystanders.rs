@@ -5,7 +5,7 @@ use super::{
     stop_at, three, watcher, whole,
 };
 use crate::held::await_waiting;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// Has `second` wait on member 3 for `first` on member 2, and expects its SQLSTATE.
 fn waits(group: &TestGroup, first: &str, second: &str, wanted: &str) {
@@ -415,7 +415,7 @@ fn nobody_waits_while_a_helper_removes_the_files_of_a_schema_change() {
         "ALTER TABLE big ALTER a TYPE int8",
         "DROP TABLE big",
     ] {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         stop_at(&group, 2, point, || group.execute(1, sql));
         let mut watcher = watcher(&group, 2);
         run(

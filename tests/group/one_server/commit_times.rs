@@ -4,7 +4,7 @@ use super::{number, on_each, run, text, whole};
 use local_group::server::{StopMode, wait_for};
 use std::process::Command;
 use support::archive::{self, await_archived, base_backup, restored_value};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const ITEMS: &str = "CREATE TABLE items (id int4 PRIMARY KEY)";
 const COUNT: &str = "SELECT count(*) FROM items";
@@ -109,9 +109,9 @@ fn a_restore_refuses_a_target_among_transactions_that_were_committed_together() 
         );
         let restored = archive::Restored::prepare(server, "backup", "recovery.signal", &settings);
         // With hot_standby off, it may count as started before it fails.
-        drop(restored.0.start(PATIENCE));
+        drop(restored.0.start(TIMEOUT));
         let refusal = || restored.0.log_tail(30).find(words);
-        wait_for(PATIENCE, refusal).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
+        wait_for(TIMEOUT, refusal).unwrap_or_else(|| panic!("{}", restored.0.log_tail(30)));
         std::fs::remove_file(&restored.0.log).expect("its log");
     }
 }

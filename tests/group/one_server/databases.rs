@@ -2,7 +2,7 @@
 
 use super::{code, connect, crash, everywhere, fails, number, run, session, stop_at, whole};
 use local_group::server::{StopMode, wait_for};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, v int4); INSERT INTO t (v) VALUES (1)";
 
@@ -122,7 +122,7 @@ fn sessions_of_other_members_are_in_the_way_unless_they_are_forced() {
                 move || while client.batch_execute("INSERT INTO t (v) VALUES (1)").is_ok() {},
             );
         }
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             (number(&mut idle, "SELECT count(*) FROM t") > 200).then_some(())
         })
         .expect("load");

@@ -8,7 +8,7 @@ use postgres::Client;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use support::stock::{Stock, stock};
-use support::{PATIENCE, Stop, TestGroup};
+use support::{Stop, TIMEOUT, TestGroup};
 
 /// Rows without a key show a change that came twice.
 const TABLES: &str = "CREATE TABLE events (id int8, text text); CREATE TABLE later (id int8);";
@@ -59,7 +59,7 @@ fn await_text(client: &mut Client, sql: &str, wanted: &str) {
         (last == wanted).then_some(())
     };
     assert!(
-        wait_for(PATIENCE, is_there).is_some(),
+        wait_for(TIMEOUT, is_there).is_some(),
         "{sql}: {last}, not {wanted}"
     );
 }
@@ -83,7 +83,7 @@ fn source(group: &TestGroup) -> usize {
         "SELECT count(*) FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid
         WHERE slot_name = 's' AND state <> 'startup'";
     let has_it = |server: &&Server| number(&mut group.client(server.number), streams) == 1;
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         group.running().find(has_it).map(|server| server.number)
     })
     .expect("it streams")
@@ -105,13 +105,13 @@ fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl 
                 false => server.connect("app").ok().map(Some),
             };
             scope.spawn(move || {
-                while let Some(mut client) = wait_for(PATIENCE, connect).flatten() {
+                while let Some(mut client) = wait_for(TIMEOUT, connect).flatten() {
                     let mut works = |sql: &String| client.batch_execute(sql).is_ok();
                     while !stop.load(SeqCst)
                         && statements(ids.fetch_add(1, SeqCst)).iter().all(&mut works)
                     {
                         commits.fetch_add(1, SeqCst);
-                        wait_for(PATIENCE, || {
+                        wait_for(TIMEOUT, || {
                             (stop.load(SeqCst) || commits.load(SeqCst) < allowed.load(SeqCst))
                                 .then_some(())
                         });
@@ -122,7 +122,7 @@ fn under_load(group: &TestGroup, statements: fn(u32) -> Vec<String>, work: impl 
         work(&|| {
             let wanted = commits.load(SeqCst) + 100;
             allowed.store(wanted + AHEAD, SeqCst);
-            wait_for(PATIENCE, || (commits.load(SeqCst) >= wanted).then_some(())).expect("commits");
+            wait_for(TIMEOUT, || (commits.load(SeqCst) >= wanted).then_some(())).expect("commits");
         });
     });
 }
@@ -437,7 +437,7 @@ fn pg_recvlogical_has_a_slot_for_itself_and_misses_nothing_while_its_members_fai
             .ok()
             .filter(|text| text.contains(":-1\nCOMMIT"))
     };
-    let received = wait_for(PATIENCE, read).expect("the last row comes");
+    let received = wait_for(TIMEOUT, read).expect("the last row comes");
     // The part of a transaction that came before a failure comes again.
     let whole = received
         .split("BEGIN ")
@@ -490,6 +490,6 @@ fn a_member_that_stood_still_gives_its_stream_up() {
             .contains("is active on member 2")
             .then_some(())
     };
-    wait_for(PATIENCE, is_told).expect("its stream ends");
+    wait_for(TIMEOUT, is_told).expect("its stream ends");
     await_shown(&group, 3, "active_member_id = 2");
 }

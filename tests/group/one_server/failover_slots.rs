@@ -3,7 +3,7 @@
 use super::{code, connect, crash, fails, log_in, number, on_each, run, session, stop_at, whole};
 use local_group::server::{StopMode, wait_for};
 use postgres::Client;
-use support::{PATIENCE, TestGroup, group_with, one_database};
+use support::{TIMEOUT, TestGroup, group_with, one_database};
 
 pub(super) const LOGICAL: &str = "wal_level = logical\nwal_writer_delay = 10ms\n";
 const INIT: &str = "CREATE EXTENSION injection_points; CREATE TABLE t (id int4 PRIMARY KEY)";
@@ -194,7 +194,7 @@ fn copies_keep_no_wal_that_is_confirmed() {
     );
     let written = text(&mut two, "SELECT pg_current_wal_lsn()");
     let is_past = format!("{SLOTS} WHERE restart_lsn >= '{written}'");
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         run(&mut two, "SELECT pg_log_standby_snapshot()");
         (number(&mut two, &is_past) == 1).then_some(())
     })
@@ -352,7 +352,7 @@ fn an_invalidated_copy_is_replaced_when_the_consumer_goes_on_elsewhere() {
     insert(&group, 1, 1);
     let mut two = session(&group, 2, "ALTER SYSTEM SET max_slot_wal_keep_size = 1");
     run(&mut two, "SELECT pg_reload_conf()");
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         run(&mut two, "SELECT pg_switch_wal()");
         run(&mut two, "CHECKPOINT");
         (shown(&group, 2, "state") == "invalidated").then_some(())
@@ -362,7 +362,7 @@ fn an_invalidated_copy_is_replaced_when_the_consumer_goes_on_elsewhere() {
     run(&mut two, "ALTER SYSTEM RESET max_slot_wal_keep_size");
     run(&mut two, "SELECT pg_reload_conf()");
     let mut id = 1;
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         assert_eq!(consume(&group, 1), id.to_string());
         id += 1;
         insert(&group, 1, id);

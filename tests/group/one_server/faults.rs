@@ -8,7 +8,7 @@ use postgres::{Client, Error};
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use support::{PATIENCE, Stop, TestGroup, scale};
+use support::{Stop, TIMEOUT, TestGroup, scale};
 
 thread_local! {
     /// Whether the session of this thread was warned of old data.
@@ -75,7 +75,7 @@ impl History {
             true => Some(None),
             false => config.connect(postgres::NoTls).ok().map(Some),
         };
-        while let Some(mut client) = wait_for(PATIENCE, connect).expect("a session") {
+        while let Some(mut client) = wait_for(TIMEOUT, connect).expect("a session") {
             WARNED.set(false);
             while !done.load(SeqCst) && self.round(&mut client).is_ok() {
                 self.rounds[member - 1].fetch_add(1, SeqCst);
@@ -88,7 +88,7 @@ impl History {
         for member in members {
             let rounds = &self.rounds[member - 1];
             let wanted = rounds.load(SeqCst) + 20;
-            let went_on = wait_for(PATIENCE, || (rounds.load(SeqCst) >= wanted).then_some(()));
+            let went_on = wait_for(TIMEOUT, || (rounds.load(SeqCst) >= wanted).then_some(()));
             went_on.unwrap_or_else(|| panic!("member {member} does not go on"));
         }
     }

@@ -3,7 +3,7 @@
 use super::{code, fails, number, run, session};
 use local_group::UpOptions;
 use support::stock::{Stock, stock};
-use support::{PATIENCE, TestGroup, group_with, local_locks, options};
+use support::{TIMEOUT, TestGroup, group_with, local_locks, options};
 
 fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
     let group = group_with(
@@ -20,7 +20,7 @@ fn with_remote(name: &str, options: UpOptions) -> (TestGroup, Stock) {
     group.execute(1, &format!("CREATE EXTENSION postgres_fdw;
         CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'postgres');
         CREATE USER MAPPING FOR postgres SERVER s; CREATE FOREIGN TABLE remote (id int4) SERVER s"));
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     (group, stock)
 }
 

@@ -5,7 +5,7 @@ use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::Signal;
 use postgres::Client;
 use std::collections::BTreeSet;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const VERSIONS: &str = "SELECT string_agg(id || ':' || xmin, ' ' ORDER BY id) FROM t";
 const SNAPSHOT: &str = "pg_current_snapshot()";
@@ -42,7 +42,7 @@ fn freeze_until(group: &TestGroup, member: usize, condition: &str) {
         }
         (text(&mut group.client(member), condition) == "true").then_some(())
     };
-    wait_for(PATIENCE, holds).expect(condition);
+    wait_for(TIMEOUT, holds).expect(condition);
 }
 
 fn commit_trips(client: &mut Client) -> i64 {
@@ -211,7 +211,7 @@ fn the_id_of_a_lost_transaction_ends_and_a_prepared_one_stays() {
     let (vanished, _client) = begin(1, 5);
     crash(&group, 1);
     let mut survivor = group.client(3);
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         let row = survivor.query_one(&is_aborted(&vanished), &[]).ok()?;
         (row.get::<_, i64>(0) == 1).then_some(())
     })
@@ -305,7 +305,7 @@ fn a_new_copy_has_the_versions_and_the_open_ids() {
     group.execute(2, "UPDATE t SET v = 1 WHERE id = 2");
     let server = group.member(3).expect("member");
     let log = || std::fs::read_to_string(&server.log).expect("its log");
-    wait_for(PATIENCE, || log().find("the data was replaced")).expect("a new copy");
+    wait_for(TIMEOUT, || log().find("the data was replaced")).expect("a new copy");
     group.await_new_copy(server, 3);
     assert!(alike(&group, SNAPSHOT).ends_with(&format!(":{id}")));
     run(&mut open, "COMMIT");

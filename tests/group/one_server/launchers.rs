@@ -5,7 +5,7 @@ use local_group::server::{Server, StopMode, wait_for};
 use postgres::Client;
 use std::path::Path;
 use std::process::Command;
-use support::{PATIENCE, TestGroup, bin_dir};
+use support::{TIMEOUT, TestGroup, bin_dir};
 
 const NEWEST: &str = "SELECT coalesce((SELECT port FROM runs ORDER BY nth DESC LIMIT 1), 0)";
 
@@ -128,7 +128,7 @@ fn a_worker_that_waits_for_its_database_has_no_snapshot() {
     }
     group.start_quietly(3);
     let alone = group.member(3).expect("member");
-    let connected = wait_for(PATIENCE, || alone.connect("postgres").ok());
+    let connected = wait_for(TIMEOUT, || alone.connect("postgres").ok());
     let mut client = connected.expect("open for repairs");
     let waiting = "FROM pg_stat_activity WHERE wait_event = 'ReplicationStart'";
     await_any(&mut client, &format!("SELECT count(*) {waiting}"));

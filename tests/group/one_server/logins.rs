@@ -3,7 +3,7 @@
 
 use super::{TABLE, await_any, code, crash, go_on, log_in, run, shop, stop_at, text, watcher};
 use local_group::server::wait_for;
-use support::PATIENCE;
+use support::TIMEOUT;
 
 const APPLY: &str = "replication-apply";
 const WAITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE state = 'starting' AND wait_event = 'ReplicationConsistency'";
@@ -65,9 +65,8 @@ fn connection_limits_count_the_sessions_of_all_members() {
     let (group, [mut first, ..]) = shop("login-limits", "", init);
     let enter = |member, role: &str| log_in(&group, member, &format!("user={role}"));
     // The process of a session that has ended or was refused counts until it is gone.
-    let admitted = |member, role: &str| {
-        wait_for(PATIENCE, || enter(member, role).ok()).expect("there is room")
-    };
+    let admitted =
+        |member, role: &str| wait_for(TIMEOUT, || enter(member, role).ok()).expect("there is room");
     let refused_everywhere = |role: &str| {
         for member in 1..=3 {
             assert_eq!(code(&enter(member, role)), "53300", "member {member}");

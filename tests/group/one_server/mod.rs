@@ -47,7 +47,7 @@ mod xids;
 use local_group::server::wait_for;
 use postgres::{Client, Error};
 use std::thread::JoinHandle;
-use support::{PATIENCE, TestGroup, group_with, options};
+use support::{TIMEOUT, TestGroup, group_with, options};
 
 const TABLE: &str = "CREATE TABLE t (id int4 PRIMARY KEY, v int8 NOT NULL DEFAULT 0);
     INSERT INTO t SELECT generate_series(1, 10);";
@@ -94,7 +94,7 @@ fn text(client: &mut Client, sql: &str) -> String {
 
 /// Waits until a query counts anything.
 fn await_any(client: &mut Client, sql: &str) {
-    wait_for(PATIENCE, || (number(client, sql) > 0).then_some(())).expect(sql);
+    wait_for(TIMEOUT, || (number(client, sql) > 0).then_some(())).expect(sql);
 }
 
 /// A session that sees its member as it is.
@@ -130,7 +130,7 @@ fn stop_at(group: &TestGroup, number: usize, point: &str, cause: impl FnOnce()) 
         &mut client,
         "SET replication_consistency = eventual; SET replication_activity = member",
     );
-    wait_for(PATIENCE, || {
+    wait_for(TIMEOUT, || {
         (self::number(&mut client, &waits) > 0).then_some(())
     })
     .expect("a process comes");
@@ -201,7 +201,7 @@ impl Waiting {
             (client, outcome)
         });
         let waits = format!("SELECT count(*) FROM {waits} WHERE pid = {pid}");
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             assert!(!thread.is_finished(), "{sql} does not wait");
             (number(&mut watcher, &waits) > 0).then_some(())
         })

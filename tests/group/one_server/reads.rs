@@ -3,7 +3,7 @@
 use super::{TABLE, Waiting, number, run, session, three};
 use nix::sys::signal::Signal;
 use postgres::fallible_iterator::FallibleIterator;
-use support::PATIENCE;
+use support::TIMEOUT;
 
 #[test]
 fn a_statement_sees_what_was_acknowledged_on_another_member() {
@@ -36,7 +36,7 @@ fn a_statement_sees_what_was_acknowledged_on_another_member() {
                 .for_each(|n| run(writer, &format!("UPDATE t SET v = {n}; NOTIFY news, '{n}'")))
         });
         for _ in 0..50 {
-            let news = listener.notifications().timeout_iter(PATIENCE).next();
+            let news = listener.notifications().timeout_iter(TIMEOUT).next();
             let told: i64 = news
                 .expect("a session")
                 .expect("news")

@@ -4,7 +4,7 @@ use super::{TABLE, await_any, code, connect, fails, log_in, number, run, shop, w
 use local_group::server::{StopMode, wait_for};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// A file system of member 3 with the tablespace `small`. Other members have much room there.
 struct Small(PathBuf);
@@ -95,7 +95,7 @@ fn a_member_that_was_not_asked_waits_for_room() {
     run(&mut connect(&group, 1, "copy"), TABLE);
     group.start_quietly(3);
     let has_failed = || third.log_tail(60).contains("(53100)").then_some(());
-    wait_for(PATIENCE, has_failed).expect("the true cause");
+    wait_for(TIMEOUT, has_failed).expect("the true cause");
     assert!(small.mount("remount,size=30m"));
     group.await_online(3);
     assert_eq!(

@@ -4,7 +4,7 @@ use super::shop;
 use crate::pgr_command::pgr;
 use local_group::server::wait_for;
 use local_group::verify::verify;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// `f` tries to become the session's user. Another function hides one of the system.
 const OBJECTS: &str = r"CREATE ROLE dev; CREATE ROLE auditor LOGIN IN ROLE pg_read_all_data, pg_monitor;
@@ -34,7 +34,7 @@ fn calls(group: &TestGroup) -> Vec<String> {
 #[test]
 fn code_of_a_table_runs_only_as_its_owner() {
     let (group, _) = shop("rights", "", OBJECTS);
-    let report = verify(&group, PATIENCE).unwrap_or_else(|e| panic!("{e}"));
+    let report = verify(&group, TIMEOUT).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(
         (report.rows, report.indexes, report.differences),
         (1, 2, Vec::new())
@@ -52,7 +52,7 @@ fn code_of_a_table_runs_only_as_its_owner() {
             .any(|who| who.ends_with("a member"))
             .then_some(())
     };
-    wait_for(PATIENCE, is_checked).expect("the members compare their rows");
+    wait_for(TIMEOUT, is_checked).expect("the members compare their rows");
 
     let ports = Vec::from_iter(group.servers.iter().map(|s| s.port.to_string())).join(",");
     let auditor = format!("host=127.0.0.1,127.0.0.1,127.0.0.1 port={ports} user=auditor");

@@ -2,7 +2,7 @@
 
 use super::{number, run, session, text, three};
 use local_group::server::StopMode;
-use support::PATIENCE;
+use support::TIMEOUT;
 
 const NEXT: &str = "SELECT nextval('s')";
 
@@ -65,7 +65,7 @@ fn an_orderly_restart_of_all_members_skips_no_value() {
     let group = three("restarted", "CREATE SEQUENCE s");
     group.keep_locks_on(1);
     let restart = |order: [usize; 3], mode| {
-        group.wait_in_step(PATIENCE).expect("in step");
+        group.wait_in_step(TIMEOUT).expect("in step");
         for member in order {
             let server = group.member(member).expect("member");
             server.stop(mode).expect("stop");

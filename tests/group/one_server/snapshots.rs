@@ -12,7 +12,7 @@ use postgres::{Client, Error};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
-use support::{PATIENCE, Stop, TestGroup, await_state};
+use support::{Stop, TIMEOUT, TestGroup, await_state};
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ";
 const SUM: &str = "SELECT sum(v) FROM t";
@@ -58,7 +58,7 @@ fn under_writes(group: &TestGroup, statement: fn(i64) -> String, work: impl FnOn
         }
         work(&|| {
             let wanted = count.load(SeqCst) + 20;
-            wait_for(PATIENCE, || (count.load(SeqCst) > wanted).then_some(())).expect("writes");
+            wait_for(TIMEOUT, || (count.load(SeqCst) > wanted).then_some(())).expect("writes");
         });
     });
 }
@@ -144,7 +144,7 @@ fn a_snapshot_that_was_used_is_never_replaced() {
         let name = export(&mut exporter);
         Some(number(&mut import(&group, 2, &name).ok()?, SUM))
     };
-    assert_eq!(wait_for(PATIENCE, is_shared), Some(50));
+    assert_eq!(wait_for(TIMEOUT, is_shared), Some(50));
 }
 
 #[test]

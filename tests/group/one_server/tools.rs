@@ -8,7 +8,7 @@ use local_group::server::{StopMode, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::process::{Command, Stdio};
-use support::{PATIENCE, bin_dir};
+use support::{TIMEOUT, bin_dir};
 
 #[test]
 fn sessions_of_other_members_are_watched_and_ended_as_local_ones() {
@@ -88,7 +88,7 @@ fn a_stream_gets_commits_without_the_wal_writer_and_is_seen_everywhere() {
             .expect("a pause");
         (number(&mut client, is_idle) == 1).then_some(())
     };
-    wait_for(PATIENCE, is_paused).expect("the WAL writer rests");
+    wait_for(TIMEOUT, is_paused).expect("the WAL writer rests");
     let arrives = |member, id| {
         group.execute(member, &format!("INSERT INTO t VALUES ({id})"));
         let has_it = || {
@@ -96,7 +96,7 @@ fn a_stream_gets_commits_without_the_wal_writer_and_is_seen_everywhere() {
                 .ok()?
                 .find(&format!(":{id} "))
         };
-        wait_for(PATIENCE, has_it).is_some()
+        wait_for(TIMEOUT, has_it).is_some()
     };
     let have_arrived = arrives(1, 77) && arrives(2, 78);
     kill(writer, Signal::SIGCONT).expect("its end");

@@ -4,7 +4,7 @@ use super::{TABLE, Waiting, fails, number, run, session, text, three};
 use local_group::server::wait_for;
 use postgres::Client;
 use std::io::Write;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const SHOP: &str = "
     CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE, seen int4 DEFAULT 0);
@@ -360,7 +360,7 @@ fn the_default_home_follows_the_leader() {
         run(&mut client, "SELECT pg_advisory_xact_lock(1)");
         (trips(&mut client) == before).then_some(())
     };
-    wait_for(PATIENCE, is_free_of_trips).expect("the home comes");
+    wait_for(TIMEOUT, is_free_of_trips).expect("the home comes");
     let before = trips(&mut client);
     run(
         &mut client,
@@ -382,7 +382,7 @@ fn a_table_moves_to_its_only_writer_and_back_when_it_is_shared_again() {
         trips(client) == before
     };
     let first = (1..=3).find(|member| is_home(*member)).expect("a home");
-    wait_for(PATIENCE, || is_home(lone).then_some(())).expect("the table comes");
+    wait_for(TIMEOUT, || is_home(lone).then_some(())).expect("the table comes");
     let is_back = || [1, 2, 3].map(&mut is_home)[first - 1].then_some(());
-    wait_for(PATIENCE, is_back).expect("the table returns");
+    wait_for(TIMEOUT, is_back).expect("the table returns");
 }

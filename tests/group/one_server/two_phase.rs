@@ -4,7 +4,7 @@ use super::{code, connect, crash, fails, number, run, session, stop_at, whole};
 use local_group::server::{StopMode, wait_for};
 use postgres::Client;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const ROOM: &str = "max_prepared_transactions = 10\n";
 const INIT: &str = "CREATE EXTENSION injection_points; CREATE ROLE other;
@@ -208,7 +208,7 @@ fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
             (from..from + 3)
                 .find_map(|n| group.servers[n as usize % 3].connect(&group.database).ok())
         };
-        wait_for(PATIENCE, any).expect("a member is open")
+        wait_for(TIMEOUT, any).expect("a member is open")
     };
     let manager = |id: u32| {
         let mut stock = bank.connect();
@@ -227,7 +227,7 @@ fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
                 )
                 .then_some(())
             };
-            wait_for(PATIENCE, is_over).expect("some member decides");
+            wait_for(TIMEOUT, is_over).expect("some member decides");
             done.fetch_add(u32::from(commits), SeqCst);
         }
     };
@@ -236,7 +236,7 @@ fn transfers_to_a_stock_server_keep_their_sum_while_members_are_killed() {
         for member in [1, 2, 3, 1] {
             let go_on = || {
                 let wanted = done.load(SeqCst) + 15;
-                wait_for(PATIENCE, || (done.load(SeqCst) >= wanted).then_some(()))
+                wait_for(TIMEOUT, || (done.load(SeqCst) >= wanted).then_some(()))
             };
             let before = go_on();
             crash(&group, member);

@@ -2,7 +2,7 @@
 
 use super::{connect, crash, fails, number, run, session, whole};
 use local_group::server::{StopMode, wait_for};
-use support::{PATIENCE, TestGroup, filled_first, group_with, one_database};
+use support::{TIMEOUT, TestGroup, filled_first, group_with, one_database};
 
 const REPLICATED: &str = "SELECT count(*) FROM pg_stat_replication_databases";
 
@@ -85,7 +85,7 @@ fn administrators_enter_a_closed_member_and_one_that_has_left_takes_no_writes() 
     run(&mut group.client(3), "ALTER DATABASE app STOP REPLICATION");
     let third = group.member(3).expect("member");
     third.stop(StopMode::Fast).expect("stop");
-    third.start(PATIENCE).expect("start");
+    third.start(TIMEOUT).expect("start");
     fails(&mut connect(&group, 3, "a"), "CREATE TABLE t ()", "25006");
     run(
         &mut connect(&group, 3, "a"),
@@ -95,7 +95,7 @@ fn administrators_enter_a_closed_member_and_one_that_has_left_takes_no_writes() 
 
     let first = group.member(1).expect("member");
     [1, 2].into_iter().for_each(|member| crash(&group, member));
-    first.start(PATIENCE).expect("start");
+    first.start(TIMEOUT).expect("start");
     assert!(first.connect("a").is_err());
     let plain = postgres::Client::connect(
         &format!(
@@ -151,7 +151,7 @@ fn members_compare_the_rows_of_all_databases() {
     let group = whole("whole-checks", 3, "", "");
     run(&mut group.client(1), "CREATE DATABASE a");
     run(&mut connect(&group, 1, "a"), "CREATE TABLE t AS SELECT 1 a");
-    group.wait_in_step(PATIENCE).expect("in step");
+    group.wait_in_step(TIMEOUT).expect("in step");
     group.outside_of_group(3, || {
         run(&mut connect(&group, 3, "a"), "UPDATE t SET a = 2")
     });
@@ -169,7 +169,7 @@ fn members_compare_the_rows_of_all_databases() {
             .log_tail(200)
             .contains("the rows of table public.t differ from those of the other members")
     };
-    wait_for(PATIENCE, || is_found().then_some(())).expect("the difference is found");
+    wait_for(TIMEOUT, || is_found().then_some(())).expect("the difference is found");
 }
 
 /// The members on which `worker_spi` has begun its work.
@@ -189,11 +189,11 @@ fn a_named_background_worker_runs_on_one_member_until_that_fails() {
     let group = whole("whole-workers", 3, configuration, "");
     let mut total = 0;
     let mut is_worked_on = |member: usize| {
-        wait_for(PATIENCE, || (working(&group) == [member]).then_some(()))
+        wait_for(TIMEOUT, || (working(&group) == [member]).then_some(()))
             .expect("only one member has it");
         let mut client = connect(&group, 3, "postgres");
         let has_table = "SELECT count(to_regclass('schema1.counted'))";
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             (number(&mut client, has_table) == 1).then_some(())
         })
         .expect("it has made its table");
@@ -204,7 +204,7 @@ fn a_named_background_worker_runs_on_one_member_until_that_fails() {
         );
         total += 1;
         let added = "SELECT value FROM schema1.counted WHERE type = 'total'";
-        wait_for(PATIENCE, || {
+        wait_for(TIMEOUT, || {
             (number(&mut client, added) == total).then_some(())
         })
         .expect("it adds the delta");
@@ -218,7 +218,7 @@ fn a_named_background_worker_runs_on_one_member_until_that_fails() {
         is_worked_on(1);
     }
     crash(&group, 1);
-    wait_for(PATIENCE, || (working(&group).len() == 1).then_some(()))
+    wait_for(TIMEOUT, || (working(&group).len() == 1).then_some(()))
         .expect("another member takes over");
     // One of them waits, and must not keep its server from stopping.
     group

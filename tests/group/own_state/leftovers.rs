@@ -2,7 +2,7 @@
 
 use super::{assert_refused, assert_sound, group, run, value, values};
 use local_group::server::wait_for;
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int4 PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1');
     CREATE OR REPLACE FUNCTION f(int4) RETURNS int4 IMMUTABLE RETURN $1;
@@ -94,7 +94,7 @@ fn an_index_that_is_invalid_on_all_members_becomes_valid_on_all() {
                 run(&mut writer, "ROLLBACK");
                 assert_eq!(values(&group, valid), ["f"; 2], "{cancelled}");
                 group.execute(member, rebuild);
-                let all_valid = wait_for(PATIENCE, || {
+                let all_valid = wait_for(TIMEOUT, || {
                     (values(&group, valid) == ["t"; 2]).then_some(())
                 });
                 assert!(

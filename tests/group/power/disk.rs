@@ -191,7 +191,7 @@ impl Disk {
             let devices = run(Command::new("losetup").arg("-j").arg(&self.image));
             devices.is_empty().then_some(())
         };
-        wait_for(support::PATIENCE, is_gone).expect("nobody uses the disk");
+        wait_for(support::TIMEOUT, is_gone).expect("nobody uses the disk");
         self.medium.lock().expect("a disk").has_power = true;
         self.mount();
     }

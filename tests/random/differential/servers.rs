@@ -10,7 +10,7 @@ use local_group::{LocalGroup, Result, Server, UpOptions};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
-use support::{self, PATIENCE, TestGroup};
+use support::{self, TIMEOUT, TestGroup};
 
 pub const DATABASE: &str = "app";
 pub const MEMBERS: usize = 3;
@@ -104,7 +104,7 @@ impl Servers {
             "port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\n{CONFIGURATION}",
             server.port
         )));
-        must(server.start(PATIENCE));
+        must(server.start(TIMEOUT));
         must(server.execute(
             "postgres",
             "setting up",
@@ -139,7 +139,7 @@ impl Servers {
             std::fs::remove_dir_all(&server.data).expect("the data of the last run");
             std::fs::write(&server.log, "").expect("the log of the last run");
             copy(&server.data.with_extension("first"), &server.data);
-            must(server.start(PATIENCE));
+            must(server.start(TIMEOUT));
         });
     }
 

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use support::PATIENCE;
+use support::TIMEOUT;
 
 /// Watches until the sender of `progress` is gone. On a fault it stops the members, which makes the
 /// run fail.
@@ -36,7 +36,7 @@ pub fn watch(group: &Servers, progress: &Receiver<()>) -> Option<Fault> {
             (Some(alarm), _) => break alarm,
             (_, Ok(())) => moved = Instant::now(),
             (_, Err(RecvTimeoutError::Disconnected)) => return None,
-            _ if moved.elapsed() > PATIENCE => break "a step does not end".to_owned(),
+            _ if moved.elapsed() > TIMEOUT => break "a step does not end".to_owned(),
             _ => {}
         }
     };

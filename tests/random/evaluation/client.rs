@@ -95,7 +95,7 @@ impl Client {
     }
 
     fn await_rows(&mut self, request: &str) -> Checked<Vec<String>> {
-        let answer = self.answer(super::patience())?;
+        let answer = self.answer(super::timeout())?;
         let mut rows = Vec::new();
         for reply in answer.ok_or_else(|| format!("no answer\nto {request}"))? {
             match reply {

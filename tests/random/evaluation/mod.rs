@@ -28,8 +28,8 @@ const SHRINK: u64 = 60;
 const SAMPLE: u64 = 100;
 
 /// After this time, a statement that neither ends nor waits hangs.
-fn patience() -> Duration {
-    number("PATIENCE").map_or(support::PATIENCE, Duration::from_secs)
+fn timeout() -> Duration {
+    number("PATIENCE").map_or(support::TIMEOUT, Duration::from_secs)
 }
 
 /// Runs the seeds that the environment names.

@@ -159,7 +159,7 @@ impl Stage<'_> {
     }
 
     /// A member may show a wait whose release is on its way. So a wait that the reference did not
-    /// have counts only if it outlasts the test's patience.
+    /// have counts only if it outlasts the test's timeout.
     fn may_wait(&self, role: Role) -> bool {
         let done = &self.record.turns;
         let expected = self.expected.filter(|turns| turns.starts_with(done));
@@ -170,7 +170,7 @@ impl Stage<'_> {
     fn settle(&mut self) -> Checked<BTreeMap<Role, Status>> {
         let (begun, mut statuses) = (Instant::now(), BTreeMap::new());
         loop {
-            let is_late = begun.elapsed() > super::patience();
+            let is_late = begun.elapsed() > super::timeout();
             let pause = (begun.elapsed() / 4).clamp(MIN_PAUSE, MAX_PAUSE);
             // Answers are taken first, so a session counts as resting only if it was before the
             // look at the waits.

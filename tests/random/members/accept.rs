@@ -1,7 +1,7 @@
 //! A member that comes by ACCEPT REPLICATION, so that its database and roles have other OIDs.
 
 use local_group::{Result, Server};
-use support::{PATIENCE, TestGroup};
+use support::{TIMEOUT, TestGroup};
 
 /// Adds such a member, with these lines in its configuration. The server creates these roles for
 /// itself first, so they have other OIDs than in the group.
@@ -25,7 +25,7 @@ pub fn add_member(group: &mut TestGroup, configuration: &str, roles: &[&str]) ->
         group.group_address(&provider),
         provider.port
     ))?;
-    server.start(PATIENCE)?;
+    server.start(TIMEOUT)?;
     let (database, name) = (&group.database, &group.group);
     // The first role takes the OID that the database has on the other members.
     for role in ["past_role"].iter().chain(roles) {

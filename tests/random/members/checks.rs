@@ -4,7 +4,7 @@ use super::Checked;
 use super::session::Session;
 use local_group::{LocalGroup, Server, status, verify};
 use std::collections::BTreeSet;
-use support::{PATIENCE, await_state};
+use support::{TIMEOUT, await_state};
 
 /// No member's log may have a line with one of these.
 const ALARMS: [&str; 9] = [
@@ -86,7 +86,7 @@ fn amcheck(group: &LocalGroup) -> Checked {
 
 /// `pgr verify` finds no difference.
 pub fn identical(group: &LocalGroup) -> Checked {
-    let report = verify::verify(group, PATIENCE).map_err(|e| e.to_string())?;
+    let report = verify::verify(group, TIMEOUT).map_err(|e| e.to_string())?;
     let complaints = [report.unreached, report.differences].concat();
     if complaints.is_empty() {
         return Ok(());

@@ -5,7 +5,7 @@ use super::session::Session;
 use super::template::SEPARATOR;
 use local_group::server::StopMode;
 use local_group::{Server, status};
-use support::PATIENCE;
+use support::TIMEOUT;
 
 pub const TEMPLATES: &str = include_str!("past.sql");
 
@@ -66,7 +66,7 @@ impl Past {
         let server = &self.0.server;
         // The session is still open, so a crash leaves its temporary objects in the catalogs.
         let restarted = (server.stop(mode))
-            .and_then(|()| server.start(PATIENCE))
+            .and_then(|()| server.start(TIMEOUT))
             // Any PostgreSQL fails to start once if the crash lost the rollback that removed an
             // unlogged file.
             .or_else(|error| {
@@ -74,12 +74,12 @@ impl Past {
                     line.contains("FATAL:  could not create file") && line.ends_with("File exists")
                 };
                 if server.log_tail(6).lines().any(is_stale_file) {
-                    server.start(PATIENCE)
+                    server.start(TIMEOUT)
                 } else {
                     Err(error)
                 }
             })
-            .and_then(|()| status::wait_online(server, PATIENCE));
+            .and_then(|()| status::wait_online(server, TIMEOUT));
         self.0.close();
         restarted.map_err(|e| e.to_string())
     }

@@ -34,7 +34,7 @@ pub enum Verdict {
 pub struct Terms<'a> {
     /// The seed's line in `endings.txt`.
     pub stored: Option<&'a str>,
-    /// The patience before the run fails.
+    /// The timeout before the run fails.
     pub pace: Pace,
 }
 

@@ -8,7 +8,7 @@ use crate::{away, trips};
 use local_group::Server;
 use local_group::server::wait_for;
 use std::collections::BTreeMap;
-use support::{self, PATIENCE};
+use support::{self, TIMEOUT};
 
 pub const MEMBERS: usize = 3;
 pub const DATABASES: [&str; 2] = ["app", "postgres"];
@@ -130,7 +130,7 @@ impl Site {
 
     /// Leaves no transaction of a script open or prepared.
     pub fn end_sessions(&self) -> Checked {
-        let ended = wait_for(PATIENCE, || {
+        let ended = wait_for(TIMEOUT, || {
             let each = self.0.iter().map(|node| rows(&node.watcher, END_SESSIONS));
             match each.collect::<Checked<Vec<_>>>() {
                 Ok(left) => left.concat().is_empty().then_some(Ok(())),
@@ -181,7 +181,7 @@ fn rows(session: &Session, sql: &str) -> Checked<Vec<String>> {
 }
 
 fn awaited(session: &Session, sql: &str) -> Checked<Vec<String>> {
-    match session.answer(PATIENCE) {
+    match session.answer(TIMEOUT) {
         Some(Answer::Done) => Ok(Vec::new()),
         Some(Answer::Rows(rows)) => Ok(rows.split_terminator(", ").map(str::to_owned).collect()),
         Some(Answer::Failed(code, text)) => Err(format!("{code} {text}\n{sql}")),

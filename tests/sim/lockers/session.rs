@@ -16,7 +16,7 @@ use pgr_core::locks::directory::Claim;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::job::{Job, Work};
 use pgr_core::locks::key::{Lock, Mode, Space, object};
-use pgr_core::locks::request::{Acquire, Answer, Locks, Patience, Question};
+use pgr_core::locks::request::{Acquire, Answer, Locks, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
 use pgr_core::locks::table::Released;
 use support::machine::{Local, Machine, SLOTS};
@@ -285,10 +285,10 @@ impl Session {
 
     fn lock(&mut self, c: &mut Context<'_>, lock: Lock) {
         let (slot, space) = (self.slot as u32, lock.key.space);
-        let patience = if c.rng.per_mille(100) {
-            Patience::Try {}
+        let wait_policy = if c.rng.per_mille(100) {
+            WaitPolicy::Try {}
         } else {
-            Patience::Wait {}
+            WaitPolicy::Wait {}
         };
         if self.local(c, |local| local.held.iter().any(|(held, _)| *held == lock)) {
             return;
@@ -306,7 +306,7 @@ impl Session {
                     lock,
                     Question::Pass {
                         lock: remote_lock(lock),
-                        patience,
+                        wait_policy,
                     },
                     Gid::ZERO,
                 ),
@@ -316,7 +316,7 @@ impl Session {
         if self.adopt(c, lock) {
             self.objects
                 .extend(Some(lock).filter(|_| !space.is_relation()));
-            return self.granted(c, lock, patience, self.prefetched_gid);
+            return self.granted(c, lock, wait_policy, self.prefetched_gid);
         }
         let whole = Lock::new(space, 0, Mode::Whole);
         let (room, has_whole, overflows) = c
@@ -340,12 +340,12 @@ impl Session {
             .machine
             .with_table(|table| table.take(slot, &locks, keeps))
         {
-            Some(gid) => self.granted(c, lock, patience, gid),
+            Some(gid) => self.granted(c, lock, wait_policy, gid),
             None => {
                 let (request, fetches) = (
                     Acquire {
                         locks,
-                        patience,
+                        wait_policy,
                         keeps,
                     },
                     c.rng.per_mille(c.habits.fetching),
@@ -362,7 +362,7 @@ impl Session {
     }
 
     /// The home has granted a lock.
-    fn granted(&mut self, c: &mut Context<'_>, lock: Lock, patience: Patience, gid: Gid) {
+    fn granted(&mut self, c: &mut Context<'_>, lock: Lock, wait_policy: WaitPolicy, gid: Gid) {
         if lock.mode == Mode::Whole {
             self.state = State::Ready;
         } else if lock.key.space == Space::OBJECTS && self.adopt(c, remote_lock(lock)) {
@@ -373,7 +373,7 @@ impl Session {
                 lock,
                 Question::RemoteLock {
                     lock: remote_lock(lock),
-                    patience,
+                    wait_policy,
                 },
                 gid,
             );
@@ -385,7 +385,7 @@ impl Session {
     fn wait(&mut self, c: &mut Context<'_>, lock: Lock, question: Question, first: Gid) {
         let why = match (self.answer(), question) {
             (Some(Answer::Granted { gid }), Question::Acquire { request, .. }) => {
-                return self.granted(c, lock, request.patience, gid);
+                return self.granted(c, lock, request.wait_policy, gid);
             }
             (Some(Answer::Granted { gid }), _) => {
                 return self.state = State::Granted(lock, gid.max(first));

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes a machine of the folder `$0`, which still sees the other folders that are named. The file
 /// in `/etc` has Corosync's sockets lie in `/run` or `/tmp`, not in the network namespace.
@@ -85,15 +85,13 @@ impl Corosync {
             };
             let log = || fs::read_to_string(corosync.home(server).join("log")).unwrap_or_default();
             assert!(
-                corosync
-                    .on(server, || wait_for(PATIENCE, has_all))
-                    .is_some(),
+                corosync.on(server, || wait_for(TIMEOUT, has_all)).is_some(),
                 "{}",
                 log()
             );
             (server.stop(StopMode::Fast))
                 .and_then(|()| corosync.start(server))
-                .and_then(|()| status::wait_online(server, PATIENCE))
+                .and_then(|()| status::wait_online(server, TIMEOUT))
                 .unwrap_or_else(|e| panic!("{e}"));
         }
         corosync
@@ -101,7 +99,7 @@ impl Corosync {
 
     /// Starts a member beside its daemon.
     pub fn start(&self, server: &Server) -> Result<()> {
-        self.on(server, || server.start(PATIENCE))
+        self.on(server, || server.start(TIMEOUT))
     }
 
     fn home(&self, server: &Server) -> PathBuf {

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Port {
@@ -33,7 +33,7 @@ pub fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> T {
     loop {
         match call() {
             Ok(value) => return value,
-            Err(e) => assert!(begun.elapsed() < PATIENCE, "{e}"),
+            Err(e) => assert!(begun.elapsed() < TIMEOUT, "{e}"),
         }
         std::thread::sleep(PAUSE);
     }

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 const WRITERS: usize = 2;
 
 /// Long enough for a loaded machine; what needs it all has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A workload and its invariant.
 pub trait Storm: Sync {
@@ -162,7 +162,7 @@ pub fn rage(group: &LocalGroup, storm: &dyn Storm, length: Length) -> Result<Tal
     first
         .execute(&group.database, "filling the tables", &storm.rows())
         .map_err(told)?;
-    group.wait_in_step(PATIENCE).map_err(told)?;
+    group.wait_in_step(TIMEOUT).map_err(told)?;
     let (start, over, settled) = (
         Instant::now(),
         AtomicBool::new(false),
@@ -221,8 +221,8 @@ fn told(error: impl fmt::Display) -> String {
 
 fn connect(group: &LocalGroup, server: &Server) -> Result<Client, String> {
     let mut client = server.connect(&group.database).map_err(told)?;
-    let patience = format!("SET statement_timeout = '{}s'", PATIENCE.as_secs());
-    client.batch_execute(&patience).map_err(told)?;
+    let timeout = format!("SET statement_timeout = '{}s'", TIMEOUT.as_secs());
+    client.batch_execute(&timeout).map_err(told)?;
     Ok(client)
 }
 
@@ -332,7 +332,7 @@ fn look(
 
 /// When all sessions are done.
 fn settle(group: &LocalGroup, storm: &dyn Storm, tally: &Tally) -> Result<(), String> {
-    let report = verify::verify(group, PATIENCE).map_err(told)?;
+    let report = verify::verify(group, TIMEOUT).map_err(told)?;
     if !report.differences.is_empty() {
         return Err(format!(
             "members differ:\n{}",

@@ -1,6 +1,6 @@
 //! Follows the directory: fencing tokens are issued and expire, and spaces get new homes.
 
-use super::granting::Realm;
+use super::granting::Shard;
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::limits::{ADVISORY_LEASE, HOME_ADVISORY_LEASE, READ_LEASE, outlasting};
@@ -65,7 +65,7 @@ impl<S: Server> Manager<S> {
         lock_state.edition.store(self.directory.edition, SeqCst);
         lock_state.is_on.store(self.directory.is_on, SeqCst);
         let has_peers = self.directory.fencing_tokens.keys().any(|m| *m != self.me);
-        let serves_all = self.directory.realms().all(|(_, h)| h.member == self.me);
+        let serves_all = self.directory.shards().all(|(_, h)| h.member == self.me);
         lock_state.has_peers.store(has_peers, SeqCst);
         lock_state.serves_all.store(serves_all, SeqCst);
         if before != 0 && !self.directory.is_on {
@@ -91,7 +91,7 @@ impl<S: Server> Manager<S> {
             self.receive(frame);
         }
         self.read_links();
-        self.ask_for_standing();
+        self.ask_for_token_and_lease();
     }
 
     /// Notes how long sessions of expelled members may go on without knowing it.
@@ -203,12 +203,12 @@ impl<S: Server> Manager<S> {
         })
     }
 
-    fn report(&mut self, to: MemberId, realm: Space, held: Vec<Held>, cursors: Vec<Cursor>) {
+    fn report(&mut self, to: MemberId, shard: Space, held: Vec<Held>, cursors: Vec<Cursor>) {
         let gid = self.last_gid;
         self.send(
             to,
             Message::Report {
-                realm,
+                shard,
                 gid,
                 held,
                 cursors,
@@ -221,14 +221,14 @@ impl<S: Server> Manager<S> {
         let has_moved =
             |space: Space| !space.is(Space::REMOTE_LOCKS) && old.home(space) != new.home(space);
         let moved: Vec<_> = new
-            .realms()
-            .filter(|(realm, _)| has_moved(*realm))
+            .shards()
+            .filter(|(shard, _)| has_moved(*shard))
             .collect();
         if moved.is_empty() {
             return;
         }
-        self.granting.realms.retain(|realm, _| !has_moved(*realm));
-        for (realm, home) in moved.iter().filter(|(_, home)| home.member == self.me) {
+        self.granting.shards.retain(|shard, _| !has_moved(*shard));
+        for (shard, home) in moved.iter().filter(|(_, home)| home.member == self.me) {
             let fencing_tokens = new
                 .fencing_tokens
                 .iter()
@@ -236,32 +236,32 @@ impl<S: Server> Manager<S> {
             let unreported = fencing_tokens.map(|(member, _)| *member).collect();
             let gid = self.last_gid;
             self.granting
-                .realms
-                .insert(*realm, Realm { unreported, gid });
+                .shards
+                .insert(*shard, Shard { unreported, gid });
         }
         // From here on, sessions take nothing there by themselves. So the reports are complete.
-        self.publish_realms();
+        self.publish_shards();
         let mut cursors: BTreeMap<Space, Vec<Cursor>> = BTreeMap::new();
         for cursor in self.forget_spaces(has_moved) {
             cursors
-                .entry(new.realm(cursor.space))
+                .entry(new.shard(cursor.space))
                 .or_default()
                 .push(cursor);
         }
         let mut held: BTreeMap<Space, Vec<Held>> = BTreeMap::new();
         for lock in self.held(|s| has_moved(s) && new.home(s).member != self.me, true) {
-            held.entry(new.realm(lock.lock.key.space))
+            held.entry(new.shard(lock.lock.key.space))
                 .or_default()
                 .push(lock);
         }
-        for (realm, home) in moved {
-            self.homes.moved(realm);
+        for (shard, home) in moved {
+            self.homes.moved(shard);
             if home.epoch >= self.since() {
-                let cursors = cursors.remove(&realm).unwrap_or_default();
+                let cursors = cursors.remove(&shard).unwrap_or_default();
                 self.report(
                     home.member,
-                    realm,
-                    held.remove(&realm).unwrap_or_default(),
+                    shard,
+                    held.remove(&shard).unwrap_or_default(),
                     cursors,
                 );
             }
@@ -309,7 +309,7 @@ impl<S: Server> Manager<S> {
                 ADVISORY_LEASE
             };
             self.server.lock_state().confirm(micros, lease);
-            self.ask_for_standing();
+            self.ask_for_token_and_lease();
         }
     }
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Spaces that this member is the home of, in one epoch.
 #[derive(Debug)]
-pub(super) struct Realm {
+pub(super) struct Shard {
     /// The members that have not yet told what they hold. Nothing is granted until they have.
     pub unreported: BTreeSet<MemberId>,
     /// All that was done under locks of earlier homes is visible with this GID.
@@ -35,20 +35,20 @@ struct Next {
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub realms: BTreeMap<Space, Realm>,
+    pub shards: BTreeMap<Space, Shard>,
     /// Requests for spaces that are not served yet.
     deferred: Vec<Waiter>,
     nexts: Vec<Next>,
     /// What earlier homes have told of sequences that nobody has used here yet.
     pub cursors: BTreeMap<Space, Cursor>,
-    /// Whether a member has reported or gone since the realms were published.
+    /// Whether a member has reported or gone since the shards were published.
     has_news: bool,
 }
 
 impl State {
-    pub fn is_ready(&self, realm: Space) -> bool {
-        self.realms
-            .get(&realm)
+    pub fn is_ready(&self, shard: Space) -> bool {
+        self.shards
+            .get(&shard)
             .is_some_and(|r| r.unreported.is_empty())
     }
 
@@ -57,9 +57,9 @@ impl State {
     }
 
     pub fn forget_member(&mut self, member: MemberId, gid: Gid) {
-        for realm in self.realms.values_mut() {
-            realm.unreported.remove(&member);
-            realm.gid = realm.gid.max(gid);
+        for shard in self.shards.values_mut() {
+            shard.unreported.remove(&member);
+            shard.gid = shard.gid.max(gid);
         }
         self.deferred.retain(|waiter| waiter.owner.member != member);
         self.nexts.retain(|next| next.from != member);
@@ -75,7 +75,7 @@ impl<S: Server> Manager<S> {
     }
 
     pub(super) fn is_served(&self, space: Space) -> bool {
-        self.granting.is_ready(self.directory.realm(space))
+        self.granting.is_ready(self.directory.shard(space))
             && !(space.is_advisory() && self.server.now() < self.fencing_token.unknown_until)
     }
 
@@ -111,7 +111,7 @@ impl<S: Server> Manager<S> {
                 ticket,
                 lock,
                 weak,
-                patience,
+                wait_policy,
             } => {
                 let (owner, number) = (owner(ticket), ticket.number);
                 let wait = Wait {
@@ -122,10 +122,10 @@ impl<S: Server> Manager<S> {
                 };
                 if !lock.mode.is_weak() && (from != self.me || lock.key.keeps_out_own_member()) {
                     self.remote_locks
-                        .raise(&self.server, wait, patience, &mut answers);
+                        .raise(&self.server, wait, wait_policy, &mut answers);
                 } else if from == self.me {
                     self.remote_locks
-                        .pass(&self.server, wait, patience, &mut answers);
+                        .pass(&self.server, wait, wait_policy, &mut answers);
                 }
             }
             Message::Next {
@@ -184,17 +184,17 @@ impl<S: Server> Manager<S> {
                 }
             }
             Message::Report {
-                realm: Space::REMOTE_LOCKS,
+                shard: Space::REMOTE_LOCKS,
                 held,
                 ..
             } => self.reported_remote_locks(from, &held, is_last),
             Message::Report {
-                realm,
+                shard,
                 gid,
                 held,
                 cursors,
-            } if self.is_current(realm, version) => {
-                self.reported((from, version), (realm, is_last), gid, &held, &cursors);
+            } if self.is_current(shard, version) => {
+                self.reported((from, version), (shard, is_last), gid, &held, &cursors);
             }
             // Its sender tells the new home.
             _ => {}
@@ -242,20 +242,20 @@ impl<S: Server> Manager<S> {
         held: &[Held],
         cursors: &[Cursor],
     ) {
-        let Some(realm) = self.granting.realms.get_mut(&name) else {
+        let Some(shard) = self.granting.shards.get_mut(&name) else {
             return;
         };
-        if !realm.unreported.contains(&from) {
+        if !shard.unreported.contains(&from) {
             return;
         }
         if is_last {
-            realm.unreported.remove(&from);
+            shard.unreported.remove(&from);
         }
-        realm.gid = realm.gid.max(gid);
+        shard.gid = shard.gid.max(gid);
         self.granting.has_news = true;
         // A relation may have got a home of its own since.
         let is_its = |space| {
-            self.directory.realm(space) == name && version >= self.directory.home(space).epoch
+            self.directory.shard(space) == name && version >= self.directory.home(space).epoch
         };
         let cursors = cursors.iter().filter(|cursor| is_its(cursor.space));
         self.granting.cursors.extend(cursors.map(|c| (c.space, *c)));
@@ -272,18 +272,18 @@ impl<S: Server> Manager<S> {
     }
 
     /// Tells sessions which spaces they can use without a word.
-    pub(super) fn publish_realms(&mut self) {
-        let served = |(realm, home): (Space, crate::locks::directory::Home)| {
+    pub(super) fn publish_shards(&mut self) {
+        let served = |(shard, home): (Space, crate::locks::directory::Home)| {
             (
-                realm,
-                if self.granting.is_ready(realm) {
+                shard,
+                if self.granting.is_ready(shard) {
                     home.epoch
                 } else {
                     0
                 },
             )
         };
-        (self.server).with_table(|table| table.serve(self.directory.realms().map(served)));
+        (self.server).with_table(|table| table.serve(self.directory.shards().map(served)));
     }
 
     /// Forgets the spaces that have a new epoch. Returns how far their sequences are used.
@@ -328,7 +328,7 @@ impl<S: Server> Manager<S> {
             });
         }
         if has_news {
-            self.publish_realms();
+            self.publish_shards();
         }
         self.remote_locks
             .serve(&self.server, self.last_gid, &mut answers);
@@ -371,8 +371,8 @@ impl<S: Server> Manager<S> {
     /// does not show GID `after`.
     pub(super) fn open_stock(&mut self, space: Space, after: Gid) -> Option<u64> {
         let (now, visible) = (self.server.now(), self.server.visible());
-        let realm = self.granting.realms.get(&self.directory.realm(space))?;
-        if !realm.unreported.is_empty()
+        let shard = self.granting.shards.get(&self.directory.shard(space))?;
+        if !shard.unreported.is_empty()
             || visible < after
             || !self.server.lock_state().is_confirmed(now, READ_LEASE)
         {
@@ -382,7 +382,7 @@ impl<S: Server> Manager<S> {
         self.server.with_table(|table| {
             let stocks = &mut table.head.stocks;
             if !stocks.is_known(space, epoch) {
-                if visible < realm.gid || now < self.fencing_token.values_until {
+                if visible < shard.gid || now < self.fencing_token.values_until {
                     return None;
                 }
                 stocks.take_over(space, epoch, self.granting.cursors.remove(&space), visible);

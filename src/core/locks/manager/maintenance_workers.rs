@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A process that has not come to its job slot is asked for again after this time.
-const START_PATIENCE: Duration = Duration::from_millis(500);
+const START_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 enum Progress {
@@ -172,7 +172,7 @@ impl<S: Server> Manager<S> {
                         None
                     }
                     (None, maintenance_worker) => (maintenance_worker.is_none()
-                        && now > asked + START_PATIENCE)
+                        && now > asked + START_TIMEOUT)
                         .then_some(job_slot),
                 }
             }

@@ -6,7 +6,7 @@ use crate::ids::{Gid, MemberId};
 use crate::locks::ahead::{Ahead, Grant, PREFETCH_MAX, Values};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
-use crate::locks::request::{Answer, Patience};
+use crate::locks::request::{Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
@@ -347,11 +347,11 @@ impl<S: Server> Manager<S> {
             self.homes.count_use(same[0].key.space, owner, Some(round));
         }
         let choice = asked.request.choice;
-        let patience = choice.map_or(Patience::Wait {}, |_| Patience::Try {});
+        let wait_policy = choice.map_or(WaitPolicy::Wait {}, |_| WaitPolicy::Try {});
         self.server.with_table(|table| {
             let mut left = choice.map_or(u32::MAX, |choice| choice.limit);
             for lock in locks {
-                let is_free = left > 0 && self.home.is_free(table, owner, lock, patience);
+                let is_free = left > 0 && self.home.is_free(table, owner, lock, wait_policy);
                 if left == 0 || !is_free && choice.is_none() {
                     break;
                 }

@@ -5,7 +5,7 @@ use crate::ids::{Gid, MemberId};
 use crate::locks::directory::Order;
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Mode, Owner, Space};
-use crate::locks::request::{Answer, Patience, Question};
+use crate::locks::request::{Answer, Question, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
 use crate::mode::CURRENT_EDITION;
@@ -39,7 +39,7 @@ impl Pending {
     fn kept(&self) -> &[Lock] {
         match self.question {
             Question::Acquire { request, .. } if request.keeps => self.locks(),
-            Question::RemoteLock { patience, .. } if patience != (Patience::Drain {}) => {
+            Question::RemoteLock { wait_policy, .. } if wait_policy != (WaitPolicy::Drain {}) => {
                 self.locks()
             }
             _ => &[],
@@ -90,7 +90,7 @@ impl<S: Server> Manager<S> {
                 let rival = match question {
                     Question::Acquire { request, .. }
                         if request.locks.space().is(Space::OBJECTS)
-                            && request.patience == (Patience::Wait {}) =>
+                            && request.wait_policy == (WaitPolicy::Wait {}) =>
                     {
                         self.overtake(ticket.slot, request.locks[0])
                     }
@@ -176,16 +176,16 @@ impl<S: Server> Manager<S> {
                     after,
                 },
             ),
-            Question::RemoteLock { lock, patience } => {
+            Question::RemoteLock { lock, wait_policy } => {
                 let members = self.homes(lock);
-                let message = self.remote_lock_message(ticket, lock, patience);
+                let message = self.remote_lock_message(ticket, lock, wait_policy);
                 for member in &members {
                     self.send(*member, message.clone());
                 }
                 return members;
             }
-            Question::Pass { lock, patience } => {
-                self.send(self.me, self.remote_lock_message(ticket, lock, patience));
+            Question::Pass { lock, wait_policy } => {
+                self.send(self.me, self.remote_lock_message(ticket, lock, wait_policy));
                 return [self.me].into_iter().collect();
             }
             Question::Peek { space, last } => (
@@ -347,21 +347,21 @@ impl<S: Server> Manager<S> {
     pub(super) fn ask_for_remote_locks(&mut self, member: MemberId) {
         let mut asked = Vec::new();
         for (slot, pending) in &mut self.pending {
-            if let Question::RemoteLock { lock, patience } = pending.question {
+            if let Question::RemoteLock { lock, wait_policy } = pending.question {
                 let ticket = Ticket {
                     slot: *slot,
                     number: pending.number,
                 };
                 pending.awaited.push(member);
-                asked.push((ticket, lock, patience));
+                asked.push((ticket, lock, wait_policy));
             }
         }
-        for (ticket, lock, patience) in asked {
-            self.send(member, self.remote_lock_message(ticket, lock, patience));
+        for (ticket, lock, wait_policy) in asked {
+            self.send(member, self.remote_lock_message(ticket, lock, wait_policy));
         }
     }
 
-    fn remote_lock_message(&self, ticket: Ticket, lock: Lock, patience: Patience) -> Message {
+    fn remote_lock_message(&self, ticket: Ticket, lock: Lock, wait_policy: WaitPolicy) -> Message {
         // Only a strong lock can be overtaken, so a weak one needs no look into the lock manager.
         let weak = if lock.mode.is_weak() {
             Mode::KeyShare
@@ -372,7 +372,7 @@ impl<S: Server> Manager<S> {
             ticket,
             lock,
             weak,
-            patience,
+            wait_policy,
         }
     }
 

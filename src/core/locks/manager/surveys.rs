@@ -9,7 +9,7 @@ use crate::limits::SURVEY_TICKS;
 use crate::locks::deadlock::{self, Remedy};
 use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
-use crate::locks::request::{self, Answer, Patience};
+use crate::locks::request::{self, Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
 use std::collections::{BTreeMap, BTreeSet};
@@ -217,7 +217,7 @@ impl<S: Server> Manager<S> {
         for (slot, pending) in &self.pending {
             if let request::Question::RemoteLock {
                 lock,
-                patience: Patience::Wait {},
+                wait_policy: WaitPolicy::Wait {},
             } = pending.question
             {
                 let holders = self.server.weak_holders(lock).into_iter();

@@ -65,7 +65,7 @@ impl<S: Server> Manager<S> {
         };
         self.tick_links();
         self.yield_homes();
-        self.ask_for_standing();
+        self.ask_for_token_and_lease();
         self.ask_for_confirmation();
         self.expel_silent();
         self.free_advisory(now);
@@ -86,7 +86,7 @@ impl<S: Server> Manager<S> {
     /// Tells that the member has opened or closed, which can't wait for the next tick.
     pub fn set_open(&mut self, is_open: bool) {
         self.around.is_open = is_open;
-        self.ask_for_standing();
+        self.ask_for_token_and_lease();
     }
 
     pub(super) fn order(&mut self, order: Order) {
@@ -97,7 +97,7 @@ impl<S: Server> Manager<S> {
     }
 
     /// Asks for the fencing token or the lease that this member lacks.
-    pub(super) fn ask_for_standing(&mut self) {
+    pub(super) fn ask_for_token_and_lease(&mut self) {
         if !self.directory.is_on || self.fencing_token.is_leaving {
             return;
         }
@@ -149,7 +149,7 @@ impl<S: Server> Manager<S> {
     }
 
     fn expel_silent(&mut self) {
-        let patience = |member: MemberId| match self.around.connected.contains(&member) {
+        let timeout = |member: MemberId| match self.around.connected.contains(&member) {
             _ if self.around.vanished_leader == Some(member) => Some(VANISHED_TICKS),
             _ if self.ticks.steady < STEADY_TICKS => None,
             true => Some(EXPEL_TICKS),
@@ -158,7 +158,7 @@ impl<S: Server> Manager<S> {
         let silent = self
             .links
             .iter()
-            .filter(|(m, link)| patience(**m).is_some_and(|ticks| link.silence >= ticks));
+            .filter(|(m, link)| timeout(**m).is_some_and(|ticks| link.silence >= ticks));
         let orders = silent.map(|(member, link)| Order::Expel {
             member: *member,
             fencing_token: link.fencing_tokens.1,

@@ -524,7 +524,7 @@ mod tests {
     use super::*;
     use crate::locks::ahead::Values;
     use crate::locks::key::{Lock, Mode};
-    use crate::locks::request::{Acquire, KEYS_MAX, Locks, Patience};
+    use crate::locks::request::{Acquire, KEYS_MAX, Locks, WaitPolicy};
     use std::fmt::Debug;
 
     fn survives<M>(messages: &[M])
@@ -562,7 +562,7 @@ mod tests {
         );
         let request = Acquire {
             locks,
-            patience: Patience::Claim {},
+            wait_policy: WaitPolicy::Claim {},
             keeps: true,
         };
         survives(&[

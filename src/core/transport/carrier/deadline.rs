@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy)]
 pub struct Deadline {
     begun: Instant,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Deadline {
-    pub fn after(patience: Duration) -> Deadline {
+    pub fn after(timeout: Duration) -> Deadline {
         Deadline {
             begun: Instant::now(),
-            patience,
+            timeout,
         }
     }
 
     /// The time that is left. Fails if there is none.
     pub fn left(self) -> io::Result<Duration> {
-        let left = self.patience.saturating_sub(self.begun.elapsed());
+        let left = self.timeout.saturating_sub(self.begun.elapsed());
         if left.is_zero() {
-            let message = format!("timed out after {} s", self.patience.as_secs_f32());
+            let message = format!("timed out after {} s", self.timeout.as_secs_f32());
             return Err(io::Error::new(ErrorKind::TimedOut, message));
         }
         Ok(left)

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 /// How long joining may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Joins a system. The first call of [`Carrier::receive`] says which servers are known to be there.
 /// In Ensemble that is only this one: the others follow, or the error that its number is taken.
@@ -15,15 +15,15 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// # Errors
 /// If it can't be joined. The text names the phase and the cause.
 pub fn join(network: &Network) -> io::Result<Box<dyn Carrier + Send>> {
-    join_within(network, PATIENCE)
+    join_within(network, TIMEOUT)
 }
 
 /// [`join`] with another time limit.
 ///
 /// # Errors
 /// If the system can't be joined.
-pub fn join_within(network: &Network, patience: Duration) -> io::Result<Box<dyn Carrier + Send>> {
-    let deadline = Deadline::after(patience);
+pub fn join_within(network: &Network, timeout: Duration) -> io::Result<Box<dyn Carrier + Send>> {
+    let deadline = Deadline::after(timeout);
     match network {
         Network::Corosync { group } => corosync::join(group, deadline),
         Network::Spread(there) => client::join::<spread::Spread>(there, deadline),
