@@ -9,9 +9,9 @@ use super::set_aside::{self, Failed};
 use super::tables::Tables;
 use super::visible::{self, is_committed, wait_for};
 use super::{current, failover, read_ahead, rebuild, two_phase};
-use crate::member::healing::inherited;
 use crate::member::helpers::system_views;
 use crate::member::prepared;
+use crate::member::resync::inherited;
 use crate::pg::guard::{self, Result, internal};
 use crate::pg::heap::Context;
 use crate::pg::replorigin::OriginSession;
@@ -22,7 +22,7 @@ use crate::process::{commit_order, databases, launchers, lost_xids};
 use crate::worker::{abort_request, fresh};
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::datadir::crashes::{CRASHES_MAX, Crashes};
-use pgr_core::datadir::new_copy;
+use pgr_core::datadir::resync_files;
 use pgr_core::ids::Gid;
 use pgr_core::session::phase::Phase;
 use pgr_core::shmem::clock;
@@ -149,7 +149,7 @@ fn choose_database(helper: u32, number: u32) -> Result<Option<u32>> {
             .databases
             .attempts
             .fetch_add(1, Ordering::SeqCst) as usize;
-        let others = new_copy::database_folders(Path::new(shmem::DATA_DIR)).unwrap_or_default();
+        let others = resync_files::database_folders(Path::new(shmem::DATA_DIR)).unwrap_or_default();
         return Ok(databases::any()
             .into_iter()
             .chain(others.keys().copied())

@@ -1,14 +1,14 @@
 //! Start of the server's processes, and the gate that lets them into a replicated database.
 
 use super::{errors, xids};
-use crate::member::healing::inherited;
+use crate::member::resync::inherited;
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, catalog, decoding, elog, guc, shmem, sys};
 use crate::process::wait::{Topic, Wait};
 use crate::process::{databases, disks, membership};
 use crate::utility::classify;
 use pgr_core::datadir::diverged;
-use pgr_core::datadir::new_copy::{self, Adoption};
+use pgr_core::datadir::resync_files::{self, Adoption};
 use pgr_core::group_state::{GroupState, HAS_FAILED, MemberRole};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::c_int;
@@ -27,7 +27,7 @@ pub fn adopt_copy() -> Result<()> {
             format!("could not replace the data by the new copy: {e}"),
         )
     };
-    match new_copy::adopt(Path::new(shmem::DATA_DIR)).map_err(failed)? {
+    match resync_files::adopt(Path::new(shmem::DATA_DIR)).map_err(failed)? {
         Adoption::NoCopy => {}
         Adoption::Refused(why) => {
             elog::log(

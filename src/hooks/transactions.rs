@@ -4,7 +4,7 @@
 use crate::capture::{schema, scope, serializable, transaction as captured, unlogged};
 use crate::commands::exports;
 use crate::member::collations;
-use crate::member::healing::own_data;
+use crate::member::resync::own_data;
 use crate::pg::guard::{Result, boundary, boundary_nofail};
 use crate::pg::{guess, snapshots, sys, transaction};
 use crate::process::{channel, membership, wait};

@@ -1,7 +1,7 @@
 //! The beginning and the end of a membership.
 
 use super::site::configured;
-use super::{backup, healing, subscription};
+use super::{backup, resync, subscription};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::sequence::with_ranges;
 use crate::pg::shmem;
@@ -10,7 +10,7 @@ use crate::process::{databases, left};
 use pgr_core::datadir::database_list::List;
 use pgr_core::datadir::group_file::{DIR, State};
 use pgr_core::datadir::left_group::Left;
-use pgr_core::datadir::{crashes, diverged, new_copy};
+use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, Oid};
 use pgr_core::runtime::start;
@@ -73,9 +73,9 @@ pub(super) fn forget_failures() -> std::io::Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
     diverged::remove(data_dir)?;
     crashes::forget(data_dir)?;
-    new_copy::withdraw(data_dir)?;
-    new_copy::forget_inherited(data_dir)?;
-    new_copy::settle(data_dir)
+    resync_files::withdraw(data_dir)?;
+    resync_files::forget_inherited(data_dir)?;
+    resync_files::settle(data_dir)
 }
 
 /// Describes the group that this server leaves, if other members continue with it.
@@ -109,7 +109,7 @@ pub(super) fn abandon_membership() -> Result<()> {
     left::leave(others.as_ref()).map_err(|e| failed(&e))?;
     // The subscriptions that remain now belong to this server alone.
     subscription::wake_launcher();
-    healing::discard();
+    resync::discard();
     shmem::reports().members.set(&[]);
     shmem::reports().open_transactions.set(&[]);
     start::forget(&Path::new(shmem::DATA_DIR).join(DIR)).map_err(|e| failed(&e))?;

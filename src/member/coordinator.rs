@@ -16,7 +16,7 @@ use super::postgres::Postgres;
 use super::renumber::{self, Way};
 use super::site::{self, all_seeds, check_seeds, configured, network, site_of};
 use super::stocks;
-use super::{backup, healing, health, helpers, no_data, prepared, rejoin, subscription};
+use super::{backup, health, helpers, no_data, prepared, rejoin, resync, subscription};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{decoding, elog, guc, latch, shmem, sys};
 use crate::process::announce::announce;
@@ -26,7 +26,7 @@ use crate::process::wait::{Topic, Wait};
 use newcomer::Newcomer;
 use pgr_core::coordinator::{RecoveryAction, Ticket};
 use pgr_core::datadir::group_file::{self, DIR, State};
-use pgr_core::datadir::{crashes, diverged, new_copy};
+use pgr_core::datadir::{crashes, diverged, resync_files};
 use pgr_core::gcs::egcs::members::TOO_OLD;
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, GroupId, MemberId, Oid};
@@ -248,7 +248,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
         }
         Ok(End::Failed(reason, cure)) => {
             match cure {
-                RecoveryAction::NewCopy => needs_copy(&reason),
+                RecoveryAction::Resync => needs_copy(&reason),
                 RecoveryAction::Rejoin => renounce(&reason)?,
                 RecoveryAction::Time | RecoveryAction::Restart => {}
             }
@@ -260,7 +260,7 @@ fn live(command: Option<SlotNo>) -> Result<()> {
             }
             let is_wrong = matches!(diverged::read(Path::new(shmem::DATA_DIR)), Ok(Some(_)));
             let cure = if is_wrong {
-                RecoveryAction::NewCopy
+                RecoveryAction::Resync
             } else {
                 RecoveryAction::Time
             };
@@ -289,7 +289,7 @@ fn fails(reason: &str, cure: RecoveryAction, waiting: Option<SlotNo>) -> Result<
     if let Some(session) = waiting {
         answer(session, ToWorker::Failed);
     }
-    if cure == RecoveryAction::NewCopy {
+    if cure == RecoveryAction::Resync {
         return replace_data(reason);
     }
     rest(rejoin::pause().filter(|_| cure != RecoveryAction::Restart))
@@ -425,11 +425,11 @@ fn begin_and_run(
         // Helpers may still run, whose marks must not count as crashes.
         return Ok(End::Stopped);
     }
-    if new_copy::is_fresh(data_dir) {
+    if resync_files::is_fresh(data_dir) {
         prepared::copied();
     }
     // This incarnation may get beyond a copy that an earlier one has taken.
-    healing::discard();
+    resync::discard();
     crashes::collect(data_dir).map_err(|e| format!("could not count crashes of helpers: {e}"))?;
     let record = moving::recover(&site, &network)?;
     let started = match start::restart(&site, recovered) {

@@ -4,8 +4,6 @@
 mod effects;
 mod inbox;
 
-use super::healing::Healer;
-use super::healing::transfers::{End, Transfers};
 use super::helpers::Helpers;
 use super::interrupts::{is_reloaded, serve_interrupts};
 use super::long_answers::LongAnswers;
@@ -13,6 +11,8 @@ use super::moving::Moving;
 use super::outbox::Outbox;
 use super::positions::Positions;
 use super::postgres::Postgres;
+use super::resync::Resyncer;
+use super::resync::transfers::{End, Transfers};
 use super::{collations, index_builder, site};
 use crate::pg::guard::PgError;
 use crate::pg::{backend, elog, guc, shmem, sys, two_phase};
@@ -21,7 +21,7 @@ use crate::process::{disks, lag_bound};
 use bytes::Bytes;
 use effects::tell;
 use pgr_core::coordinator;
-use pgr_core::coordinator::healing::Step;
+use pgr_core::coordinator::resync::Step;
 use pgr_core::coordinator::vitals::Vitals;
 use pgr_core::datadir::group_file::DIR;
 use pgr_core::datadir::replayed;
@@ -69,8 +69,8 @@ pub struct PgHost {
     /// What sessions wait for to get the group's locks, as it was after the last turn.
     wake_condition: (bool, u64, u64),
     /// Set while this member is a witness.
-    healer: Option<Healer>,
-    /// The healer's last step, until the loop has learnt of it.
+    resyncer: Option<Resyncer>,
+    /// The resyncer's last step, until the loop has learnt of it.
     step: Option<Step>,
     collations: ByLibrary<u16>,
     surveys: collations::Surveys,
@@ -107,7 +107,7 @@ impl PgHost {
             transfers: Transfers::default(),
             long_answers: LongAnswers::default(),
             wake_condition: Default::default(),
-            healer: None,
+            resyncer: None,
             step: None,
             collations: kind::versions(&site.fingerprint),
             surveys: collations::Surveys::new(site.collations),
@@ -288,7 +288,7 @@ impl Host for PgHost {
         self.transfers.tick();
         self.long_answers.tick();
         self.surveys.tick(stats);
-        match &mut self.healer {
+        match &mut self.resyncer {
             None if !self.has_data => {}
             None => {
                 index_builder::start_if_due();
@@ -296,7 +296,9 @@ impl Host for PgHost {
             }
             // The member is leaving, and its data stays as it is.
             Some(_) if self.command.is_some() => {}
-            Some(healer) => self.step = healer.tick(stats, connected, leads, &mut self.transfers),
+            Some(resyncer) => {
+                self.step = resyncer.tick(stats, connected, leads, &mut self.transfers)
+            }
         }
         self.positions.tick();
         let level = stats.common.features.into();

@@ -1,6 +1,6 @@
 //! Decides which server runs the subscriptions of a replicated database.
 
-use super::healing::inherited;
+use super::resync::inherited;
 use crate::capture::scope::{self, Scope};
 use crate::pg::guard::{self, Result};
 use crate::pg::{self, backend, maintenance, shmem, sys};

@@ -46,7 +46,7 @@ pub struct Server {
     pub used_collations: AtomicU32,
     /// Those of which another member has another version. Written by the coordinator.
     pub differing_collations: AtomicU32,
-    /// 1 while a copy is about to replace the data; see `member::healing::own_data`.
+    /// 1 while a copy is about to replace the data; see `member::resync::own_data`.
     pub is_sealed: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,

@@ -86,9 +86,9 @@ fn the_log_is_as_long_as_it_may_be_whatever_is_in_it() {
     });
     gone.expect("the old log goes");
     group.start_quietly(3);
-    group.await_new_copy(third, 4);
+    group.await_resync(third, 4);
     group.start_quietly(4);
-    group.await_new_copy(&fourth, 5);
+    group.await_resync(&fourth, 5);
     group.assert_identical();
 }
 

@@ -158,7 +158,7 @@ fn a_member_with_other_rows_takes_a_new_copy_by_itself() {
         .execute("postgres", "a database", "DROP DATABASE own")
         .expect("drop");
 
-    group.await_new_copy(third, 4);
+    group.await_resync(third, 4);
     group.execute(3, "INSERT INTO t VALUES (0, 'back')");
     group.assert_identical();
     let kept: String = group

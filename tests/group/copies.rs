@@ -171,12 +171,12 @@ fn the_member_that_began_the_group_takes_a_copy_with_all_databases_and_tablespac
         .execute("shop", "writing", "UPDATE t SET id = 2")
         .expect("a write");
     wait_for(TIMEOUT, || (taken(first) == 1).then_some(())).expect("a copy");
-    group.await_new_copy(first, 1);
+    group.await_resync(first, 1);
 
     first.stop(StopMode::Fast).expect("stop");
     fs::write(first.data.join("pg_group/diverged"), "it has other rows").expect("write");
     group.start_quietly(1);
-    group.await_new_copy(first, 4);
+    group.await_resync(first, 4);
     assert_eq!((taken(first), group.assert_identical()), (2, 4));
 }
 

@@ -149,7 +149,7 @@ fn add(group: &mut TestGroup, section: &str) -> Server {
 
 #[test]
 fn every_section_with_a_recipe_has_a_test() {
-    let tests = [include_str!("manual.rs"), include_str!("healing.rs")].concat();
+    let tests = [include_str!("manual.rs"), include_str!("resync.rs")].concat();
     for file in fs::read_dir(docs()).expect("the manual") {
         let name = file.expect("a file").file_name().display().to_string();
         let Some(page) = name

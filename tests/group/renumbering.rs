@@ -47,7 +47,7 @@ fn copy(from: &Path, to: &Path) {
 /// Starts a server, and checks that it takes the place of its former self under this number.
 fn assert_comes_back(group: &TestGroup, server: usize, number: i32, rows: u64) {
     group.start_quietly(server);
-    group.await_new_copy(&group.servers[server - 1], number);
+    group.await_resync(&group.servers[server - 1], number);
     let state = group.state(server);
     assert_eq!(
         (state.members, state.voters),

@@ -112,7 +112,7 @@ fn each_new_copy_has_a_later_timeline() {
     );
     group.execute(1, "INSERT INTO t VALUES (1)");
     await_line(server, "the data was replaced");
-    group.await_new_copy(server, 3);
+    group.await_resync(server, 3);
     let second = timeline(server);
     assert_apart(&group);
 
@@ -120,7 +120,7 @@ fn each_new_copy_has_a_later_timeline() {
     server.stop(StopMode::Fast).expect("stop");
     pgr_core::datadir::diverged::write(&server.data, "a test says so").expect("write");
     group.start_quietly(3);
-    group.await_new_copy(server, 4);
+    group.await_resync(server, 4);
     assert!(first < second && second < timeline(server));
     assert_apart(&group);
     group.assert_identical();

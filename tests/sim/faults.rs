@@ -215,7 +215,7 @@ impl World {
 
     /// A witness restarts with its log: with a copy of a member that is past it, or with its own
     /// data.
-    pub fn heal_witness(&mut self, site: usize, life: u64) {
+    pub fn resync_witness(&mut self, site: usize, life: u64) {
         let running = self.servers[site].running.as_ref();
         let Some(witness) = running.and_then(|r| r.replica.core().stats().witness) else {
             return;
@@ -224,7 +224,7 @@ impl World {
             |s: &&Server| s.state() == GroupState::Online && s.db.committed >= witness.needs;
         let copy = self.servers.iter().find(is_past).map(|s| s.db.copy());
         if copy.is_none() && !witness.has_log {
-            return self.ctx.later(300, Happening::HealWitness { site, life });
+            return self.ctx.later(300, Happening::ResyncWitness { site, life });
         }
         self.end(site, false);
         if let Some(copy) = copy {

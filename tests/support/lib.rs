@@ -572,7 +572,7 @@ impl TestGroup {
     }
 
     /// Waits until a server has replaced its data, and is back as member `number`.
-    pub fn await_new_copy(&self, server: &Server, number: i32) {
+    pub fn await_resync(&self, server: &Server, number: i32) {
         let is_new = || {
             let state = status::group_state(server).ok()?;
             (state.state == "online" && state.member == number).then_some(())

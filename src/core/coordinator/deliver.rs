@@ -117,7 +117,7 @@ impl Coordinator {
                     let gid = self.replicated.last_gid();
                     let reason =
                         format!("this member's verdicts up to GID {gid} differ from the group's");
-                    return self.fail_until(RecoveryAction::NewCopy, reason, out);
+                    return self.fail_until(RecoveryAction::Resync, reason, out);
                 }
             }
             Ok(Message::Reserve(report, relations)) => {
@@ -433,7 +433,7 @@ impl Coordinator {
                 "the group's oldest retained checkpoint is at GID {gid}, but this copy has only GID {mine}: \
                  it needs a new copy of the data"
             );
-            return self.fail_until(RecoveryAction::NewCopy, reason, out);
+            return self.fail_until(RecoveryAction::Resync, reason, out);
         }
         if self.in_flight.awaits_delivery() {
             let reason =

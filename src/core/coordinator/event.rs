@@ -86,7 +86,7 @@ pub enum RecoveryAction {
     /// An administrator must look at it, and restart the server.
     Restart,
     /// Its data may be wrong. It needs a new copy.
-    NewCopy,
+    Resync,
     /// Its data is right, but it has forgotten votes or entries. It must join under a new number.
     Rejoin,
 }
@@ -300,7 +300,7 @@ pub enum Event {
     },
     /// [`gcs::TICK_MS`] has passed.
     Tick,
-    /// This witness claims the turn to heal, or gives it back; see [`super::healing`].
+    /// This witness claims the turn to resync, or gives it back; see [`super::resync`].
     Claim(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),

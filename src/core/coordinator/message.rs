@@ -101,14 +101,14 @@ pub enum Role {
     /// Its database is closed, because it could not apply one. Nobody waits for it.
     Witness = 1,
     /// It is a witness that claims the turn to take a new copy or to restart.
-    Healing = 2,
+    Resyncing = 2,
 }
 
 impl From<u8> for Role {
     fn from(byte: u8) -> Role {
         match byte {
             1 => Role::Witness,
-            2 => Role::Healing,
+            2 => Role::Resyncing,
             _ => Role::Applies,
         }
     }

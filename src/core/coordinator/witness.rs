@@ -90,7 +90,7 @@ impl Coordinator {
         if self.is_witness() && self.all_read_roles() {
             self.witnessing
                 .claim
-                .map_or(Role::Witness, |_| Role::Healing)
+                .map_or(Role::Witness, |_| Role::Resyncing)
         } else if self.witnessing.has_caught_up || self.ordered_role() == Role::Applies {
             Role::Applies
         } else {
@@ -101,7 +101,7 @@ impl Coordinator {
     /// Whether the total order lacks this member's role.
     pub(super) fn has_new_role(&self) -> bool {
         let role = self.role();
-        role != self.ordered_role() || role == Role::Healing && !self.witnessing.is_claim_ordered
+        role != self.ordered_role() || role == Role::Resyncing && !self.witnessing.is_claim_ordered
     }
 
     /// Records the role in a delivered message.
@@ -121,7 +121,7 @@ impl Coordinator {
                 .witnessing
                 .claim
                 .is_some_and(|first| id.number >= first);
-        self.witnessing.is_claim_ordered = is_current && role == Role::Healing;
+        self.witnessing.is_claim_ordered = is_current && role == Role::Resyncing;
     }
 
     /// Whether the database may open, if this member votes.
@@ -133,7 +133,7 @@ impl Coordinator {
         self.ordered_role() == Role::Applies
     }
 
-    /// Claims the turn to heal, or gives it back.
+    /// Claims the turn to resync, or gives it back.
     pub(super) fn claim(&mut self, claims: bool) {
         self.witnessing.claim = claims.then(|| self.in_flight.last_sent() + 1);
         self.witnessing.is_claim_ordered = false;

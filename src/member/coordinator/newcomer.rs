@@ -2,10 +2,10 @@
 
 use super::requests;
 use crate::member::admission::enter;
-use crate::member::healing::guest::{self, GoOn};
-use crate::member::healing::own_data::Search;
-use crate::member::healing::{self};
 use crate::member::interrupts::{self, ending};
+use crate::member::resync::guest::{self, GoOn};
+use crate::member::resync::own_data::Search;
+use crate::member::resync::{self};
 use crate::member::site::{self, all_seeds, configured, site_of};
 use crate::member::{backup, no_data, rejoin};
 use crate::pg::guard::Result;
@@ -13,7 +13,7 @@ use crate::pg::{self, backend, elog, guc, shmem, sys};
 use crate::process::{databases, left};
 use pgr_core::datadir::database_list::{Entry, List};
 use pgr_core::datadir::group_file::{DIR, INVITATION, State};
-use pgr_core::datadir::new_copy::{self, Successor};
+use pgr_core::datadir::resync_files::{self, Successor};
 use pgr_core::gcs::options::{Network, Options};
 use pgr_core::group_state::MemberRole;
 use pgr_core::ids::{GroupId, Oid};
@@ -69,7 +69,7 @@ impl Newcomer {
 
     /// Replaces the data of a member that has ended for this reason, if it is time to try.
     pub fn replace_data(&mut self, reason: &str) -> Result<()> {
-        if let Some(why) = healing::forbidden().filter(|_| guc::provider().is_none()) {
+        if let Some(why) = resync::forbidden().filter(|_| guc::provider().is_none()) {
             shmem::group().failure.set(&format!(
                 "{reason}; this server keeps its data, because {why}"
             ));
@@ -112,7 +112,7 @@ impl Newcomer {
             goes_on
         });
         if let Err(why) = outcome {
-            healing::discard();
+            resync::discard();
             let what = if reason.is_some() {
                 "take a new copy of the data"
             } else {
@@ -142,7 +142,7 @@ fn is_meant_to_join(options: &Options) -> bool {
         && [&options.secret, INVITATION]
             .iter()
             .any(|file| Path::new(file).exists())
-        && !pg::healing::is_provider_set()
+        && !pg::resync::is_provider_set()
         && left::database() == 0
         && !start::has_had_log(&Path::new(shmem::DATA_DIR).join(DIR))
 }
@@ -181,7 +181,7 @@ fn join_empty(options: &Options, pause: &mut Duration, go_on: GoOn<'_>) -> Attem
             go_on,
         ));
     }
-    let own = new_copy::unlisted(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
+    let own = resync_files::unlisted(Path::new(shmem::DATA_DIR)).map_err(|e| e.to_string())?;
     let newest = *own.last().ok_or("it has no database")?;
     let entries = own
         .into_iter()

@@ -1,13 +1,13 @@
 //! Carries out the effects of the replica in this server.
 
 use super::{PgHost, own_dir};
-use crate::member::healing::Healer;
-use crate::member::healing::transfers::End;
 use crate::member::postgres::Postgres;
+use crate::member::resync::Resyncer;
+use crate::member::resync::transfers::End;
 use crate::member::{cancels, collations, subscription};
 use crate::pg::background::Background;
 use crate::pg::victim::{self, Cause, Local};
-use crate::pg::{elog, healing, shmem, sys};
+use crate::pg::{elog, resync, shmem, sys};
 use crate::process::announce::announce;
 use crate::process::wait::{self, Topic};
 use crate::process::{databases, disks, singleton, starting};
@@ -16,7 +16,7 @@ use pgr_core::certifier::pins;
 use pgr_core::changeset::decode::Changeset;
 use pgr_core::codec::Codec;
 use pgr_core::coordinator::Outcome;
-use pgr_core::datadir::new_copy;
+use pgr_core::datadir::resync_files;
 use pgr_core::gcs::{MemberInfo, View};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::Gid;
@@ -173,7 +173,7 @@ impl PgHost {
                     .database
                     .store(starting::database(), Ordering::SeqCst);
             }
-            if let Err(e) = new_copy::settle(Path::new(shmem::DATA_DIR)) {
+            if let Err(e) = resync_files::settle(Path::new(shmem::DATA_DIR)) {
                 elog::log(
                     sys::WARNING,
                     &format!("could not note that the copy is in use: {e}"),
@@ -208,8 +208,8 @@ impl PgHost {
             self.outbox.withdraw(helper);
         }
         // Writers of other members stop waiting for this one, so nobody may read here any more.
-        healing::terminate_sessions(databases::all());
-        self.healer = Some(Healer::new(reason));
+        resync::terminate_sessions(databases::all());
+        self.resyncer = Some(Resyncer::new(reason));
         let news = "this member closes its database, and goes on voting in its replication group";
         elog::log(sys::WARNING, &format!("{news}: {reason}"));
     }

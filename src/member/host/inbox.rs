@@ -1,7 +1,7 @@
 //! Turns the messages of this server's processes into events of the replica.
 
 use super::PgHost;
-use crate::member::healing::has_crashed_on;
+use crate::member::resync::has_crashed_on;
 use crate::pg::{guard, shmem};
 use pgr_core::codec::Codec;
 use pgr_core::coordinator::{Event, Failure};

@@ -309,7 +309,7 @@ extern void pgr_shim_remote_disconnect(WalReceiverConn *remote);
 extern int	pgr_shim_remote_query(WalReceiverConn *remote, const char *sql, int ncolumns,
 								  bool as_bytes, PgrBytes **out, int *n, ErrorData **edata);
 
-/* shim_healing.c */
+/* shim_resync.c */
 extern void pgr_shim_on_quit(void (*handler) (int));
 extern bool pgr_shim_restarts_after_crash(void);
 extern bool pgr_shim_is_provider_set(void);

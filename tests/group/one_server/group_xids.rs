@@ -306,7 +306,7 @@ fn a_new_copy_has_the_versions_and_the_open_ids() {
     let server = group.member(3).expect("member");
     let log = || std::fs::read_to_string(&server.log).expect("its log");
     wait_for(TIMEOUT, || log().find("the data was replaced")).expect("a new copy");
-    group.await_new_copy(server, 3);
+    group.await_resync(server, 3);
     assert!(alike(&group, SNAPSHOT).ends_with(&format!(":{id}")));
     run(&mut open, "COMMIT");
     group.execute(3, "UPDATE t SET v = 1 WHERE id = 3");

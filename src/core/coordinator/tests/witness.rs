@@ -159,7 +159,7 @@ fn a_witness_cuts_its_log_except_during_its_turn_and_votes_without_it() {
     b.deliver_other(1, 101);
     other_has(&mut b, 2);
     assert!(!b.core.stats().witness.unwrap().is_claim_ordered);
-    assert_eq!(status(&mut b).0, Role::Healing);
+    assert_eq!(status(&mut b).0, Role::Resyncing);
     assert!(b.core.stats().witness.unwrap().is_claim_ordered);
     assert_eq!(b.core.stable.0, Gid(1));
 

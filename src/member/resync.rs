@@ -1,5 +1,5 @@
 //! Brings a witness back: by a new copy from another member, or by trying the changeset again.
-//! [`pgr_core::coordinator::healing`] decides when.
+//! [`pgr_core::coordinator::resync`] decides when.
 
 pub(super) mod guest;
 pub mod inherited;
@@ -9,12 +9,12 @@ mod socket;
 pub(super) mod transfers;
 
 use super::rejoin;
-use crate::pg::{backend, elog, guc, healing, shmem, sys};
+use crate::pg::{backend, elog, guc, resync, shmem, sys};
 use own_data::{Search, Verdict};
-use pgr_core::coordinator::healing::{CopyStage, Situation, Step, Turn};
+use pgr_core::coordinator::resync::{CopyStage, Situation, Step, Turn};
 use pgr_core::coordinator::{Stats, backoff};
 use pgr_core::datadir::crashes::Crashes;
-use pgr_core::datadir::new_copy::{self, Successor, Terms};
+use pgr_core::datadir::resync_files::{self, Successor, Terms};
 use pgr_core::ids::{Gid, MemberId};
 use pgr_core::transport::quiet_thread;
 use std::path::Path;
@@ -32,7 +32,7 @@ pub(super) fn forbidden() -> Option<&'static str> {
     if guc::rejoin_interval().is_none() {
         return Some("\"replication_rejoin_interval\" is 0");
     }
-    (guc::provider().is_none() && healing::is_provider_set())
+    (guc::provider().is_none() && resync::is_provider_set())
         .then_some("\"replication_provider\" is set to ''")
 }
 
@@ -40,18 +40,18 @@ pub(super) fn forbidden() -> Option<&'static str> {
 /// voting.
 pub(super) fn discard() {
     let data_dir = Path::new(shmem::DATA_DIR);
-    if !new_copy::has_remains(data_dir) {
+    if !resync_files::has_remains(data_dir) {
         return own_data::unseal();
     }
-    let begun = new_copy::withdraw(data_dir).and_then(|()| {
+    let begun = resync_files::withdraw(data_dir).and_then(|()| {
         own_data::unseal();
         // A process that still stores the copy removes it when its input ends. What is left is
         // removed before the next copy.
-        let Ok(lock) = new_copy::lock(data_dir) else {
+        let Ok(lock) = resync_files::lock(data_dir) else {
             return Ok(());
         };
         quiet_thread::spawn("pgr discard", move || {
-            drop((new_copy::discard(data_dir), lock))
+            drop((resync_files::discard(data_dir), lock))
         })
         .map(drop)
     });
@@ -72,7 +72,7 @@ fn restart_server() -> ! {
 }
 
 /// A witness's way back, within one incarnation.
-pub(super) struct Healer {
+pub(super) struct Resyncer {
     reason: String,
     turn: Turn,
     retry_at: Option<Instant>,
@@ -88,9 +88,9 @@ pub(super) struct Healer {
     logged: String,
 }
 
-impl Healer {
-    pub fn new(reason: &str) -> Healer {
-        Healer {
+impl Resyncer {
+    pub fn new(reason: &str) -> Resyncer {
+        Resyncer {
             reason: reason.to_owned(),
             turn: Turn::new(backend::now() as u32),
             retry_at: None,
@@ -161,14 +161,14 @@ impl Healer {
                 successor: Successor::SameMember,
                 dispensable: self.search.dispensable(),
             };
-            match new_copy::complete(Path::new(shmem::DATA_DIR), &terms) {
+            match resync_files::complete(Path::new(shmem::DATA_DIR), &terms) {
                 Ok(()) => self.is_whole = true,
                 Err(e) => self.copy_failed(e.to_string()),
             }
         }
         if transfers.progress().is_some() || self.has_arrived && !self.is_whole {
             CopyStage::UnderWay
-        } else if self.is_whole && healing::restarts_after_crash() {
+        } else if self.is_whole && resync::restarts_after_crash() {
             CopyStage::Whole
         } else if self.is_whole
             || self.verdict != Verdict::Replaceable

@@ -50,7 +50,7 @@ fn await_failure(server: &Server, words: &str) -> status::GroupState {
 fn await_copies(group: &TestGroup, server: &Server, copies: usize) {
     let has_them = || (log(server).matches(REPLACED).count() == copies).then_some(());
     wait_for(TIMEOUT, has_them).expect("a new copy");
-    group.await_new_copy(server, server.number as i32);
+    group.await_resync(server, server.number as i32);
 }
 
 /// Runs `fault` while these members insert rows, and checks that all members end with those that
@@ -276,7 +276,7 @@ fn a_witness_ends_its_sessions_hands_the_lead_over_and_tries_again() {
     group.await_value(first, "SELECT count(*) FROM t", 1);
     assert!(!log(first).contains(REPLACED));
 
-    // A group of two heals, too.
+    // A group of two resyncs, too.
     admin(first, "DROP DATABASE own");
     group.execute(2, CRASH);
     await_copies(&group, first, 1);

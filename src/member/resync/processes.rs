@@ -3,11 +3,11 @@
 use super::socket::ToCoordinator;
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{backend, healing, latch, query, shmem, transaction};
+use crate::pg::{backend, latch, query, resync, shmem, transaction};
 use crate::process::databases;
 use pgr_core::coordinator::transfer::CHUNK_BYTES;
-use pgr_core::datadir::new_copy::archive::{self, Packer, Tablespaces};
-use pgr_core::datadir::new_copy::{self, TABLESPACES};
+use pgr_core::datadir::resync_files::archive::{self, Packer, Tablespaces};
+use pgr_core::datadir::resync_files::{self, TABLESPACES};
 use std::fs;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
@@ -17,7 +17,7 @@ fn failed(error: io::Error) -> PgError {
 }
 
 fn connect_to_database() -> Result<()> {
-    let folders = new_copy::database_folders(Path::new(shmem::DATA_DIR)).map_err(failed)?;
+    let folders = resync_files::database_folders(Path::new(shmem::DATA_DIR)).map_err(failed)?;
     let any = databases::any().or_else(|| folders.keys().next().copied());
     backend::start_helper(any.unwrap_or_default())
 }
@@ -57,11 +57,11 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
             .map_err(failed)
     };
     let before = last_change()?;
-    let tablespaces = named(new_copy::tablespaces(packer.data_dir).map_err(failed)?)?;
-    healing::backup_start()?;
+    let tablespaces = named(resync_files::tablespaces(packer.data_dir).map_err(failed)?)?;
+    resync::backup_start()?;
     packer.data(&tablespaces).map_err(failed)?;
     latch::fail_point(c"replication-copy-send")?;
-    let label = healing::backup_stop()?;
+    let label = resync::backup_stop()?;
     // Redo of CREATE TABLESPACE would use this server's location on the other one.
     if last_change()? != before {
         return Err(PgError::new(
@@ -70,7 +70,7 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
         ));
     }
     let mut nth = 0;
-    while let Some(segment) = healing::backup_segment(nth)? {
+    while let Some(segment) = resync::backup_segment(nth)? {
         packer.wal(&segment).map_err(failed)?;
         nth += 1;
     }
@@ -84,7 +84,7 @@ fn send(packer: &mut Packer<impl Write>) -> Result<()> {
 pub fn receiver() -> Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
     let socket = ToCoordinator::connect(Background::Receiver).map_err(failed)?;
-    let oids = new_copy::tablespaces(data_dir).map_err(failed)?;
+    let oids = resync_files::tablespaces(data_dir).map_err(failed)?;
     // The database may be damaged, so the process enters it only for names.
     if !oids.is_empty() {
         connect_to_database()?;
@@ -93,10 +93,10 @@ pub fn receiver() -> Result<()> {
     let mut stream = BufReader::with_capacity(CHUNK_BYTES, socket);
     // Only a process that the coordinator has accepted gets bytes.
     stream.fill_buf().map_err(failed)?;
-    let stored = new_copy::lock(data_dir).and_then(|_lock| {
-        new_copy::discard(data_dir)?;
+    let stored = resync_files::lock(data_dir).and_then(|_lock| {
+        resync_files::discard(data_dir)?;
         let stored = archive::unpack(data_dir, &own, &mut stream);
-        stored.or_else(|error| new_copy::discard(data_dir).and(Err(error)))
+        stored.or_else(|error| resync_files::discard(data_dir).and(Err(error)))
     });
     let answer = stored.err().map_or_else(String::new, |e| e.to_string());
     // If the coordinator does not listen any more, it has logged the reason.

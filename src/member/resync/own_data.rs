@@ -7,9 +7,9 @@
 use super::socket::{ToCoordinator, ToProcess};
 use crate::pg::background::Background;
 use crate::pg::guard::{PgError, Result};
-use crate::pg::{self, backend, guc, healing, query, shmem, transaction};
+use crate::pg::{self, backend, guc, query, resync, shmem, transaction};
 use crate::process::databases;
-use pgr_core::datadir::new_copy;
+use pgr_core::datadir::resync_files;
 use pgr_core::group_state::MemberRole;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -84,7 +84,7 @@ fn loss(database: u32) -> Result<Option<String>> {
         return Ok(None);
     }
     if is_sealed() {
-        healing::await_transactions()?;
+        resync::await_transactions()?;
         transaction::commit()?;
         transaction::begin()?;
     }
@@ -147,7 +147,7 @@ impl Search {
                 }
             };
         }
-        let unlisted = new_copy::unlisted(Path::new(shmem::DATA_DIR));
+        let unlisted = resync_files::unlisted(Path::new(shmem::DATA_DIR));
         let unlisted = unlisted.map_err(|e| format!("its files can't be read: {e}"))?;
         let Some(&database) = unlisted.difference(&self.dispensable).last() else {
             return Ok(Verdict::Replaceable);

@@ -143,7 +143,7 @@ impl Turn {
     }
 
     fn lowest_rival(&mut self, now: &Situation) -> Option<MemberId> {
-        let rivals = now.others().filter(|m| m.role == Role::Healing);
+        let rivals = now.others().filter(|m| m.role == Role::Resyncing);
         let rivals = rivals.map(|m| m.info.id);
         self.absent_ticks = match rivals.clone().all(now.connected) {
             true => 0,
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
     use crate::gcs::MemberInfo;
     use crate::ids::Gid;
-    use Role::{Applies, Healing, Witness};
+    use Role::{Applies, Resyncing, Witness};
 
     /// Members from number 1 on. Those that apply have GID 7.
     fn members(roles: &[Role]) -> Vec<MemberStats> {
@@ -184,7 +184,7 @@ mod tests {
                 needs: Gid(7),
                 has_log: true,
                 takes_turns: true,
-                is_claim_ordered: members[usize::from(me) - 1].role == Healing,
+                is_claim_ordered: members[usize::from(me) - 1].role == Resyncing,
             },
             members,
             connected: &|_| true,
@@ -205,19 +205,19 @@ mod tests {
         assert_eq!(tick(&[Applies, Witness, Witness]), (claim, claim));
         assert_eq!(tick(&[Applies, Witness, Witness]), (None, None));
         assert_eq!(
-            tick(&[Applies, Healing, Healing]),
+            tick(&[Applies, Resyncing, Resyncing]),
             (None, Some(Step::Yield))
         );
-        assert_eq!(tick(&[Applies, Healing, Witness]), (copy, None));
+        assert_eq!(tick(&[Applies, Resyncing, Witness]), (copy, None));
         assert_eq!(tick(&[Applies, Applies, Witness]).1, claim);
-        assert_eq!(tick(&[Applies, Applies, Healing]).1, copy);
+        assert_eq!(tick(&[Applies, Applies, Resyncing]).1, copy);
         let next = Some(Step::Copy(MemberId(2)));
-        assert_eq!(tick(&[Applies, Applies, Healing]).1, next);
+        assert_eq!(tick(&[Applies, Applies, Resyncing]).1, next);
     }
 
     #[test]
     fn a_restart_waits_until_the_vote_is_spare_and_another_member_leads() {
-        let (all, mut turn) = (members(&[Applies, Healing, Applies]), Turn::default());
+        let (all, mut turn) = (members(&[Applies, Resyncing, Applies]), Turn::default());
         let mut now = of(2, &all);
         (now.copy, now.leads) = (CopyStage::Whole, true);
         now.connected = &|id| id.0 != 3;
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn the_claim_of_a_member_that_stays_away_expires() {
-        let all = members(&[Applies, Healing, Witness, Applies, Applies]);
+        let all = members(&[Applies, Resyncing, Witness, Applies, Applies]);
         let (mut now, mut turn) = (of(3, &all), Turn::default());
         now.connected = &|id| id.0 != 2;
         assert!((0..ABSENT_TICKS).all(|_| turn.tick(&now).is_none()));
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn without_a_provider_a_witness_only_tries_again() {
-        let (all, mut turn) = (members(&[Applies, Healing, Witness]), Turn::default());
+        let (all, mut turn) = (members(&[Applies, Resyncing, Witness]), Turn::default());
         let mut now = of(2, &all);
         now.witness.needs = Gid(8);
         assert_eq!(turn.tick(&now), None);

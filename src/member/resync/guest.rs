@@ -9,7 +9,7 @@ use crate::pg::{shmem, sys};
 use crate::process::wait::Wait;
 use pgr_core::coordinator::transfer::Frame;
 use pgr_core::datadir::group_file::State;
-use pgr_core::datadir::new_copy::{self, Successor, Terms};
+use pgr_core::datadir::resync_files::{self, Successor, Terms};
 use pgr_core::gcs::TICK_MS;
 use pgr_core::ids::{Gid, GroupId};
 use pgr_core::runtime::join::Guest;
@@ -104,7 +104,7 @@ pub fn replace_data(
             successor,
             dispensable: search.dispensable(),
         };
-        new_copy::complete(Path::new(shmem::DATA_DIR), &terms).map_err(|e| e.to_string())
+        resync_files::complete(Path::new(shmem::DATA_DIR), &terms).map_err(|e| e.to_string())
     });
     match taken {
         Ok(()) => super::restart_server(),

@@ -8,14 +8,14 @@ use crate::pg::guard::{PgError, Result};
 use crate::pg::text::c_string;
 use crate::pg::{self, elog, query, shmem, sys, transaction};
 use crate::process::databases;
-use pgr_core::datadir::new_copy;
+use pgr_core::datadir::resync_files;
 use std::path::Path;
 
 /// Whether this is such a database.
 #[must_use]
 pub fn has(database: u32) -> bool {
     !databases::is_replicated(database)
-        && new_copy::inherited(Path::new(shmem::DATA_DIR)).contains(&database)
+        && resync_files::inherited(Path::new(shmem::DATA_DIR)).contains(&database)
 }
 
 fn is_dropped(database: u32) -> Result<bool> {
@@ -38,7 +38,7 @@ pub fn check_entry(database: u32) -> Result<()> {
 /// transactions.
 pub fn remove() -> Result<()> {
     let data_dir = Path::new(shmem::DATA_DIR);
-    for database in new_copy::inherited(data_dir)
+    for database in resync_files::inherited(data_dir)
         .into_iter()
         .filter(|oid| has(*oid))
     {
@@ -64,7 +64,7 @@ pub fn remove() -> Result<()> {
             transaction::abort()?;
         }
     }
-    new_copy::forget_inherited(data_dir)
+    resync_files::forget_inherited(data_dir)
         .map_err(|e| PgError::new("58030", format!("could not finish the new copy: {e}")))
 }
 
