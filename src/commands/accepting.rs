@@ -7,7 +7,7 @@
 //! over by its name. Then the server joins the group as any other copy does.
 
 use super::provider;
-use super::start_stop::{self, Claim};
+use super::start_stop::{self, MembershipGuard};
 use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
 use crate::pg::guard::{PgError, Result};
@@ -197,7 +197,7 @@ pub fn accept(name: &CStr, group: &CStr, top_level: bool) -> Result<()> {
         PgError::new("55000", why)
             .hint("Name a member, as in 'egcs:listen=10.0.0.4:7501;seeds=10.0.0.1:7501'.")
     })?;
-    let _claim = Claim::take()?;
+    let _guard = MembershipGuard::take()?;
     start_stop::check_no_group()?;
     databases::unmark_all()?;
     let (name, group) = (name.to_string_lossy(), group.to_string_lossy());

@@ -4,7 +4,7 @@
 //! Only a group of one can do that. Its later members get all databases with their base backups.
 
 use super::local_objects;
-use super::start_stop::{self, Claim, suitable};
+use super::start_stop::{self, MembershipGuard, suitable};
 use super::visit::{self, DONE};
 use crate::member::databases::{self as messages, Change};
 use crate::member::helpers::system_views;
@@ -101,7 +101,7 @@ pub fn add_current() -> Result<()> {
     check_alone()?;
     check()?;
     databases::check_room()?;
-    let _claim = Claim::take()?;
+    let _guard = MembershipGuard::take()?;
     system_views::create_all()?;
     start_stop::next_transaction()?;
     assert_eq!(

@@ -1,7 +1,7 @@
 //! `ALTER DATABASE ... SET REPLICATION GCS`: the session's part in a hot swap
 //! (`src/core/coordinator/swap`).
 
-use super::start_stop::{Claim, not_in_block, privileged, replicated};
+use super::start_stop::{MembershipGuard, not_in_block, privileged, replicated};
 use crate::pg::backend::{self, HeldInterrupts};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{elog, shmem, sys};
@@ -33,7 +33,7 @@ pub fn set(name: &CStr, values: &[Value], top_level: bool) -> Result<()> {
         .collect();
     let settings = plan::settings(values, &members)
         .map_err(|wrong| PgError::new("22023", wrong.message).hint(wrong.hint))?;
-    let _claim = Claim::take()?;
+    let _guard = MembershipGuard::take()?;
     shmem::sessions().swap.ask(&settings);
     let outcome = await_swap();
     shmem::sessions().swap.end();

@@ -74,7 +74,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     suitable::check()?;
     suitable::check_prepared()?;
 
-    let claim = Claim::take()?;
+    let guard = MembershipGuard::take()?;
     check_no_group()?;
     if let Some(place) = site::answers_elsewhere(group) {
         return Err(PgError::new("55000", format!("this server has left replication group \"{group}\", which goes on without it"))
@@ -115,7 +115,7 @@ pub(super) fn start_group(database: u32, group: &str) -> Result<()> {
     let _starting = close_for_start(database)?;
     // The coordinator answers at once, and a cancel would have no effect any more.
     let _held = HeldInterrupts::new();
-    claim.request(ToCoordinator::StartGroup, "start replication")
+    guard.request(ToCoordinator::StartGroup, "start replication")
 }
 
 /// Returns when the database of the session has committed all that is not captured. Its commits
@@ -269,7 +269,7 @@ pub fn abandon(name: &CStr, top_level: bool) -> Result<()> {
 /// Does the same for the data of a member on a server without `replication_gcs`, which has no
 /// coordinator.
 fn leave_unconfigured() -> Result<()> {
-    let _claim = Claim::take()?;
+    let _guard = MembershipGuard::take()?;
     left::leave(None).map_err(|e| {
         PgError::new(
             "58030",
@@ -333,7 +333,7 @@ enum Leaving {
 }
 
 fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {
-    let claim = Claim::take()?;
+    let guard = MembershipGuard::take()?;
     let others = !is_alone();
     shmem::server()
         .leaves_others
@@ -348,7 +348,7 @@ fn leave(request: ToCoordinator, what: &str) -> Result<Leaving> {
         flush_all_wal()?;
     }
     let needs_majority = matches!(request, ToCoordinator::StopGroup);
-    let is_done = claim.request_unless(request, what, || needs_majority && lacks_majority())?;
+    let is_done = guard.request_unless(request, what, || needs_majority && lacks_majority())?;
     Ok(match (is_done, others) {
         (false, _) => Leaving::NoMajority,
         (true, true) => Leaving::OthersStay,
@@ -446,10 +446,10 @@ fn failed(what: &str) -> PgError {
 
 /// The right to change this server's membership, which only one session can have. It is stored in
 /// shared memory as a PID and returned on drop. If its owner has died, the next session takes it.
-pub(super) struct Claim(());
+pub(super) struct MembershipGuard(());
 
-impl Claim {
-    pub(super) fn take() -> Result<Claim> {
+impl MembershipGuard {
+    pub(super) fn take() -> Result<MembershipGuard> {
         let owner = &shmem::server().command_pid;
         // SAFETY: a variable of the process.
         let me = unsafe { sys::MyProcPid }.cast_unsigned();
@@ -466,7 +466,7 @@ impl Claim {
             }
             held_by = other;
         }
-        Ok(Claim(()))
+        Ok(MembershipGuard(()))
     }
 
     /// Sends a request to the coordinator and waits for the answer.
@@ -521,7 +521,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for MembershipGuard {
     fn drop(&mut self) {
         shmem::server().command_pid.store(0, Ordering::SeqCst);
     }

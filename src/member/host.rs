@@ -223,7 +223,7 @@ impl Host for PgHost {
             .step
             .take_if(|s| matches!(s, Step::Claim | Step::Yield))
         {
-            out.push_back(coordinator::Event::Claim(step == Step::Claim).into());
+            out.push_back(coordinator::Event::ClaimResync(step == Step::Claim).into());
         }
         self.outbox.send_answers();
         if self.positions.have_moved() {

@@ -10,7 +10,7 @@ use pgr_core::limits::POOL_BLOCK_BYTES;
 use pgr_core::shmem::imsg::message::{HelperWork, ToHelper, ToWorker};
 use pgr_core::shmem::imsg::run;
 use pgr_core::shmem::layout::RING;
-use pgr_core::shmem::turn::Wait;
+use pgr_core::shmem::turn::Registration;
 use pgr_core::shmem::{Chain, ChainWriter, Class, Shared, SlotNo};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -94,7 +94,7 @@ impl Outbox {
         if !self.push(to, ToWorker::Pass { ticket, gid, time }) {
             return;
         }
-        if shmem::order().logged.wait(gid, to.0) != Wait::Registered {
+        if shmem::order().logged.wait(gid, to.0) != Registration::Registered {
             self.to_wake.push(to);
         }
     }

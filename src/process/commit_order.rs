@@ -26,7 +26,7 @@ const FAR_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether it is the turn of `gid`. If not, this process is woken at that turn.
 pub fn has_turn(turn: &Turn, gid: Gid) -> bool {
-    turn.is(gid) || turn.wait(gid, shmem::my_slot().0) == turn::Wait::Over
+    turn.is(gid) || turn.wait(gid, shmem::my_slot().0) == turn::Registration::Over
 }
 
 /// The wait for [`has_turn`].

@@ -301,7 +301,7 @@ pub enum Event {
     /// [`gcs::TICK_MS`] has passed.
     Tick,
     /// This witness claims the turn to resync, or gives it back; see [`super::resync`].
-    Claim(bool),
+    ClaimResync(bool),
     /// This member can't keep up with the others, or can again.
     Lagging(bool),
     /// The majority is lost for good, and this server goes on alone.

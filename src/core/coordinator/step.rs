@@ -307,7 +307,7 @@ impl Coordinator {
             Event::LogRead { seq, payload } => self.log_read(seq, payload, out),
             Event::Tick => self.tick(out),
             Event::Lagging(lags) => self.flow_control.lags = lags,
-            Event::Claim(claims) => self.claim(claims),
+            Event::ClaimResync(claims) => self.claim(claims),
             Event::AbandonGroup => out.push(Effect::Gcs(GcsCommand::Abandon)),
             Event::RemoveMember(member) => out.push(Effect::Gcs(GcsCommand::Remove(member))),
             Event::Swap(content) => self.swap(&content, out),

@@ -242,7 +242,7 @@ pub fn concerns_witness(event: &Event) -> bool {
             | Event::Release { .. }
             | Event::Progress { .. }
             | Event::Tick
-            | Event::Claim(_)
+            | Event::ClaimResync(_)
             | Event::RemoveMember(_)
             | Event::Swap(_)
             | Event::StopGroup

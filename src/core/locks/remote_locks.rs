@@ -9,7 +9,7 @@ use super::home::Answers;
 use super::key::{Key, Lock, Mode, Owner};
 use super::request::{Answer, WaitPolicy};
 use super::server::{Server, Transaction};
-use super::survey::{Edge, Wait};
+use super::survey::{Edge, LockWait};
 use crate::ids::{Gid, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,13 +26,13 @@ enum State {
 
 #[derive(Debug)]
 struct Entry {
-    wait: Wait,
+    wait: LockWait,
     state: State,
 }
 
 /// The raised remote strong locks before some place in the queue, each with the slots that it waits
 /// for.
-type Ahead = BTreeMap<Key, Vec<(Wait, BTreeSet<u32>)>>;
+type Ahead = BTreeMap<Key, Vec<(LockWait, BTreeSet<u32>)>>;
 
 impl Entry {
     fn line_up(&self, server: &impl Server, ahead: &mut Ahead) {
@@ -104,11 +104,11 @@ impl RemoteLocks {
     pub fn raise(
         &mut self,
         server: &impl Server,
-        wait: Wait,
+        wait: LockWait,
         wait_policy: WaitPolicy,
         out: &mut Answers,
     ) {
-        let Wait { owner, lock, .. } = wait;
+        let LockWait { owner, lock, .. } = wait;
         let state = if wait_policy == (WaitPolicy::Drain {}) {
             State::Draining(self.weak_holders(server, owner, lock))
         } else {
@@ -151,7 +151,7 @@ impl RemoteLocks {
     pub fn pass(
         &mut self,
         server: &impl Server,
-        wait: Wait,
+        wait: LockWait,
         wait_policy: WaitPolicy,
         out: &mut Answers,
     ) {
@@ -179,10 +179,10 @@ impl RemoteLocks {
     fn remote_locks_of(
         &self,
         server: &impl Server,
-        wait: Wait,
+        wait: LockWait,
         ahead: &Ahead,
     ) -> impl Iterator<Item = (Owner, Lock)> {
-        let Wait { owner, lock, .. } = wait;
+        let LockWait { owner, lock, .. } = wait;
         let leader = server.leader(owner.slot);
         let held = self.held.get(&lock.key).into_iter().flatten().copied();
         let raised = (ahead.get(&lock.key).into_iter().flatten())
@@ -207,7 +207,7 @@ impl RemoteLocks {
     }
 
     /// The strong locks that still wait here, and conflict with this one.
-    pub fn raised_against(&self, wanted: Lock) -> Vec<Wait> {
+    pub fn raised_against(&self, wanted: Lock) -> Vec<LockWait> {
         let is_rival = |e: &&Entry| {
             matches!(e.state, State::Raised(_))
                 && e.wait.lock.key == wanted.as_remote_lock().key
@@ -296,7 +296,7 @@ impl RemoteLocks {
         }
         let (mut entries, mut ahead) = (std::mem::take(&mut self.entries), Ahead::new());
         entries.retain(|entry| {
-            let Wait {
+            let LockWait {
                 owner,
                 number,
                 lock,

@@ -110,7 +110,7 @@ pub struct Edge {
 
 /// An open question of a session for a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wait {
+pub struct LockWait {
     /// The session.
     pub owner: Owner,
     /// Number of the question.
@@ -129,7 +129,7 @@ pub struct Findings {
     /// Who waits for whom.
     pub edges: Vec<Edge>,
     /// The open questions.
-    pub waits: Vec<Wait>,
+    pub waits: Vec<LockWait>,
     /// The locks that are held.
     pub held: Vec<(Owner, Lock)>,
     /// The processes of sessions.
@@ -147,7 +147,7 @@ fields!(Edge {
     held,
     is_queued
 });
-fields!(Wait {
+fields!(LockWait {
     owner,
     number,
     lock,
@@ -201,7 +201,7 @@ impl Findings {
             || self.edges_of(owner).any(|edge| is_rival(edge.blocker))
     }
 
-    pub(super) fn wait(&self, owner: Owner) -> Option<&Wait> {
+    pub(super) fn wait(&self, owner: Owner) -> Option<&LockWait> {
         let at = self.waits.binary_search_by_key(&owner, |w| w.owner).ok()?;
         Some(&self.waits[at])
     }

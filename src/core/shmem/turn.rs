@@ -28,7 +28,7 @@ pub struct Turn<const N: usize = COMMIT_TURNS> {
 
 /// Result of [`Turn::wait`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wait {
+pub enum Registration {
     /// It is the turn of this GID.
     Over,
     /// The process will be woken when it is.
@@ -58,16 +58,16 @@ impl<const N: usize> Turn<N> {
         gid.0 > self.passed().0 + N as u64
     }
 
-    /// Registers `slot` as waiting for the turn of `gid`. After [`Wait::Registered`] the process
-    /// sleeps on its latch, and checks [`Turn::is`] whenever it wakes up. As long as the turn
-    /// [is far](Turn::is_far), it must register again and again.
-    pub fn wait(&self, gid: Gid, slot: u32) -> Wait {
+    /// Registers `slot` as waiting for the turn of `gid`. After [`Registration::Registered`] the
+    /// process sleeps on its latch, and checks [`Turn::is`] whenever it wakes up. As long as the
+    /// turn [is far](Turn::is_far), it must register again and again.
+    pub fn wait(&self, gid: Gid, slot: u32) -> Registration {
         let (place, entry) = (self.place(gid), Self::entry(gid, slot));
         let mut there = place.load(Ordering::SeqCst);
         loop {
             let lower = there != 0 && there >> SLOT_BITS < entry >> SLOT_BITS;
             if lower && Self::gid(there, gid) > self.passed() {
-                return Wait::Crowded;
+                return Registration::Crowded;
             }
             match place.compare_exchange(there, entry, Ordering::SeqCst, Ordering::SeqCst) {
                 Ok(_) => break,
@@ -80,9 +80,9 @@ impl<const N: usize> Turn<N> {
         fence(Ordering::SeqCst);
         if self.is(gid) {
             let _ = place.compare_exchange(entry, 0, Ordering::SeqCst, Ordering::SeqCst);
-            return Wait::Over;
+            return Registration::Over;
         }
-        Wait::Registered
+        Registration::Registered
     }
 
     /// Ends the turn of `gid`. Returns the slot to wake up, if one waits for the next GID.
@@ -131,9 +131,9 @@ mod tests {
     fn the_next_waiter_is_woken_and_no_other() {
         let turn = Turn::<16>::default();
         turn.start(Gid(10));
-        assert_eq!(turn.wait(Gid(13), 3), Wait::Registered);
-        assert_eq!(turn.wait(Gid(12), 2), Wait::Registered);
-        assert_eq!(turn.wait(Gid(11), 1), Wait::Over);
+        assert_eq!(turn.wait(Gid(13), 3), Registration::Registered);
+        assert_eq!(turn.wait(Gid(12), 2), Registration::Registered);
+        assert_eq!(turn.wait(Gid(11), 1), Registration::Over);
         assert_eq!(turn.pass(Gid(11)), Some(2));
         assert!(turn.is(Gid(12)));
         assert_eq!(turn.pass(Gid(12)), Some(3));
@@ -145,13 +145,13 @@ mod tests {
     fn of_two_in_one_place_the_lower_gid_stays() {
         let turn = Turn::<4>::default();
         turn.start(Gid(3));
-        assert_eq!(turn.wait(Gid(5), 50), Wait::Registered);
-        assert_eq!(turn.wait(Gid(5 + 4), 90), Wait::Crowded);
+        assert_eq!(turn.wait(Gid(5), 50), Registration::Registered);
+        assert_eq!(turn.wait(Gid(5 + 4), 90), Registration::Crowded);
         assert!(turn.is_far(Gid(5 + 4)) && !turn.is_far(Gid(5)));
         assert_eq!(turn.pass(Gid(4)), Some(50), "and not the one far behind");
-        assert_eq!(turn.wait(Gid(5 + 4), 90), Wait::Registered);
+        assert_eq!(turn.wait(Gid(5 + 4), 90), Registration::Registered);
         // A process that was woken for another reason registers again.
-        assert_eq!(turn.wait(Gid(5), 50), Wait::Over);
+        assert_eq!(turn.wait(Gid(5), 50), Registration::Over);
         assert_eq!(turn.pass(Gid(5)), None);
     }
 
@@ -159,7 +159,7 @@ mod tests {
     fn who_waits_far_behind_is_not_woken_early() {
         let turn = Turn::<4>::default();
         turn.start(Gid(3));
-        assert_eq!(turn.wait(Gid(9), 90), Wait::Registered);
+        assert_eq!(turn.wait(Gid(9), 90), Registration::Registered);
         assert_eq!(turn.pass(Gid(4)), None);
         for gid in 5..8 {
             assert_eq!(turn.pass(Gid(gid)), None);
@@ -171,7 +171,7 @@ mod tests {
     fn who_is_behind_those_that_pass_together_is_woken() {
         let turn = Turn::<4>::default();
         turn.start(Gid(3));
-        assert_eq!(turn.wait(Gid(7), 70), Wait::Registered);
+        assert_eq!(turn.wait(Gid(7), 70), Registration::Registered);
         assert_eq!(turn.pass_all(Gid(4), Gid(6)), Some(70));
         assert_eq!(turn.passed(), Gid(6));
     }
@@ -180,8 +180,8 @@ mod tests {
     fn a_helper_takes_the_place_of_the_worker_that_it_replaces() {
         let turn = Turn::<4>::default();
         turn.start(Gid(3));
-        assert_eq!(turn.wait(Gid(5), 1), Wait::Registered);
-        assert_eq!(turn.wait(Gid(5), 2), Wait::Registered);
+        assert_eq!(turn.wait(Gid(5), 1), Registration::Registered);
+        assert_eq!(turn.wait(Gid(5), 2), Registration::Registered);
         assert_eq!(turn.pass(Gid(4)), Some(2));
     }
 }
@@ -205,14 +205,14 @@ mod loom_tests {
             let woken = turn.pass(Gid(1));
             let waits: Vec<_> = waiters.into_iter().map(|w| w.join().unwrap()).collect();
             assert!(
-                woken == Some(20) || waits[0] == Wait::Over,
+                woken == Some(20) || waits[0] == Registration::Over,
                 "it sleeps and nobody wakes it"
             );
             assert_ne!(woken, Some(40));
             // GID 4 is woken at its turn if it still has its place. If not, it checks by itself.
             let entry = Turn::<2>::entry(Gid(4), 40);
             let kept = turn.place(Gid(4)).load(Ordering::SeqCst) == entry;
-            assert!(!kept || waits[1] == Wait::Registered);
+            assert!(!kept || waits[1] == Registration::Registered);
             turn.pass(Gid(2));
             assert_eq!(turn.pass(Gid(3)) == Some(40), kept);
         });

@@ -155,7 +155,7 @@ fn a_witness_cuts_its_log_except_during_its_turn_and_votes_without_it() {
     other_has(&mut b, 1);
     status(&mut b);
     assert_eq!(b.core.stable.0, Gid(1));
-    b.step(Event::Claim(true));
+    b.step(Event::ClaimResync(true));
     b.deliver_other(1, 101);
     other_has(&mut b, 2);
     assert!(!b.core.stats().witness.unwrap().is_claim_ordered);

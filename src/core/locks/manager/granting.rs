@@ -10,7 +10,7 @@ use crate::locks::link::Slice;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
 use crate::locks::stock::Cursor;
-use crate::locks::survey::Wait;
+use crate::locks::survey::LockWait;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Spaces that this member is the home of, in one epoch.
@@ -114,7 +114,7 @@ impl<S: Server> Manager<S> {
                 wait_policy,
             } => {
                 let (owner, number) = (owner(ticket), ticket.number);
-                let wait = Wait {
+                let wait = LockWait {
                     owner,
                     number,
                     lock,

@@ -11,7 +11,7 @@ use crate::locks::frame::{Message, Ticket};
 use crate::locks::key::{Lock, Owner, Space};
 use crate::locks::request::{self, Answer, WaitPolicy};
 use crate::locks::server::Server;
-use crate::locks::survey::{Activity, Edge, Findings, Scope, Wait};
+use crate::locks::survey::{Activity, Edge, Findings, LockWait, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a cycle is surveyed again while some member lags.
@@ -98,7 +98,7 @@ impl<S: Server> Manager<S> {
         let processes = self.server.processes().into_iter();
         let wait = |(slot, pending): (&u32, &super::questions::Pending)| {
             let lock = *pending.locks().first()?;
-            Some(Wait {
+            Some(LockWait {
                 owner: self.owner(*slot),
                 number: pending.number,
                 lock,

@@ -2,7 +2,7 @@
 
 use super::deadline::Deadline;
 use super::protocol::{ClientId, Event, Protocol};
-use super::roster::{Claim, Roster};
+use super::roster::{Announcement, Roster};
 use super::socket::Socket;
 use super::{Arrival, Carrier, MESSAGE_BYTES_MAX, failed};
 use crate::gcs::options::Endpoint;
@@ -58,7 +58,7 @@ fn failed_at<P: Protocol>(phase: &str, there: &Endpoint, cause: &io::Error) -> i
 impl<P: Protocol> Client<P> {
     fn connect(there: &Endpoint, deadline: Deadline) -> io::Result<Self> {
         let mut socket = Socket::connect(&there.daemon, deadline)?;
-        let own = Claim {
+        let own = Announcement {
             node: there.node.into(),
             since: UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as u64),
         };
@@ -119,7 +119,7 @@ impl<P: Protocol> Client<P> {
     /// The claim is sent before any data for the new servers of a view, so they know whose data it
     /// is.
     fn open(&mut self) {
-        let Claim { node, since } = self.roster.own;
+        let Announcement { node, since } = self.roster.own;
         self.queue(
             CLAIM,
             &[&node.to_be_bytes()[..], &since.to_be_bytes()].concat(),
@@ -138,7 +138,7 @@ impl<P: Protocol> Client<P> {
             Ok(CLAIM) => {
                 if let (Ok(node), Ok(since)) = (message.try_get_u32(), message.try_get_u64()) {
                     self.arrived
-                        .extend(self.roster.claim(from, Claim { node, since }));
+                        .extend(self.roster.claim(from, Announcement { node, since }));
                 }
             }
             _ => {}

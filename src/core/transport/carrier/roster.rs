@@ -13,21 +13,21 @@ use std::collections::BTreeMap;
 const UNCLAIMED: u64 = u64::MAX;
 
 #[derive(Clone, Copy)]
-pub struct Claim {
+pub struct Announcement {
     pub node: Node,
     /// When the client began to join, in microseconds since 1970.
     pub since: u64,
 }
 
 pub struct Roster {
-    pub own: Claim,
+    pub own: Announcement,
     me: ClientId,
-    clients: BTreeMap<ClientId, Option<Claim>>,
+    clients: BTreeMap<ClientId, Option<Announcement>>,
     holders: BTreeMap<Node, ClientId>,
 }
 
 impl Roster {
-    pub fn new(own: Claim) -> Roster {
+    pub fn new(own: Announcement) -> Roster {
         Roster {
             own,
             me: ClientId::new(),
@@ -39,7 +39,7 @@ impl Roster {
     pub fn install(&mut self, view: View) -> Option<Arrival> {
         let mut before = std::mem::take(&mut self.clients);
         for (id, node) in view.clients {
-            let named = node.map(|node| Claim {
+            let named = node.map(|node| Announcement {
                 node,
                 since: UNCLAIMED,
             });
@@ -51,7 +51,7 @@ impl Roster {
         self.settle()
     }
 
-    pub fn claim(&mut self, id: &ClientId, claim: Claim) -> Option<Arrival> {
+    pub fn claim(&mut self, id: &ClientId, claim: Announcement) -> Option<Arrival> {
         *self.clients.get_mut(id)? = Some(claim);
         self.settle()
     }
@@ -72,7 +72,7 @@ impl Roster {
             .any(|(id, claim)| claim.node == self.own.node && *id != self.me)
     }
 
-    fn claims(&self) -> impl Iterator<Item = (&ClientId, Claim)> {
+    fn claims(&self) -> impl Iterator<Item = (&ClientId, Announcement)> {
         self.clients
             .iter()
             .filter_map(|(id, claim)| Some((id, (*claim)?)))
@@ -110,13 +110,13 @@ mod tests {
 
     #[test]
     fn a_number_passes_to_a_younger_client_only_when_the_older_one_goes() {
-        let mut roster = Roster::new(Claim { node: 1, since: 5 });
+        let mut roster = Roster::new(Announcement { node: 1, since: 5 });
         roster.install(view(&[9]));
-        roster.claim(&vec![9], Claim { node: 2, since: 6 });
+        roster.claim(&vec![9], Announcement { node: 2, since: 6 });
         assert!(roster.install(view(&[8, 9])).is_none());
         assert!(
             roster
-                .claim(&vec![8], Claim { node: 2, since: 7 })
+                .claim(&vec![8], Announcement { node: 2, since: 7 })
                 .is_none()
         );
         assert_eq!(
