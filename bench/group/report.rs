@@ -286,8 +286,8 @@ pub const COLOURS: [&str; 6] = [
     "#555555", "#999999", "#1f77b4", "#9ecae1", "#d62728", "#ff9896",
 ];
 
-/// Remote strong locks of median tps, whiskers from the least to the most; one panel a script.
-/// Contention has curves.
+/// Bars of median tps, whiskers from the least to the most; one panel a script. Contention has
+/// curves.
 fn plot(rows: &[Row<'_>]) -> String {
     let mut scripts: Vec<Script> = Vec::new();
     let mut names: Vec<&str> = Vec::new();

@@ -46,7 +46,7 @@ fn ratios<'r>(runs: &'r [Run], primary: &'r [Run]) -> impl Iterator<Item = f64> 
         .map(|(run, primary)| run.tps / primary.tps)
 }
 
-/// Remote strong locks of the median throughput against the primary, with whiskers for the range.
+/// Bars of the median throughput against the primary, with whiskers for the range.
 pub fn plot(all: &[Measured]) -> String {
     const LEFT: f64 = 360.0;
     const UNIT: f64 = 170.0;
@@ -70,14 +70,14 @@ pub fn plot(all: &[Measured]) -> String {
             let ratio = median(ratios.iter().copied());
             let [least, most] = [ratios[0], ratios[ratios.len() - 1]].map(|r| LEFT + r * UNIT);
             let (width, middle, base, end) = (ratio * UNIT, y + 8.0, y + 12.0, most + 6.0);
-            let remote_lock = format!(
+            let bar = format!(
                 r#"<rect x="{LEFT}" y="{y}" width="{width:.1}" height="16" fill="{colour}"/>"#
             );
             let whisker = format!(r#"<path d="M{least:.1} {middle}H{most:.1}" stroke="black"/>"#);
             let texts = format!(
                 r#"<text x="175" y="{base}">{label}</text><text x="{end:.1}" y="{base}">{ratio:.2}</text>"#
             );
-            writeln!(body, "{remote_lock}{whisker}{texts}").expect("a string");
+            writeln!(body, "{bar}{whisker}{texts}").expect("a string");
             y += 20.0;
         }
         y += 14.0;

@@ -7,6 +7,7 @@
 #include "access/sysattr.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "utils/lsyscache.h"
@@ -17,149 +18,262 @@
 /* Rust */
 extern void pgr_plans_ctid_search(Oid table, bool is_range);
 
+/*
+ * One search through the definitions of columns.  It follows each only once, so
+ * its time is linear in the size of the query.
+ */
 typedef struct Walk
 {
 	List	   *queries;		/* the innermost comes first */
-	Oid			table;			/* whose ctid was found last */
+	List	   *seen_entries;	/* the columns that it has followed */
+	List	   *seen_columns;
+	Oid			table;			/* whose ctid was found */
 } Walk;
 
-/* Has this query, or one within it, a table? */
+typedef bool (*Walker) (Node *node, Walk *walk);
+
 static bool
-reads_table(Node *node, void *unused)
+is_first_visit(RangeTblEntry *entry, int column, Walk *walk)
 {
-	if (node == NULL)
-		return false;
-	if (IsA(node, RangeTblEntry))
-		return ((RangeTblEntry *) node)->rtekind == RTE_RELATION ||
-			((RangeTblEntry *) node)->rtekind == RTE_CTE;
-	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, reads_table, NULL, QTW_EXAMINE_RTES_BEFORE);
-	return IsA(node, Var) ? ((Var *) node)->varlevelsup > 0 :
-		expression_tree_walker(node, reads_table, NULL);
+	ListCell   *seen_entry;
+	ListCell   *seen_column;
+
+	CHECK_FOR_INTERRUPTS();
+	forboth(seen_entry, walk->seen_entries, seen_column, walk->seen_columns)
+		if (lfirst(seen_entry) == entry && lfirst_int(seen_column) == column)
+			return false;
+	walk->seen_entries = lappend(walk->seen_entries, entry);
+	walk->seen_columns = lappend_int(walk->seen_columns, column);
+	return true;
 }
 
-/*
- * The expressions that make the column of a Var, if its entry of the range
- * table has any.  Their Vars belong to the first of "within".
- */
-static Node *
-definition(Var *var, List *queries, List **within)
-{
-	RangeTblEntry *entry;
-	Query	   *source = NULL;
-	List	   *columns;
-
-	*within = list_copy_tail(queries, var->varlevelsup);
-	entry = rt_fetch(var->varno, linitial_node(Query, *within)->rtable);
-	if (entry->rtekind == RTE_VALUES)
-		return (Node *) entry->values_lists;
-	if (entry->rtekind == RTE_FUNCTION)
-		return (Node *) entry->functions;
-	if (var->varattno <= 0)
-		return NULL;
-	if (entry->rtekind == RTE_JOIN || entry->rtekind == RTE_GROUP)
-		return list_nth(entry->rtekind == RTE_JOIN ? entry->joinaliasvars : entry->groupexprs,
-						var->varattno - 1);
-	if (entry->rtekind == RTE_SUBQUERY)
-		source = entry->subquery;
-	else if (entry->rtekind == RTE_CTE && !entry->self_reference)
-	{
-		*within = list_copy_tail(*within, entry->ctelevelsup);
-		foreach_node(CommonTableExpr, cte, linitial_node(Query, *within)->cteList)
-			if (strcmp(cte->ctename, entry->ctename) == 0)
-				source = (Query *) cte->ctequery;
-	}
-	if (source == NULL)
-		return NULL;
-	*within = lcons(source, *within);
-	columns = source->commandType == CMD_SELECT ? source->targetList : source->returningList;
-	return (Node *) get_tle_by_resno(columns, var->varattno);
-}
-
-/* Does the query find this value in a table, so that it is no value from outside? */
+/* Walks a node that belongs to the query so many levels up, or to "inner" within that one. */
 static bool
-depends_on_rows(Node *node, List *queries)
+walk_at(int levels, Query *inner, Walker walker, Node *node, Walk *walk)
 {
-	List	   *within;
+	List	   *queries = walk->queries;
+	bool		is_found;
 
-	if (node == NULL)
-		return false;
-	if (IsA(node, Param))
-		return ((Param *) node)->paramkind == PARAM_SUBLINK;
-	if (IsA(node, Query))
-		return reads_table(node, NULL);
-	if (!IsA(node, Var))
-		return expression_tree_walker(node, depends_on_rows, queries);
 	check_stack_depth();
-	node = definition((Var *) node, queries, &within);
-	return node == NULL || depends_on_rows(node, within);
+	walk->queries = list_copy_tail(queries, levels);
+	if (inner != NULL)
+		walk->queries = lcons(inner, walk->queries);
+	is_found = walker(node, walk);
+	list_free(walk->queries);
+	walk->queries = queries;
+	return is_found;
 }
 
+/* The entry of a Var of the innermost query. */
+static RangeTblEntry *
+entry_of(Var *var, Walk *walk)
+{
+	return rt_fetch(var->varno, linitial_node(Query, walk->queries)->rtable);
+}
+
+/* Walks a Var of an outer query as a Var of that one. */
+static bool
+walk_outer(Walker walker, Var *var, Walk *walk)
+{
+	Var			own = *var;
+
+	own.varlevelsup = 0;
+	return walk_at(var->varlevelsup, NULL, walker, (Node *) &own, walk);
+}
+
+/* The query of a CTE that the innermost query refers to. */
+static Query *
+query_of_cte(RangeTblEntry *entry, Walk *walk)
+{
+	foreach_node(CommonTableExpr, cte, list_nth_node(Query, walk->queries, entry->ctelevelsup)->cteList)
+		if (strcmp(cte->ctename, entry->ctename) == 0)
+			return (Query *) cte->ctequery;
+	return NULL;
+}
+
+/* What a column of a join or of GROUP BY stands for; NULL for any other column. */
+static Node *
+alias_of(RangeTblEntry *entry, int column)
+{
+	List	   *aliases = entry->rtekind == RTE_JOIN ? entry->joinaliasvars : entry->groupexprs;
+
+	return column > 0 && column <= list_length(aliases) ? list_nth(aliases, column - 1) : NULL;
+}
+
+static bool depends_on_rows(Node *node, Walk *walk);
+
+static bool
+entry_depends_on_rows(RangeTblEntry *entry, Walk *walk)
+{
+	if (entry->rtekind == RTE_RELATION || entry->rtekind == RTE_NAMEDTUPLESTORE)
+		return true;
+	if (!is_first_visit(entry, 0, walk))
+		return false;
+	if (entry->rtekind == RTE_CTE)
+		return walk_at(entry->ctelevelsup, NULL, depends_on_rows, (Node *) query_of_cte(entry, walk), walk);
+	return range_table_entry_walker(entry, depends_on_rows, walk, 0);
+}
+
+/* Does the query get this value with rows of a table, so that it is no value from outside? */
+static bool
+depends_on_rows(Node *node, Walk *walk)
+{
+	Var		   *var = (Var *) node;
+
+	if (node == NULL)
+		return false;
+	/* The test of a SubLink is looked at together with its subquery. */
+	if (IsA(node, Param))
+		return ((Param *) node)->paramkind != PARAM_EXTERN;
+	if (IsA(node, SubPlan) || IsA(node, PlaceHolderVar) || IsA(node, Aggref) || IsA(node, WindowFunc))
+		return true;
+	if (IsA(node, Query))
+	{
+		bool		is_found = false;
+
+		walk->queries = lcons(node, walk->queries);
+		foreach_node(RangeTblEntry, entry, ((Query *) node)->rtable)
+			is_found = is_found || entry_depends_on_rows(entry, walk);
+		is_found = is_found || depends_on_rows((Node *) ((Query *) node)->targetList, walk);
+		walk->queries = list_delete_first(walk->queries);
+		return is_found;
+	}
+	if (!IsA(node, Var))
+		return expression_tree_walker(node, depends_on_rows, walk);
+	if (var->varlevelsup > 0)
+		return walk_outer(depends_on_rows, var, walk);
+	return entry_depends_on_rows(entry_of(var, walk), walk);
+}
+
+/* Is this value made of the ctid of a row of a replicated table? */
 static bool
 has_ctid(Node *node, Walk *walk)
 {
 	Var		   *var = (Var *) node;
-	Walk		inner;
+	RangeTblEntry *entry;
+	Query	   *source;
+	List	   *columns = NIL;
 
 	/* The least ctid of a table is no place of the row at hand. */
-	if (node == NULL || IsA(node, Query) || IsA(node, Aggref) || IsA(node, WindowFunc))
+	if (node == NULL || IsA(node, Query) || IsA(node, PlaceHolderVar) ||
+		IsA(node, Aggref) || IsA(node, WindowFunc))
 		return false;
 	if (!IsA(node, Var))
 		return expression_tree_walker(node, has_ctid, walk);
+	if (var->vartype != TIDOID)
+		return false;
+	if (var->varlevelsup > 0)
+		return walk_outer(has_ctid, var, walk);
+	entry = entry_of(var, walk);
 	if (var->varattno == SelfItemPointerAttributeNumber)
 	{
-		Query	   *query = list_nth_node(Query, walk->queries, var->varlevelsup);
-		RangeTblEntry *entry = rt_fetch(var->varno, query->rtable);
-
 		walk->table = entry->relid;
 		return pgr_is_shared_table(entry);
 	}
-	if (var->vartype != TIDOID)
+	if (!is_first_visit(entry, var->varattno, walk))
 		return false;
-	check_stack_depth();
-	if (!has_ctid(definition(var, walk->queries, &inner.queries), &inner))
-		return false;
-	walk->table = inner.table;
-	return true;
+	source = entry->rtekind == RTE_CTE ? query_of_cte(entry, walk) : entry->subquery;
+	if (source == NULL || entry->rtekind == RTE_RELATION)
+		return has_ctid(alias_of(entry, var->varattno), walk);
+	/* The target list of a set operation names only its first arm. */
+	for (int arm = 1; source->setOperations != NULL && arm <= list_length(source->rtable); arm++)
+		columns = lappend(columns, makeVar(arm, var->varattno, TIDOID, -1, InvalidOid, 0));
+	columns = lappend(columns, get_tle_by_resno(source->commandType == CMD_SELECT ?
+												source->targetList : source->returningList,
+												var->varattno));
+	return walk_at(entry->rtekind == RTE_CTE ? entry->ctelevelsup : 0, source, has_ctid,
+				   (Node *) columns, walk);
 }
 
+/* Reports a comparison of the ctid in "place" with a "value" from outside. */
 static void
-report(Oid operator, Walk *walk)
+check_sides(Oid operator, Node *place, Node *value, List *queries)
 {
-	const char *name = get_opname(operator);
+	Walk		of_place = {.queries = queries};
+	Walk		of_value = {0};
+	const char *name;
 
-	pgr_plans_ctid_search(walk->table, strcmp(name, "=") != 0 && strcmp(name, "<>") != 0);
+	if (!has_ctid(place, &of_place))
+		return;
+	of_value.queries = list_copy(queries);
+	if (depends_on_rows(value, &of_value))
+		return;
+	name = get_opname(operator);
+	pgr_plans_ctid_search(of_place.table, strcmp(name, "=") != 0 && strcmp(name, "<>") != 0);
 }
 
+/* Looks at one node.  Within the test of a SubLink, "subquery" makes the right sides. */
 static void
-check_comparison(Oid operator, List *args, Walk *walk)
+check_comparison(Node *node, Node *subquery, List *queries)
 {
-	Node	   *left = linitial(args);
-	Node	   *right = llast(args);
+	Oid			operator;
+	Node	   *left;
+	Node	   *right;
 
-	if ((has_ctid(left, walk) && !depends_on_rows(right, walk->queries)) ||
-		(has_ctid(right, walk) && !depends_on_rows(left, walk->queries)))
-		report(operator, walk);
+	if (IsA(node, RowCompareExpr))
+	{
+		operator = linitial_oid(((RowCompareExpr *) node)->opnos);
+		left = linitial(((RowCompareExpr *) node)->largs);
+		right = linitial(((RowCompareExpr *) node)->rargs);
+	}
+	else if (IsA(node, ScalarArrayOpExpr))
+	{
+		operator = ((ScalarArrayOpExpr *) node)->opno;
+		left = linitial(((ScalarArrayOpExpr *) node)->args);
+		right = llast(((ScalarArrayOpExpr *) node)->args);
+	}
+	else if ((IsA(node, OpExpr) || IsA(node, DistinctExpr)) && ((OpExpr *) node)->opresulttype == BOOLOID)
+	{
+		operator = ((OpExpr *) node)->opno;
+		left = linitial(((OpExpr *) node)->args);
+		right = llast(((OpExpr *) node)->args);
+	}
+	else
+		return;
+	if (subquery != NULL)
+		check_sides(operator, left, subquery, queries);
+	else
+	{
+		check_sides(operator, left, right, queries);
+		check_sides(operator, right, left, queries);
+	}
 }
 
 /* Looks at one node of the first of these queries, which lies within the others. */
 void
 pgr_check_ctid_search(Node *node, List *queries)
 {
-	Walk		walk = {.queries = queries};
+	SubLink    *link = (SubLink *) node;
 
-	if (IsA(node, OpExpr) && ((OpExpr *) node)->opresulttype == BOOLOID)
-		check_comparison(((OpExpr *) node)->opno, ((OpExpr *) node)->args, &walk);
-	else if (IsA(node, ScalarArrayOpExpr))
-		check_comparison(((ScalarArrayOpExpr *) node)->opno, ((ScalarArrayOpExpr *) node)->args, &walk);
-	else if (IsA(node, SubLink))
+	if (!IsA(node, SubLink))
+		check_comparison(node, NULL, queries);
+	else if (is_andclause(link->testexpr) || is_orclause(link->testexpr))
 	{
-		SubLink    *link = (SubLink *) node;
-
-		if (link->testexpr != NULL && IsA(link->testexpr, OpExpr) &&
-			has_ctid(link->testexpr, &walk) && !reads_table(link->subselect, NULL))
-			report(((OpExpr *) link->testexpr)->opno, &walk);
+		foreach_ptr(Node, test, ((BoolExpr *) link->testexpr)->args)
+			check_comparison(test, link->subselect, queries);
 	}
+	else if (link->testexpr != NULL)
+		check_comparison(link->testexpr, link->subselect, queries);
+}
+
+static bool
+check_filter(Node *node, List *queries)
+{
+	if (node == NULL || IsA(node, SubPlan))
+		return false;
+	check_comparison(node, NULL, queries);
+	return expression_tree_walker(node, check_filter, queries);
+}
+
+/* Looks at the filters of a scan.  Only the planner has those of the functions that it inlines. */
+void
+pgr_check_ctid_filters(PlannerInfo *root, RelOptInfo *rel)
+{
+	List	   *queries = list_make1(root->parse);
+
+	foreach_node(RestrictInfo, filter, rel->baserestrictinfo)
+		check_filter((Node *) filter->clause, queries);
+	list_free(queries);
 }
 
 /* Has all prepared statements planned again.  Raises nothing. */

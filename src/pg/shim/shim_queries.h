@@ -2,9 +2,10 @@
 #ifndef PGR_SHIM_QUERIES_H
 #define PGR_SHIM_QUERIES_H
 
-#include "nodes/parsenodes.h"
+#include "nodes/pathnodes.h"
 
 extern bool pgr_is_shared_table(const RangeTblEntry *entry);
 extern void pgr_check_ctid_search(Node *node, List *queries);
+extern void pgr_check_ctid_filters(PlannerInfo *root, RelOptInfo *rel);
 
 #endif

@@ -7,6 +7,7 @@
 #include "access/sysattr.h"
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/paths.h"
 #include "optimizer/planner.h"
 #include "parser/parsetree.h"
 #include "replication/postgres_r_snapshots.h"
@@ -148,12 +149,30 @@ visit(Node *node, Walk *walk)
 	return false;
 }
 
+static bool
+warns(void)
+{
+	return replication_xid_warning && pgr_replicated() && pgr_shim_runs_sql();
+}
+
+static bool
+minds_ctids(void)
+{
+	return pgr_has_remote_snapshot || (!pgr_knows_of_ctids && warns());
+}
+
+static void
+plan_scan(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
+{
+	if (entry->rtekind == RTE_RELATION && rel->baserestrictinfo != NIL && minds_ctids())
+		pgr_check_ctid_filters(root, rel);
+}
+
 static PlannedStmt *
 plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	bool		warns = replication_xid_warning && pgr_replicated() && pgr_shim_runs_sql();
-	bool		minds_xids = warns && !pgr_knows_of_xids && !pgr_has_group_xids();
-	Walk		walk = {.minds_ctids = pgr_has_remote_snapshot || (warns && !pgr_knows_of_ctids)};
+	bool		minds_xids = !pgr_knows_of_xids && warns() && !pgr_has_group_xids();
+	Walk		walk = {.minds_ctids = minds_ctids()};
 
 	/* A trigger assigns to its row without a statement that names the table. */
 	walk.is_stored = minds_xids && DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0;
@@ -164,9 +183,10 @@ plan(Query *query, const char *text, int options, ParamListInfo parameters)
 	return standard_planner(query, text, options, parameters);
 }
 
-/* In the postmaster, before any library can set the hook. */
+/* In the postmaster, before any library can set the hooks. */
 void
 pgr_shim_watch_xids(void)
 {
 	planner_hook = plan;
+	set_rel_pathlist_hook = plan_scan;
 }

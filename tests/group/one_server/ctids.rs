@@ -17,6 +17,7 @@ fn import(client: &mut Client, snapshot: &str) {
 #[test]
 fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
     let group = three("ctids", TABLE);
+    group.execute(1, "CREATE FUNCTION rows_after(tid) RETURNS SETOF t STABLE LANGUAGE sql AS 'SELECT * FROM t WHERE ctid > $1'");
     let mut exporter = session(&group, 1, BEGIN);
     let row = exporter.query_one("SELECT pg_export_snapshot()", &[]);
     let snapshot: String = row.expect("an export").get(0);
@@ -44,6 +45,13 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT FROM (SELECT ctid AS c FROM t OFFSET 0) s WHERE c > '(0,5)'",
         "WITH s AS MATERIALIZED (SELECT ctid AS c FROM t) SELECT FROM (TABLE s) s WHERE c > '(0,5)'",
         "WITH b (c) AS (VALUES ('(0,5)'::tid)) SELECT FROM t, b WHERE t.ctid > b.c",
+        "WITH b (c) AS (VALUES ('(0,5)'::tid)) SELECT FROM t WHERE ctid IN (TABLE b)",
+        "SELECT FROM rows_after('(0,2)')",
+        "SELECT FROM t WHERE (ctid, id) > ('(0,2)', 0)",
+        "SELECT FROM t WHERE ctid IS NOT DISTINCT FROM '(0,2)'",
+        "SELECT FROM t WHERE (ctid, id) IN (SELECT '(0,2)'::tid, 2)",
+        "SELECT FROM t, JSON_TABLE('[\"(0,1)\"]', '$[*]' COLUMNS (c tid PATH '$')) x WHERE t.ctid = c",
+        "SELECT FROM (SELECT NULL::tid UNION ALL SELECT ctid FROM t OFFSET 0) s (c) WHERE c = '(0,1)'",
     ] {
         import(&mut far, &snapshot);
         let outcome = far.batch_execute(sql);
@@ -55,11 +63,26 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT count(ctid) FROM t WHERE ctid IN (SELECT min(ctid) FROM t)",
         "WITH m (c) AS (SELECT min(ctid) FROM t) SELECT count(*) FROM t, m WHERE t.ctid = m.c",
         "SELECT count(*) FROM t, unnest(ARRAY(SELECT max(ctid) FROM t)) c WHERE t.ctid = c",
+        "SELECT count(*) FROM t, (SELECT NULL::tid UNION ALL SELECT min(ctid) FROM t) s (c) WHERE t.ctid = c",
+        "SELECT 1 FROM t, (SELECT count(*) FROM t) s (n) WHERE t.ctid <= format('(0,%s)', n)::tid LIMIT 1",
+        "SELECT count(*) FROM t a WHERE id = 1 AND EXISTS (SELECT FROM t b WHERE b.ctid = a.ctid OFFSET 0)",
         "SELECT 1 FROM t HAVING count(ctid) > 1",
         "WITH RECURSIVE r (c) AS (SELECT min(ctid) FROM t UNION SELECT c FROM r) SELECT count(*) FROM t, r WHERE t.ctid = c",
     ] {
         assert_eq!(text(&mut far, closed), "1", "{closed}");
     }
+    // Each column has two ways to the one before it, and there are 2^60 to the first.
+    let link = |n| {
+        format!(
+            ", c{} AS MATERIALIZED (SELECT greatest(c, c) AS c FROM c{n})",
+            n + 1
+        )
+    };
+    let chain = String::from_iter((0..60).map(link));
+    let chained = format!(
+        "WITH c0 (c) AS (VALUES ('(0,1)'::tid)){chain} SELECT FROM t, c60 WHERE c = t.ctid"
+    );
+    assert_eq!(code(&far.batch_execute(&chained)), "0A000");
     run(&mut far, "COMMIT; EXECUTE planned");
 
     let (sender, warnings) = mpsc::channel();
