@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: install tar deb image help demo test test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
+.PHONY: install tar deb image help demo test test-more test-quick test-long fuzz history bench bench-zones bench-galera bench-apply bench-databases bench-switches bench-storms bench-pressure docs pg pg-check pg-stock lib lint clean pg-edit pg-refresh setup
 
 JOBS ?= $(shell nproc)
 CARGO ?= cargo
@@ -15,8 +15,11 @@ demo: setup ## three members under pgbench, verified to be identical
 	scripts/build-pg pgsql demo
 	build/pgsql/bin/pgr demo
 
-test: pg-check ## every test: pure, simulation, PostgreSQL's suites, real groups
+test: pg-check ## a test of each mechanism: units, simulation, real groups, the data of earlier releases
 	scripts/test
+
+test-more: pg-check ## all other tests: the rest of the groups, PostgreSQL's suites, other software, upgrades
+	scripts/test --more
 
 test-quick: pg-check ## unit tests, and a choice of those with real groups
 	scripts/test --quick
@@ -45,7 +48,7 @@ bench-apply: pg pg-stock ## what applying costs, beside logical replication and 
 bench-databases: pg ## the same load in one database and over ten, and beside idle ones
 	scripts/bench databases
 
-bench-switches: pg ## what the B-tree paths and commit by proxy gain
+bench-switches: pg ## what the B-tree paths gain
 	scripts/bench switches
 
 bench-storms: pg ## conflicts of three members, for minutes: invariants, and how fast victims give way
