@@ -477,10 +477,11 @@ fn begin_and_run(
     )
     .map_err(|e| format!("could not start the coordinator's loop: {e}"))?;
     let end = main_loop.run();
-    if let Some(saved) = main_loop.close() {
+    let saved = main_loop.close();
+    main_loop.host().close();
+    if let Some(saved) = saved {
         stocks::save(&identity, &saved);
     }
-    main_loop.host().close();
     if main_loop.core().is_witness() {
         // A witness has not ended, so another incarnation follows.
         announce(GroupState::Recovering);

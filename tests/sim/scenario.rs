@@ -168,7 +168,7 @@ impl Scenario {
     }
 
     pub fn of(rng: &mut Rng, kind: Kind, plant: Plant) -> Scenario {
-        let calm = rng.per_mille(150);
+        let calm = rng.per_mille(if kind == Kind::GroupLocks { 200 } else { 150 });
         let weight = |rng: &mut Rng, max| {
             if rng.per_mille(500) {
                 rng.below(max)
@@ -253,7 +253,21 @@ impl Scenario {
     /// Leases need a quicker network and disk than the order does. Sessions that change rows take
     /// no locks of the group, so verdicts can rely on these only in the seeds without them.
     fn with_locks(self, rng: &mut Rng, calm: bool) -> Scenario {
+        // Each partition ends the one before, so only rare ones outlast the leases.
+        let needs_long_cuts = matches!(self.plant, Plant::NoTimer | Plant::ValuesWithoutLease);
+        let (faults, fault_every) = match !calm && (needs_long_cuts || rng.per_mille(200)) {
+            true => (
+                Faults {
+                    partition: 1,
+                    ..Faults::default()
+                },
+                4000,
+            ),
+            false => (self.faults.clone(), self.fault_every * 2),
+        };
         Scenario {
+            faults,
+            fault_every,
             locking: Some(Habits::of(rng, !calm, self.plant)),
             members: rng.pick(&[2, 3, 3, 3, 4, 5]),
             transactions: rng.pick(&[0, 0, self.transactions]),
@@ -261,7 +275,6 @@ impl Scenario {
             net_delay_max: rng.pick(&[2, 5, 10, 40]),
             disk_delay_max: rng.pick(&[1, 5, 20]),
             helper_failures: if calm { 0 } else { rng.pick(&[0, 0, 0, 5]) },
-            fault_every: self.fault_every * 2,
             holds: self.holds / 10,
             keep_bytes: if self.may_outdate() {
                 200_000

@@ -29,7 +29,7 @@ const HAND_OVER_TIME: Duration = Duration::from_secs(1);
 /// One incarnation of a member. Every method that takes `out` appends effects to it, which the
 /// caller must carry out in order. One that takes the engine may have given it work.
 #[derive(Debug)]
-pub struct Replica<S> {
+pub struct Replica<S: Server> {
     core: Coordinator,
     locks: Manager<S>,
     supervisor: Supervisor,
@@ -360,8 +360,13 @@ impl<S: Server> Replica<S> {
     pub fn close(&mut self, has_left: bool) -> Option<Saved> {
         let saved = (self.leaving_since.is_some() && !has_left).then(|| self.locks.save());
         self.locks.close(has_left);
-        Supervisor::close(self.server().reports());
         saved
+    }
+}
+
+impl<S: Server> Drop for Replica<S> {
+    fn drop(&mut self) {
+        Supervisor::close(self.server().reports());
     }
 }
 

@@ -77,7 +77,7 @@ pub struct Parts<G> {
 }
 
 /// The event loop.
-pub struct Loop<H, G, S> {
+pub struct Loop<H, G, S: Server> {
     host: H,
     gcs: G,
     replica: Replica<S>,
@@ -180,8 +180,10 @@ impl<H: Host, G: Gcs, S: Server> Loop<H, G, S> {
             self.tick();
             self.host.collect(&mut self.events);
             self.settle();
-            self.is_settled &= !self.replica.end_turn(&mut self.gcs, &mut self.effects);
-            self.carry_out_all();
+            if self.end.is_none() {
+                self.is_settled &= !self.replica.end_turn(&mut self.gcs, &mut self.effects);
+                self.carry_out_all();
+            }
             let frames = self.host.transfer_frames(&|id| self.peers.has_guest(id));
             for (to, frame) in frames.members {
                 (self.peers).send(to, frame.into(), &mut *self.backend, &mut self.inputs);

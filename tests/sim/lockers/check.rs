@@ -84,6 +84,7 @@ impl Checker {
         let ends_hold = matches!(step, Some(Step::Use {} | Step::Release { .. }));
         let was_held = ends_hold && self.holds.remove(&xid).is_some();
         let Some(gid) = gid else {
+            assert_eq!(changeset.values, 0, "a request for values fails");
             return assert!(!was_held, "pinned keys fail");
         };
         assert!(
