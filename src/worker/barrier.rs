@@ -35,7 +35,8 @@ pub fn await_visible(gid: Gid) -> Result<bool> {
     await_visible_unless(gid, sys::WAIT_EVENT_REPLICATION_APPLY, || false)
 }
 
-/// The same under another wait event. It returns false as soon as the session `gives_up`.
+/// Waits under this wait event until a GID is visible here. Returns false if this member leaves the
+/// group first, or as soon as the session `gives_up`.
 pub fn await_visible_unless(gid: Gid, event: u32, gives_up: impl Fn() -> bool) -> Result<bool> {
     let is_visible = || shmem::order().shown() >= gid;
     Wait::on(event)
@@ -45,7 +46,8 @@ pub fn await_visible_unless(gid: Gid, event: u32, gives_up: impl Fn() -> bool) -
     Ok(is_visible())
 }
 
-/// The same for what this session has had committed, when nothing may be raised any more.
+/// Waits until the GID of this session's own commit is visible here, and raises no error. Returns
+/// false if an interrupt or the end of the member comes first.
 pub(super) fn await_own_commit(gid: Gid) -> bool {
     Wait::on(sys::WAIT_EVENT_REPLICATION_COMMIT_TURN)
         .woken_at(gid)
@@ -61,7 +63,7 @@ pub fn ask(question: impl FnOnce(u64) -> ToCoordinator) -> Result<Option<Gid>> {
     ask_unless(question, || false)
 }
 
-/// The same, but returns `None` as soon as the session `gives_up`.
+/// Like [`ask`], but returns `None` as soon as the session `gives_up`.
 pub(super) fn ask_unless(
     question: impl FnOnce(u64) -> ToCoordinator,
     gives_up: impl Fn() -> bool,

@@ -110,12 +110,12 @@ pub fn closed() -> PgError {
     closed_in(shmem::group().state())
 }
 
-/// The same in this state.
+/// The error for a write on a member that is in this state.
 pub fn closed_in(state: GroupState) -> PgError {
     refused_now("cannot commit writes of a replicated database now", state)
 }
 
-/// The same with another message.
+/// An error with this message, for work that a member in this state refuses.
 pub fn refused_now(message: &str, state: GroupState) -> PgError {
     // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
     let error = PgError::new("25006", message);

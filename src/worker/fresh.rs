@@ -128,7 +128,8 @@ pub fn await_commit(gid: Gid) -> bool {
     is_acknowledged(gid)
 }
 
-/// Likewise for any GID that this member has, if the session's commits would wait.
+/// Waits until statements on all members see a GID that this member has, if the session's commits
+/// would wait for that.
 pub fn spread(gid: Gid) {
     if is_awaited() && !is_acknowledged(gid) {
         channel::attach(false);

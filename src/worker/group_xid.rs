@@ -95,7 +95,8 @@ pub fn number() -> Result<Number> {
     }
 }
 
-/// Likewise, for the `xmin` of a row that the transaction has written.
+/// The number of the group id that `xmin` shows for a row which the current transaction has
+/// written.
 pub fn number_of_own_row() -> Result<Number> {
     IS_IN_ROWS.set(true);
     number()

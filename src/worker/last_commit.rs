@@ -20,7 +20,7 @@ pub fn gid() -> Gid {
     LAST.get()
 }
 
-/// The same if it has committed in the server's present group, or else 0.
+/// The GID of the session's last commit, if that was in the server's present group; else 0.
 pub fn gid_in_group() -> Gid {
     let is_present = LAST_GROUP.get() == shmem::group().id().0;
     if is_present { LAST.get() } else { Gid::ZERO }

@@ -26,7 +26,8 @@ pub fn unknown(xid: u64) -> PgError {
     .hint(format!("SELECT pg_xact_status('{xid}') on this server tells when the group is back. Don't run it again before."))
 }
 
-/// The same error for a statement that helpers carry out. `view` shows the result.
+/// The error for a statement that helpers carry out, and whose outcome is not known. `view` shows
+/// the result.
 pub fn unknown_statement(statement: &str, view: &str) -> PgError {
     PgError::new(
         UNKNOWN,
@@ -38,7 +39,7 @@ pub fn unknown_statement(statement: &str, view: &str) -> PgError {
     ))
 }
 
-/// The same error for setval.
+/// The error for a setval whose outcome is not known.
 pub fn unknown_sequence(name: &str) -> PgError {
     PgError::new(
         UNKNOWN,

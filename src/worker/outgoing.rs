@@ -1,4 +1,4 @@
-//! What all that a process sends to its group needs: a group, a header, blocks and timeout.
+//! What a process needs to send anything to its group: a group, a header, blocks and a timeout.
 
 use crate::capture::transaction::{self as captured, ChainBuilder};
 use crate::pg::guard::Result;

@@ -1,6 +1,6 @@
 //! The carriers against fake daemons, and against the real ones that the environment names (see
-//! `tests/support/daemons`). Those need a network namespace: `unshare -n sh -c 'ip link set lo up
-//! && cargo test --offline --test carriers'`.
+//! `tests/support/daemons`). Those need a network namespace:
+//! `unshare -n sh -c 'ip link set lo up && cargo test --offline --test carriers'`.
 
 mod conformance;
 mod refusals;

@@ -233,7 +233,7 @@ fn a_new_home_grants_nothing_before_the_last_slice_of_a_report() {
 
 #[test]
 fn advisory_locks_and_remote_locks_end_in_any_order() {
-    Group::run("advisory locks and bars", |group| {
+    Group::run("advisory and strong locks", |group| {
         let advisory = |id| Lock::new(Space::ADVISORY, id, Mode::Exclusive);
         let remote_locks =
             (1..rows() / 4).map(|id| Lock::new(Space::REMOTE_LOCKS, id, Mode::AccessExclusive));

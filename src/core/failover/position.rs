@@ -67,15 +67,15 @@ impl Reading {
 /// What an output plugin is shown while one record of WAL is decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Output {
-    /// Of the transaction's beginning. Its changes count on from here.
+    /// The position of the transaction's beginning. Its changes count on from here.
     pub begin: u64,
-    /// Where that count stops.
+    /// The highest position that a change of the transaction gets.
     pub last_change: u64,
-    /// After the transaction's PREPARE.
+    /// The position after the transaction's PREPARE.
     pub prepared: u64,
-    /// Of its commit.
+    /// The position of the transaction's commit.
     pub commit: u64,
-    /// After its commit.
+    /// The position after the transaction's commit.
     pub end: u64,
     /// If the group has prepared it, what stands for its XID; otherwise 0.
     pub xid: u32,
@@ -111,8 +111,9 @@ impl Output {
         }
     }
 
-    /// The same for a transaction that was prepared at this GID. A subscriber names it by its XID,
-    /// and may get its end from another member. So that XID is made of the GID, too.
+    /// This output, for a transaction that was prepared at this GID. A subscriber names such a
+    /// transaction by its XID, and may get its end from another member. So that XID is made of the
+    /// GID, too.
     #[must_use]
     pub const fn prepared_at(self, gid: Gid) -> Output {
         const FIRST_NORMAL: u64 = 3;

@@ -14,9 +14,10 @@ pub(super) const STEPS_MAX: usize = if cfg!(test) { 16 } else { 1 << 20 };
 #[derive(Clone, Copy, Debug)]
 struct Step {
     gid: Gid,
-    /// The end of its record.
+    /// The end of the commit record with this GID.
     from: Lsn,
-    /// The end of what follows and has no output, once more has come.
+    /// How far the slot may move when the consumer confirms `gid`: to the end of the records after
+    /// `from` that have no output. `None` until a record with output has followed them.
     until: Option<Lsn>,
 }
 

@@ -1,7 +1,9 @@
 //! Requests for the locks and sequence values that a statement is going to need.
 //!
-//! What a home grants so is *early*: the session has not used it yet, and gives it back before it
-//! waits for any lock. So such a request never queues, and is in no deadlock.
+//! A lock that a home grants in this way is *prefetched*: the session has not used it yet, and
+//! gives it back before it waits for any lock. So such a request never queues, and is in no
+//! deadlock. A wrong guess changes no result, because the executor still takes each lock when it
+//! needs it.
 
 use super::key::{Lock, Mode, Space};
 use crate::codec::fields;

@@ -1,4 +1,13 @@
 //! The part of locking that is replicated state: who may hold locks, and who grants them.
+//!
+//! A member may hold locks only while it has a fencing token, which the total order issues and
+//! takes away. Each changeset names the token under which its transaction has got its locks.
+//!
+//! Why a lost member's locks can be given to others at once: the message that ends its token has
+//! one place in the order. A changeset of that member comes before this place, and then the next
+//! holder of its locks waits until it sees that commit. Or it comes after this place, and then
+//! every member fails it ([`Directory::fences`]). So it does not matter when the lost member learns
+//! of its loss.
 
 use super::key::Space;
 use crate::codec::{Codec, fields, variants};
@@ -10,7 +19,7 @@ use std::collections::BTreeMap;
 /// A member's right to hold locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FencingToken {
-    /// Version of the directory with which it began. It names the fencing token.
+    /// The number of the token: the version of the directory that has issued it.
     pub since: u64,
     /// The incarnation that has it.
     pub incarnation: Incarnation,
@@ -23,7 +32,7 @@ pub struct FencingToken {
 pub struct Home {
     /// That member; 0 while nobody has a fencing token.
     pub member: MemberId,
-    /// Version of the directory from which it does.
+    /// Version of the directory from which that member grants them.
     pub epoch: u64,
 }
 
@@ -171,7 +180,7 @@ pub struct Directory {
     pub homes: BTreeMap<Space, Home>,
     /// Last version that took a fencing token from a member without its consent.
     pub expelled: u64,
-    /// Likewise for a read lease.
+    /// Last version that took a read lease from a member without its consent.
     pub revoked: u64,
     /// Last GID of a transaction that was not covered by locks.
     pub uncovered: Gid,

@@ -62,8 +62,8 @@ impl JobSlot {
         Some(self.maintenance_worker).filter(|maintenance_worker| maintenance_worker.pid != 0)
     }
 
-    /// Backend lock states a new process. Returns the number of its database, unless it is not
-    /// needed.
+    /// Gives the slot to a new process. Returns the number of the database to which that must
+    /// connect, or `None` if it is not needed.
     pub fn attach(&mut self, maintenance_worker: MaintenanceWorker) -> Option<u32> {
         (self.stage == Stage::Offered && self.maintenance_worker().is_none()).then(|| {
             self.maintenance_worker = maintenance_worker;
@@ -138,7 +138,7 @@ impl Default for JobSlots {
 }
 
 impl JobSlots {
-    /// Puts a job on a job slot, if possible on one whose maintenance worker is in its database
+    /// Puts a job into a job slot, if possible into one whose maintenance worker is in its database
     /// already.
     pub(super) fn offer(&mut self, job: Job, after: Gid) -> Option<usize> {
         let fits = |job_slot: &JobSlot| {

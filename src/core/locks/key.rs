@@ -19,10 +19,11 @@ impl Space {
     pub const ADVISORY_PAIR: Space = Space(2, 0);
     /// Strong locks of relations and other objects.
     pub const OBJECTS: Space = Space(3, 0);
-    /// The same locks, as they keep out the weak ones. Each member is the home of its weak locks.
+    /// Strong locks of objects, as they keep out weak ones. Every member serves this space for the
+    /// weak locks of its own sessions.
     pub const REMOTE_LOCKS: Space = Space(4, 0);
 
-    /// The same space in the database with this number.
+    /// This kind of space in the database with that number.
     #[must_use]
     pub const fn of(self, database: u32) -> Space {
         Space(self.0, database)

@@ -1,5 +1,5 @@
-//! Messages between two fencing tokens arrive once each and in order, whatever happens to
-//! connections.
+//! A channel between the lock managers of two members. Its messages arrive once each and in order,
+//! whatever happens to connections. It ends when either member loses its fencing token.
 
 use super::frame::{Frame, Message};
 use crate::limits::LOCKS_IN_SLICE;

@@ -1,4 +1,5 @@
-//! What sessions read without a lock, for each statement and each weak lock.
+//! The state of locks and leases that sessions read from shared memory. They do so for each
+//! statement and each weak lock, and take no LWLock for it.
 
 use super::key::{Key, Lock, Mode, Space};
 use crate::ids::Gid;
@@ -15,30 +16,38 @@ const REMOTE_LOCK_BUCKETS: usize = 1024;
 #[repr(C)]
 #[derive(Debug)]
 pub struct SharedLockState {
+    /// Whether the group locks across members.
     pub(super) is_on: AtomicBool,
+    /// The edition of its defaults.
     pub(super) edition: AtomicU8,
-    /// The last group that the server has left locks across members.
+    /// Whether the last group that the server has left locked across members.
     pub(super) was_on: AtomicBool,
+    /// Whether the directory gives this member a read lease.
     pub(super) has_lease: AtomicBool,
     /// Other members have a fencing token, too.
     pub(super) has_peers: AtomicBool,
     /// This member is the home of all spaces.
     pub(super) serves_all: AtomicBool,
+    /// Whether this member was the leader at the last tick.
     pub(super) leads: AtomicBool,
     /// Set by statements that rely on the lease, and reset at each tick.
     pub(super) has_readers: AtomicBool,
+    /// The token under which sessions take locks; 0 while they can take none.
     pub(super) fencing_token: AtomicU64,
     /// The last fencing token that has expired because no other member needs locks any more.
     pub(super) waived: AtomicU64,
     /// The last fencing token that the member has given up. Sessions write it, too.
     resigned: AtomicU64,
-    /// When the last read barrier of the fencing token was asked for that was answered, in µs; 0 if
-    /// none was.
+    /// The time until which the fencing token is known to have lasted, in µs: when the manager
+    /// asked for the last read barrier that was answered. 0 if none was.
     pub(super) confirmed: AtomicU64,
-    /// Until when sessions keep their advisory locks because of that, in µs.
+    /// Until when sessions may keep their advisory locks without another confirmation, in µs.
     advisory_until: AtomicU64,
+    /// The GID that this member has promised its statements to see.
     pub(super) must_see: AtomicU64,
+    /// The GID that all members with a lease have promised.
     pub(super) acknowledged: AtomicU64,
+    /// Counts of remote strong locks, by the hashes of their keys.
     remote_locks: [RemoteLockBucket; REMOTE_LOCK_BUCKETS],
 }
 
@@ -48,7 +57,7 @@ struct RemoteLockBucket {
     /// Strong locks that are held or awaited, and those of them that conflict with a weak mode.
     all: AtomicU32,
     against_weak: AtomicU32,
-    /// Highest GID under those that have ended.
+    /// The highest GID that was committed under the strong locks that have ended.
     last: AtomicU64,
 }
 

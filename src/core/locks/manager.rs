@@ -25,8 +25,8 @@ use super::survey::Findings;
 use crate::ids::{Gid, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Frames of fencing tokens that this member doesn't know yet are kept up to this number. Others
-/// are sent again.
+/// Frames that were sent under fencing tokens which this member doesn't know yet are kept up to
+/// this number. Others are sent again.
 const PREMATURE_FRAMES_MAX: usize = 256;
 
 /// What the manager is told at each tick.

@@ -1,8 +1,14 @@
-//! Strong locks of other members, as they keep out the weak locks of this one.
+//! Strong table locks of other members, as they keep out the weak locks of this one.
 //!
 //! Weak locks are only in PostgreSQL's lock manager, so reads and plain writes send no message. A
-//! strong lock takes a remote strong lock on every other member, and waits there for the weak locks
-//! that are held. The locks of autovacuum count as weak ones.
+//! session that wants a strong lock therefore asks every other member for a *remote strong lock*,
+//! which waits there for the weak locks that are held. The locks of autovacuum count as weak ones.
+//!
+//! Why no weak lock slips past a strong one: as with `FastPathStrongRelationLocks` in lock.c, each
+//! side writes before it reads. A session announces its weak lock in shared memory, and then reads
+//! the count of strong locks. The manager raises that count, and then reads the announcements and
+//! PostgreSQL's lock manager. All these accesses are sequentially consistent, so at least one side
+//! sees the other.
 
 use super::frame::Ticket;
 use super::home::Answers;

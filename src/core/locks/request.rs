@@ -71,7 +71,8 @@ pub enum WaitPolicy {
     Wait {},
     /// The answer is [`Answer::Busy`].
     Try {},
-    /// Likewise, but locks of the own member don't count. The session has the local lock already.
+    /// The answer is [`Answer::Busy`] if another member has the lock. Locks of the session's own
+    /// member don't count, because the session has PostgreSQL's lock already.
     Claim {},
     /// For a remote strong lock: the session waits for those who have a weak lock now, and keeps
     /// nobody out.
@@ -175,7 +176,7 @@ pub enum Question {
         /// The last value that the group has made durable.
         last: i64,
     },
-    /// Returns values that the session has got early, and not used. There is no answer.
+    /// Returns values that the session has prefetched, and not used. There is no answer.
     PutBack {
         /// Those values.
         values: Values,

@@ -105,7 +105,8 @@ pub struct Head {
     floor: Gid,
     /// Epoch of the default home if this member serves it, else 0.
     default: u64,
-    /// The same for the relations with a home of their own, sorted.
+    /// The relations with a home of their own, sorted. Each has the epoch of that home if this
+    /// member serves it, else 0.
     homes: [(Space, u64); LOCK_HOMES_MAX],
     home_count: usize,
     /// Transactions of this member since the manager has looked, by space.

@@ -54,13 +54,13 @@ pub(super) fn guessable(rel: Handle) -> Result<Option<Rc<Relation>>> {
 /// The locks of some consecutive rows.
 #[derive(Default)]
 pub(super) struct Foreseen {
-    /// Those that the rows take one after the other.
+    /// The locks that the rows take, one after the other.
     pub locks: Vec<Lock>,
     /// Where those of each row end.
     ends: Vec<usize>,
-    /// Those among them whose rows have changed since the statement's snapshot.
+    /// The locks of the rows that have changed since the statement's snapshot.
     pub changed: BTreeSet<Lock>,
-    /// Those that their AFTER triggers take.
+    /// The locks that the AFTER triggers of the rows take.
     pub later: Vec<Lock>,
 }
 

@@ -59,8 +59,8 @@ pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     Ok(ask(asker, request)?.map_or(Gid::ZERO, |grant| grant.gid))
 }
 
-/// Likewise with values, which [`next_value`] then returns. The session sees the GID of the answer
-/// afterwards. `None` if nobody was asked, or has answered.
+/// Prefetches locks and values of sequences. [`next_value`] then returns these values. The session
+/// sees the GID of the answer afterwards. `None` if nobody was asked, or has answered.
 pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     if !is_on() {
         return Ok(None);

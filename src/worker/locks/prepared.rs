@@ -76,7 +76,8 @@ pub(super) fn before_table(relation: u32, waits: bool) -> Result<bool> {
     Ok(!prepare::has_unlisted(relation)? || Probe::any_row(relation).pass(waits)?)
 }
 
-/// The same before a row gets these locks, which are of one table.
+/// Called before a row gets these locks, which are of one table. Returns false if the session would
+/// have to wait, and must not.
 pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
     if !prepare::await_rows(locks, waits)? {
         return Ok(false);

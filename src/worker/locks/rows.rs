@@ -239,8 +239,9 @@ pub fn await_duplicate(rel: Handle, place: Place) -> Result<bool> {
     Ok(row_locks::of_old_row(rel, &relation, place, Use::Duplicate)?.is_none())
 }
 
-/// The same for a row that an upsert is going to lock next. One server looks for the conflict only
-/// when its writers have ended, so a row that one has deleted is no serialization failure.
+/// Waits for the writers of a row that an upsert is going to lock next, and returns whether the row
+/// has changed. One server looks for the conflict only when its writers have ended, so a row that
+/// one has deleted is no serialization failure.
 pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
     let Some(relation) = awaited(rel)? else {
         return Ok(false);

@@ -98,18 +98,19 @@ pub(super) struct Turn {
 /// The part of [`Session`] that ends with a transaction.
 pub(super) struct Transaction {
     pub(super) cover: Cover,
-    /// Its round, once it has asked for a row.
+    /// The number that tells its row locks from those of the session's other transactions, once it
+    /// has asked for a row.
     pub(super) round: Option<u32>,
     /// Number of its row locks, also at the beginning of subtransactions.
     pub(super) rows: u32,
     pub(super) marks: Savepoints<u32>,
-    /// That number before the locks of the row that the heap is working on.
+    /// The number of its row locks before those of the row that the heap is working on.
     pub(super) tried: Option<u32>,
     /// Whether it has stopped to record the rows of some relation.
     pub(super) has_overflowed: bool,
     /// Row locks that it asks for at COMMIT.
     pub(super) claims: Vec<Lock>,
-    /// Those that its deferred foreign keys are going to need. They are guesses.
+    /// The row locks that its deferred foreign keys are going to need. They are guesses.
     pub(super) deferred: BTreeSet<Lock>,
     /// Its turns to write relations whose writers commit one at a time.
     pub(super) turns: BTreeMap<Lock, Turn>,

@@ -182,7 +182,7 @@ fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
         let mut rival = session(
             &group,
             3,
-            "SET replication_row_locks = optimistic;
+            "SET replication_row_locks = commit;
             BEGIN; INSERT INTO d VALUES (2, 5); SET CONSTRAINTS ALL IMMEDIATE",
         );
         run(&mut first, "COMMIT");

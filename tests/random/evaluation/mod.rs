@@ -29,7 +29,7 @@ const SAMPLE: u64 = 100;
 
 /// After this time, a statement that neither ends nor waits hangs.
 fn timeout() -> Duration {
-    number("PATIENCE").map_or(support::TIMEOUT, Duration::from_secs)
+    number("TIMEOUT").map_or(support::TIMEOUT, Duration::from_secs)
 }
 
 /// Runs the seeds that the environment names.

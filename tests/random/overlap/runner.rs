@@ -34,7 +34,7 @@ pub enum Verdict {
 pub struct Terms<'a> {
     /// The seed's line in `endings.txt`.
     pub stored: Option<&'a str>,
-    /// The timeout before the run fails.
+    /// How long to wait before the run fails.
     pub pace: Pace,
 }
 

@@ -17,7 +17,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 const EXPECTED_WAIT: Duration = Duration::from_millis(15);
 const LOCK_TIMEOUT: Duration = Duration::from_millis(80);
 
-/// The timeout with a statement that should end. No time makes it count as waiting, but a wait
+/// The timeout of a statement that should end. No time makes it count as waiting, but a wait
 /// that the servers show may be about to end, because a release is on its way.
 #[derive(Clone, Copy)]
 pub struct Pace {

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// The members that have not yet told their remote strong locks. Sessions get the fencing token
-    /// afterwards.
+    /// The members that have not yet reported their strong table locks. Sessions can use the
+    /// fencing token only when all have.
     pub unreported: BTreeSet<MemberId>,
     /// The last fencing token that sessions have got.
     opened: u64,
@@ -27,9 +27,11 @@ pub(super) struct State {
     asked: Option<Duration>,
     /// The member is about to stop.
     pub is_leaving: bool,
-    /// Until then, sessions of an expelled member may have advisory locks.
+    /// Until then, sessions of an expelled member may believe that they have advisory locks. So the
+    /// keys that they had stay taken.
     pub withheld_until: Duration,
-    /// Likewise, and this member doesn't know which.
+    /// Until then, no advisory lock at all is granted here, because this member does not know which
+    /// keys the sessions of an expelled member may still have.
     pub unknown_until: Duration,
     /// Until then, an expelled member may hand out values of sequences.
     pub values_until: Duration,
@@ -44,7 +46,7 @@ impl<S: Server> Manager<S> {
         fencing_token.filter(|fencing_token| fencing_token.incarnation == self.incarnation)
     }
 
-    /// Its name; 0 without one.
+    /// The number of the fencing token of this incarnation; 0 if it has none.
     pub(super) fn since(&self) -> u64 {
         self.own_fencing_token()
             .map_or(0, |fencing_token| fencing_token.since)

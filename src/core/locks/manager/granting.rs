@@ -1,4 +1,11 @@
-//! This member as a home: requests of all members for its locks, remote strong locks and sequences.
+//! This member as a home: it serves the requests of all members for locks and for values of
+//! sequences.
+//!
+//! Why a home that moves grants no lock twice: each member records the locks of its own sessions,
+//! and the directory gives a new home a new epoch. When a member delivers that change, it reports
+//! its locks to the new home, and ignores all further answers of the old one. The new home grants
+//! nothing until every member with a fencing token has reported. So it knows every lock that a
+//! session relies on.
 
 use super::Manager;
 use crate::ids::{Gid, MemberId};

@@ -1,8 +1,15 @@
 //! Fresh reads. A member with a read lease promises that its statements see a GID, and a commit is
-//! acknowledged when all of them have.
+//! acknowledged when all such members have promised its GID.
 //!
 //! A member promises what it shows. If it is slow to apply, or nobody reads there, it promises what
-//! it has only delivered. Then its statements wait for that.
+//! it has only delivered. Then its statements wait until it shows that.
+//!
+//! Why a read under a lease misses no acknowledged commit: a member relies on its lease for
+//! `READ_LEASE` from the moment at which it *asked* for a read barrier, if that barrier was reached
+//! with the lease intact. So a revocation was ordered after this moment. A member that delivers the
+//! revocation acknowledges nothing for a fifth longer than `READ_LEASE`. Until the revocation, it
+//! waits for the promise. This assumes only that the speeds of two clocks differ by less than a
+//! fifth.
 
 use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
