@@ -6,7 +6,6 @@
 //! nobody can connect to the database. What belongs to the whole server, such as roles, is taken
 //! over by its name. Then the server joins the group as any other copy does.
 
-use super::provider;
 use super::start_stop::{self, MembershipGuard};
 use crate::member::{admission, collations, no_data, site};
 use crate::pg::copy::{self, Remote};
@@ -25,6 +24,7 @@ use std::ffi::{CStr, CString};
 use stream::{Stream, connect};
 
 mod catalogs;
+pub mod provider;
 mod roles;
 mod stream;
 mod tables;

@@ -7,7 +7,6 @@ pub mod failover_slots;
 pub mod group_xids;
 pub mod local_objects;
 pub mod lock_waits;
-pub mod provider;
 pub mod remove_member;
 pub mod set_gcs;
 pub mod set_leader;

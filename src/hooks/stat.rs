@@ -1,6 +1,7 @@
 //! The functions behind the statistics views, and those that give a copy of the database.
 
-use crate::commands::{provider, stat};
+use crate::commands::accepting::provider;
+use crate::commands::stat;
 use crate::pg::guard::boundary;
 use crate::pg::sys;
 use crate::utility::defaults;

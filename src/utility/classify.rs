@@ -31,7 +31,7 @@ use crate::pg::{backend, local, names, query, shmem, sys};
 use crate::process::{databases, left, membership};
 use crate::worker::locks::prefetch;
 use crate::worker::locks::session::Asker;
-use crate::worker::{consistency, fairness};
+use crate::worker::{consistency, fairness, reservation};
 use group_commands::{is_option, names_member, sets_gcs, sets_locks};
 use no_effect::changes_nothing;
 use nodes::{has_option, node, nodes};
@@ -226,11 +226,11 @@ fn utility(
             }
             let tables = changed_tables(statement)?;
             fairness::before_strong_locks(&tables)?;
-            if !(top_level && fairness::tries_without(&tables, text)?) {
-                fairness::expect(&tables);
+            if !(top_level && reservation::tries_without(&tables, text)?) {
+                reservation::expect(&tables);
             }
             // See LOCK TABLE in `verdict`.
-            if fairness::wants() {
+            if reservation::wants() {
                 consistency::before_snapshot()?;
             }
             drop_leftovers(statement)?;

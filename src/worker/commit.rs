@@ -5,7 +5,7 @@ use super::locks::{self as group_locks, session};
 use super::outgoing::{self, count_sent, finish, has_group, has_timed_out, header};
 use super::{
     abort_request, barrier, consistency, fairness, foreign, fragments, fresh, group_xid, large,
-    last_commit, outcome, retry, sequence, trips,
+    last_commit, outcome, reservation, retry, sequence, trips,
 };
 use crate::capture::transaction::{self as captured, Pending};
 use crate::capture::{prepare, serializable};
@@ -145,6 +145,7 @@ pub(super) fn certify(
     trips::note(Purpose::Commit, 1, sent.since);
     backend::end_transaction_timeout();
     fairness::won();
+    reservation::used();
     last_commit::passed(gid);
     slot().gid.store(gid.0, Ordering::SeqCst);
     set_phase(Phase::Certified);
@@ -171,7 +172,7 @@ pub(super) fn certify(
 fn last_locks(relations: &[u32], coarse: &[u32]) -> Result<Option<Claim>> {
     let claim = group_locks::commit::before_multicast(relations, coarse, fresh::is_awaited())?;
     if claim.is_none()
-        && let Some(gid) = fairness::ask_for(coarse)?
+        && let Some(gid) = reservation::ask_for(coarse)?
     {
         barrier::await_visible(gid)?;
     }
@@ -238,7 +239,7 @@ fn multicast(
     if guc::consistent_after() {
         flags |= FLAG_AWAITED;
     }
-    if fairness::holds() {
+    if reservation::holds() {
         flags |= FLAG_RESERVED;
     }
     if pending.changes_schema {
@@ -349,7 +350,7 @@ fn note_failure(verdict: ToWorker) {
 /// Records that the changeset has failed certification.
 fn failed(relation: u32, kind: Kind) {
     shmem::sessions().conflicts.count(relation, kind);
-    fairness::used();
+    reservation::used();
     fragments::judged();
 }
 

@@ -4,7 +4,7 @@
 use super::barrier::{self, ask, await_shown, await_visible_unless, catch_up};
 use super::errors::serialization;
 use super::locks::session;
-use super::{abort_request, fairness, fresh, retry};
+use super::{abort_request, fairness, fresh, reservation, retry};
 use crate::capture::change;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::guc::{self, Reads};
@@ -56,7 +56,7 @@ pub fn before_snapshot() -> Result<()> {
     }
     fresh::warn_if_left();
     fairness::lock_outdated()?;
-    let reserves = fairness::wants();
+    let reserves = reservation::wants();
     let reads_after = backend::reads_after();
     let reads = fresh::reads();
     if !(reads != Reads::Eventual || reserves || retry::is_another() || reads_after)
@@ -74,7 +74,7 @@ pub fn before_snapshot() -> Result<()> {
     if reads_after {
         read_after()?;
     }
-    let reserved = if reserves { fairness::ask()? } else { None };
+    let reserved = if reserves { reservation::ask()? } else { None };
     if let Some(gid) = reserved {
         query::set_waited(await_for_statement(gid)?);
     } else {

@@ -1,36 +1,18 @@
-//! Fairness for sessions that lose several times in a row, and for changes of busy tables. Before
-//! the first snapshot of the next transaction, the member reserves the relations of the conflicts.
-//! From then on, no transaction of another member can win there.
+//! Fairness for sessions that lose several times in a row.
 //!
-//! A group that locks across members has no reservations, because they would fail transactions that
-//! have their locks. There a session that keeps losing waits for its rows. What a SERIALIZABLE
-//! transaction has only read has no such locks, so its next attempt locks the tables instead.
+//! With the group's locks, an optimistic session that keeps losing waits for its rows. What a
+//! SERIALIZABLE transaction has only read has no such locks, so its next attempt locks the tables
+//! instead. With local locks, the member reserves the relations of the conflicts
+//! (`reservation.rs`).
 
-use super::{barrier, fragments, retry};
+use super::fragments;
 use crate::capture::table_lock;
 use crate::pg::guard::Result;
-use crate::pg::{backend, guc, names, rebuild, relation, shmem, sys, transaction};
-use crate::process::channel;
-use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use crate::pg::{backend, guc, names, relation, shmem, sys, transaction};
+use pgr_core::ids::FIRST_NORMAL_OID;
 use pgr_core::limits::{LOSSES_BEFORE_LOCKS, LOSSES_BEFORE_RESERVATION, RESERVED_RELATIONS_MAX};
-use pgr_core::shmem::clock;
-use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::writeset::table_mode::SHARE_ROW_EXCLUSIVE;
 use std::cell::Cell;
-use std::ffi::CStr;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-
-/// A member is in step if it shows what was ordered within this time.
-const IN_STEP: Duration = Duration::from_millis(100);
-/// A member may never get in step. Its session gets through after it has waited so often for what
-/// was ordered.
-const CATCH_UP_ROUNDS: u32 = 5;
-
-/// A group is quiet if no other member has written for this long.
-const QUIET: Duration = Duration::from_secs(1);
-/// A schema change of a table with so many pages is about as quick as a round trip between regions.
-const SMALL_PAGES: u32 = 128;
 
 /// History of the session's transactions.
 #[derive(Clone, Copy, Default)]
@@ -41,10 +23,8 @@ struct Record {
     relations: [u32; RESERVED_RELATIONS_MAX],
     /// Local id of the last transaction that lost.
     lost: u32,
-    /// Local id of the transaction that has requested a reservation.
+    /// Local id of the transaction that has kept the other members out of its relations.
     asked: u32,
-    /// Whether it may have a reservation that no changeset will end.
-    holds: bool,
 }
 
 impl Record {
@@ -156,22 +136,6 @@ pub fn overtaken() {
     table_lock::each_granted(lost);
 }
 
-/// Called before a statement takes strong locks on these relations. Every change of another member
-/// there would be a conflict, so the transaction requests a reservation. It doesn't help if the
-/// transaction can't see what is committed until then.
-pub fn expect(relations: &[u32]) {
-    let mut record = RECORD.get();
-    let is_late = transaction::has_xid() && transaction::has_one_snapshot();
-    if relations.is_empty() || is_late || record.holds || shmem::lock_state().is_on() {
-        return;
-    }
-    for relation in relations {
-        record.add(*relation);
-    }
-    record.losses = record.losses.max(LOSSES_BEFORE_RESERVATION);
-    RECORD.set(record);
-}
-
 /// With the group's locks, called before a statement takes strong ones on these relations. Writers
 /// must not wait for what other members have left to do of earlier statements.
 pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
@@ -187,128 +151,30 @@ pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
     fragments::settle()
 }
 
-/// Whether a statement that changes these tables may try without a reservation, which saves a round
-/// trip. It may if they are small, and no other member has written for a while. If it loses all the
-/// same, it runs again with one. `text` is the client's query.
-pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
-    let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
-    if relations.is_empty()
-        || shmem::lock_state().is_on()
-        || keeps_losing()
-        || Duration::from_micros(quiet) < QUIET
-        || shmem::reports().apply_queue.load(Ordering::Relaxed) > 0
-    {
-        return Ok(false);
-    }
-    for oid in relations {
-        let Some(table) = relation::open_unlocked(*oid)? else {
-            continue;
-        };
-        let is_small =
-            relation::form(table).relkind as u8 == b'r' && rebuild::pages(table)? <= SMALL_PAGES;
-        relation::close(table, 0)?;
-        if !is_small {
-            return Ok(false);
-        }
-    }
-    Ok(retry::allow_once(text))
-}
-
 /// Whether the session has lost several times in a row.
-fn keeps_losing() -> bool {
+pub(super) fn keeps_losing() -> bool {
     RECORD.get().losses >= LOSSES_BEFORE_RESERVATION
 }
 
-/// Whether the transaction that begins must request a reservation.
-pub fn wants() -> bool {
-    let record = RECORD.get();
-    record.losses >= LOSSES_BEFORE_RESERVATION
-        && record.relations[0] != 0
-        && record.asked != transaction::local_id()
-        && !transaction::is_read_only()
-        && !shmem::lock_state().is_on()
-}
-
-/// Requests the reservation. Returns the GID up to which the transaction must see everything.
-/// Without a group the result is `None`, and the transaction continues without a reservation.
-pub fn ask() -> Result<Option<Gid>> {
-    // Writers must not wait for what other members have left to do of earlier statements.
-    fragments::settle()?;
-    await_in_step()?;
+/// Counts these relations as if the session had lost there several times in a row.
+pub(super) fn expect_losses(relations: &[u32]) {
     let mut record = RECORD.get();
-    record.asked = transaction::local_id();
-    record.holds = true;
+    relations.iter().for_each(|relation| record.add(*relation));
+    record.losses = record.losses.max(LOSSES_BEFORE_RESERVATION);
     RECORD.set(record);
-    let relations = record.relations;
-    barrier::ask(|ticket| ToCoordinator::Reserve {
-        ticket,
-        relations,
-        waits: true,
-    })
 }
 
-/// Waits while this member lags. With a reservation, the writers of all other members would wait
-/// for that, too.
-fn await_in_step() -> Result<()> {
-    // The question would cost a round trip. The lag is that of the last tick, so it may miss what
-    // helpers have got since.
-    let shows_all =
-        shmem::order().shown().0 >= shmem::reports().ordered_gid.load(Ordering::Relaxed);
-    if shows_all && shmem::reports().health.of(shmem::group().me()).lag == Some(Duration::ZERO) {
-        return Ok(());
-    }
-    for _ in 0..CATCH_UP_ROUNDS {
-        let Some(gid) = barrier::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
-            break;
-        };
-        let begun = Instant::now();
-        if !barrier::await_visible(gid)? || begun.elapsed() < IN_STEP {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Requests a reservation just before the multicast, if the changeset has keys for these whole
-/// relations. Every change of another member in them would be a conflict, so they are reserved
-/// until the verdict. Returns the GID that must be visible before the transaction takes its
-/// snapshot GID, if there was an answer.
-pub fn ask_for(relations: &[u32]) -> Result<Option<Gid>> {
-    let mut record = RECORD.get();
-    let mut wanted = [0; RESERVED_RELATIONS_MAX];
-    if record.holds || relations.is_empty() || relations.len() > wanted.len() {
-        return Ok(None);
-    }
-    wanted[..relations.len()].copy_from_slice(relations);
-    record.holds = true;
-    RECORD.set(record);
-    let relations = wanted;
-    // The transaction holds locks, so it does not wait.
-    let answer = barrier::ask(|ticket| ToCoordinator::Reserve {
-        ticket,
-        relations,
-        waits: false,
-    })?;
-    if answer.is_none() {
-        // The member may have a reservation for another session, which this changeset must not end.
-        used();
-        let _ = channel::request(ToCoordinator::Release);
-    }
-    Ok(answer)
-}
-
-/// Whether this transaction may have a reservation, which its changeset must name.
-pub fn holds() -> bool {
-    RECORD.get().holds
-}
-
-/// Records that the changeset was ordered, which ends the reservation.
-pub fn used() {
+/// Whether the current transaction may keep the other members out, and has not done so yet.
+pub(super) fn has_turn() -> bool {
     let record = RECORD.get();
-    RECORD.set(Record {
-        holds: false,
-        ..record
-    });
+    keeps_losing() && record.relations[0] != 0 && record.asked != transaction::local_id()
+}
+
+/// Records that it does so now. Returns the relations in which the session has lost.
+pub(super) fn take_turn() -> [u32; RESERVED_RELATIONS_MAX] {
+    let (record, asked) = (RECORD.get(), transaction::local_id());
+    RECORD.set(Record { asked, ..record });
+    record.relations
 }
 
 /// Records that a transaction with changes commits.
@@ -321,13 +187,8 @@ pub fn won() {
 /// Called at the end of a transaction.
 pub fn ended() {
     let mut record = RECORD.get();
-    if record.holds {
-        // If the queue is full, other members end the reservation after a while.
-        let _ = channel::request(ToCoordinator::Release);
-    }
-    record.holds = false;
-    // The transaction with the reservation did not lose. So another loss is required before the
-    // next reservation.
+    // The transaction that has kept the others out did not lose. So another loss is required before
+    // the session may do that again.
     if record.asked != 0 && record.lost != record.asked {
         record.losses = record.losses.min(LOSSES_BEFORE_RESERVATION - 1);
         backend::set_reserves(OUTDATED.get().turns > 0);

@@ -21,6 +21,7 @@ pub mod login;
 pub mod outcome;
 pub mod outgoing;
 pub mod preparing;
+pub mod reservation;
 pub mod retry;
 pub mod roles;
 pub mod sequence;
@@ -38,6 +39,7 @@ pub fn ended() {
     group_xid::ended();
     locks::transaction_ended();
     sequence::transaction_ended();
+    reservation::ended();
     fairness::ended();
     crate::process::channel::release();
 }

@@ -1,6 +1,6 @@
 //! Reads what the provider sends.
 
-use crate::commands::provider;
+use super::provider;
 use crate::pg::copy::Remote;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::heap::Context;

@@ -8,7 +8,7 @@ use super::targets::{
 use crate::capture::transaction;
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{extensions, names, sys};
-use crate::worker::{consistency, fairness};
+use crate::worker::{consistency, reservation};
 use Verdict::{Allowed, Apart, InSeveral, Local, Refused, Schema, Temporary};
 use pgr_core::ids::FIRST_NORMAL_OID;
 use std::ffi::CStr;
@@ -98,11 +98,11 @@ pub(super) fn verdict(
             }
             sys::T_LockStmt | sys::T_TruncateStmt => {
                 if extensions::is_repack_session() {
-                    fairness::expect(&changed_tables(statement)?);
+                    reservation::expect(&changed_tables(statement)?);
                 }
                 // The lock would block transactions that are ordered before the reservation. So the
                 // reservation comes first, even if the transaction has a snapshot.
-                if fairness::wants() {
+                if reservation::wants() {
                     consistency::before_snapshot()?;
                 } else {
                     consistency::before_statement_without_snapshot()?;

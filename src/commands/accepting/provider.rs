@@ -5,7 +5,8 @@
 //! order of commits at a GID until the snapshot is there. Other sessions then read tables with it,
 //! piece by piece.
 
-use super::stat::{Rows, null, some};
+use crate::commands::start_stop;
+use crate::commands::stat::{Rows, null, some};
 use crate::member::{backup, row_check, site};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::heap::{self, Context};
@@ -41,7 +42,7 @@ const RELATIONS: &str = "SELECT string_agg(oid::text, ' ') FROM pg_class
     WHERE relkind IN ('r', 'm', 'S') AND relpersistence <> 't' AND oid >= 12000";
 
 fn check_superuser() -> Result<()> {
-    if super::start_stop::is_superuser() {
+    if start_stop::is_superuser() {
         return Ok(());
     }
     let message = "permission denied to copy a replicated database";

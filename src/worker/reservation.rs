@@ -1,0 +1,158 @@
+//! Reservations of relations. Only a group with local locks has them, because they would fail
+//! transactions that have the group's locks.
+//!
+//! A session that has lost several times in a row, or that changes a busy table, has its member
+//! reserve the relations before the first snapshot of its transaction. From then on, no transaction
+//! of another member can win there.
+
+use super::{barrier, fairness, fragments, retry};
+use crate::pg::guard::Result;
+use crate::pg::{rebuild, relation, shmem, transaction};
+use crate::process::channel;
+use pgr_core::ids::Gid;
+use pgr_core::limits::RESERVED_RELATIONS_MAX;
+use pgr_core::shmem::clock;
+use pgr_core::shmem::imsg::message::ToCoordinator;
+use std::cell::Cell;
+use std::ffi::CStr;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// A member is in step if it shows what was ordered within this time.
+const IN_STEP: Duration = Duration::from_millis(100);
+/// A member may never get in step. Its session gets through after it has waited so often for what
+/// was ordered.
+const CATCH_UP_ROUNDS: u32 = 5;
+
+/// A group is quiet if no other member has written for this long.
+const QUIET: Duration = Duration::from_secs(1);
+/// A schema change of a table with so many pages is about as quick as a round trip between regions.
+const SMALL_PAGES: u32 = 128;
+
+thread_local! {
+    /// Whether the transaction may have a reservation that no changeset will end.
+    static HOLDS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Called before a statement takes strong locks on these relations. Every change of another member
+/// there would be a conflict, so the transaction requests a reservation. It doesn't help if the
+/// transaction can't see what is committed until then.
+pub fn expect(relations: &[u32]) {
+    let is_late = transaction::has_xid() && transaction::has_one_snapshot();
+    if !(relations.is_empty() || is_late || holds() || shmem::lock_state().is_on()) {
+        fairness::expect_losses(relations);
+    }
+}
+
+/// Whether a statement that changes these tables may try without a reservation, which saves a round
+/// trip. It may if they are small, and no other member has written for a while. If it loses all the
+/// same, it runs again with one. `text` is the client's query.
+pub fn tries_without(relations: &[u32], text: &CStr) -> Result<bool> {
+    let quiet = clock::now_us().saturating_sub(shmem::applied().applied_at.load(Ordering::Relaxed));
+    if relations.is_empty()
+        || shmem::lock_state().is_on()
+        || fairness::keeps_losing()
+        || Duration::from_micros(quiet) < QUIET
+        || shmem::reports().apply_queue.load(Ordering::Relaxed) > 0
+    {
+        return Ok(false);
+    }
+    for oid in relations {
+        let Some(table) = relation::open_unlocked(*oid)? else {
+            continue;
+        };
+        let is_small =
+            relation::form(table).relkind as u8 == b'r' && rebuild::pages(table)? <= SMALL_PAGES;
+        relation::close(table, 0)?;
+        if !is_small {
+            return Ok(false);
+        }
+    }
+    Ok(retry::allow_once(text))
+}
+
+/// Whether the transaction that begins must request a reservation.
+pub fn wants() -> bool {
+    fairness::has_turn() && !transaction::is_read_only() && !shmem::lock_state().is_on()
+}
+
+/// Requests the reservation. Returns the GID up to which the transaction must see everything.
+/// Without a group the result is `None`, and the transaction continues without a reservation.
+pub fn ask() -> Result<Option<Gid>> {
+    // Writers must not wait for what other members have left to do of earlier statements.
+    fragments::settle()?;
+    await_in_step()?;
+    let relations = fairness::take_turn();
+    HOLDS.set(true);
+    barrier::ask(|ticket| ToCoordinator::Reserve {
+        ticket,
+        relations,
+        waits: true,
+    })
+}
+
+/// Waits while this member lags. With a reservation, the writers of all other members would wait
+/// for that, too.
+fn await_in_step() -> Result<()> {
+    // The question would cost a round trip. The lag is that of the last tick, so it may miss what
+    // helpers have got since.
+    let shows_all =
+        shmem::order().shown().0 >= shmem::reports().ordered_gid.load(Ordering::Relaxed);
+    if shows_all && shmem::reports().health.of(shmem::group().me()).lag == Some(Duration::ZERO) {
+        return Ok(());
+    }
+    for _ in 0..CATCH_UP_ROUNDS {
+        let Some(gid) = barrier::ask(|ticket| ToCoordinator::ReadBarrier { ticket })? else {
+            break;
+        };
+        let begun = Instant::now();
+        if !barrier::await_visible(gid)? || begun.elapsed() < IN_STEP {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Requests a reservation just before the multicast, if the changeset has keys for these whole
+/// relations. Every change of another member in them would be a conflict, so they are reserved
+/// until the verdict. Returns the GID that must be visible before the transaction takes its
+/// snapshot GID, if there was an answer.
+pub fn ask_for(relations: &[u32]) -> Result<Option<Gid>> {
+    let mut wanted = [0; RESERVED_RELATIONS_MAX];
+    if holds() || relations.is_empty() || relations.len() > wanted.len() {
+        return Ok(None);
+    }
+    wanted[..relations.len()].copy_from_slice(relations);
+    HOLDS.set(true);
+    let relations = wanted;
+    // The transaction holds locks, so it does not wait.
+    let answer = barrier::ask(|ticket| ToCoordinator::Reserve {
+        ticket,
+        relations,
+        waits: false,
+    })?;
+    if answer.is_none() {
+        // The member may have a reservation for another session, which this changeset must not end.
+        used();
+        let _ = channel::request(ToCoordinator::Release);
+    }
+    Ok(answer)
+}
+
+/// Whether this transaction may have a reservation, which its changeset must name.
+pub fn holds() -> bool {
+    HOLDS.get()
+}
+
+/// Records that the changeset was ordered, which ends the reservation.
+pub fn used() {
+    HOLDS.set(false);
+}
+
+/// Called at the end of a transaction.
+pub fn ended() {
+    if HOLDS.take() {
+        // If the queue is full, other members end the reservation after a while.
+        let _ = channel::request(ToCoordinator::Release);
+    }
+}
