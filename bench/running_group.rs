@@ -3,7 +3,7 @@
 use crate::comparison::CONFIGURATION;
 use local_group::server::StopMode;
 use local_group::{LocalGroup, UpOptions};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Dropping it stops the members and removes the folder, also after a panic.
 pub struct Group {

@@ -4,7 +4,7 @@ use crate::cases::SCHEMA;
 use crate::servers::{SLOW, plain, standby_of};
 use local_group::server::{StopMode, wait_for};
 use local_group::{Account, LocalGroup, Server, UpOptions};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const CONFIGURATION: &str = "shared_buffers = 512MB\nmax_wal_size = 8GB\ncheckpoint_timeout = 30min\nautovacuum = off\n\
     log_checkpoints = off\nwal_sender_timeout = 0\nwal_receiver_timeout = 0\nsynchronous_commit = off\n";

@@ -13,7 +13,7 @@ mod victims;
 use local_group::server::StopMode;
 use local_group::{LocalGroup, UpOptions};
 use settings::{list, setting};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use support::storms;

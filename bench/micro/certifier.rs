@@ -1,5 +1,6 @@
 //! How many keys the certifier judges, enters and purges a second of CPU time (so that a busy
-//! machine matters less), and how many are read out of changesets: `cargo bench -p pgr_bench --bench certifier`.
+//! machine matters less), and how many are read out of changesets: `cargo bench -p pgr_bench
+//! --bench certifier`.
 //!
 //! Without `--bench` (as `cargo test --benches` runs it) it does a small round, so that it can't
 //! rot.

@@ -1,6 +1,6 @@
 //! The longest turn of the coordinator's loop at the limits of the manual, in processor time:
-//! `cargo bench -p pgr_bench --bench limits`. A member that is silent for a second may lose the lead, and after
-//! three its locks. `tests/locks/main.rs` has the same for the lock manager.
+//! `cargo bench -p pgr_bench --bench limits`. A member that is silent for a second may lose the
+//! lead, and after three its locks. `tests/locks/main.rs` has the same for the lock manager.
 
 #[allow(dead_code)] // the tests need more of it
 #[path = "../../tests/loop/memory_group.rs"]

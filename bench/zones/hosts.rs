@@ -9,7 +9,7 @@ use local_group::server::{StopMode, wait_for};
 use local_group::{Account, Server, status};
 use postgres::Client;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const GROUP_PORT: u16 = 7501;

@@ -111,7 +111,7 @@ pub(super) fn site_of(options: &Options, trust: Trust) -> std::result::Result<Si
     })
 }
 
-/// Newest feature that this server can read, and the largest changeset that it has room for.
+/// The release of this server, and the largest changeset that it has room for.
 fn capabilities() -> Capabilities {
     // One block is subtracted because a chain may begin in the middle of its first block.
     let blocks = shmem::shared().largest_apply_blocks() as usize - 1;

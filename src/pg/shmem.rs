@@ -39,7 +39,7 @@ pub struct Server {
     pub lacks_views: AtomicU32,
     /// 1 if these views may lack their rows in `pg_init_privs`. That holds up no schema change.
     pub lacks_initial_privileges: AtomicU32,
-    /// 1 if the replicated database may lack views that wait for a feature. That holds up no schema
+    /// 1 if the replicated database may lack views that wait for a release. That holds up no schema
     /// change either.
     pub lacks_newer_views: AtomicU32,
     /// Collation libraries that the replicated database uses, a bit each; see `member::collations`.

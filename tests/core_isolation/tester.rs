@@ -4,7 +4,6 @@ use std::fmt::Write;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use support;
 
 /// A specification that takes so many seconds hangs.
 const TIMEOUT: &str = "300";

@@ -351,7 +351,7 @@ fn assert_refused(group: &TestGroup, made: &str, code: &SqlState) {
         db.detail().is_some() && db.hint().is_some(),
         "{made}: {db:?}"
     );
-    assert_ordinary(&group);
+    assert_ordinary(group);
 }
 
 /// Data of stock PostgreSQL 18 has neither the views nor the functions behind them.

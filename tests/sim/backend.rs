@@ -80,7 +80,7 @@ impl Server {
         let Some(running) = &mut self.running else {
             return;
         };
-        let ticket = FIRST_READ + ctx.rng.next() % FIRST_READ;
+        let ticket = FIRST_READ + ctx.rng.next_u64() % FIRST_READ;
         running.readers.insert(ticket, ctx.check.acknowledged());
         let worker = slot;
         self.tell_coordinator(ctx, slot, Event::ReadBarrier { worker, ticket });
@@ -93,7 +93,7 @@ impl Server {
             return;
         };
         running.sessions[slot as usize].reserves = true;
-        let ticket = FIRST_READ + ctx.rng.next() % FIRST_READ;
+        let ticket = FIRST_READ + ctx.rng.next_u64() % FIRST_READ;
         running.readers.insert(ticket, ctx.check.acknowledged());
         let mut relations = Relations::default();
         for relation in &mut relations[..ctx.rng.between(1, 2) as usize] {

@@ -206,7 +206,7 @@ impl World {
         };
         let life = life + 1;
         let mut copy = Server::new(site, None, from.db.copy());
-        (copy.life, copy.nonce) = (life, u128::from(self.ctx.rng.next()));
+        (copy.life, copy.nonce) = (life, u128::from(self.ctx.rng.next_u64()));
         self.ctx
             .trace(|| format!("site {site} is a new copy, GID {}", copy.db.committed));
         self.servers[site] = copy;

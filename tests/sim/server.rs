@@ -161,7 +161,7 @@ impl Server {
             recovered: newest.map_or(self.db.committed, |mark| mark.gid),
             fingerprint: FINGERPRINT.into(),
             keep_bytes: ctx.scenario.keep_bytes,
-            seed: ctx.rng.next(),
+            seed: ctx.rng.next_u64(),
         };
         let reader = DiskReader::new(self.disk.clone(), GROUP, me);
         let node = match Node::new(config, recovered, Box::new(reader)) {

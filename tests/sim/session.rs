@@ -144,7 +144,7 @@ impl Session {
 
 impl Statement {
     pub fn random(rng: &mut Rng, db: &Database) -> Statement {
-        let fresh = rng.next() as u32;
+        let fresh = rng.next_u64() as u32;
         let any = |rng: &mut Rng, table| {
             let rows: Vec<(Row, u64)> = db.rows().filter(|(r, _)| r.table == table).collect();
             (!rows.is_empty()).then(|| rng.pick(&rows))

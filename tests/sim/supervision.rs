@@ -75,7 +75,7 @@ impl Server {
         {
             let members = stats.members.iter().map(|m| m.info.id);
             running.post_cancel(
-                ctx.rng.next() as i32,
+                ctx.rng.next_u64() as i32,
                 members.filter(|id| connected.contains(id)).collect(),
             );
         }

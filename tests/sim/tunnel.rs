@@ -97,7 +97,7 @@ pub struct Tunnel {
 }
 
 fn nonce<const N: usize>(ctx: &mut Context) -> [u8; N] {
-    std::array::from_fn(|_| ctx.rng.next() as u8)
+    std::array::from_fn(|_| ctx.rng.next_u64() as u8)
 }
 
 impl Tunnel {

@@ -9,7 +9,7 @@ pub struct Installed(PathBuf);
 impl Installed {
     pub fn find() -> Installed {
         let folder = std::env::var("PGR_CLIENTS").unwrap_or_else(|_| "build/clients".into());
-        Installed(std::path::absolute(folder).expect("a path"))
+        Installed(crate::checkout().join(folder))
     }
 
     /// A Python script; `None` if the package that it needs is not installed.

@@ -8,7 +8,7 @@ impl Rng {
         Rng(seed.wrapping_mul(0x2545_f491_4f6c_dd1d))
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -18,7 +18,7 @@ impl Rng {
 
     /// 0..n
     pub fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
+        self.next_u64() % n
     }
 
     /// from..=to
@@ -38,7 +38,7 @@ impl Rng {
 
 /// Mixes words into one.
 pub fn mix(words: &[u64]) -> u64 {
-    words
-        .iter()
-        .fold(0x51_7c_c1_b7, |h: u64, w| Rng(h ^ w.rotate_left(17)).next())
+    words.iter().fold(0x51_7c_c1_b7, |h: u64, w| {
+        Rng(h ^ w.rotate_left(17)).next_u64()
+    })
 }

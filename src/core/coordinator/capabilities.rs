@@ -1,4 +1,4 @@
-//! The features that all members can read. A member must not send a changeset that another member
+//! The oldest release among the members. A member must not send a changeset that another member
 //! can't read.
 //!
 //! Each message tells the capabilities of its sender. During a rolling upgrade all members write

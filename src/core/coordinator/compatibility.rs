@@ -10,7 +10,7 @@ use crate::mode::Release;
 ///
 /// Set the current values here after a change to the hashes of keys, the certification rules or the
 /// storage of rows. Members of incompatible releases refuse to connect. A mere addition to
-/// changesets is a [feature] instead.
+/// changesets waits for a [`Release`] instead.
 const COMPATIBLE_SINCE: (&str, &str) = ("0.1.0", "cbf6806c86921b28");
 
 /// PostgreSQL's major version. Rows of catalogs travel as they are, so a group has only one.

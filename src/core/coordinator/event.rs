@@ -35,8 +35,8 @@ pub struct Config {
     pub joining: bool,
     /// Capabilities of this member.
     pub capabilities: Capabilities,
-    /// Newest feature that all members could read at some time. A server that joins later must also
-    /// read it.
+    /// The level of the newest release that all members have run at some time. A server that joins
+    /// later must not run an older one.
     pub features: u8,
     /// Parameters of the group and of this member.
     pub parameters: GroupParameters,

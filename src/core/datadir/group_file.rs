@@ -50,7 +50,7 @@ pub struct State {
     pub database: Oid,
     /// GID of the data when the file was written.
     pub gid: Gid,
-    /// Changeset features that the group uses (`coordinator::message::feature`). All members could
+    /// The level of the release whose formats the group uses (`mode.rs`). All members could
     /// read them when they were enabled, so a member that joins must too.
     pub features: u32,
 }

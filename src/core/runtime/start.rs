@@ -61,7 +61,7 @@ pub struct Site {
     pub backend: Choice,
     /// Capabilities of this server.
     pub capabilities: Capabilities,
-    /// Newest feature that all members could read at some time.
+    /// The level of the newest release that all members have run at some time.
     pub features: u8,
     /// What the member is meant to be.
     pub role: MemberRole,

@@ -72,8 +72,8 @@ pub struct Membership {
     pub group_name: Text,
     /// Reason why the group failed on this server. Written by the coordinator before `state`.
     pub failure: Text<64>,
-    /// Changeset features that all members can read
-    /// ([`feature`](crate::coordinator::message::feature)). Written by the coordinator.
+    /// The [level](Release::level) of the oldest release among the members. Written by the
+    /// coordinator.
     pub features: AtomicU32,
     /// GID that the WAL of this copy had reached when recovery ended. Written by the startup
     /// process.

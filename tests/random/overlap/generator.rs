@@ -40,7 +40,7 @@ pub fn generate(server: &Server, seed: u64, without: &[&str]) -> Script {
     templates.retain(|(_, text)| !without.iter().any(|word| text.contains(word)));
     templates.push((1, "TABLE t".to_owned()));
     let mut generator = Generator {
-        filler: Filler::new(rng.next()),
+        filler: Filler::new(rng.next_u64()),
         rng,
         deck: Deck::new(templates),
         catalogs: Session::new(server, DATABASES[0]),

@@ -435,7 +435,7 @@ impl Session {
     fn delegate(&mut self, c: &mut Context<'_>, table: u32) {
         self.give_back(c);
         let job = Job {
-            id: c.rng.next(),
+            id: c.rng.next_u64(),
             database: 0,
             work: Work::Build { table, index: 9 },
             settings: [0; 3],
@@ -526,7 +526,7 @@ impl Session {
             has_waited: true,
             is_awaited: true,
         };
-        let (locks, xid) = (self.local(c, |local| local.held.clone()), c.rng.next());
+        let (locks, xid) = (self.local(c, |local| local.held.clone()), c.rng.next_u64());
         let rows = locks.iter().copied().filter_map(RowUse::of);
         let mut changeset = Changeset {
             claim: Some(claim),
@@ -649,7 +649,7 @@ impl Session {
                 self.state = State::Value(before, None);
             }
             (Some(Answer::Busy {}), None) => {
-                let xid = c.rng.next();
+                let xid = c.rng.next_u64();
                 self.multicast(
                     c,
                     Changeset {

@@ -37,7 +37,7 @@ impl Storm for ForeignKeys {
 
     fn transact(&self, session: &mut Session) -> Result<bool, Error> {
         let (key, other) = (session.below(PARENTS), session.below(PARENTS));
-        let id = session.rng.next() as i64;
+        let id = session.rng.next_u64() as i64;
         let kind = session.below(12);
         let client = &mut session.client;
         let changed = match kind {
