@@ -209,29 +209,34 @@ impl Table<'_> {
 
     /// The prefetched lock of a session that can stand for this one. It is no stronger for other
     /// lockers. Nor does an unused key of a new row cover anything.
-    fn prefetch(&self, slot: u32, Lock { key, mode }: Lock) -> Option<u32> {
-        let fits = |prefetch: Mode| {
-            prefetch == mode
+    fn find_prefetched(&self, slot: u32, Lock { key, mode }: Lock) -> Option<u32> {
+        let fits = |held: Mode| {
+            held == mode
                 || matches!(
-                    (prefetch, mode),
+                    (held, mode),
                     (Mode::NoKeyWrite, Mode::NoKeyUpdate)
                         | (Mode::NoKeyUpdate, Mode::NoKeyWrite)
                         | (Mode::Write, Mode::Update)
                 )
         };
         let is_it = |(_, r): &(u32, &Record)| r.slot == slot && r.is_prefetched && fits(r.mode);
-        self.chain(key).find(is_it).map(|(at, _)| at)
+        // A writer that took the lock of a mere locker would let inserts of its key pass.
+        let best = self
+            .chain(key)
+            .filter(is_it)
+            .min_by_key(|(_, r)| r.mode != mode);
+        best.map(|(at, _)| at)
     }
 
-    /// Whether a session has this lock early.
+    /// Whether a session has prefetched this lock.
     #[must_use]
     pub fn has_prefetched(&self, slot: u32, lock: Lock) -> bool {
-        self.prefetch(slot, lock).is_some()
+        self.find_prefetched(slot, lock).is_some()
     }
 
     /// Makes a prefetched lock the newest one that the session uses. Returns false if it has none.
     pub fn adopt(&mut self, slot: u32, lock: Lock) -> bool {
-        let Some(at) = self.prefetch(slot, lock) else {
+        let Some(at) = self.find_prefetched(slot, lock) else {
             return false;
         };
         let lock = self.unlink(at).lock();
