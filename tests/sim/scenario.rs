@@ -3,6 +3,7 @@
 use crate::lockers::habits::Habits;
 use crate::system::{Flaws, SYSTEMS};
 use pgr_core::coordinator::GroupParameters;
+use pgr_core::mode::CURRENT_EDITION;
 use support::rng::Rng;
 
 /// A bug put in on purpose, to show that the checkers see it.
@@ -265,10 +266,16 @@ impl Scenario {
             ),
             false => (self.faults.clone(), self.fault_every * 2),
         };
+        let (habits, mut parameters) = (Habits::of(rng, !calm, self.plant), self.parameters);
+        if habits.edition != CURRENT_EDITION {
+            // Release 0.4.0 fails a commit on foreign servers whose snapshot is below the floor.
+            parameters.keys_max = 100_000;
+        }
         Scenario {
             faults,
             fault_every,
-            locking: Some(Habits::of(rng, !calm, self.plant)),
+            parameters,
+            locking: Some(habits),
             members: rng.pick(&[2, 3, 3, 3, 4, 5]),
             transactions: rng.pick(&[0, 0, self.transactions]),
             safety_ticks: rng.between(100, 200),

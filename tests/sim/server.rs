@@ -22,7 +22,7 @@ use pgr_core::gcs::egcs::{self, Node, StartError, recover};
 use pgr_core::group_state::GroupState;
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::locks::stock::Saved;
-use pgr_core::mode::Release;
+use pgr_core::mode::{CURRENT_EDITION, Release};
 use pgr_core::replica::Replica;
 use std::collections::{BTreeMap, VecDeque};
 use support::machine::Machine;
@@ -171,6 +171,9 @@ impl Server {
             }
             Err(error) => panic!("{me} can't start: {error}"),
         };
+        if (ctx.scenario.locking.iter()).any(|habits| habits.edition == CURRENT_EDITION) {
+            self.oldest_release = Release::CURRENT;
+        }
         // With local locks, members differ in the checkpoints that they take.
         let (announced, known) = match ctx.scenario.locking {
             Some(_) => (self.release, self.oldest_release),

@@ -34,7 +34,7 @@ pub const FLAG_PLAIN: u16 = 512;
 /// The changeset changes the log of group ids (`xact_log/message.rs`).
 pub const FLAG_GROUP_XID: u16 = 1024;
 /// The commit gets a later time than every earlier one with this flag. Without it, it gets
-/// [`Header::commit_ts`].
+/// [`Header::commit_ts`]. The flag also says that all members know the verdicts of release 0.5.0.
 pub const FLAG_RISING_TIME: u16 = 2048;
 /// The claim of this schema change covers the tables of users, though not the catalogs.
 pub const FLAG_TABLES_COVERED: u16 = 4096;

@@ -14,7 +14,8 @@ use crate::certifier::pins::Step;
 use crate::changeset::LockMode;
 use crate::changeset::decode::Changeset;
 use crate::changeset::header::{
-    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_SCHEMA, FLAG_STRICT, ISOLATION_SERIALIZABLE,
+    FLAG_AWAITED, FLAG_DETACHED, FLAG_RESERVED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
+    ISOLATION_SERIALIZABLE,
 };
 use crate::gcs::{self, Delivery};
 use crate::group_state::GroupState;
@@ -256,8 +257,13 @@ impl Coordinator {
         let database = header.database_number();
         // A transaction fails if its database was dropped. A detached changeset keeps no entries
         // from being forgotten, so helpers skip it instead.
-        let exists = ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached)
-            .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
+        // One that has pinned its keys has pinned its database, too. It must pass even if its
+        // snapshot lies below the floor, where this key could not be checked.
+        let is_promised = header.flags & FLAG_RISING_TIME != 0
+            && self.replicated.pins.is_held(header, step.as_ref());
+        let exists =
+            ((database != 0 || header.flags & FLAG_STRICT != 0) && !detached && !is_promised)
+                .then(|| existence(database, header.snapshot_gid, LockMode::KeyShare, KEY_READ));
         let keys = changeset.keys().map(scoped(database)).chain(exists);
         let verdict = (self.replicated).judge((header, step.as_ref()), claim, keys, digest_gids);
         self.counts.contention.certified += 1;

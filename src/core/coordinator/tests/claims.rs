@@ -2,10 +2,14 @@
 
 use super::bench::*;
 use crate::certifier::Verdict;
-use crate::certifier::pins::Step;
+use crate::certifier::pins::{PREFIX, Step};
 use crate::changeset::decode::Changeset;
-use crate::changeset::header::{FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED};
+use crate::changeset::encode::Builder;
+use crate::changeset::header::{
+    FLAG_DETACHED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED,
+};
 use crate::changeset::{Key, LockMode};
+use crate::codec::Codec;
 use crate::coordinator::message::{self, Report};
 use crate::coordinator::replicated::Replicated;
 use crate::coordinator::stamp::Stamp;
@@ -215,6 +219,47 @@ fn a_schema_change_ends_it_for_catalogs_and_for_the_tables_that_it_does_not_cove
     assert!(is_excused_after(table, &covered));
     assert!(!is_excused_after(catalog, &covered));
     assert!(!is_excused_after(table, &[(FLAG_SCHEMA, None)]));
+}
+
+#[test]
+fn a_commit_on_foreign_servers_passes_with_a_snapshot_below_the_floor() {
+    let mut b = Bench::online();
+    let send = |b: &mut Bench, flags, step: Option<Step>, keys: &[Key]| {
+        let (mut builder, snapshot) = (Builder::new(Vec::new(), Vec::new()), b.core.digest().0);
+        keys.iter().for_each(|key| builder.key(*key).expect("room"));
+        let flags = flags
+            | step
+                .as_ref()
+                .map_or(0, |_| FLAG_PINS | FLAG_STRICT | FLAG_RISING_TIME);
+        let snapshot = if step.is_some() { Gid::ZERO } else { snapshot };
+        step.iter()
+            .for_each(|step| builder.message(PREFIX, &step.encoded()).expect("room"));
+        let empty = changeset(GROUP, OTHER, Incarnation(1), snapshot, flags, &[]);
+        let (head, keys, entries) =
+            builder.finish(*Changeset::parse(&empty).expect("valid").header());
+        let bytes = [&head[..], &keys, &entries].concat();
+        from_other(
+            b,
+            message::changeset(Report::default(), bytes.into()).joined(),
+        );
+        b.core.digest().0
+    };
+    send(
+        &mut b,
+        FLAG_DETACHED,
+        Some(Step::Hold { xid: 1000 }),
+        &[key(0)],
+    );
+    let (mut hash, mut last) = (1, Gid(1));
+    while b.core.replicated.floor() == Gid::ZERO {
+        let keys = (hash + 1..hash + 1000).map(|hash| Key {
+            hash,
+            lock_gid: last,
+            ..key(0)
+        });
+        (last, hash) = (send(&mut b, 0, None, &Vec::from_iter(keys)), hash + 1000);
+    }
+    assert_eq!(send(&mut b, 0, Some(Step::Use {}), &[key(0)]), last.next());
 }
 
 #[test]
