@@ -1,4 +1,4 @@
-//! Tests of the parts. `tests/locks` has whole groups.
+//! Tests of the parts. `tests/sim` has whole groups.
 
 use super::directory::{Claim, Directory, Order};
 use super::frame::{Frame, Message, Ticket};
