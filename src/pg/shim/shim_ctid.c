@@ -20,7 +20,7 @@ extern void pgr_plans_ctid_search(Oid table, bool is_range);
 
 /*
  * One search through the definitions of columns.  It follows each only once, so
- * its time is linear in the size of the query.
+ * CTEs that build on each other cannot make its time exponential.
  */
 typedef struct Walk
 {
