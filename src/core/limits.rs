@@ -222,6 +222,11 @@ pub const IN_STEP_ENTRIES_MAX: u64 = 64;
 pub const LOCK_HOMES_MAX: usize = 1024;
 /// The lock manager takes or frees so many locks of one member in a turn of the coordinator.
 pub const LOCKS_IN_SLICE: usize = 4096;
+/// Maximum number of tables and sequences that a member lends at a time, and of each kind that it
+/// borrows.
+pub const LOANS_MAX: usize = 256;
+/// Tables are not lent while other members hold or await more of their keys.
+pub const LISTED_KEYS_MAX: usize = 16 << 10;
 /// Number of sequences whose unused values a member keeps for their home.
 pub const SEQUENCE_STOCKS_MAX: usize = 4096;
 /// A member relies on its read lease, and hands out values of sequences, for so long after it has

@@ -123,6 +123,8 @@ rules! {
     trusts_locks_of_schema_changes: EDITION_0_5;
     /// Singletons run on the member with the oldest read lease, and not on the leader.
     has_senior_singletons: EDITION_0_5, has_group_locks;
+    /// A session that keeps asking for locks or values borrows their tables and sequences.
+    lends_tables: EDITION_0_5, has_group_locks;
     /// ALTER SYSTEM UPDATE REPLICATION has no newer defaults to give.
     is_current: CURRENT_EDITION;
 }

@@ -10,8 +10,8 @@ use crate::pg::relation::{Handle, Tuple};
 use crate::pg::{guc, shmem, sys};
 use crate::process::databases;
 use crate::worker::ahead;
-use crate::worker::locks::objects;
 use crate::worker::locks::rows::{self, Policy};
+use crate::worker::locks::{loans, objects};
 use std::ffi::{c_char, c_int};
 
 /// The session has asked for a lock that the group may have to know of.
@@ -21,6 +21,15 @@ pub static mut pgr_takes_locks: bool = false;
 /// The transaction has row locks of the group that it may have to give back.
 #[unsafe(no_mangle)]
 pub static mut pgr_tries_row: bool = false;
+
+/// The session counts the round trips that its client's request has cost.
+#[unsafe(no_mangle)]
+pub static mut pgr_counts_trips: bool = false;
+
+#[unsafe(no_mangle)]
+extern "C" fn pgr_do_request_done() {
+    boundary_nofail(loans::end);
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn pgr_do_lock(

@@ -307,6 +307,12 @@ pub fn set_takes_locks() {
     unsafe { sys::pgr_takes_locks = true };
 }
 
+/// Whether the end of the client's request is to be reported.
+pub fn set_counts_trips(counts: bool) {
+    // SAFETY: a variable of this process.
+    unsafe { sys::pgr_counts_trips = counts };
+}
+
 /// Whether the result of the heap's next operation on a row is to be reported.
 pub fn set_tries_row(tries: bool) {
     // SAFETY: a variable of this process.

@@ -416,6 +416,13 @@ pub fn enable_home_moves() -> bool {
     unsafe { sys::replication_enable_home_moves }
 }
 
+/// `replication_enable_loans`.
+#[must_use]
+pub fn enable_loans() -> bool {
+    // SAFETY: as in `gcs`.
+    unsafe { sys::replication_enable_loans }
+}
+
 /// `replication_max_helpers`.
 #[must_use]
 pub fn max_helpers() -> u32 {

@@ -1,7 +1,7 @@
 //! nextval and setval in a session, and sequences that its transaction restarts.
 
 use super::detached::{self, Sent};
-use super::locks::{ask, prefetch, session};
+use super::locks::{ask, loans, prefetch, session};
 use super::{barrier, consistency, errors, fresh, outcome, outgoing, trips};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::pg::group_locks::with_table;
@@ -40,10 +40,12 @@ const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
 const DEMANDS_KEPT: usize = 16;
 /// Least number of values in a request, unless `replication_sequence_range` is set.
 const RANGE: u32 = 32;
+/// The same for a session that borrows. It is going to take many, and each request ends its loans.
+const LOAN_RANGE: u32 = 2048;
 /// A request for the home lasts for so many statements like the one that has found it empty.
 const STATEMENTS_IN_STOCK: u32 = 8;
-/// Statements draw ahead only from a sequence that has so many values left. Otherwise those that
-/// they never use could make it end, or wrap around, before its time.
+/// Sessions draw ahead from a sequence, or borrow it, only if it has so many values left. Otherwise
+/// those that they never use could make it end, or wrap around, before its time.
 const DRAW_MARGIN: u32 = 1 << 20;
 
 thread_local! {
@@ -120,19 +122,16 @@ pub fn may_draw_ahead(oid: u32, is_identity: bool) -> Result<bool> {
         && let Some(rel) = relation::open(oid, 0)?
     {
         let (rule, cache) = sequence::rule(oid)?;
-        let ahead = advance(
-            sequence::read(rel)?.state(),
-            Rule {
-                cycle: false,
-                ..rule
-            },
-            DRAW_MARGIN,
-        );
-        let is_far_from_end = ahead.is_some_and(|(values, _)| values.count == DRAW_MARGIN.into());
-        may = !sequence::is_new(rel) && has_home(cache) && is_far_from_end;
+        may = !sequence::is_new(rel) && has_home(cache) && is_far_from_end(rel, rule)?;
         relation::close(rel, 0)?;
     }
     lock.give_back().map(|()| may)
+}
+
+fn is_far_from_end(rel: Handle, rule: Rule) -> Result<bool> {
+    let (state, cycle) = (sequence::read(rel)?.state(), false);
+    let ahead = advance(state, Rule { cycle, ..rule }, DRAW_MARGIN);
+    Ok(ahead.is_some_and(|(values, _)| values.count == DRAW_MARGIN.into()))
 }
 
 /// Gets the next value from the sequence's home, so that values rise over all members. `None` if
@@ -156,6 +155,9 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
         let answer = match own {
             Some(value) => Answer::Value { value },
             None => {
+                if loans::is_slow(space) && is_far_from_end(rel, rule)? {
+                    loans::before_question(space, true);
+                }
                 let (after, fetches) = (after.max(last_set), ask::fetches());
                 ask::ask_for_value(
                     Question::Next {
@@ -269,7 +271,12 @@ fn ask_position(rel: Handle) -> Result<State> {
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the
 /// request once this member shows it, or `None` if the member has restarted.
 pub fn restock(oid: u32, count: u32) -> Result<Option<Gid>> {
-    let least = RANGE.max(count * STATEMENTS_IN_STOCK);
+    let range = if loans::is_borrowing() {
+        LOAN_RANGE
+    } else {
+        RANGE
+    };
+    let least = range.max(count * STATEMENTS_IN_STOCK);
     let (want, ticket, since) = (
         demand(oid, least),
         with_ranges(Ranges::ticket),

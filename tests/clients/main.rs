@@ -27,13 +27,18 @@ const SESSIONS: usize = 4;
 /// Transactions that clients end between one disturbance and the next.
 const BETWEEN: usize = 25;
 
+/// JDBC sends a batch of 1,000 INSERTs in about five parts, each of which asks for a loan. Without
+/// loans, the batch takes 1,000 round trips.
+const BATCH_TRIPS_MAX: u32 = 50;
+
 fn main() -> ExitCode {
     let seconds = std::env::var("CLIENTS_SECONDS").map_or(6.0, |s| s.parse().expect("a number"));
     let mut group = group(
         "clients",
         3,
         "CREATE TABLE hot (id int4 PRIMARY KEY, v int8); INSERT INTO hot SELECT i, 0 FROM generate_series(1, 4) i;
-         CREATE TABLE done (name text, number int4, PRIMARY KEY (name, number));",
+         CREATE TABLE done (name text, number int4, PRIMARY KEY (name, number));
+         CREATE TABLE batched (id bigserial PRIMARY KEY, n int4);",
     );
     let ports: Vec<u16> = (1..=2)
         .map(|m| group.member(m).expect("member").port)
@@ -71,10 +76,31 @@ fn main() -> ExitCode {
             Err(wrong) => println!("not ok {n} - {driver}\n# {wrong}"),
         }
     }
-    for (n, driver) in (drivers.len() + 1..).zip(missing) {
+    let mut next = drivers.len() + 1;
+    match batch_trips(&group) {
+        Some(trips) => {
+            let is_slow = trips > BATCH_TRIPS_MAX;
+            let verdict = if is_slow { "not ok" } else { "ok" };
+            println!("{verdict} {next} - a batch of jdbc # {trips} round trips");
+            (failed, next) = (failed + usize::from(is_slow), next + 1);
+        }
+        None => missing.push("a batch of jdbc"),
+    }
+    for (n, driver) in (next..).zip(missing) {
         println!("ok {n} - {driver} # SKIP it is not installed");
     }
     ExitCode::from(u8::from(failed > 0))
+}
+
+/// The round trips of such a batch, on a member that is not the home of its table.
+fn batch_trips(group: &TestGroup) -> Option<u32> {
+    let mut command = Installed::find().java("Batch")?;
+    group.keep_locks_on(1);
+    let port = group.member(3).expect("member").port;
+    let output = command.args([&port.to_string(), "1000"]).output();
+    let output = output.expect("java");
+    let trips = String::from_utf8_lossy(&output.stdout).trim().parse();
+    Some(trips.unwrap_or_else(|_| panic!("{output:?}")))
 }
 
 /// Clients that are programs of their own; `None` for one that can't be run here.

@@ -1,5 +1,7 @@
 //! Three managers at the limits of locks and sessions. Each test prints its longest turn.
 
+mod loans;
+
 use pgr_core::ids::{Gid, Incarnation, MemberId};
 use pgr_core::limits::LOCKS_IN_SLICE;
 use pgr_core::locks::directory::{Claim, Directory, Order};
@@ -8,6 +10,7 @@ use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::locks::manager::{Manager, Output};
 use pgr_core::locks::request::{Acquire, Answer, KEYS_MAX, Locks, Question, WaitPolicy};
 use pgr_core::locks::server::Server;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -37,6 +40,8 @@ fn id(at: usize) -> MemberId {
 struct Group {
     members: Vec<(Machine, Manager<Machine>)>,
     directory: Directory,
+    /// In µs.
+    time: Rc<Cell<u64>>,
     frames: Vec<(usize, MemberId, Vec<u8>)>,
     /// The last question of each session, and its answer.
     asked: BTreeMap<Who, (u64, Option<Answer>)>,
@@ -50,8 +55,7 @@ impl Group {
             ..Group::default()
         };
         for at in 0..3 {
-            let machine =
-                Machine::new(&Rc::default(), 1000, SESSIONS as usize, 2 * rows() as usize);
+            let machine = Machine::new(&group.time, 1000, SESSIONS as usize, 2 * rows() as usize);
             let manager = Manager::new(machine.clone(), id(at), Incarnation(1));
             group.members.push((machine, manager));
         }
@@ -81,11 +85,16 @@ impl Group {
         }
     }
 
+    /// Delivers the frames that are under way.
+    fn hop(&mut self) {
+        for (to, from, bytes) in std::mem::take(&mut self.frames) {
+            self.turn(to, |manager| manager.frame(from, &bytes));
+        }
+    }
+
     fn deliver(&mut self) {
         while !self.frames.is_empty() {
-            for (to, from, bytes) in std::mem::take(&mut self.frames) {
-                self.turn(to, |manager| manager.frame(from, &bytes));
-            }
+            self.hop();
         }
     }
 
@@ -116,7 +125,13 @@ impl Group {
     }
 
     /// Returns whether the question is granted without waiting for a backlog.
-    fn ask(&mut self, who @ (at, slot): Who, question: Question) -> bool {
+    fn ask(&mut self, who: Who, question: Question) -> bool {
+        self.post(who, question);
+        self.deliver();
+        self.is_granted(who)
+    }
+
+    fn post(&mut self, who @ (at, slot): Who, question: Question) {
         let number = self.asked.get(&who).map_or(1, |(last, _)| last + 1);
         self.asked.insert(who, (number, None));
         self.members[at]
@@ -125,27 +140,24 @@ impl Group {
         self.turn(at, |manager| {
             manager.question(Ticket { slot, number }, question)
         });
-        self.deliver();
-        self.is_granted(who)
     }
 
     fn is_granted(&self, who: Who) -> bool {
         matches!(self.asked[&who].1, Some(Answer::Granted { .. }))
     }
 
-    fn acquire(&mut self, who: Who, locks: &[Lock]) -> bool {
+    fn request(locks: &[Lock]) -> Question {
         let request = Acquire {
             locks: Locks::first_of(locks),
             wait_policy: WaitPolicy::Wait {},
             keeps: true,
         };
-        self.ask(
-            who,
-            Question::Acquire {
-                request,
-                fetches: false,
-            },
-        )
+        let fetches = false;
+        Question::Acquire { request, fetches }
+    }
+
+    fn acquire(&mut self, who: Who, locks: &[Lock]) -> bool {
+        self.ask(who, Group::request(locks))
     }
 
     fn acquire_many(&mut self, lock: fn(u64) -> Lock) {

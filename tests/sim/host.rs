@@ -2,7 +2,7 @@
 //! keeps the contract of the real one (`src/core/replica/README.md`).
 
 use crate::check;
-use crate::lockers::FIRST_WORKER;
+use crate::lockers::{FIRST_WORKER, loans};
 use crate::scenario::Plant;
 use crate::server::{Server, lane};
 use crate::session::{Phase, Session};
@@ -31,6 +31,7 @@ impl Server {
         };
         match input {
             Input::Frame { from, bytes } if let Some(side) = Side::of(&bytes) => {
+                loans::check_readable(self.me(), self.release, &bytes);
                 self.step(ctx, replica::Event::Frame(side, from, bytes));
             }
             Input::PeerUp(peer) => {
@@ -128,11 +129,15 @@ impl Server {
             return;
         };
         match effect {
-            Effect::Send(to, frame) => {
-                if Frame::decode(&frame).is_some_and(|frame| frame.to != to) {
-                    ctx.check.locks.count("relayed");
+            Effect::Send(to, mut bytes) => {
+                if let Some(mut frame) = Frame::decode(&bytes) {
+                    if frame.to != to {
+                        ctx.check.locks.count("relayed");
+                    }
+                    loans::sent(&mut frame, ctx.scenario.plant, &mut ctx.check.locks);
+                    bytes = frame.encode().into();
                 }
-                ctx.sends.push((self.site, to, frame));
+                ctx.sends.push((self.site, to, bytes));
             }
             Effect::Read { seq, .. } => {
                 let payload = running

@@ -151,6 +151,12 @@ fn seeds_with_group_locks() {
         "schema change",
         "new defaults",
         "lagging",
+        "loan with a list",
+        "borrowed lock",
+        "borrowed value",
+        "recall",
+        "extension",
+        "return with locks",
     ];
     for what in wanted.into_iter().filter(|_| count >= 100) {
         assert!(sum.locks.contains_key(what), "no seed has \"{what}\"");
@@ -338,6 +344,12 @@ fn plants_in_locks_are_caught() {
         (Plant::IgnoresPrefetchedGid, "does not see"),
         (Plant::KeepsPrefetched, "false deadlock"),
         (Plant::IgnoresOldMembers, "can't read"),
+        (Plant::LoanWithoutList, "both hold"),
+        (Plant::LoanWithoutGid, "does not see"),
+        (Plant::ReturnWithoutLocks, "both hold"),
+        (Plant::ReturnWithoutGid, "does not see"),
+        (Plant::ReturnsUsedValue, "goes back"),
+        (Plant::BorrowsWithoutLease, "goes back"),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

@@ -78,6 +78,18 @@ pub enum Plant {
     KeepsPrefetched,
     /// A member sends the formats of its own release, whatever the others run.
     IgnoresOldMembers,
+    /// A loan does not list the keys that others hold.
+    LoanWithoutList,
+    /// A loan does not name the GID that its borrower must see.
+    LoanWithoutGid,
+    /// A borrower does not tell which keys it still holds.
+    ReturnWithoutLocks,
+    /// A borrower does not tell what was committed under the keys that it has released.
+    ReturnWithoutGid,
+    /// A borrower returns a value that a session has got.
+    ReturnsUsedValue,
+    /// A borrower hands out values although its lease has run out.
+    BorrowsWithoutLease,
 }
 
 /// The kind of group that a seed runs.

@@ -65,7 +65,8 @@ impl SerialKey {
 }
 
 /// Consecutive values that a home has handed out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+#[repr(C)]
 pub struct Values {
     /// The sequence.
     pub sequence: Space,

@@ -5,6 +5,7 @@
 use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
 use super::key::{Lock, Mode, Space};
+use super::loan::{Loan, Return, Wish};
 use super::request::{Acquire, Answer, WaitPolicy};
 use super::stock::Cursor;
 use super::survey::{Findings, Scope};
@@ -104,6 +105,16 @@ pub enum Message {
     Withdraw { ticket: Ticket },
     /// Returns values that a session has not used.
     PutBack { values: Values },
+    /// Asks a home for a loan, once the last request of the session in this slot is answered.
+    Borrow { slot: u32, wish: Wish },
+    /// The answer to that, if there is one.
+    Loan { loan: Loan },
+    /// Tells a borrower that requests wait for its loans.
+    Recall {},
+    /// Turns a recall down. The home repeats it.
+    Extend {},
+    /// Ends loans.
+    Return { loan: Return },
 }
 
 variants!(Message {
@@ -124,6 +135,11 @@ variants!(Message {
     15 => Grant { ticket, grant },
     16 => Withdraw { ticket },
     17 => PutBack { values },
+    18 => Borrow { slot, wish },
+    19 => Loan { loan },
+    20 => Recall {},
+    21 => Extend {},
+    22 => Return { loan },
 });
 
 /// What a manager sends another in one go.

@@ -73,6 +73,12 @@ impl Holdings {
         self.open.range(range).map(|(name, _)| *name)
     }
 
+    /// The ids of the keys of a batch.
+    pub fn keys(&self, name: Name) -> impl Iterator<Item = u64> {
+        let batch = self.open.get(&name).map(|number| &self.batches[number]);
+        batch.into_iter().flat_map(|b| &b.locks).map(|(id, _)| *id)
+    }
+
     fn batch(&mut self, number: u64) -> &mut Batch {
         self.batches.get_mut(&number).expect("a batch")
     }

@@ -27,6 +27,8 @@ fn weight(message: &Message) -> usize {
         Message::Report { held, .. } => held.len().max(1),
         Message::Ahead { request, .. } => request.locks.len().max(1),
         Message::Grant { grant, .. } => grant.locks.len().max(1),
+        Message::Loan { loan } => loan.listed.len().max(1),
+        Message::Return { loan } => loan.held.len().max(1),
         _ => 1,
     }
 }

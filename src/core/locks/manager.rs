@@ -1,9 +1,11 @@
 //! The lock manager of a member. It is a part of the coordinator's process, does no I/O, and sees
 //! its server only through [`Server`].
 
+mod borrowing;
 mod fencing_token;
 mod granting;
 mod homes;
+mod lending;
 mod maintenance_workers;
 mod prefetch;
 mod promises;
@@ -99,10 +101,15 @@ pub struct Manager<S> {
     /// Messages of this member to itself, with their versions.
     own: VecDeque<(u64, Message)>,
     pending: BTreeMap<u32, questions::Pending>,
+    /// The members that were told of a session's releases, and were asked for no answer. Each has
+    /// the ticks since then.
+    unconfirmed: BTreeMap<(u32, MemberId), u32>,
     home: Home,
     remote_locks: RemoteLocks,
     granting: granting::State,
     prefetch: prefetch::State,
+    borrowing: borrowing::State,
+    lending: lending::State,
     /// Values of sequences on their way back to a stock. They outlast fencing tokens.
     unused: Vec<Values>,
     homes: homes::State,
@@ -128,10 +135,13 @@ impl<S: Server> Manager<S> {
             premature: Vec::new(),
             own: VecDeque::new(),
             pending: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             home: Home::new(me),
             remote_locks: RemoteLocks::new(me),
             granting: granting::State::default(),
             prefetch: prefetch::State::default(),
+            borrowing: borrowing::State::default(),
+            lending: lending::State::default(),
             unused: Vec::new(),
             homes: homes::State::default(),
             maintenance_workers: maintenance_workers::State::default(),
@@ -169,6 +179,8 @@ impl<S: Server> Manager<S> {
         is_unused
             && self.pending.is_empty()
             && self.prefetch.is_idle()
+            && self.borrowing.is_idle()
+            && self.lending.is_idle()
             && self.home.is_empty()
             && self.remote_locks.is_empty()
     }
@@ -269,6 +281,13 @@ impl<S: Server> Manager<S> {
         match slice.message {
             Message::Answer { ticket, answer } => self.answered(from, version, ticket, answer),
             Message::Grant { ticket, grant } => self.granted(from, version, ticket, grant),
+            Message::Borrow { slot, wish } => {
+                self.asked_for_loan(Owner { member: from, slot }, version, wish)
+            }
+            Message::Loan { loan } => self.borrowed(from, version, loan),
+            Message::Recall {} => self.recalled(from),
+            Message::Extend {} => self.extended(from),
+            Message::Return { loan } => self.returned(from, version, loan),
             Message::Search { ticket } => self.search(from, ticket),
             Message::Survey { id, scope } => {
                 let findings = self.findings(scope);

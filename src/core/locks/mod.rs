@@ -10,6 +10,7 @@ pub mod job;
 pub mod job_slots;
 pub mod key;
 mod link;
+pub mod loan;
 pub mod lock_state;
 pub mod manager;
 mod remote_locks;

@@ -181,6 +181,15 @@ pub enum Question {
         /// Those values.
         values: Values,
     },
+    /// Has the session's further requests ask for a loan, too. There is no answer.
+    Borrow {
+        /// A table or sequence that the loan is to include.
+        space: Space,
+        /// Whether it is a sequence.
+        is_sequence: bool,
+    },
+    /// Says that the session needs no more loans. There is no answer.
+    Return {},
 }
 
 variants!(Question {
@@ -199,6 +208,8 @@ variants!(Question {
     13 => Collect {},
     14 => Peek { space, last },
     15 => PutBack { values },
+    16 => Borrow { space, is_sequence },
+    17 => Return {},
 });
 
 /// The answer to a [`Question`].

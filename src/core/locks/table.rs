@@ -3,16 +3,20 @@
 //!
 //! Sessions of one member don't conflict here, because PostgreSQL lets them wait for each other. So
 //! on its home a session just records a key, unless another member has or wants one in its bucket.
+//! It does the same with the keys of a table that its member has borrowed (`loan.rs`).
+
+mod loans;
 
 use super::job_slots::JobSlots;
 use super::key::{Key, Lock, Mode, Space};
+use super::loan::Loans;
 use super::request::KEYS_MAX;
 use super::stock::Stocks;
 use crate::ids::Gid;
 use crate::limits::LOCK_HOMES_MAX;
 
 const BUCKETS: usize = 16 << 10;
-const USE_BUCKETS: usize = 1024;
+const SPACE_BUCKETS: usize = 1024;
 /// Index of no record.
 const NONE: u32 = 0;
 
@@ -31,6 +35,8 @@ pub struct Record {
     mode: Mode,
     /// Whether the session has not used it yet (`ahead.rs`).
     is_prefetched: bool,
+    /// Whether it was taken under a loan, and its home does not know of it yet.
+    is_unreported: bool,
 }
 
 impl Record {
@@ -50,6 +56,10 @@ pub struct Lists {
     /// Newest of its row locks, and their number.
     rows: u32,
     row_count: u32,
+    /// The number of those that their homes don't know of yet.
+    unreported: u32,
+    /// The spaces of its row locks and prefetched locks, and perhaps others: a bit for each hash.
+    spaces: u64,
     /// Newest of its other locks.
     objects: u32,
     /// Newest of its prefetched locks, of any kind.
@@ -76,6 +86,20 @@ struct Bucket {
     contested: u32,
     /// Highest GID under a released lock, for each [`strength`].
     last: [Gid; 3],
+}
+
+/// The GIDs of the spaces with one hash.
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(C)]
+struct SpaceGids {
+    /// No grant names a lower one.
+    floor: Gid,
+    /// The highest one under a released lock.
+    last: Gid,
+}
+
+const fn bit_of(space: Space) -> u64 {
+    1 << Key::whole(space).bucket(64)
 }
 
 /// A mode conflicts with no other one whose strength adds up with its own to less than 2.
@@ -110,8 +134,10 @@ pub struct Head {
     homes: [(Space, u64); LOCK_HOMES_MAX],
     home_count: usize,
     /// Transactions of this member since the manager has looked, by space.
-    uses: [u32; USE_BUCKETS],
+    uses: [u32; SPACE_BUCKETS],
     buckets: [Bucket; BUCKETS],
+    space_gids: [SpaceGids; SPACE_BUCKETS],
+    loans: Loans,
     /// Values of sequences.
     pub stocks: Stocks,
     /// Jobs of maintenance workers.
@@ -131,8 +157,10 @@ impl Default for Head {
             default: 0,
             homes: [(Space::DEFAULT, 0); LOCK_HOMES_MAX],
             home_count: 0,
-            uses: [0; USE_BUCKETS],
+            uses: [0; SPACE_BUCKETS],
             buckets: [Bucket::default(); BUCKETS],
+            space_gids: [SpaceGids::default(); SPACE_BUCKETS],
+            loans: Loans::default(),
             stocks: Stocks::default(),
             job_slots: JobSlots::default(),
         }
@@ -342,17 +370,16 @@ impl Table<'_> {
     pub fn take(&mut self, slot: u32, locks: &[Lock], keeps: bool) -> Option<Gid> {
         let space = locks.first()?.key.space;
         let is_contested = |lock: &Lock| self.bucket(lock.key).contested != 0;
-        if self.served(space) == 0
-            || space.is_relation() && self.head.wholes != 0
+        if self.served(space) == 0 {
+            return self.take_borrowed(slot, locks, keeps);
+        }
+        if space.is_relation() && (self.head.wholes != 0 || self.is_lent(space))
             || space.is_advisory() && self.head.withholds_advisory
             || locks.iter().any(is_contested)
         {
             return None;
         }
-        let (counted, bit) = (
-            &mut self.lists[slot as usize].counted,
-            1 << Key::whole(space).bucket(64),
-        );
+        let (counted, bit) = (&mut self.lists[slot as usize].counted, bit_of(space));
         if std::mem::replace(counted, *counted | bit) & bit == 0 {
             self.count_use(space);
         }
@@ -364,8 +391,11 @@ impl Table<'_> {
 
     /// Takes the next value of a sequence without a word to the manager, if that is possible.
     pub fn next_value(&mut self, space: Space) -> Option<i64> {
-        let epoch = Some(self.served(space)).filter(|epoch| *epoch != 0)?;
-        let value = self.head.stocks.next(space, epoch)?;
+        let value = match self.served(space) {
+            0 => return self.borrowed_values(space)?.take(),
+            _ if self.is_lent(space) => return None,
+            epoch => self.head.stocks.next(space, epoch)?,
+        };
         self.count_use(space);
         Some(value)
     }
@@ -390,14 +420,15 @@ impl Table<'_> {
     fn release_at(&mut self, at: u32, gid: Gid) -> Released {
         let record = self.unlink(at);
         let lock = record.lock();
-        if self.served(record.space) == 0 {
+        // The next holder may be of this member, under a loan.
+        self.note_gid(lock, gid);
+        if self.served(record.space) == 0 && !record.is_unreported {
             let lists = &mut self.lists[record.slot as usize];
             self.records[at as usize].older = std::mem::replace(&mut lists.released, at);
             lists.released_gid = gid;
             return Released::Elsewhere;
         }
         self.free(at);
-        self.note_gid(lock, gid);
         if lock.mode == Mode::Whole || self.bucket(lock.key).contested != 0 {
             Released::Awaited
         } else {
@@ -406,7 +437,7 @@ impl Table<'_> {
     }
 
     fn count_use(&mut self, space: Space) {
-        let uses = &mut self.head.uses[Key::whole(space).bucket(USE_BUCKETS)];
+        let uses = &mut self.head.uses[Key::whole(space).bucket(SPACE_BUCKETS)];
         *uses = uses.saturating_add(1);
     }
 
@@ -442,7 +473,10 @@ impl Table<'_> {
             NONE => *self.list(&record) = record.older,
             newer => self.records[newer as usize].older = record.older,
         }
-        self.lists[record.slot as usize].row_count -= u32::from(record.is_row());
+        let lists = &mut self.lists[record.slot as usize];
+        lists.row_count -= u32::from(record.is_row());
+        lists.unreported -= u32::from(record.is_unreported);
+        self.head.loans.unreported -= usize::from(record.is_unreported);
         record
     }
 
@@ -484,7 +518,12 @@ impl Table<'_> {
         Vec::from_iter(slots.filter_map(|(slot, lists)| is_idle(lists).then_some(slot)))
     }
 
-    fn link(&mut self, slot: u32, lock: Lock, is_prefetched: bool) {
+    fn link(&mut self, slot: u32, lock: Lock, is_prefetched: bool) -> &mut Record {
+        let lists = &mut self.lists[slot as usize];
+        if (lists.rows, lists.prefetch) == (NONE, NONE) {
+            lists.spaces = 0;
+        }
+        lists.spaces |= bit_of(lock.key.space);
         let at = match self.head.free {
             NONE => self.head.touched + 1,
             free => free,
@@ -504,17 +543,34 @@ impl Table<'_> {
             newer: NONE,
             mode: lock.mode,
             is_prefetched,
+            is_unreported: false,
         };
         record.older = std::mem::replace(self.list(&record), at);
         self.records[record.older as usize].newer = at;
         self.records[at as usize] = record;
         self.lists[slot as usize].row_count += u32::from(record.is_row());
+        &mut self.records[at as usize]
     }
 
     /// The GID that the next holder of these locks must see.
     pub(super) fn last_gid(&self, locks: &[Lock]) -> Gid {
         let rivals = |lock: &Lock| &self.bucket(lock.key).last[2 - strength(lock.mode)..];
-        (locks.iter().flat_map(rivals)).fold(self.head.floor, |a, b| a.max(*b))
+        let floors = locks.iter().map(|l| &self.space_gids(l.key.space).floor);
+        (locks.iter().flat_map(rivals).chain(floors)).fold(self.head.floor, |a, b| a.max(*b))
+    }
+
+    /// The GID that the next holder of any lock in a space must see.
+    pub(super) fn last_gid_in(&self, space: Space) -> Gid {
+        let gids = self.space_gids(space);
+        self.head.floor.max(gids.floor).max(gids.last)
+    }
+
+    fn space_gids(&self, space: Space) -> &SpaceGids {
+        &self.head.space_gids[Key::whole(space).bucket(SPACE_BUCKETS)]
+    }
+
+    fn space_gids_mut(&mut self, space: Space) -> &mut SpaceGids {
+        &mut self.head.space_gids[Key::whole(space).bucket(SPACE_BUCKETS)]
     }
 
     /// Notes that what was done under a released lock is visible with `gid`.
@@ -524,6 +580,14 @@ impl Table<'_> {
             mode => &mut self.head.buckets[lock.key.bucket(BUCKETS)].last[strength(mode)],
         };
         *last = gid.max(*last);
+        let gids = self.space_gids_mut(lock.key.space);
+        gids.last = gid.max(gids.last);
+    }
+
+    /// Lets no grant in a space name a lower GID than this.
+    pub(super) fn raise_floor_in(&mut self, space: Space, gid: Gid) {
+        let gids = self.space_gids_mut(space);
+        gids.floor = gid.max(gids.floor);
     }
 
     /// Lets no grant name a lower GID than this.
@@ -606,7 +670,7 @@ impl Table<'_> {
 
     /// Transactions of this member that have used these spaces since the last call.
     pub(super) fn take_uses(&mut self, spaces: impl Iterator<Item = Space>) -> Vec<u32> {
-        let of = |space| self.head.uses[Key::whole(space).bucket(USE_BUCKETS)];
+        let of = |space| self.head.uses[Key::whole(space).bucket(SPACE_BUCKETS)];
         let uses = spaces.map(of).collect();
         self.head.uses.fill(0);
         uses
@@ -623,6 +687,8 @@ impl Table<'_> {
         (head.free, head.used, head.touched, head.wholes) = (NONE, 0, 0, 0);
         head.floor = Gid::ZERO;
         head.buckets.fill(Bucket::default());
+        head.space_gids.fill(SpaceGids::default());
+        head.loans.clear();
         head.stocks.hand_over(|_| true);
         for lists in self.lists.iter_mut() {
             *lists = Lists {

@@ -7,3 +7,4 @@ pub mod phase;
 pub mod retry_buffer;
 pub mod savepoints;
 pub mod wait_rule;
+pub mod wishes;

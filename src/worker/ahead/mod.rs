@@ -14,9 +14,9 @@ mod node;
 mod values;
 mod window;
 
-use super::locks::prefetch;
 use super::locks::rows::{self, Policy};
 use super::locks::session::{self, Asker};
+use super::locks::{loans, prefetch};
 use crate::capture::relation::Relation;
 use crate::capture::row_locks::{self, Locks, Use};
 use crate::pg::group_locks::Place;
@@ -240,7 +240,11 @@ pub fn before_nextval(rel: Handle) -> Result<()> {
 /// COPY can't tell how many rows will come, so it asks for more and more values.
 fn draw_for_copy(oid: u32) -> Result<()> {
     let space = values::space(oid);
-    if with_copy(|_, _| ()).is_none() || prefetch::has_value(space) || !session::is_away(space) {
+    if with_copy(|_, _| ()).is_none()
+        || prefetch::has_value(space)
+        || !session::is_away(space)
+        || loans::has_value(space)
+    {
         return Ok(());
     }
     let next = with_copy(|query, drawn| {

@@ -8,8 +8,8 @@ use crate::pg::guard::Result;
 use crate::pg::plan_rows::{Node, Plan, Rows, Serial};
 use crate::pg::{guess, shmem};
 use crate::process::membership;
-use crate::worker::locks::prefetch;
 use crate::worker::locks::session::{self, Asker};
+use crate::worker::locks::{loans, prefetch};
 use crate::worker::sequence;
 use pgr_core::locks::ahead::{Ahead, Choice, PREFETCH_MAX, SerialKey};
 use pgr_core::locks::key::{Lock, Space};
@@ -152,7 +152,8 @@ impl NodeGuess {
             }
             Stage::Over => false,
         };
-        if !is_due || prefetch::has_value(values::space(sequence)) || self.is_at_home() {
+        let space = values::space(sequence);
+        if !is_due || prefetch::has_value(space) || loans::has_value(space) || self.is_at_home() {
             return Ok(());
         }
         let count = self.resized(row);
@@ -187,9 +188,12 @@ impl NodeGuess {
     }
 
     /// Whether another request may save round trips, now that the executor is at about this row.
-    /// Foreign keys may need locks of another member even if the row itself needs none.
+    /// Foreign keys may need locks of another member even if the row itself needs none. But a
+    /// session that has borrowed the row's table gets a loan of the parents, too.
     fn is_due(&self, missing: &[Lock], row: usize) -> bool {
-        let needs_any = !missing.is_empty() || self.node.has_triggers;
+        let is_borrowed = |table: &u32| loans::has(Space(*table, membership::number()));
+        let needs_any =
+            !missing.is_empty() || self.node.has_triggers && !self.tables.iter().any(is_borrowed);
         match &self.stage {
             Stage::Waiting(_) => needs_any,
             Stage::Running(window) if needs_any && window.open.is_empty() => {

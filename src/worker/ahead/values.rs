@@ -4,8 +4,8 @@ use crate::pg::group_locks::with_table;
 use crate::pg::guard::Result;
 use crate::pg::{locks, sys};
 use crate::process::membership;
-use crate::worker::locks::prefetch;
 use crate::worker::locks::session::Asker;
+use crate::worker::locks::{loans, prefetch};
 use crate::worker::sequence;
 use pgr_core::ids::Gid;
 use pgr_core::locks::ahead::{Ahead, Draw, Grant, SerialKey};
@@ -41,7 +41,8 @@ pub(super) fn ask(
             key,
         };
         let all = sequences.iter().map(draw);
-        all.filter(|draw| draw.count > 0).collect::<Vec<_>>()
+        all.filter(|draw| draw.count > 0 && !loans::has_value(draw.sequence))
+            .collect::<Vec<_>>()
     };
     if sequences.is_empty() {
         return prefetch::ask(asker, request);

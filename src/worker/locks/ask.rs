@@ -1,5 +1,6 @@
 //! Questions of a session to the lock manager, and the waits for their answers.
 
+use super::loans;
 use super::session::{Session, is_away, me, with};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
@@ -428,7 +429,10 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     if let Some(outcome) = taken.map_err(|()| no_room())? {
         return Ok(outcome);
     }
-    let fetches = fetches();
+    let (space, fetches) = (request.locks.space(), fetches());
+    if loans::is_slow(space) {
+        loans::before_question(space, false);
+    }
     patiently(request.wait_policy, |wait_policy, timeout| {
         let request = Acquire {
             wait_policy,

@@ -1,7 +1,7 @@
 //! The locks that a transaction takes at COMMIT, and what its changeset says about its locks.
 
 use super::session::{Cover, check, me, takes_part, with};
-use super::{ask, objects, prefetch, prepared, rows, turns};
+use super::{ask, loans, objects, prefetch, prepared, rows, turns};
 use crate::capture::prepare;
 use crate::capture::relation::described;
 use crate::pg::guard::Result;
@@ -44,6 +44,7 @@ pub fn before_multicast(
         )));
     }
     prefetch::give_back();
+    loans::end();
     turns::await_others()?;
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));

@@ -8,6 +8,7 @@ mod advisory;
 pub mod ask;
 pub mod commit;
 mod deferrable;
+pub mod loans;
 pub mod local_wait;
 pub mod maintenance_workers;
 pub mod objects;
@@ -38,6 +39,7 @@ pub fn transaction_ended() {
         }
         s.transaction = Transaction::new();
     });
+    loans::end();
 }
 
 /// Gives the locks of a released subtransaction to its parent.

@@ -5,6 +5,7 @@
 //! lock, and when the statement ends that has asked first.
 
 use super::ask::{self, StatementCount};
+use super::loans;
 use super::session::{Asker, Session, begin, me, takes_part, with};
 use crate::capture::row_locks::Locks;
 use crate::pg::group_locks::with_table;
@@ -37,7 +38,10 @@ pub fn is_on() -> bool {
 }
 
 fn is_missing(table: &Table<'_>, lock: Lock) -> bool {
-    !table.serves(lock.key.space) && !table.holds(me(), lock) && !table.has_prefetched(me(), lock)
+    !table.serves(lock.key.space)
+        && !table.has_loan_for(lock)
+        && !table.holds(me(), lock)
+        && !table.has_prefetched(me(), lock)
 }
 
 /// For each of these locks, whether it would still cost a round trip.
@@ -95,6 +99,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         let round = &mut s.transaction.round;
         round.get_or_insert_with(|| with_table(|table| table.next_round(me())));
     });
+    loans::before_request(&request);
     let Some(grant) = ask::ask_ahead(&request, fetched(&request), fencing_token)? else {
         // The table may have locks whose GID the session doesn't know.
         give_back();

@@ -19,6 +19,7 @@ use pgr_core::locks::key::{Lock, Space};
 use pgr_core::locks::request::Question;
 use pgr_core::locks::table::{Released, Table};
 use pgr_core::session::savepoints::{Place, Savepoints};
+use pgr_core::session::wishes::Wishes;
 use pgr_core::shmem::SlotNo;
 use pgr_core::shmem::imsg::message::ToCoordinator;
 use pgr_core::shmem::part::Part;
@@ -50,6 +51,7 @@ pub(super) struct Session {
     pub(super) released: Released,
     pub(super) transaction: Transaction,
     pub(super) prefetch: Prefetched,
+    pub(super) wishes: Wishes,
 }
 
 /// What the session has got ahead of its use (`prefetch.rs`). The locks are in the table.
@@ -164,6 +166,9 @@ impl Session {
         }
         // A home takes back only the last values that it has handed out.
         for values in self.prefetch.values.drain(..).rev().filter(|v| v.count > 0) {
+            if with_table(|table| table.put_back_borrowed(values)) {
+                continue;
+            }
             // If the queue is full, they leave a gap.
             let question = Question::PutBack { values };
             let _ = channel::request(ToCoordinator::Locks {
@@ -204,6 +209,7 @@ thread_local! {
                 subtransaction: 0,
                 generation: 0,
             },
+            wishes: Wishes::new(),
         }))
     };
     /// Whether this process takes part; `None` until that is known.

@@ -16,6 +16,7 @@ use pgr_core::locks::ahead::{Ahead, Choice, Draw, Grant};
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame as locks;
 use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::loan::{Loan, Return};
 use pgr_core::locks::survey::Findings;
 use raft::eraftpb::{Message, MessageType};
 
@@ -156,7 +157,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
         busy: vec![lock],
         ..Grant::default()
     };
+    let loan = Loan {
+        tables: vec![lock.key.space],
+        listed: vec![lock.key.id],
+        values: vec![Default::default()],
+        ..Loan::default()
+    };
+    let (slot, round) = (1, 3);
+    let returned = Return {
+        held: vec![locks::Held { slot, round, lock }],
+        ..Return::default()
+    };
     let messages = vec![
+        (1, locks::Message::Loan { loan }),
+        (1, locks::Message::Return { loan: returned }),
         (1, locks::Message::Findings { id: 1, findings }),
         (1, locks::Message::Search { ticket }),
         (

@@ -17,6 +17,7 @@ mod group_xids;
 mod guesses;
 mod invalidations;
 mod launchers;
+mod loans;
 mod logins;
 mod maintenance;
 mod net;

@@ -26,6 +26,8 @@ pub struct Habits {
     pub stock: u64,
     /// Transactions that ask for their locks ahead.
     pub guessing: u64,
+    /// Statements before which a session wishes for another loan.
+    pub borrowing: u64,
     /// Transactions that are prepared.
     pub preparing: u64,
     /// Transactions that commit on foreign servers.
@@ -66,6 +68,12 @@ impl Habits {
                 stock: 5000,
                 ..any
             },
+            Plant::BorrowsWithoutLease => Habits {
+                drawing: 1000,
+                stock: 5000,
+                borrowing: 1000,
+                ..any
+            },
             Plant::KeepsPrefetched => Habits {
                 has_order: true,
                 guessing: 1000,
@@ -91,6 +99,7 @@ impl Habits {
             drawing: rng.pick(&[250, 250, 250, 950]),
             stock: rng.pick(&[8, 8, 500]),
             guessing: rng.pick(&[0, 300, 1000]),
+            borrowing: rng.pick(&[0, 200, 1000]),
             preparing: rng.pick(&[0, 0, 200]),
             holding: rng.pick(&[0, 500]),
             migrating: rng.pick(&[0, 200]),

@@ -4,6 +4,7 @@
 pub mod changeset;
 pub mod check;
 pub mod habits;
+pub mod loans;
 mod maintenance_workers;
 mod reference;
 pub mod session;

@@ -259,6 +259,7 @@ impl Session {
         {
             return;
         }
+        self.change_wishes(c);
         if c.rng.per_mille(c.habits.drawing) {
             self.state = State::Value(c.check.highest(SEQUENCE), Some(Gid::ZERO));
             return;
@@ -281,6 +282,25 @@ impl Session {
         if c.rng.per_mille(c.habits.guessing) && lock_state.mode().prefetches_locks() {
             self.ask_ahead(c);
         }
+    }
+
+    /// Real sessions keep their wishes within a transaction. These keep them longer, so that loans
+    /// meet more of what can happen.
+    fn change_wishes(&self, c: &mut Context<'_>) {
+        if c.rng.per_mille(c.habits.borrowing) {
+            let space = c.rng.pick(&[Space(20, 0), Space(20, 1), SEQUENCE]);
+            let is_sequence = space == SEQUENCE;
+            self.tell(c, Question::Borrow { space, is_sequence });
+        }
+        if c.rng.per_mille(c.habits.borrowing.min(100)) {
+            self.tell(c, Question::Return {});
+        }
+    }
+
+    fn tell(&self, c: &mut Context<'_>, question: Question) {
+        let slot = self.slot as u32;
+        c.told
+            .push(Message::Question(Ticket { slot, number: 0 }, question));
     }
 
     fn lock(&mut self, c: &mut Context<'_>, lock: Lock) {
@@ -340,7 +360,12 @@ impl Session {
             .machine
             .with_table(|table| table.take(slot, &locks, keeps))
         {
-            Some(gid) => self.granted(c, lock, wait_policy, gid),
+            Some(gid) => {
+                if !c.machine.with_table(|table| table.serves(space)) {
+                    c.check.count("borrowed lock");
+                }
+                self.granted(c, lock, wait_policy, gid)
+            }
             None => {
                 let (request, fetches) = (
                     Acquire {
@@ -619,11 +644,16 @@ impl Session {
 
     /// `after` is set if the home is to be asked.
     fn next_value(&mut self, c: &mut Context<'_>, before: i64, after: Option<Gid>) {
+        let is_borrowed = c.machine.with_table(|t| t.has_borrowed_value(SEQUENCE));
         let may_take = c
             .machine
             .lock_state
             .is_confirmed(c.machine.now(), READ_LEASE)
-            || c.plant == Plant::ValuesWithoutLease;
+            || c.plant == Plant::ValuesWithoutLease
+            || c.plant == Plant::BorrowsWithoutLease && is_borrowed;
+        if is_borrowed && may_take && after.is_some() {
+            c.check.count("borrowed value");
+        }
         let own =
             (after.is_some() && may_take).then(|| c.machine.with_table(|t| t.next_value(SEQUENCE)));
         match (

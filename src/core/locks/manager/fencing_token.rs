@@ -141,6 +141,7 @@ impl<S: Server> Manager<S> {
             .with_table(|table| table.withhold_advisory(withholds));
         (self.home, self.remote_locks) = (Home::new(self.me), RemoteLocks::new(self.me));
         self.granting = Default::default();
+        (self.borrowing, self.lending) = Default::default();
         self.surveys.clear();
         self.dismiss_all();
         self.fencing_token.unreported.clear();
@@ -169,6 +170,7 @@ impl<S: Server> Manager<S> {
             self.remote_locks.forget_member(&self.server, member, gid);
             self.fencing_token.unreported.remove(&member);
             self.granting.forget_member(member, gid);
+            self.forget_borrower(member);
             self.forget_asked(member);
             self.forget_prefetches(member);
             self.forget_surveyed(member);
@@ -243,6 +245,8 @@ impl<S: Server> Manager<S> {
         }
         // From here on, sessions take nothing there by themselves. So the reports are complete.
         self.publish_shards();
+        self.end_moved_loans(has_moved);
+        self.forget_moved_loans(has_moved);
         let mut cursors: BTreeMap<Space, Vec<Cursor>> = BTreeMap::new();
         for cursor in self.forget_spaces(has_moved) {
             cursors
@@ -319,6 +323,7 @@ impl<S: Server> Manager<S> {
     /// for that. Otherwise it must be called again.
     pub fn leave(&mut self) -> bool {
         let fencing_token = self.since();
+        self.return_loans();
         self.withdraw_stocks();
         self.fencing_token.is_leaving = true;
         if fencing_token == 0 || !self.around.is_open {

@@ -12,7 +12,7 @@ use crate::ids::{Gid, MemberId};
 use crate::limits::READ_LEASE;
 use crate::locks::frame::{Held, Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
-use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::key::{Key, Lock, Owner, Space};
 use crate::locks::link::Slice;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
@@ -43,7 +43,7 @@ struct Next {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub shards: BTreeMap<Space, Shard>,
-    /// Requests for spaces that are not served yet.
+    /// Requests for spaces that are not served yet, and for keys that are lent.
     deferred: Vec<Waiter>,
     nexts: Vec<Next>,
     /// What earlier homes have told of sequences that nobody has used here yet.
@@ -61,6 +61,19 @@ impl State {
 
     pub fn awaits_apply(&self) -> bool {
         !self.nexts.is_empty()
+    }
+
+    /// Whether a request of a session has not been looked at yet.
+    pub fn defers(&self, owner: Owner) -> bool {
+        self.deferred.iter().any(|waiter| waiter.owner == owner)
+            || (self.nexts.iter()).any(|n| (n.from, n.ticket.slot) == (owner.member, owner.slot))
+    }
+
+    /// What such requests are for, each with the member that asks.
+    pub fn deferred_keys(&self) -> impl Iterator<Item = (MemberId, Key)> {
+        let locks = (self.deferred.iter())
+            .flat_map(|w| w.request.locks.iter().map(|l| (w.owner.member, l.key)));
+        locks.chain(self.nexts.iter().map(|n| (n.from, Key::whole(n.space))))
     }
 
     pub fn forget_member(&mut self, member: MemberId, gid: Gid) {
@@ -323,7 +336,10 @@ impl<S: Server> Manager<S> {
         let mut answers = Answers::new();
         let has_news = std::mem::take(&mut self.granting.has_news);
         let mut deferred = std::mem::take(&mut self.granting.deferred);
-        let served = deferred.extract_if(.., |waiter| self.is_served(waiter.request.locks.space()));
+        let served = deferred.extract_if(.., |Waiter { owner, request, .. }| {
+            let is_lent = |lock: &Lock| self.lending.in_way(owner.member, lock.key).is_some();
+            self.is_served(request.locks.space()) && !request.locks.iter().any(is_lent)
+        });
         let served: smallvec::SmallVec<[Waiter; 2]> = served.collect();
         self.granting.deferred = deferred;
         if !served.is_empty() || self.home.has_work() {
@@ -350,18 +366,24 @@ impl<S: Server> Manager<S> {
         self.granting.nexts = nexts;
         self.send_answers(answers);
         self.grant_prefetch();
+        self.lend();
     }
 
     /// The answer to a request for a value, unless it must wait.
     fn next_value(
         &mut self,
         Next {
+            from,
             space,
             after,
             peeks,
             ..
         }: Next,
     ) -> Option<Answer> {
+        // The request has crossed the loan, which the session will find.
+        if self.lending.borrower(space) == Some(from) {
+            return Some(Answer::Again {});
+        }
         // A view looks at all sequences, and there may be more than stocks.
         if peeks.is_some() && self.server.visible() >= after && !self.has_stock(space) {
             return Some(Answer::Busy {});
@@ -380,6 +402,7 @@ impl<S: Server> Manager<S> {
         let (now, visible) = (self.server.now(), self.server.visible());
         let shard = self.granting.shards.get(&self.directory.shard(space))?;
         if !shard.unreported.is_empty()
+            || self.lending.borrower(space).is_some()
             || visible < after
             || !self.server.lock_state().is_confirmed(now, READ_LEASE)
         {

@@ -5,7 +5,7 @@ use super::{Manager, Output};
 use crate::ids::{Gid, MemberId};
 use crate::locks::ahead::{Ahead, Grant, PREFETCH_MAX, Values};
 use crate::locks::frame::{Message, Ticket};
-use crate::locks::key::{Lock, Owner, Space};
+use crate::locks::key::{Key, Lock, Owner, Space};
 use crate::locks::request::{Answer, WaitPolicy};
 use crate::locks::server::Server;
 use crate::locks::table::Table;
@@ -37,10 +37,21 @@ struct Asked {
     request: Ahead,
 }
 
+impl Asked {
+    /// The keys that it may get. A sequence, and the keys that are made of its values, count as
+    /// whole relations.
+    fn keys(&self) -> impl Iterator<Item = Key> {
+        let Ahead { locks, draws, .. } = &self.request;
+        let spaces = (draws.iter()).flat_map(|d| [Some(d.sequence), d.key.map(|key| key.space)]);
+        let wholes = spaces.flatten().map(Key::whole);
+        locks.iter().map(|lock| lock.key).chain(wholes)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct State {
     open: BTreeMap<u32, Open>,
-    /// Requests that wait until the home serves their spaces.
+    /// Requests that wait until the home serves their spaces, or has got them back.
     deferred: Vec<Asked>,
     /// The last grant for each session, which it may withdraw before it has seen it.
     granted: BTreeMap<Owner, (u64, Vec<Lock>, Vec<Values>)>,
@@ -59,6 +70,16 @@ impl State {
         self.open.contains_key(&slot)
     }
 
+    /// Whether a request of a session waits at this home.
+    pub fn defers(&self, owner: Owner) -> bool {
+        self.deferred.iter().any(|asked| asked.owner == owner)
+    }
+
+    /// What such requests are for, each with the member that asks.
+    pub fn deferred_keys(&self) -> impl Iterator<Item = (MemberId, Key)> {
+        (self.deferred.iter()).flat_map(|asked| asked.keys().map(|key| (asked.owner.member, key)))
+    }
+
     /// Slots whose sessions have given up on their requests.
     pub fn abandoned(&self, table: &Table<'_>) -> Vec<u32> {
         let all = self.open.iter();
@@ -71,7 +92,7 @@ impl State {
 impl<S: Server> Manager<S> {
     /// Handles a request of a session. The answer is [`Output::Grant`], or [`Answer::Lost`].
     /// `fetches` is a relation whose home should come here.
-    pub fn ahead(&mut self, ticket: Ticket, request: Ahead, fetches: Option<Space>) {
+    pub fn ahead(&mut self, ticket: Ticket, mut request: Ahead, fetches: Option<Space>) {
         if self.since() == 0 {
             return self.answer(ticket, Answer::Lost {});
         }
@@ -79,6 +100,8 @@ impl<S: Server> Manager<S> {
             number: 0,
             ..ticket
         });
+        (request.draws).retain(|draw| !self.may_take_value(draw.sequence));
+        self.make_way_for(request.draws.iter().map(|draw| draw.sequence));
         let (mut parts, mut remote_locks) = (BTreeMap::<MemberId, Ahead>::new(), BTreeMap::new());
         for lock in request.locks {
             if lock.key.space.is(Space::REMOTE_LOCKS) && remote_locks.insert(lock, 0).is_some() {
@@ -110,6 +133,7 @@ impl<S: Server> Manager<S> {
             };
             self.send(home, message);
         }
+        self.send_wishes(ticket.slot);
         if let Some(space) = fetches.filter(|s| self.directory.home(*s).member != self.me) {
             self.propose_move(space, self.me);
         }
@@ -276,7 +300,10 @@ impl<S: Server> Manager<S> {
 
     /// Answers the requests whose spaces are served, or have moved away.
     pub(super) fn grant_prefetch(&mut self) {
-        for asked in std::mem::take(&mut self.prefetch.deferred) {
+        for mut asked in std::mem::take(&mut self.prefetch.deferred) {
+            // Such a request has crossed the loan, where its session will find the values.
+            let is_lent = |sequence| self.lending.borrower(sequence) == Some(asked.owner.member);
+            asked.request.draws.retain(|draw| !is_lent(draw.sequence));
             if !self.can_answer(&asked) {
                 self.prefetch.deferred.push(asked);
                 continue;
@@ -301,7 +328,9 @@ impl<S: Server> Manager<S> {
                 && self.is_current(space, asked.version)
                 && !self.is_served(space)
         };
+        let is_lent = |key| self.lending.in_way(asked.owner.member, key).is_some();
         !locks.iter().any(|lock| is_awaited(lock.key.space))
+            && !asked.keys().any(is_lent)
             && draws.iter().all(|draw| {
                 !self.is_current(draw.sequence, asked.version)
                     || self.open_stock(draw.sequence, draw.after).is_some()

@@ -12,6 +12,10 @@ use crate::mode::CURRENT_EDITION;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
+/// A release whose home has not been asked for an answer counts as known there after so many ticks.
+/// No session waits longer for such an answer.
+const UNCONFIRMED_TICKS: u32 = 10;
+
 /// An open question.
 #[derive(Debug)]
 pub(super) struct Pending {
@@ -69,6 +73,14 @@ impl<S: Server> Manager<S> {
             Question::PutBack { values } => {
                 let home = self.directory.home(values.sequence).member;
                 self.send(home, Message::PutBack { values });
+            }
+            Question::Borrow { space, is_sequence } => {
+                self.wish_for(ticket.slot, space, is_sequence)
+            }
+            Question::Return {} => self.end_wishes(ticket.slot),
+            // The loan has come since the session looked for a value.
+            Question::Next { space, .. } if self.may_take_value(space) => {
+                self.answer(ticket, Answer::Again {})
             }
             Question::Survey { scope } => self.survey_for(ticket, scope),
             Question::Search {} => {
@@ -201,8 +213,13 @@ impl<S: Server> Manager<S> {
             Question::Collect {} => return self.send_to_others(&Message::Collect { ticket }),
             _ => unreachable!("not a question for a home"),
         };
+        let is_sequence = !matches!(question, Question::Acquire { .. });
+        self.make_way_for(is_sequence.then_some(space).into_iter());
         let home = self.directory.home(space).member;
         self.send(home, message);
+        if space.is_relation() {
+            self.send_wishes(ticket.slot);
+        }
         if fetches && home != self.me {
             self.propose_move(space, self.me);
         }
@@ -241,11 +258,31 @@ impl<S: Server> Manager<S> {
                 told.entry(member).or_default().push(lock);
             }
         }
+        if ticket.number == 0 {
+            let others = told.keys().filter(|member| **member != self.me);
+            (self.unconfirmed).extend(others.map(|member| ((ticket.slot, *member), 0)));
+        } else {
+            // A tick, or an earlier question, may have sent what the session wants to wait for.
+            // The answer to an empty release comes behind that.
+            let own = (ticket.slot, MemberId(0))..(ticket.slot + 1, MemberId(0));
+            for ((_, member), _) in self.unconfirmed.extract_if(own, |_, _| true) {
+                if self.links.contains_key(&member) {
+                    told.entry(member).or_default();
+                }
+            }
+        }
         let members = told.keys().copied().collect();
         for (member, locks) in told {
             self.send(member, Message::Release { ticket, locks, gid });
         }
         members
+    }
+
+    pub(super) fn age_unconfirmed(&mut self) {
+        self.unconfirmed.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks <= UNCONFIRMED_TICKS
+        });
     }
 
     /// Does for sessions what they could not ask for, because their queue was full.
@@ -332,9 +369,13 @@ impl<S: Server> Manager<S> {
     /// Sends the open questions again whose spaces have new homes.
     pub(super) fn ask_again(&mut self, has_moved: impl Fn(Space) -> bool) {
         for slot in self.pending.keys().copied().collect::<Vec<_>>() {
-            let Pending {
+            // Asking may return loans, and that withdraws abandoned questions.
+            let Some(&Pending {
                 number, question, ..
-            } = self.pending[&slot];
+            }) = self.pending.get(&slot)
+            else {
+                continue;
+            };
             if matches!(question, Question::Acquire { request, .. } if has_moved(request.locks.space()))
             {
                 let asked = self.ask(Ticket { slot, number }, question);

@@ -70,7 +70,9 @@ impl<S: Server> Manager<S> {
         self.expel_silent();
         self.free_advisory(now);
         self.server.with_table(|table| table.age_prefetched());
+        self.age_unconfirmed();
         self.flush_all();
+        self.tick_borrowing();
         self.home.recheck();
         self.remote_locks.recheck();
         self.remote_locks.urge(&self.server);

@@ -632,6 +632,11 @@ extern PGDLLIMPORT bool pgr_preparing;
 extern void pgr_do_before_message(int type, const char *body, int length);
 extern void pgr_do_after_preparing(void);
 
+/* The session counts the round trips that its client's request has cost. */
+extern PGDLLIMPORT bool pgr_counts_trips;
+
+extern void pgr_do_request_done(void);
+
 /* A message is about to be read. */
 static inline void
 pgr_await_message(bool in_batch)
@@ -645,6 +650,8 @@ pgr_await_message(bool in_batch)
 		pgr_may_retry = false;
 		/* The client was told of another error. */
 		pgr_victim_untold = false;
+		if (unlikely(pgr_counts_trips))
+			pgr_do_request_done();
 	}
 }
 

@@ -72,7 +72,7 @@ impl Session {
                 c.check.count("prefetched value");
                 self.plan.push(SERIAL.lock(c.machine.hash_integer(value)));
             }
-            if values.count > 0 {
+            if values.count > 0 && !c.machine.with_table(|t| t.put_back_borrowed(values)) {
                 c.check.count("put back");
                 self.tell(c, Question::PutBack { values });
             }
@@ -107,11 +107,5 @@ impl Session {
             c.check.count("given back");
             self.tell(c, Question::Flush {});
         }
-    }
-
-    fn tell(&self, c: &mut Context<'_>, question: Question) {
-        let slot = self.slot as u32;
-        c.told
-            .push(Message::Question(Ticket { slot, number: 0 }, question));
     }
 }

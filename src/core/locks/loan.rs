@@ -1,0 +1,233 @@
+//! Loans: a home lets another member grant the keys of some tables, and hand out the next values of
+//! some sequences, for a moment. So a session that locks row after row there pays no round trips.
+//!
+//! Why no key is granted twice: a loan lists the keys that anybody but its borrower holds or awaits.
+//! The home goes on granting the listed keys, and the borrower asks for them as usual. The borrower
+//! grants all other keys to its own sessions, and the home keeps back the requests of everybody else
+//! for them. The loan ends in one of three ways. The borrower returns it, with the keys that it still
+//! holds. Or the home changes, and then the borrower reports those keys like any others. Or the
+//! borrower's fencing token expires, and then its changesets fail.
+//!
+//! Why the values of a sequence keep rising: the home hands out none while some are lent. The
+//! borrower hands them out only under its lease, which the home outlasts if the borrower is lost.
+
+use super::ahead::Values;
+use super::frame::Held;
+use super::key::{Lock, Mode, Space};
+use crate::codec::fields;
+use crate::ids::Gid;
+use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+
+/// The tables and sequences that a session wants to borrow from one home.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Wish {
+    /// The tables.
+    pub tables: Vec<Space>,
+    /// The sequences.
+    pub sequences: Vec<Space>,
+    /// The last setval of any sequence that the session's member has applied.
+    pub last_set: Gid,
+}
+
+impl Wish {
+    pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
+        self.tables.iter().chain(&self.sequences).copied()
+    }
+}
+
+/// What a home lends.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Loan {
+    /// The tables.
+    pub tables: Vec<Space>,
+    /// The ids of their keys that stay with the home.
+    pub listed: Vec<u64>,
+    /// All that was done under their other keys is visible with this GID.
+    pub gid: Gid,
+    /// The next values of the sequences.
+    pub values: Vec<Values>,
+    /// As in the wish. A later setval makes the values void.
+    pub last_set: Gid,
+}
+
+/// What a borrower gives back to one home.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Return {
+    /// The tables.
+    pub tables: Vec<Space>,
+    /// The locks that its sessions have taken under the loan, and still hold.
+    pub held: Vec<Held>,
+    /// All that was done under those that they have released is visible with this GID.
+    pub gid: Gid,
+    /// For each sequence, the values that nobody has got. There may be none.
+    pub values: Vec<Values>,
+}
+
+fields!(Wish {
+    tables,
+    sequences,
+    last_set
+});
+fields!(Loan {
+    tables,
+    listed,
+    gid,
+    values,
+    last_set
+});
+fields!(Return {
+    tables,
+    held,
+    gid,
+    values
+});
+
+/// A sorted set in shared memory. All bytes 0 are an empty one.
+#[derive(Debug)]
+#[repr(C)]
+struct Set<T, const N: usize> {
+    count: usize,
+    items: [T; N],
+}
+
+impl<T: Copy + Default, const N: usize> Default for Set<T, N> {
+    fn default() -> Self {
+        Set {
+            count: 0,
+            items: [T::default(); N],
+        }
+    }
+}
+
+impl<T: Copy + Ord, const N: usize> Set<T, N> {
+    fn all(&self) -> &[T] {
+        &self.items[..self.count]
+    }
+
+    fn contains(&self, item: T) -> bool {
+        self.all().binary_search(&item).is_ok()
+    }
+
+    fn room(&self) -> usize {
+        N - self.count
+    }
+
+    fn extend(&mut self, new: &[T]) {
+        self.items[self.count..][..new.len()].copy_from_slice(new);
+        self.count += new.len();
+        self.items[..self.count].sort_unstable();
+    }
+
+    fn remove(&mut self, item: T) {
+        if let Ok(at) = self.all().binary_search(&item) {
+            self.items.copy_within(at + 1..self.count, at);
+            self.count -= 1;
+        }
+    }
+
+    fn take(&mut self) -> &[T] {
+        &self.items[..std::mem::take(&mut self.count)]
+    }
+}
+
+/// The borrowed values of a sequence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+#[repr(C)]
+struct Borrowed {
+    /// Its first field is the sequence, so using values does not change the order of the set.
+    values: Values,
+    last_set: Gid,
+}
+
+/// What this member has borrowed and lent, as its sessions see it. It is a part of the lock table.
+#[derive(Default, Debug)]
+#[repr(C)]
+pub(super) struct Loans {
+    /// What it has lent as a home.
+    lent: Set<Space, LOANS_MAX>,
+    tables: Set<Space, LOANS_MAX>,
+    /// The listed keys of all these tables. An id that two of them share only costs a round trip.
+    listed: Set<u64, LISTED_KEYS_MAX>,
+    sequences: Set<Borrowed, LOANS_MAX>,
+    /// The number of locks that sessions hold, and that their homes don't know of.
+    pub unreported: usize,
+}
+
+impl Loans {
+    pub fn clear(&mut self) {
+        (self.lent.count, self.unreported) = (0, 0);
+        self.take_borrowed();
+    }
+
+    pub fn is_lent(&self, space: Space) -> bool {
+        self.lent.contains(space)
+    }
+
+    /// The caller lends at most [`LOANS_MAX`] spaces at a time.
+    pub fn lend(&mut self, space: Space) {
+        self.lent.extend(&[space]);
+    }
+
+    pub fn end_lending(&mut self, space: Space) {
+        self.lent.remove(space);
+    }
+
+    /// Returns false if there is no room for the loan.
+    pub fn borrow(&mut self, loan: &Loan) -> bool {
+        let has_room = loan.tables.len() <= self.tables.room()
+            && loan.listed.len() <= self.listed.room()
+            && loan.values.len() <= self.sequences.room();
+        if has_room {
+            let borrowed = |values: &Values| Borrowed {
+                values: *values,
+                last_set: loan.last_set,
+            };
+            self.tables.extend(&loan.tables);
+            self.listed.extend(&loan.listed);
+            (self.sequences).extend(&Vec::from_iter(loan.values.iter().map(borrowed)));
+        }
+        has_room
+    }
+
+    /// Ends all borrowing. Returns the tables, and the values that are left.
+    pub fn take_borrowed(&mut self) -> (Vec<Space>, Vec<Values>) {
+        self.listed.take();
+        let values = self.sequences.take().iter().map(|one| one.values);
+        (self.tables.take().to_vec(), values.collect())
+    }
+
+    pub fn borrowed(&self) -> impl Iterator<Item = Space> {
+        let sequences = self.sequences.all().iter().map(|one| one.values.sequence);
+        self.tables.all().iter().copied().chain(sequences)
+    }
+
+    pub fn is_borrowed(&self, space: Space) -> bool {
+        self.tables.contains(space) || self.place_of(space).is_some()
+    }
+
+    /// Whether a return would take more than one turn of the home, if it had any more locks.
+    pub fn is_full(&self) -> bool {
+        self.unreported >= LOCKS_IN_SLICE
+    }
+
+    /// Whether a session may take a lock without its home. [`Mode::Whole`] must also keep others
+    /// from the listed keys, so only the home can grant it.
+    pub fn covers(&self, lock: Lock) -> bool {
+        self.tables.contains(lock.key.space)
+            && lock.mode != Mode::Whole
+            && !self.listed.contains(lock.key.id)
+            && !self.is_full()
+    }
+
+    fn place_of(&self, sequence: Space) -> Option<usize> {
+        let all = self.sequences.all();
+        (all.binary_search_by_key(&sequence, |one| one.values.sequence)).ok()
+    }
+
+    /// The borrowed values of a sequence, unless a setval may have made them void. `last_set` is
+    /// the last one that this member has applied.
+    pub fn values(&mut self, sequence: Space, last_set: Gid) -> Option<&mut Values> {
+        let borrowed = &mut self.sequences.items[self.place_of(sequence)?];
+        (borrowed.last_set >= last_set).then_some(&mut borrowed.values)
+    }
+}

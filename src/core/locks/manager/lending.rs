@@ -1,0 +1,263 @@
+//! This member as a home that lends its tables and sequences (`loan.rs`).
+//!
+//! A wish for a loan follows an ordinary request, and is looked at once: when that request has been
+//! answered. If the loan can't be made then, the session's next request brings the wish again. All
+//! requests that a loan has kept back are answered before the next loan is made.
+
+use super::Manager;
+use crate::ids::MemberId;
+use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
+use crate::locks::frame::{Held, Message};
+use crate::locks::key::{Key, Owner, Space};
+use crate::locks::loan::{Loan, Return, Wish};
+use crate::locks::server::Server;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The longest turn of the home's own sessions, however long a loan has delayed them.
+const OWN_TURN_MAX: Duration = Duration::from_millis(500);
+
+/// A table or sequence that is lent.
+#[derive(Debug)]
+struct Lent {
+    borrower: MemberId,
+    /// The ids of the keys that stay with the home, in ascending order.
+    listed: Vec<u64>,
+}
+
+#[derive(Debug)]
+struct Asked {
+    /// Version of the directory for which it was made.
+    version: u64,
+    since: Duration,
+    wish: Wish,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    lent: BTreeMap<Space, Lent>,
+    asked: BTreeMap<Owner, Asked>,
+    /// The borrowers that have not answered their recall yet.
+    recalled: BTreeSet<MemberId>,
+    /// The spaces that are not lent until some time, because it is the turn of this member.
+    own_turns: BTreeMap<Space, Duration>,
+    /// When each member has last had its turn.
+    last_turns: BTreeMap<MemberId, Duration>,
+}
+
+impl State {
+    pub fn is_idle(&self) -> bool {
+        self.lent.is_empty() && self.asked.is_empty()
+    }
+
+    /// The member that has borrowed a space.
+    pub fn borrower(&self, space: Space) -> Option<MemberId> {
+        self.lent.get(&space).map(|lent| lent.borrower)
+    }
+
+    /// The borrower for which a request of `member` must wait, if it is for this key. A whole
+    /// relation and a sequence count as keys that are not listed.
+    pub fn in_way(&self, member: MemberId, key: Key) -> Option<MemberId> {
+        let lent = self.lent.get(&key.space)?;
+        (lent.borrower != member && lent.listed.binary_search(&key.id).is_err())
+            .then_some(lent.borrower)
+    }
+}
+
+impl<S: Server> Manager<S> {
+    pub(super) fn asked_for_loan(&mut self, owner: Owner, version: u64, wish: Wish) {
+        let since = self.server.now();
+        let asked = Asked {
+            version,
+            since,
+            wish,
+        };
+        self.lending.asked.insert(owner, asked);
+    }
+
+    /// Makes the loans that are due, and recalls those for which requests wait. Called when all has
+    /// been granted that can be.
+    pub(super) fn lend(&mut self) {
+        if self.lending.is_idle() {
+            return;
+        }
+        let mut owners = Vec::from_iter(self.lending.asked.keys().copied());
+        // A session that waits for a lock would leave its loan unused.
+        owners.retain(|owner| {
+            !self.granting.defers(*owner)
+                && !self.prefetch.defers(*owner)
+                && (owner.member == self.me || !self.home.is_queued(*owner))
+        });
+        owners.sort_by_key(|owner| self.lending.last_turns.get(&owner.member).copied());
+        for owner in owners {
+            let asked = self
+                .lending
+                .asked
+                .remove(&owner)
+                .expect("it was just there");
+            self.fulfil(owner.member, asked);
+        }
+        let wanted = self.granting.deferred_keys();
+        let in_way = (wanted.chain(self.prefetch.deferred_keys()))
+            .filter_map(|(member, key)| self.lending.in_way(member, key));
+        for borrower in BTreeSet::from_iter(in_way) {
+            if self.lending.recalled.insert(borrower) {
+                self.send(borrower, Message::Recall {});
+            }
+        }
+    }
+
+    fn fulfil(&mut self, member: MemberId, mut asked: Asked) {
+        let is_here = |space: &Space| {
+            space.is_relation() && self.is_current(*space, asked.version) && self.is_served(*space)
+        };
+        asked.wish.tables.retain(is_here);
+        asked.wish.sequences.retain(is_here);
+        let (now, wish, lending) = (self.server.now(), asked.wish, &mut self.lending);
+        lending.own_turns.retain(|_, until| now < *until);
+        // All or nothing. Two borrowers with a part each would exchange the parts for every row.
+        let is_taken = |space| {
+            lending.borrower(space).is_some_and(|other| other != member)
+                || member != self.me && lending.own_turns.contains_key(&space)
+        };
+        if wish.spaces().any(is_taken) {
+            return;
+        }
+        lending.last_turns.insert(member, now);
+        if member == self.me {
+            // Its sessions need no loan, only as much time without one as they have waited.
+            let until = now + now.saturating_sub(asked.since).min(OWN_TURN_MAX);
+            (lending.own_turns).extend(wish.spaces().map(|space| (space, until)));
+            return;
+        }
+        let mut loan = Loan {
+            last_set: wish.last_set,
+            ..Loan::default()
+        };
+        for table in wish.tables {
+            self.lend_table(member, table, &mut loan);
+        }
+        for sequence in wish.sequences {
+            self.lend_values(member, sequence, &mut loan);
+        }
+        if !loan.tables.is_empty() || !loan.values.is_empty() {
+            self.send(member, Message::Loan { loan });
+        }
+    }
+
+    fn may_lend(&self, space: Space) -> bool {
+        self.lending.lent.len() < LOANS_MAX && !self.lending.lent.contains_key(&space)
+    }
+
+    fn lend_table(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
+        if !self.may_lend(space) {
+            return;
+        }
+        let room = LISTED_KEYS_MAX - loan.listed.len();
+        // This member's sessions must take no key between the list and the loan.
+        let found = self.server.with_table(|table| {
+            let listed = self.home.keys_in_use(table, space, borrower, room)?;
+            // Whoever has the whole relation does not record its keys.
+            if listed.first() == Some(&Key::whole(space).id) {
+                return None;
+            }
+            table.loans_mut().lend(space);
+            Some((listed, table.last_gid_in(space)))
+        });
+        if let Some((listed, gid)) = found {
+            loan.tables.push(space);
+            loan.listed.extend(&listed);
+            loan.gid = loan.gid.max(gid);
+            self.lending.lent.insert(space, Lent { borrower, listed });
+        }
+    }
+
+    fn lend_values(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
+        let epoch = self.may_lend(space);
+        let Some(epoch) = epoch
+            .then(|| self.open_stock(space, loan.last_set))
+            .flatten()
+        else {
+            return;
+        };
+        let values = self.server.with_table(|table| {
+            let values = table.head.stocks.draw(space, epoch, LOCKS_IN_SLICE as u32);
+            (values.count > 0).then(|| {
+                table.loans_mut().lend(space);
+                values
+            })
+        });
+        if let Some(values) = values {
+            loan.values.push(values);
+            let listed = Vec::new();
+            self.lending.lent.insert(space, Lent { borrower, listed });
+        }
+    }
+
+    /// Handles a borrower that keeps its loans for another round trip.
+    pub(super) fn extended(&mut self, borrower: MemberId) {
+        self.lending.recalled.remove(&borrower);
+    }
+
+    /// Handles a return that was made for this version of the directory.
+    pub(super) fn returned(&mut self, borrower: MemberId, version: u64, mut loan: Return) {
+        self.lending.recalled.remove(&borrower);
+        // For the other spaces, the borrower reports to their new homes.
+        let is_lent = |space| {
+            self.is_current(space, version) && self.lending.borrower(space) == Some(borrower)
+        };
+        loan.tables.retain(|table| is_lent(*table));
+        loan.held.retain(|held| is_lent(held.lock.key.space));
+        let (values, moved): (Vec<_>, _) = loan.values.iter().partition(|v| is_lent(v.sequence));
+        self.unused.extend::<Vec<_>>(moved);
+        values.iter().for_each(|values| self.put_back(*values));
+        self.server.with_table(|table| {
+            for Held { slot, round, lock } in loan.held {
+                let member = borrower;
+                self.home.hold(table, Owner { member, slot }, lock, round);
+            }
+            for space in &loan.tables {
+                table.raise_floor_in(*space, loan.gid);
+            }
+            for space in (loan.tables.into_iter()).chain(values.iter().map(|v| v.sequence)) {
+                self.lending.lent.remove(&space);
+                table.loans_mut().end_lending(space);
+            }
+        });
+    }
+
+    /// Ends the loans of a member whose fencing token has expired.
+    pub(super) fn forget_borrower(&mut self, member: MemberId) {
+        let lending = &mut self.lending;
+        lending.asked.retain(|owner, _| owner.member != member);
+        lending.last_turns.remove(&member);
+        lending.recalled.remove(&member);
+        let lost = lending
+            .lent
+            .extract_if(.., |_, lent| lent.borrower == member);
+        let lost = BTreeSet::from_iter(lost.map(|(space, _)| space));
+        if lost.is_empty() {
+            return;
+        }
+        self.server.with_table(|table| {
+            // It may go on handing out values until its lease ends. So this home takes its own
+            // stocks over anew, and waits as it would for a lost predecessor.
+            let cursors = table.head.stocks.hand_over(|space| lost.contains(&space));
+            (self.granting.cursors).extend(cursors.into_iter().map(|c| (c.space, c)));
+            (lost.iter()).for_each(|space| table.loans_mut().end_lending(*space));
+        });
+    }
+
+    /// Ends the loans of the spaces that have a new epoch. Their borrowers do so by themselves, and
+    /// may leave a recall unanswered.
+    pub(super) fn forget_moved_loans(&mut self, has_moved: impl Fn(Space) -> bool) {
+        self.lending.recalled.clear();
+        let moved = self
+            .lending
+            .lent
+            .extract_if(.., |space, _| has_moved(*space));
+        self.server.with_table(|table| {
+            moved.for_each(|(space, _)| table.loans_mut().end_lending(space));
+        });
+    }
+}

@@ -1,0 +1,119 @@
+//! What sessions and their manager do with the table for loans (`loan.rs`).
+
+use super::{NONE, Table, bit_of};
+use crate::ids::Gid;
+use crate::locks::ahead::Values;
+use crate::locks::frame::Held;
+use crate::locks::key::{Lock, Space};
+use crate::locks::loan::{Loan, Loans, Return};
+
+impl Table<'_> {
+    /// Whether this member is the home of a space, and has lent it.
+    #[must_use]
+    pub fn is_lent(&self, space: Space) -> bool {
+        self.head.loans.is_lent(space)
+    }
+
+    /// Whether this member has borrowed a table or sequence.
+    #[must_use]
+    pub fn is_borrowed(&self, space: Space) -> bool {
+        self.head.loans.is_borrowed(space)
+    }
+
+    /// Whether a loan lets a session take this lock by itself.
+    #[must_use]
+    pub fn has_loan_for(&self, lock: Lock) -> bool {
+        self.head.loans.covers(lock)
+    }
+
+    /// Whether this member has borrowed values of a sequence, and some are left.
+    pub fn has_borrowed_value(&mut self, sequence: Space) -> bool {
+        self.borrowed_values(sequence).is_some_and(|v| v.count > 0)
+    }
+
+    /// Adds unused values to the borrowed ones, if they come right before those. Returns whether it
+    /// has done so.
+    pub fn put_back_borrowed(&mut self, unused: Values) -> bool {
+        let follows = |next: &&mut Values| {
+            (next.since, next.step, next.first)
+                == (unused.since, unused.step, unused.nth(unused.count))
+        };
+        let Some(next) = self.borrowed_values(unused.sequence).filter(follows) else {
+            return false;
+        };
+        (next.first, next.count) = (unused.first, next.count + unused.count);
+        true
+    }
+
+    pub(super) fn borrowed_values(&mut self, sequence: Space) -> Option<&mut Values> {
+        (self.head.loans).values(sequence, self.head.stocks.last_set())
+    }
+
+    pub(super) fn take_borrowed(&mut self, slot: u32, locks: &[Lock], keeps: bool) -> Option<Gid> {
+        if !locks.iter().all(|lock| self.has_loan_for(*lock)) {
+            return None;
+        }
+        for lock in locks.iter().filter(|_| keeps) {
+            self.link(slot, *lock, false).is_unreported = true;
+            self.lists[slot as usize].unreported += 1;
+            self.head.loans.unreported += 1;
+        }
+        Some(self.last_gid(locks))
+    }
+}
+
+/// What only the manager does.
+impl Table<'_> {
+    pub(in crate::locks) fn loans(&self) -> &Loans {
+        &self.head.loans
+    }
+
+    pub(in crate::locks) fn loans_mut(&mut self) -> &mut Loans {
+        &mut self.head.loans
+    }
+
+    /// Lets sessions use a loan. Returns false if there is no room for it.
+    pub(in crate::locks) fn borrow(&mut self, loan: &Loan) -> bool {
+        for table in &loan.tables {
+            self.raise_floor_in(*table, loan.gid);
+        }
+        self.head.loans.borrow(loan)
+    }
+
+    /// Ends all loans that this member has got. From now on, their homes count as told of the locks
+    /// that sessions hold.
+    pub(in crate::locks) fn end_borrowing(&mut self) -> Return {
+        let (tables, values) = self.head.loans.take_borrowed();
+        let mut held = Vec::with_capacity(std::mem::take(&mut self.head.loans.unreported));
+        for (slot, lists) in (0..).zip(self.lists.iter_mut()) {
+            // They are among the newest ones, so the older locks of a large transaction are not read.
+            let (mut at, round) = (lists.rows, lists.round);
+            while lists.unreported > 0 && at != NONE {
+                let record = &mut self.records[at as usize];
+                if std::mem::take(&mut record.is_unreported) {
+                    let lock = record.lock();
+                    held.push(Held { slot, round, lock });
+                    lists.unreported -= 1;
+                }
+                at = record.older;
+            }
+        }
+        let gid = tables.iter().map(|table| self.last_gid_in(*table)).max();
+        Return {
+            tables,
+            held,
+            gid: gid.unwrap_or_default(),
+            values,
+        }
+    }
+
+    /// The ids of the keys that sessions of this member hold in a relation.
+    pub(in crate::locks) fn keys_in(&self, space: Space) -> impl Iterator<Item = u64> {
+        let users = (self.lists.iter()).filter(move |lists| lists.spaces & bit_of(space) != 0);
+        users
+            .flat_map(|lists| [lists.rows, lists.prefetch])
+            .flat_map(|newest| self.listed(newest))
+            .filter(move |record| record.space == space)
+            .map(|record| record.id)
+    }
+}

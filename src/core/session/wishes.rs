@@ -1,0 +1,101 @@
+//! Decides when a session asks for loans, and of what (`src/core/locks/loan.rs`).
+
+use crate::ids::FIRST_NORMAL_OID;
+use crate::locks::key::Space;
+use std::collections::BTreeSet;
+
+/// The round trip with which a session begins to borrow. An ordinary statement takes fewer, and a
+/// loan would only delay the other members.
+const FIRST_TRIP: u32 = 3;
+/// A round trip for so many keys is worth its time, and does not count.
+const MANY_KEYS: usize = 64;
+/// A session names at most so many before one round trip, because its queue of messages is short.
+const NAMED_MAX: usize = 6;
+
+/// A table, or a sequence if the flag is set.
+pub type Lendable = (Space, bool);
+
+/// The round trips that a session has taken for one request of its client, in one transaction.
+#[derive(Default, Debug)]
+pub struct Wishes {
+    trips: u32,
+    /// What they were for.
+    used: BTreeSet<Lendable>,
+    /// Those of them that the lock manager does not know of yet.
+    untold: Vec<Lendable>,
+}
+
+impl Wishes {
+    /// No round trip so far.
+    #[must_use]
+    pub const fn new() -> Wishes {
+        Wishes {
+            trips: 0,
+            used: BTreeSet::new(),
+            untold: Vec::new(),
+        }
+    }
+
+    /// Counts a round trip for so many keys and values. Returns what the session now wants to
+    /// borrow, beside what earlier calls have returned. Catalogs are never borrowed.
+    pub fn before_trip(
+        &mut self,
+        keys: usize,
+        spaces: impl Iterator<Item = Lendable>,
+    ) -> Vec<Lendable> {
+        let mut of_users = spaces.filter(|(s, _)| s.0 >= FIRST_NORMAL_OID).peekable();
+        self.trips += u32::from(keys < MANY_KEYS && of_users.peek().is_some());
+        self.untold
+            .extend(of_users.filter(|new| self.used.insert(*new)));
+        match self.is_borrowing() {
+            true => (self.untold).split_off(self.untold.len().saturating_sub(NAMED_MAX)),
+            false => Vec::new(),
+        }
+    }
+
+    /// Whether the session has taken enough round trips to borrow.
+    #[must_use]
+    pub fn is_borrowing(&self) -> bool {
+        self.trips >= FIRST_TRIP
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: Lendable = (Space(20_000, 0), false);
+    const SEQUENCE: Lendable = (Space(20_001, 0), true);
+    const PARENT: Lendable = (Space(20_002, 0), false);
+    const CATALOG: Lendable = (Space(1259, 0), false);
+
+    #[test]
+    fn the_third_trip_names_all_so_far_and_later_ones_name_what_is_new() {
+        let mut wishes = Wishes::new();
+        let mut trip = |space| wishes.before_trip(1, [space].into_iter());
+        assert_eq!(trip(SEQUENCE), []);
+        assert_eq!(trip(TABLE), []);
+        assert_eq!(trip(SEQUENCE), [SEQUENCE, TABLE]);
+        assert_eq!(trip(TABLE), []);
+        assert_eq!(trip(PARENT), [PARENT]);
+    }
+
+    #[test]
+    fn many_are_named_over_several_trips_and_the_newest_first() {
+        let mut wishes = Wishes::new();
+        let all = Vec::from_iter((0..8).map(|n| (Space(20_000 + n, 0), false)));
+        let mut trip = || wishes.before_trip(8, all.iter().copied());
+        assert_eq!([trip(), trip()], [[], []]);
+        assert_eq!((trip(), trip()), (all[2..].to_vec(), all[..2].to_vec()));
+    }
+
+    #[test]
+    fn catalogs_and_large_requests_do_not_count() {
+        let mut wishes = Wishes::new();
+        for _ in 0..FIRST_TRIP {
+            assert_eq!(wishes.before_trip(1, [CATALOG].into_iter()), []);
+            assert_eq!(wishes.before_trip(MANY_KEYS, [TABLE].into_iter()), []);
+        }
+        assert!(!wishes.is_borrowing());
+    }
+}

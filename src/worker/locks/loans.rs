@@ -1,0 +1,72 @@
+//! A session that keeps asking for locks or values has its member borrow their tables and sequences
+//! (`src/core/locks/loan.rs`). It then takes them in shared memory, as on their home.
+
+use super::ask;
+use super::session::with;
+use crate::pg::group_locks::{self, with_table};
+use crate::pg::{guc, shmem};
+use pgr_core::locks::ahead::Ahead;
+use pgr_core::locks::key::Space;
+use pgr_core::locks::request::Question;
+use pgr_core::session::wishes::Lendable;
+
+/// Whether a question about a space costs a round trip, or waits for the end of a loan.
+pub fn is_slow(space: Space) -> bool {
+    with_table(|table| !table.serves(space) || table.is_lent(space))
+}
+
+/// Called before such a question for a lock, or for a value of a sequence.
+pub fn before_question(space: Space, is_sequence: bool) {
+    before_trip(1, [(space, is_sequence)].into_iter());
+}
+
+/// Called before a request for prefetched locks and values.
+pub(super) fn before_request(request: &Ahead) {
+    let values: usize = request.draws.iter().map(|draw| draw.count as usize).sum();
+    let sequences = request.draws.iter().map(|draw| (draw.sequence, true));
+    let serials = request.draws.iter().filter_map(|d| Some(d.key?.space));
+    let tables = serials.chain(request.locks.iter().map(|lock| lock.key.space));
+    before_trip(
+        values.max(request.locks.len()),
+        sequences.chain(tables.map(|table| (table, false))),
+    );
+}
+
+fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
+    if !shmem::lock_state().mode().lends_tables() || !guc::enable_loans() {
+        return;
+    }
+    group_locks::set_counts_trips(true);
+    for (space, is_sequence) in with(|s| s.wishes.before_trip(keys, spaces)) {
+        // If the queue is full, the session goes on without that loan.
+        ask::send(0, Question::Borrow { space, is_sequence });
+    }
+}
+
+/// Whether the session asks for loans.
+#[must_use]
+pub fn is_borrowing() -> bool {
+    with(|s| s.wishes.is_borrowing())
+}
+
+/// Whether the session's member has borrowed a table or sequence for it.
+#[must_use]
+pub fn has(space: Space) -> bool {
+    is_borrowing() && with_table(|table| table.is_borrowed(space))
+}
+
+/// Whether the next value of a sequence comes from a loan.
+#[must_use]
+pub fn has_value(sequence: Space) -> bool {
+    with_table(|table| table.has_borrowed_value(sequence))
+}
+
+/// Called when the session has taken its last lock for now: at the end of a transaction, or when
+/// its client's request is done.
+pub fn end() {
+    // If the queue is full, the next call tries again.
+    if !is_borrowing() || ask::send(0, Question::Return {}) {
+        with(|s| s.wishes = Default::default());
+        group_locks::set_counts_trips(false);
+    }
+}

@@ -1,0 +1,212 @@
+//! A session that locks row after row borrows its tables, and nobody can tell but by the time.
+
+use super::trips::{AWAY, trips, with_home};
+use super::{Waiting, crash, everywhere, fails, number, run, session, text, three};
+use crate::wire::{Answer, Session};
+use postgres::Client;
+use support::TestGroup;
+
+const TABLES: &str = "
+    CREATE TABLE users (id int4 PRIMARY KEY, email text, n int4 DEFAULT 0);
+    INSERT INTO users SELECT g, g FROM generate_series(1, 1000) g;
+    CREATE TABLE events (id bigserial PRIMARY KEY, user_id int4 REFERENCES users);";
+
+/// A loop that updates the first twenty users and gives each an event, and then runs `rest`.
+fn after_loop(rest: &str) -> String {
+    format!(
+        "DO $$BEGIN FOR i IN 1..20 LOOP UPDATE users SET n = n + 1 WHERE id = i;
+            INSERT INTO events (user_id) VALUES (i); END LOOP; {rest}; END$$"
+    )
+}
+
+/// A session that stands still after that loop, and the session that holds it up.
+fn hanging_borrower(group: &TestGroup, rest: &str) -> (Waiting, Client) {
+    let gate = session(group, AWAY, "SELECT pg_advisory_lock(1)");
+    let sql = after_loop(&format!("PERFORM pg_advisory_xact_lock(1); {rest}"));
+    (Waiting::begin(group, group.client(AWAY), &sql), gate)
+}
+
+#[test]
+fn functions_and_triggers_take_a_few_round_trips_for_many_rows() {
+    let more = "
+        CREATE TABLE audit (id bigserial PRIMARY KEY, what text);
+        CREATE TABLE audited (id int4 PRIMARY KEY, n int4);
+        INSERT INTO audited SELECT generate_series(1, 200), 0;
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO audit (what) VALUES (NEW.id); RETURN NEW; END';
+        CREATE TRIGGER note AFTER UPDATE ON audited FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE FUNCTION slug(t text) RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN lower(t); END';
+        CREATE TABLE docs (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), v int4);
+        CREATE TABLE people (id bigserial PRIMARY KEY, email text, deleted bool DEFAULT false);
+        CREATE UNIQUE INDEX ON people (lower(email)) WHERE NOT deleted;
+        CREATE TABLE metrics (id bigserial, day int4, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
+        CREATE TABLE metrics0 PARTITION OF metrics FOR VALUES IN (0);
+        CREATE TABLE metrics1 PARTITION OF metrics FOR VALUES IN (1);
+        CREATE TABLE kv (k int4 PRIMARY KEY);";
+    let group = with_home("loans-jobs", &format!("{TABLES} {more}"));
+    let defaults = ["(DEFAULT, 1)"; 200].join(", ");
+    let jobs = [
+        "DO $$BEGIN FOR i IN 1..200 LOOP UPDATE users SET n = n + 1 WHERE id = i;
+            INSERT INTO events (user_id) VALUES (i + 200); END LOOP; END$$",
+        "UPDATE audited SET n = n + 1",
+        "UPDATE users SET email = slug(email) WHERE id <= 200",
+        &format!("INSERT INTO events VALUES {defaults}"),
+        "INSERT INTO docs (v) SELECT generate_series(1, 200)",
+        "INSERT INTO people (email) SELECT '$n-' || g FROM generate_series(1, 200) g",
+        "INSERT INTO metrics (day) SELECT g % 2 FROM generate_series(1, 200) g",
+        "MERGE INTO kv USING generate_series($n000, $n199) g ON k = g WHEN NOT MATCHED THEN INSERT VALUES (g)",
+    ];
+    let mut client = group.client(AWAY);
+    // The first run finds its sequences empty. On a slow machine, a loan may end by its age.
+    let fewest = jobs.map(|sql| {
+        let count = |n: u32| {
+            let before = trips(&mut client);
+            run(&mut client, &sql.replace("$n", &n.to_string()));
+            trips(&mut client) - before
+        };
+        (1..=3).map(count).min().expect("three runs")
+    });
+    assert!(fewest.iter().all(|trips| *trips <= 8), "{fewest:?}");
+    run(&mut client, "SET replication_enable_loans = off");
+    let before = trips(&mut client);
+    run(&mut client, jobs[2]);
+    assert!(trips(&mut client) - before > 200);
+    let ids = "SELECT (count(*), max(id)) FROM events";
+    assert_eq!(text(&mut client, ids), "(1200,1200)");
+    group.assert_identical();
+}
+
+#[test]
+fn a_batch_borrows_and_single_statements_do_not() {
+    let group = with_home("loans-batch", TABLES);
+    let mut wire = Session::connect(&group, AWAY);
+    let mut trips_of = |statements: usize, has_one_sync: bool| {
+        let before = group.row_trips(AWAY);
+        wire.run("BEGIN");
+        for id in 1..=statements {
+            wire.run(&format!("UPDATE users SET n = n + 1 WHERE id = {id}"));
+            if !has_one_sync {
+                wire.sync();
+            }
+        }
+        wire.run("COMMIT").sync().send();
+        loop {
+            match wire.answer() {
+                Answer::Ready('I') => break group.row_trips(AWAY) - before,
+                error @ Answer::Error(..) => panic!("{error:?}"),
+                _ => {}
+            }
+        }
+    };
+    assert_eq!((0..3).map(|_| trips_of(200, true)).min(), Some(3));
+    assert_eq!(trips_of(10, false), 10);
+    assert_eq!(
+        number(&mut group.client(1), "SELECT sum(n) FROM users"),
+        610
+    );
+}
+
+#[test]
+fn a_borrower_that_hangs_holds_its_rows_and_nothing_else() {
+    let group = with_home("loans-hang", TABLES);
+    let (borrower, mut gate) = hanging_borrower(&group, "INSERT INTO events VALUES (DEFAULT)");
+    let mut waiting = Vec::new();
+    for member in [1, 3] {
+        let mut other = group.client(member);
+        let lock = |id| format!("SELECT FROM users WHERE id = {id} FOR UPDATE NOWAIT");
+        run(&mut other, &lock(21));
+        fails(&mut other, &lock(20), "55P03");
+        let free = "SELECT min(id) FROM (SELECT id FROM users FOR UPDATE SKIP LOCKED) u";
+        assert_eq!(number(&mut other, free), 21);
+        run(&mut other, "INSERT INTO events VALUES (DEFAULT)");
+        let update = format!("UPDATE users SET n = n * 10 WHERE id = 10 + {member}");
+        waiting.push(Waiting::begin(&group, other, &update));
+    }
+    let duplicate = Waiting::begin(&group, group.client(3), "INSERT INTO events VALUES (19)");
+    run(&mut gate, "SELECT pg_advisory_unlock(1)");
+    duplicate.ends_with("23505");
+    for session in waiting.into_iter().chain([borrower]) {
+        session.ends_with("00000");
+    }
+    let outcome = "SELECT (sum(n), (SELECT (count(*), max(id)) FROM events)) FROM users";
+    assert_eq!(text(&mut gate, outcome), "(38,\"(23,23)\")");
+    group.assert_identical();
+}
+
+#[test]
+fn a_borrower_waits_for_rows_of_others_and_is_found_in_a_deadlock() {
+    let group = with_home("loans-deadlock", TABLES);
+    for member in [1, 3] {
+        let mut holder = session(
+            &group,
+            member,
+            "BEGIN; UPDATE users SET n = 7 WHERE id = 15",
+        );
+        let client = session(&group, AWAY, "SET deadlock_timeout = '1h'");
+        let borrower = Waiting::begin(&group, client, &after_loop("NULL"));
+        fails(&mut holder, "UPDATE users SET n = 7 WHERE id = 14", "40P01");
+        borrower.ends_with("00000");
+    }
+    assert_eq!(number(&mut group.client(1), "SELECT sum(n) FROM users"), 40);
+}
+
+#[test]
+fn a_setval_makes_borrowed_values_void() {
+    let group = with_home("loans-setval", TABLES);
+    let next = "INSERT INTO events VALUES (DEFAULT)";
+    let (borrower, mut gate) = hanging_borrower(&group, next);
+    run(&mut group.client(3), "SELECT setval('events_id_seq', 100)");
+    run(&mut gate, "SELECT pg_advisory_unlock(1)");
+    let mut client = borrower.ends_with("00000");
+    assert_eq!(number(&mut client, "SELECT lastval()"), 101);
+    let own = format!("PERFORM setval('events_id_seq', 500); {next}");
+    run(&mut client, &after_loop(&own));
+    assert_eq!(number(&mut client, "SELECT lastval()"), 501);
+    run(
+        &mut client,
+        &after_loop("ASSERT (SELECT last_value FROM events_id_seq) = 521"),
+    );
+}
+
+#[test]
+fn loops_of_all_members_lose_no_update_and_their_values_rise() {
+    let group = three("loans-all", TABLES);
+    // Whoever has the row of the counter draws a value, so the values must rise with the counter.
+    run(
+        &mut group.client(1),
+        "CREATE TABLE seen (n int4 PRIMARY KEY, value int8)",
+    );
+    everywhere(&group, 2, |session, client| {
+        let (first, last) = (100 * session + 1, 100 * session + 60);
+        let job = format!(
+            "DO $$DECLARE turn int4; BEGIN FOR i IN {first}..{last} LOOP
+                UPDATE users SET n = n + 1 WHERE id = i; INSERT INTO events (user_id) VALUES (i); END LOOP;
+            UPDATE users SET n = n + 1 WHERE id = 1000 RETURNING n INTO turn;
+            INSERT INTO seen VALUES (turn, nextval('events_id_seq')); END$$"
+        );
+        (0..5).for_each(|_| run(client, &job));
+    });
+    let outcome = "SELECT (sum(n), (SELECT count(*) FROM events),
+        (SELECT array_agg(n ORDER BY value) = array_agg(n ORDER BY n) FROM seen)) FROM users";
+    assert_eq!(text(&mut group.client(1), outcome), "(1830,1800,t)");
+    group.assert_identical();
+}
+
+#[test]
+fn the_others_go_on_when_a_borrower_is_lost() {
+    let group = with_home("loans-lost", TABLES);
+    let endless = "DO $$BEGIN FOR i IN 1..1000000000 LOOP UPDATE users SET n = 1 WHERE id = i;
+        PERFORM nextval('events_id_seq'); END LOOP; END$$";
+    let (mut borrower, mut other) = (group.client(AWAY), group.client(3));
+    std::thread::scope(|scope| {
+        let job = scope.spawn(|| borrower.batch_execute(endless));
+        let next = "SELECT count(*) WHERE nextval('events_id_seq') > 5000";
+        super::await_any(&mut other, next);
+        let before = number(&mut other, "SELECT lastval()");
+        crash(&group, AWAY);
+        assert!(job.join().expect("a session").is_err());
+        run(&mut other, "UPDATE users SET n = n + 2");
+        assert!(number(&mut other, "SELECT nextval('events_id_seq')") > before);
+    });
+    assert_eq!(number(&mut other, "SELECT sum(n) FROM users"), 2000);
+}

@@ -1,0 +1,190 @@
+//! Loans, message by message.
+
+use super::{Group, LARGE, OTHER, TABLE, Who, row};
+use pgr_core::ids::Gid;
+use pgr_core::limits::{LISTED_KEYS_MAX, LOCKS_IN_SLICE};
+use pgr_core::locks::directory::Order;
+use pgr_core::locks::frame::Ticket;
+use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::request::Question;
+use pgr_core::locks::server::Server;
+use std::time::Duration;
+
+const BORROWER: Who = LARGE;
+const AT_HOME: Who = (0, 0);
+const SECOND_TABLE: Space = Space(21, 0);
+
+impl Group {
+    fn tell(&mut self, (at, slot): Who, question: Question) {
+        let ticket = Ticket { slot, number: 0 };
+        self.turn(at, |manager| manager.question(ticket, question));
+    }
+
+    fn wish(&mut self, who: Who, space: Space) {
+        let is_sequence = false;
+        self.tell(who, Question::Borrow { space, is_sequence });
+    }
+
+    /// Whether the session gets the lock without a message.
+    fn takes(&self, (at, slot): Who, lock: Lock) -> bool {
+        let (machine, _) = &self.members[at];
+        machine.with_table(|t| t.take(slot, &[lock], true).is_some())
+    }
+
+    fn borrow(&mut self) {
+        self.wish(BORROWER, TABLE);
+        self.post(BORROWER, Group::request(&[row(1)]));
+        assert_eq!(self.hops_until_granted(BORROWER), 2);
+    }
+
+    /// Each hop takes a millisecond.
+    fn hops_until_granted(&mut self, who: Who) -> u32 {
+        let mut hops = 0;
+        while !self.is_granted(who) {
+            assert!(!self.frames.is_empty(), "the request waits for ever");
+            self.pass(Duration::from_millis(1));
+            self.hop();
+            hops += 1;
+        }
+        hops
+    }
+
+    fn pass(&self, time: Duration) {
+        self.time.set(self.time.get() + time.as_micros() as u64);
+    }
+}
+
+#[test]
+fn a_borrower_takes_all_keys_but_those_that_others_hold() {
+    Group::run("loan", |group| {
+        assert!(group.acquire(OTHER, &[row(7)]) && group.takes(AT_HOME, row(8)));
+        group.borrow();
+        assert!(group.takes(BORROWER, row(2)) && group.takes((1, 1), row(3)));
+        assert!(!group.takes(BORROWER, row(7)) && !group.takes(BORROWER, row(8)));
+        assert!(!group.takes(BORROWER, Lock::new(TABLE, 0, Mode::Whole)));
+        assert!(!group.takes(AT_HOME, row(9)));
+
+        // A request recalls the loan, and then waits for the key that was taken under it.
+        assert!(!group.acquire((2, 1), &[row(2)]));
+        assert!(!group.takes(BORROWER, row(4)));
+        assert!(group.release(BORROWER, []) && group.is_granted((2, 1)));
+        for who in [(1, 1), (2, 1), AT_HOME] {
+            assert!(group.release(who, []));
+        }
+        group.assert_idle();
+    });
+}
+
+#[test]
+fn another_write_waits_three_round_trips_more_for_a_new_loan_and_one_for_an_old_one() {
+    Group::run("recall", |group| {
+        for (age, hops) in [(0, 2 + 4), (10, 2 + 2)] {
+            group.borrow();
+            group.pass(Duration::from_millis(age));
+            group.post(OTHER, Group::request(&[row(5)]));
+            assert_eq!(group.hops_until_granted(OTHER), hops);
+            assert!(group.release(OTHER, []) && group.release(BORROWER, []));
+        }
+        // The borrower's clock stands still, so only its count of recalls ends the loan.
+        group.borrow();
+        group.post(OTHER, Group::request(&[row(5)]));
+        let hops = (1..).find(|_| {
+            group.hop();
+            group.is_granted(OTHER)
+        });
+        assert_eq!(hops, Some(2 + 6));
+    });
+}
+
+#[test]
+fn a_loan_ends_when_its_session_is_done_or_has_many_keys() {
+    Group::run("return", |group| {
+        group.borrow();
+        let taken = (2..).take_while(|id| group.takes(BORROWER, row(*id)));
+        assert_eq!(taken.count(), LOCKS_IN_SLICE);
+        assert!(group.acquire(BORROWER, &[row(1 << 20)]));
+        group.settle();
+        assert!(group.takes(BORROWER, row(1 << 21)));
+        group.tell(BORROWER, Question::Return {});
+        group.settle();
+        assert!(group.takes(AT_HOME, Lock::new(TABLE, 1 << 22, Mode::KeyShare)));
+        assert!(!group.acquire(OTHER, &[row(1 << 21)]));
+    });
+}
+
+#[test]
+fn nothing_is_lent_against_a_whole_table_or_too_many_keys() {
+    Group::run("no loan", |group| {
+        let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);
+        assert!((0..=LISTED_KEYS_MAX as u64).all(|id| group.takes(AT_HOME, row(id + 10))));
+        assert!(group.acquire(OTHER, &[Lock::new(SECOND_TABLE, 0, Mode::Whole)]));
+        group.wish(BORROWER, SECOND_TABLE);
+        group.borrow();
+        assert!(!group.takes(BORROWER, row(2)) && !group.takes(BORROWER, in_second(2)));
+    });
+}
+
+#[test]
+fn the_home_and_two_borrowers_take_turns() {
+    Group::run("turns", |group| {
+        let sessions = [AT_HOME, BORROWER, OTHER];
+        let (mut next, mut taken) = (1, [0; 3]);
+        for who in sessions {
+            group.wish(who, TABLE);
+        }
+        // In each hop, a session that does not wait locks up to ten rows.
+        for _ in 0..300 {
+            for (who, taken) in sessions.into_iter().zip(&mut taken) {
+                for _ in 0..10 {
+                    if group.asked.contains_key(&who) && !group.is_granted(who) {
+                        break;
+                    }
+                    (next, *taken) = (next + 1, *taken + 1);
+                    if !group.takes(who, row(next)) {
+                        group.post(who, Group::request(&[row(next)]));
+                    }
+                }
+            }
+            group.pass(Duration::from_millis(1));
+            group.hop();
+        }
+        // One of them works for more than half of the time, and none is starved.
+        let all: u32 = taken.iter().sum();
+        assert!(all > 1500 && taken.iter().all(|n| n * 6 > all), "{taken:?}");
+    });
+}
+
+#[test]
+fn a_new_home_learns_of_the_keys_that_were_taken_under_a_loan() {
+    Group::run("move", |group| {
+        group.borrow();
+        assert!(group.takes(BORROWER, row(2)));
+        let (space, member) = (TABLE, super::id(2));
+        let epoch = group.directory.home(TABLE).epoch;
+        group.order(
+            0,
+            Order::Move {
+                space,
+                member,
+                epoch,
+            },
+        );
+        assert!(!group.takes(BORROWER, row(3)));
+        assert!(!group.acquire(OTHER, &[row(2)]));
+        assert!(group.release(BORROWER, []) && group.is_granted(OTHER));
+        group.assert_idle();
+    });
+}
+
+#[test]
+fn a_session_waits_for_a_release_that_was_sent_before_it_asked() {
+    Group::run("flush", |group| {
+        assert!(group.acquire(BORROWER, &[row(1)]));
+        let (machine, _) = &group.members[BORROWER.0];
+        machine.with_table(|table| table.release_rows(BORROWER.1, 0, Gid::ZERO));
+        // A tick would send it likewise.
+        group.tell(BORROWER, Question::Flush {});
+        group.post(BORROWER, Question::Flush {});
+        assert_eq!(group.hops_until_granted(BORROWER), 2);
+    });
+}

@@ -1,0 +1,48 @@
+//! The messages about loans, as they pass between members.
+
+use super::check::Checker;
+use crate::scenario::Plant;
+use pgr_core::ids::{Gid, MemberId};
+use pgr_core::locks::frame::{Frame, Message};
+use pgr_core::mode::Release;
+
+fn name(message: &Message) -> Option<&'static str> {
+    Some(match message {
+        Message::Borrow { .. } => "wish",
+        Message::Loan { loan } if !loan.listed.is_empty() => "loan with a list",
+        Message::Loan { .. } => "loan",
+        Message::Recall {} => "recall",
+        Message::Extend {} => "extension",
+        Message::Return { loan } if !loan.held.is_empty() => "return with locks",
+        Message::Return { .. } => "plain return",
+        _ => return None,
+    })
+}
+
+/// Counts those of a frame that is sent, and plants a bug in them.
+pub fn sent(frame: &mut Frame, plant: Plant, check: &mut Checker) {
+    for (_, message) in &mut frame.messages {
+        name(message).inspect(|name| check.count(name));
+        match (plant, message) {
+            (Plant::LoanWithoutList, Message::Loan { loan }) => loan.listed.clear(),
+            (Plant::LoanWithoutGid, Message::Loan { loan }) => loan.gid = Gid::ZERO,
+            (Plant::ReturnWithoutLocks, Message::Return { loan }) => loan.held.clear(),
+            (Plant::ReturnWithoutGid, Message::Return { loan }) => loan.gid = Gid::ZERO,
+            (Plant::ReturnsUsedValue, Message::Return { loan }) => {
+                for values in &mut loan.values {
+                    (values.first, values.count) = (values.first - values.step, values.count + 1);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A member of the previous release would drop a frame with one of them.
+pub fn check_readable(by: MemberId, release: Release, bytes: &[u8]) {
+    let has_any = |frame: Frame| frame.messages.iter().any(|(_, m)| name(m).is_some());
+    assert!(
+        release >= Release::V0_5 || !Frame::decode(bytes).is_some_and(has_any),
+        "{by} can't read a message about loans"
+    );
+}
