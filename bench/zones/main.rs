@@ -12,10 +12,12 @@ mod cpu_quota;
 mod delay_line;
 mod disk;
 mod hosts;
+mod jobs;
 mod load;
 mod measure;
 mod memory;
 mod pauses;
+mod pipeline;
 mod probe;
 mod report;
 mod scripts;
@@ -50,14 +52,19 @@ fn main() {
     let wire = Wire::lay().expect("root");
     let wanted: Vec<String> = list("BENCH_CASES", "");
     let is_wanted = |case: &Case| wanted.iter().any(|text| case.title().contains(text));
-    if wanted.iter().any(|text| "bystanders pauses".contains(text)) {
+    if wanted
+        .iter()
+        .any(|text| "bystanders jobs pauses".contains(text))
+    {
         let hosts = Hosts::make(Data::Small);
         wire.set_round_trip(2);
+        let round_trip = std::time::Duration::from_millis(2);
         for (name, part) in [
             (
                 "pauses",
                 &(|| pauses::run(&hosts, &wire)) as &dyn Fn() -> String,
             ),
+            ("jobs", &|| jobs::run(&hosts, round_trip)),
             ("bystanders", &|| bystanders::run(&hosts)),
         ] {
             if wanted.iter().any(|text| name.contains(text)) {
