@@ -80,6 +80,7 @@ mod timelines;
 mod triggers;
 mod truncate;
 mod trust;
+mod tutorial;
 mod two_centres;
 mod two_phase;
 mod updates;
