@@ -1,4 +1,4 @@
-//! Links between the project's pages lead somewhere.
+//! The project's pages lead somewhere: their links, and the files and tests that they name.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -77,4 +77,40 @@ fn links_lead_to_pages_and_headings_that_are_there() {
         "{count} links: the pages are not read as they are written"
     );
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// Whether a name such as `tests/group/crash.rs::some_test` is that of a file, or of a test in it.
+fn is_in_source(root: &Path, name: &str) -> bool {
+    match name.split_once("::") {
+        None => root.join(name).exists(),
+        Some((file, test)) => std::fs::read_to_string(root.join(file)).is_ok_and(|text| {
+            let lines = Vec::from_iter(text.lines().map(str::trim));
+            (lines.windows(2)).any(|two| two == ["#[test]", &format!("fn {test}() {{")])
+        }),
+    }
+}
+
+#[test]
+fn the_files_and_tests_that_pages_name_as_evidence_are_there() {
+    let root = support::checkout();
+    for page in ["ARCHITECTURE.md", "docs/guarantees.md"] {
+        let text = std::fs::read_to_string(root.join(page)).expect(page);
+        let code = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
+        let names =
+            Vec::from_iter(code.filter(|c| c.starts_with("src/") || c.starts_with("tests/")));
+        assert!(names.len() > 20, "{page} names only {names:?}");
+        let missing = Vec::from_iter(names.iter().filter(|name| !is_in_source(&root, name)));
+        assert!(missing.is_empty(), "{page}: {missing:#?}");
+    }
+}
+
+#[test]
+fn the_book_has_every_page() {
+    let docs = support::checkout().join("docs");
+    let summary = std::fs::read_to_string(docs.join("SUMMARY.md")).expect("the contents");
+    let listed = Vec::from_iter(links(&summary).iter().map(|link| docs.join(link)));
+    let mut all = Vec::new();
+    pages(&docs, &mut all);
+    all.retain(|page| !listed.contains(page) && !page.ends_with("SUMMARY.md"));
+    assert!(all.is_empty(), "not in SUMMARY.md: {all:#?}");
 }
