@@ -10,6 +10,8 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
+#include "utils/fmgroids.h"
+#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/plancache.h"
 
@@ -25,26 +27,35 @@ extern void pgr_plans_ctid_search(Oid table, bool is_range);
 typedef struct Walk
 {
 	List	   *queries;		/* the innermost comes first */
-	List	   *seen_entries;	/* the columns that it has followed */
-	List	   *seen_columns;
+	HTAB	   *seen;			/* the columns that it has followed, or NULL */
 	Oid			table;			/* whose ctid was found */
 } Walk;
+
+/* A key of Walk.seen.  It has no padding. */
+typedef struct Column
+{
+	RangeTblEntry *entry;
+	intptr_t	number;
+} Column;
 
 typedef bool (*Walker) (Node *node, Walk *walk);
 
 static bool
 is_first_visit(RangeTblEntry *entry, int column, Walk *walk)
 {
-	ListCell   *seen_entry;
-	ListCell   *seen_column;
+	Column		key = {entry, column};
+	bool		is_seen;
 
 	CHECK_FOR_INTERRUPTS();
-	forboth(seen_entry, walk->seen_entries, seen_column, walk->seen_columns)
-		if (lfirst(seen_entry) == entry && lfirst_int(seen_column) == column)
-			return false;
-	walk->seen_entries = lappend(walk->seen_entries, entry);
-	walk->seen_columns = lappend_int(walk->seen_columns, column);
-	return true;
+	if (walk->seen == NULL)
+	{
+		HASHCTL		control = {.keysize = sizeof(Column), .entrysize = sizeof(Column), .hcxt = CurrentMemoryContext};
+
+		walk->seen = hash_create("columns of a search for ctids", 16, &control,
+								 HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	}
+	hash_search(walk->seen, &key, HASH_ENTER, &is_seen);
+	return !is_seen;
 }
 
 /* Walks a node that belongs to the query so many levels up, or to "inner" within that one. */
@@ -145,6 +156,26 @@ depends_on_rows(Node *node, Walk *walk)
 	return entry_depends_on_rows(entry_of(var, walk), walk);
 }
 
+/* Does this call only measure a text?  The length of a ctid names no place. */
+static bool
+is_length(Node *node)
+{
+	if (!IsA(node, FuncExpr))
+		return false;
+	switch (((FuncExpr *) node)->funcid)
+	{
+		case F_LENGTH_TEXT:
+		case F_CHAR_LENGTH_TEXT:
+		case F_CHARACTER_LENGTH_TEXT:
+		case F_OCTET_LENGTH_TEXT:
+		case F_BIT_LENGTH_TEXT:
+		case F_PG_COLUMN_SIZE:
+			return true;
+		default:
+			return false;
+	}
+}
+
 /* Is this value made of the ctid of a row of a replicated table? */
 static bool
 has_ctid(Node *node, Walk *walk)
@@ -156,7 +187,7 @@ has_ctid(Node *node, Walk *walk)
 
 	/* The least ctid of a table is no place of the row at hand. */
 	if (node == NULL || IsA(node, Query) || IsA(node, PlaceHolderVar) ||
-		IsA(node, Aggref) || IsA(node, WindowFunc))
+		IsA(node, Aggref) || IsA(node, WindowFunc) || is_length(node))
 		return false;
 	if (!IsA(node, Var))
 		return expression_tree_walker(node, has_ctid, walk);
@@ -191,12 +222,17 @@ check_sides(Oid operator, Node *place, Node *value, List *queries)
 {
 	Walk		of_place = {.queries = queries};
 	Walk		of_value = {0};
+	bool		is_search = has_ctid(place, &of_place);
 	const char *name;
 
-	if (!has_ctid(place, &of_place))
-		return;
-	of_value.queries = list_copy(queries);
-	if (depends_on_rows(value, &of_value))
+	if (is_search)
+	{
+		of_value.queries = list_copy(queries);
+		is_search = !depends_on_rows(value, &of_value);
+	}
+	hash_destroy(of_place.seen);
+	hash_destroy(of_value.seen);
+	if (!is_search)
 		return;
 	name = get_opname(operator);
 	pgr_plans_ctid_search(of_place.table, strcmp(name, "=") != 0 && strcmp(name, "<>") != 0);

@@ -38,6 +38,7 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT FROM t WHERE '(0,1)' = ctid",
         "SELECT FROM t WHERE ctid = ANY ('{\"(0,1)\"}')",
         "SELECT FROM t WHERE (ctid::text::point)[0] < 5",
+        "SELECT FROM t WHERE left(ctid::text, length(ctid::text) - 3) = '(0'",
         "SELECT FROM t JOIN (VALUES ('(0,1)'::tid), ('(0,2)')) v (c) ON t.ctid = v.c",
         "SELECT FROM t, unnest('{\"(0,1)\"}'::tid[]) c WHERE t.ctid = c",
         "SELECT FROM t WHERE ctid IN (VALUES ('(0,1)'::tid), ('(0,2)'))",
@@ -66,6 +67,7 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT count(*) FROM t, (SELECT NULL::tid UNION ALL SELECT min(ctid) FROM t) s (c) WHERE t.ctid = c",
         "SELECT 1 FROM t, (SELECT count(*) FROM t) s (n) WHERE t.ctid <= format('(0,%s)', n)::tid LIMIT 1",
         "SELECT count(*) FROM t a WHERE id = 1 AND EXISTS (SELECT FROM t b WHERE b.ctid = a.ctid OFFSET 0)",
+        "SELECT 1 FROM t WHERE length(ctid::text) > 3 LIMIT 1",
         "SELECT 1 FROM t HAVING count(ctid) > 1",
         "WITH RECURSIVE r (c) AS (SELECT min(ctid) FROM t UNION SELECT c FROM r) SELECT count(*) FROM t, r WHERE t.ctid = c",
     ] {
@@ -83,6 +85,15 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "WITH c0 (c) AS (VALUES ('(0,1)'::tid)){chain} SELECT FROM t, c60 WHERE c = t.ctid"
     );
     assert_eq!(code(&far.batch_execute(&chained)), "0A000");
+    // The search follows a thousand columns of one subquery, and the last of them is the ctid.
+    let list = |item: &dyn Fn(u32) -> String| Vec::from_iter((0..1000).map(item)).join(", ");
+    let wide = format!(
+        "SELECT FROM (SELECT {}, ctid AS c FROM t OFFSET 0) s WHERE coalesce({}, c) = '(0,1)'",
+        list(&|n| format!("NULL::tid AS c{n}")),
+        list(&|n| format!("c{n}"))
+    );
+    import(&mut far, &snapshot);
+    assert_eq!(code(&far.batch_execute(&wide)), "0A000");
     run(&mut far, "COMMIT; EXECUTE planned");
 
     let (sender, warnings) = mpsc::channel();
@@ -98,6 +109,7 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         &mut client,
         "SELECT FROM t WHERE ctid = '(0,1)'; SELECT FROM pg_class WHERE ctid < '(1,1)'",
     );
+    run(&mut client, "SELECT FROM t WHERE length(ctid::text) > 3");
     assert_eq!(warnings.try_iter().count(), 0);
     run(&mut client, &format!("{RANGE}; {RANGE}"));
     assert_eq!(warnings.try_iter().count(), 1);
