@@ -35,6 +35,11 @@ extern "C" fn pgr_do_reads_lsn(lsn: u64) -> u64 {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn pgr_do_emitted_message(lsn: u64) {
+    boundary_nofail(|| lsns::emitted(lsn));
+}
+
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pgr_do_slot_creates(
     name: *const c_char,
     is_lasting: bool,

@@ -252,7 +252,9 @@ pub fn reads(upto: &mut u64) -> Result<Lsn> {
     acquired.check_ready(Gid::ZERO)?;
     if *upto != 0 {
         let gid = acquired.bound(*upto)?;
-        *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn;
+        // Messages that belong to no transaction may lie between that GID and this member's LSN.
+        let own = if lsns::is_own(*upto, gid) { *upto } else { 0 };
+        *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn.max(own);
     }
     acquired.open(Gid::ZERO, 0, None)
 }

@@ -53,13 +53,29 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
     }
     let passed = shmem::order().shown();
     failover::flush()?;
+    let lsn = lsn.max(decoding::flushed());
+    note(lsn, passed);
+    Ok(lsn)
+}
+
+/// Called with the LSN of a message that belongs to no transaction. Consumers use one as a mark.
+pub fn emitted(lsn: Lsn) {
+    if failover::is_member() && !failover::shared().is_empty() {
+        note(lsn, shmem::order().shown());
+    }
+}
+
+fn note(lsn: Lsn, passed: Gid) {
     let seen = match transaction::has_one_snapshot() {
         true => SEEN.get().min(passed),
         false => passed,
     };
-    let lsn = lsn.max(decoding::flushed());
     failover::note_reading(role(), lsn, Reading { seen, passed });
-    Ok(lsn)
+}
+
+/// Whether this role has read the LSN on this member, where it stood for this GID.
+pub(super) fn is_own(lsn: Lsn, passed: Gid) -> bool {
+    failover::reading(role(), lsn).is_some_and(|reading| reading.passed == passed)
 }
 
 /// What an LSN stands for. If several members know it, the earliest meaning loses nothing.

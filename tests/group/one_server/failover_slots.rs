@@ -122,6 +122,14 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
     run(&mut two, "SELECT pg_drop_replication_slot('other')");
     assert_eq!([consume(&group, 2), consume(&group, 2)], ["77", ""]);
 
+    // Its LSN is an end on any member, and its own member includes the message.
+    insert(&group, 2, 41);
+    let mark = "SELECT pg_logical_emit_message(false, 'p', 'id[integer]:78', true)";
+    let up_to_mark = format!("peek_changes('s', '{}', NULL)", text(&mut two, mark));
+    insert(&group, 2, 42);
+    let seen = [2, 3].map(|member| ids(&mut group.client(member), &up_to_mark));
+    assert_eq!(seen, ["41 78", "41"]);
+
     run(&mut connect(&group, 3, "postgres"), DROP);
     fails(&mut two, PEEK, "42704");
     fails(&mut two, DROP, "42704");

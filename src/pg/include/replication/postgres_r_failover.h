@@ -26,6 +26,7 @@ extern PGDLLIMPORT bool pgr_translates;
 
 extern bool pgr_do_slot_is_shared(const char *name);
 extern XLogRecPtr pgr_do_reads_lsn(XLogRecPtr lsn);
+extern void pgr_do_emitted_message(XLogRecPtr lsn);
 extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
 extern void pgr_do_slot_announce(void);
 extern XLogRecPtr pgr_do_slot_created(XLogRecPtr lsn);
@@ -127,6 +128,14 @@ static inline XLogRecPtr
 pgr_reads_lsn(XLogRecPtr lsn)
 {
 	return pgr_helper_slots() != 0 ? pgr_do_reads_lsn(lsn) : lsn;
+}
+
+/* The same for the LSN of a message that belongs to no transaction. */
+static inline void
+pgr_emitted_message(XLogRecPtr lsn)
+{
+	if (pgr_helper_slots() != 0)
+		pgr_do_emitted_message(lsn);
 }
 
 extern void pgr_flush_commits(void);
