@@ -5,7 +5,7 @@ use crate::member::template_copier;
 use crate::member::{backup, coordinator};
 use crate::pg::guard::{boundary, boundary_nofail};
 use crate::pg::{group_locks, guc, shmem, sys, xact_log};
-use crate::process::{databases, membership};
+use crate::process::{databases, membership, singleton};
 use crate::worker::locks::session;
 use crate::worker::login;
 use pgr_core::shmem::part::Part;
@@ -85,6 +85,7 @@ extern "C" fn pgr_backend_gate() {
         if shmem::try_shared().is_some() {
             super::transactions::watch()?;
             databases::load_own()?;
+            singleton::enter_session()?;
         }
         membership::refresh();
         bgworker::gate()?;

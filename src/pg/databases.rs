@@ -238,6 +238,26 @@ pub fn worker_launcher() -> Option<i32> {
     Some(unsafe { sys::pgr_shim_worker_launcher() }).filter(|pid| *pid != 0)
 }
 
+/// The PID of the process that has started this background worker, if that has left it.
+#[must_use]
+pub fn worker_starter() -> Option<u32> {
+    // SAFETY: reads the entry of this background worker.
+    Some(unsafe { sys::pgr_shim_worker_starter() }.cast_unsigned()).filter(|pid| *pid != 0)
+}
+
+/// Has the connections that this process opens with libpq name it in their options.
+pub fn sign_connections() -> Result<()> {
+    // SAFETY: changes the environment of this process, which has one thread.
+    guard::call0(|e| unsafe { sys::pgr_shim_sign_connections(e) })
+}
+
+/// The PID of the process of this server that has signed the connection of this session.
+#[must_use]
+pub fn connection_signer() -> Option<u32> {
+    // SAFETY: reads the options of this process's connection, if it has one.
+    Some(unsafe { sys::pgr_shim_connection_signer() }.cast_unsigned()).filter(|pid| *pid != 0)
+}
+
 /// Whether the database has the extension of this background worker's library.
 pub fn has_own_extension() -> Result<bool> {
     // SAFETY: in a background worker that has a database and no transaction.

@@ -4,14 +4,19 @@
 //! their member is the senior one (`locks/directory.rs`); with earlier defaults, until it leads.
 //! When that ends, they are told to end, and the postmaster starts them again, or their launcher
 //! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
+//!
+//! A scheduler often leaves its jobs to other processes: to background workers that it starts, or
+//! to sessions that it opens on its own server. These *followers* end with its turn, too.
 
 use super::channel::{self, slot};
 use super::wait::{self, Topic, Wait};
 use super::{databases, launchers};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, group_locks, shmem, sys, transaction};
+use pgr_core::writeset::hash::Digest;
 use std::cell::Cell;
 use std::ffi::c_int;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
@@ -19,8 +24,18 @@ use std::time::{Duration, Instant};
 /// the signal to shut down.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Which worker a singleton is.
+#[derive(Clone, Copy)]
+pub struct Singleton {
+    /// The OID of its database on this server.
+    pub database: u32,
+    /// A digest of its name.
+    pub name: u32,
+}
+
 thread_local! {
-    static IS_ONE: Cell<bool> = const { Cell::new(false) };
+    /// The singleton that this process is, or follows.
+    static OWN: Cell<Option<Singleton>> = const { Cell::new(None) };
 }
 
 /// Whether the workers of a database may run on this member.
@@ -39,27 +54,43 @@ pub fn run(runs: bool) {
     }
 }
 
-/// Whether this process is one.
+/// The singleton that this process is, or follows.
 #[must_use]
-pub fn is_one() -> bool {
-    IS_ONE.get()
+pub fn own() -> Option<Singleton> {
+    OWN.get()
+}
+
+/// Two numbers as a slot has them.
+fn with_own_pid(high: u32) -> u64 {
+    u64::from(high) << 32 | u64::from(std::process::id())
+}
+
+/// From now on, the coordinator dismisses this process when the turn of the singleton is over.
+fn mark(singleton: Singleton) {
+    slot()
+        .singleton
+        .store(with_own_pid(singleton.database), SeqCst);
+    OWN.set(Some(singleton));
 }
 
 /// Called when a background worker has connected. Returns when it may run, and `take_over` has kept
 /// its predecessor from committing.
-pub fn enter(take_over: fn() -> Result<()>) -> Result<()> {
+pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
     if !pg::databases::is_singleton()? {
-        return Ok(());
+        return pg::databases::worker_starter().map_or(Ok(()), |pid| follow(pid).map(drop));
     }
     let database = backend::database();
+    let name = Digest::new().bytes(pg::databases::worker_name().to_bytes());
+    let name = name.finish() as u32;
+    let singleton = Singleton { database, name };
     transaction::before_exit(on_exit)?;
     launchers::note_own();
-    let mark = u64::from(database) << 32 | u64::from(std::process::id());
+    slot().singleton_name.store(with_own_pid(name), SeqCst);
+    pg::databases::sign_connections()?;
     if !may_run(database) {
         if launchers::is_idle()? {
             // The extension may be about to be committed.
-            slot().singleton.store(mark, SeqCst);
-            IS_ONE.set(true);
+            mark(singleton);
             return Ok(());
         }
         elog::log(
@@ -71,8 +102,7 @@ pub fn enter(take_over: fn() -> Result<()>) -> Result<()> {
     let look = || {
         // Either the coordinator sees the mark, or this process sees that its turn is over.
         if may_run(database) {
-            slot().singleton.store(mark, SeqCst);
-            IS_ONE.set(true);
+            mark(singleton);
             if may_run(database) {
                 return Ok(true);
             }
@@ -92,15 +122,52 @@ pub fn enter(take_over: fn() -> Result<()>) -> Result<()> {
         wait.until(look)?;
         if databases::is_replicated(database) {
             // Without the mark it counts as dismissed, and so it is started again.
-            take_over().inspect_err(|_| slot().singleton.store(0, SeqCst))?;
+            take_over(singleton).inspect_err(|_| slot().singleton.store(0, SeqCst))?;
         }
         guard::check_interrupts()
     })
 }
 
+/// Called when a session begins. Fails if a singleton has opened it whose turn is over.
+pub fn enter_session() -> Result<()> {
+    match pg::databases::connection_signer() {
+        Some(pid) if !follow(pid)? => Err(moved()),
+        _ => Ok(()),
+    }
+}
+
+/// Follows the singleton with this PID. Returns false if there is none, and fails if it is
+/// dismissed.
+fn follow(pid: u32) -> Result<bool> {
+    let mut slots = shmem::shared().slots().iter();
+    let Some((leader, named)) = slots.find_map(|slot| {
+        let named = slot.singleton_name.load(SeqCst);
+        (named as u32 == pid).then_some((slot, named))
+    }) else {
+        return Ok(false);
+    };
+    let marked = leader.singleton.load(SeqCst);
+    let (database, name) = ((marked >> 32) as u32, (named >> 32) as u32);
+    transaction::before_exit(on_exit)?;
+    mark(Singleton { database, name });
+    // Either the coordinator sees the mark, or this process sees that the turn is over. If the turn
+    // has come again meanwhile, the singleton has lost its own mark.
+    if marked as u32 == pid && may_run(database) && leader.singleton.load(SeqCst) == marked {
+        Ok(true)
+    } else {
+        Err(moved())
+    }
+}
+
 extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
-    let was_dismissed = guard::boundary_nofail(|| slot().singleton.swap(0, SeqCst) == 0);
-    if !was_dismissed || !IS_ONE.get() {
+    let (is_follower, was_dismissed) = guard::boundary_nofail(|| {
+        let was_unset = |field: &AtomicU64| field.swap(0, SeqCst) == 0;
+        (
+            was_unset(&slot().singleton_name),
+            was_unset(&slot().singleton),
+        )
+    });
+    if is_follower || !was_dismissed || OWN.get().is_none() {
         return;
     }
     guard::boundary_nofail(launchers::restart_own);
@@ -111,20 +178,27 @@ extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
     }
 }
 
-/// Fails in such a worker if another member may be running it.
+/// Fails in a singleton and in its followers, if another member may be running it.
 pub fn check() -> Result<()> {
     // One that was dismissed has had a successor, even if its member's turn has come again.
-    if IS_ONE.get() && (slot().singleton.load(SeqCst) == 0 || !may_run(backend::database())) {
+    if let Some(Singleton { database, .. }) = OWN.get()
+        && (slot().singleton.load(SeqCst) == 0 || !may_run(database))
+    {
         slot().singleton.store(0, SeqCst);
-        return Err(PgError::new(
-            "25006",
-            "this background worker runs on another member now",
-        ));
+        return Err(moved());
     }
     Ok(())
 }
 
-/// Tells the workers to end, because this member no longer runs them.
+fn moved() -> PgError {
+    let message = match slot().singleton_name.load(SeqCst) {
+        0 => "the background worker that has started this process no longer runs on this member",
+        _ => "this background worker runs on another member now",
+    };
+    PgError::new("25006", message)
+}
+
+/// Tells the workers and their followers to end, because this member no longer runs them.
 fn dismiss_all() {
     for slot in shmem::shared().slots() {
         let mark = slot.singleton.load(SeqCst);

@@ -1,29 +1,30 @@
 //! Keeps the former process of a singleton (`process/singleton.rs`) from committing.
 //!
 //! Its member may not know yet that another one runs the worker. So the successor first writes a
-//! key, and every changeset of the worker locks that key. A changeset whose snapshot GID is below
-//! the successor's then fails certification. One with a later snapshot GID is never sent, because
-//! its member has learned of the change before it applied that GID.
+//! key, and every changeset of the worker or of its followers locks that key. A changeset whose
+//! snapshot GID is below the successor's then fails certification. One with a later snapshot GID is
+//! never sent, because its member has learned of the change before it applied that GID.
 
 use super::{barrier, detached, errors};
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{self, replorigin, sys};
-use crate::process::{channel, singleton};
+use crate::pg::{replorigin, sys};
+use crate::process::singleton::{self, Singleton};
+use crate::process::{channel, databases};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::shmem::ranges::Ranges;
-use pgr_core::writeset::hash::{Digest, KeyHash, What};
+use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY};
 
 /// No login reads this catalog, and no lock of the group guards its keys.
 const KEY_RELATION: u32 = replorigin::CATALOG;
 
-fn key(mode: LockMode, flags: u8) -> Key {
-    let name = Digest::new().bytes(pg::databases::worker_name().to_bytes());
-    let hash = KeyHash::new(KEY_RELATION, What::Row).add(pg::backend::database().into());
+fn key(Singleton { database, name }: Singleton, mode: LockMode, flags: u8) -> Key {
+    // The group's first database may have another OID on each member.
+    let hash = KeyHash::new(KEY_RELATION, What::Row).add(databases::number(database).into());
     Key {
-        hash: hash.add(name.finish()).finish(),
+        hash: hash.add(name.into()).finish(),
         lock_gid: captured::now(),
         relation: KEY_RELATION,
         mode,
@@ -32,11 +33,11 @@ fn key(mode: LockMode, flags: u8) -> Key {
 }
 
 /// Returns when this member shows all that the former process will ever commit.
-pub fn take_over() -> Result<()> {
+pub fn take_over(singleton: Singleton) -> Result<()> {
     channel::attach(false);
     let ticket = with_ranges(Ranges::ticket);
     let sent = detached::send(0, ticket, |builder, _| {
-        builder.key(key(LockMode::Update, KEY_BLIND))
+        builder.key(key(singleton, LockMode::Update, KEY_BLIND))
     })?;
     let gid = sent.await_order(sys::WAIT_EVENT_REPLICATION_LEAD)?;
     match barrier::await_visible(gid.ok_or_else(errors::closed)?)? {
@@ -45,10 +46,10 @@ pub fn take_over() -> Result<()> {
     }
 }
 
-/// Adds that lock to the changeset of a singleton.
+/// Adds that lock to the changeset of a singleton or of its follower.
 pub fn add_to(pending: &mut Pending) -> Result<()> {
-    match singleton::is_one() {
-        true => pending.add_key(key(LockMode::KeyShare, KEY_LOCK_ONLY)),
-        false => Ok(()),
+    match singleton::own() {
+        Some(singleton) => pending.add_key(key(singleton, LockMode::KeyShare, KEY_LOCK_ONLY)),
+        None => Ok(()),
     }
 }

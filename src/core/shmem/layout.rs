@@ -87,9 +87,13 @@ pub struct ProcSlot {
     pub stays_ticket: AtomicU64,
     /// Number of the database of the fragments that the process sends.
     pub database: AtomicU32,
-    /// For a background worker that runs on one member only, its database in the high half and its
-    /// PID in the low one; otherwise 0.
+    /// For a background worker that runs on one member only, and for a process that it has started:
+    /// the worker's database in the high half, and the PID of the process in the low one. It is 0
+    /// for any other process, and once the worker is dismissed.
     pub singleton: AtomicU64,
+    /// For such a worker, a digest of its name in the high half and its PID in the low one, until
+    /// it ends; otherwise 0. Written by the process.
+    pub singleton_name: AtomicU64,
     /// The [`Hold`](crate::xact_log::orphans::Hold) of its transaction. Written by the process.
     pub group_xid: AtomicU64,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.

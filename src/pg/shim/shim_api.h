@@ -858,6 +858,9 @@ extern int pgr_shim_is_local_database(const char *name, bool *out, ErrorData **e
 extern int pgr_shim_is_singleton(bool *out, ErrorData **edata);
 extern const char *pgr_shim_worker_library(void);
 extern int pgr_shim_worker_launcher(void);
+extern int pgr_shim_worker_starter(void);
+extern int pgr_shim_sign_connections(ErrorData **edata);
+extern int pgr_shim_connection_signer(void);
 extern int pgr_shim_has_own_extension(bool *out, ErrorData **edata);
 extern void pgr_shim_end_worker(int pid);
 extern int pgr_shim_keep_singletons(int restart_seconds, ErrorData **edata);

@@ -17,6 +17,7 @@
 #include "commands/defrem.h"
 #include "commands/extension.h"
 #include "commands/tablespace.h"
+#include "libpq/libpq-be.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "postmaster/bgworker_internals.h"
@@ -32,6 +33,7 @@
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/resowner.h"
+#include "utils/timestamp.h"
 #include "utils/varlena.h"
 
 bool		pgr_checks_database = false;
@@ -489,6 +491,48 @@ pgr_shim_worker_launcher(void)
 
 	return pid != 0 && MyBgworkerEntry->bgw_restart_time == BGW_NEVER_RESTART &&
 		GetBackgroundWorkerTypeByPid(pid) != NULL ? pid : 0;
+}
+
+/* The process that has started this background worker and wants to hear of it, or 0. */
+int
+pgr_shim_worker_starter(void)
+{
+	return MyBgworkerEntry->bgw_notify_pid;
+}
+
+/*
+ * The option by which a connection names the process that has opened it.  Any
+ * server accepts a setting with a dot.  The time tells this server from others.
+ */
+#define SIGNATURE "-c postgres_r.opened_by=" INT64_FORMAT "/"
+
+static void
+sign_connections(void)
+{
+	const char *others = getenv("PGOPTIONS");
+	char	   *options = psprintf(SIGNATURE "%d %s", PgStartTime, MyProcPid, others != NULL ? others : "");
+
+	if (setenv("PGOPTIONS", options, 1) != 0)
+		ereport(ERROR, errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory"));
+	pfree(options);
+}
+
+/* Has libpq send that option for this process. */
+int
+pgr_shim_sign_connections(ErrorData **edata)
+{
+	PGR_GUARD(edata, sign_connections());
+}
+
+/* The process of this server that has signed the connection of this session, or 0. */
+int
+pgr_shim_connection_signer(void)
+{
+	const char *options = MyProcPort != NULL ? MyProcPort->cmdline_options : NULL;
+	char		own[64];
+	int			length = snprintf(own, sizeof(own), SIGNATURE, PgStartTime);
+
+	return options != NULL && strncmp(options, own, length) == 0 ? atoi(options + length) : 0;
 }
 
 static bool

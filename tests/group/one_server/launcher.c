@@ -1,6 +1,7 @@
 /*
  * Background workers like those of TimescaleDB.  A launcher starts a scheduler
  * once.  That ends unless its database has the extension, and else notes its port.
+ * The function start_job() starts a worker that calls job() once.
  */
 #include "postgres.h"
 
@@ -21,6 +22,9 @@ PG_MODULE_MAGIC;
 
 PGDLLEXPORT void launcher_main(Datum argument);
 PGDLLEXPORT void scheduler_main(Datum argument);
+PGDLLEXPORT void job_main(Datum argument);
+
+PG_FUNCTION_INFO_V1(start_job);
 
 static BackgroundWorker
 describe(const char *type, int restart_time)
@@ -83,6 +87,36 @@ launcher_main(Datum argument)
 		rest();
 }
 
+/* Runs a statement, and commits the transaction. */
+static void
+commit(const char *sql)
+{
+	SPI_connect();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	SPI_execute(sql, false, 0);
+	PopActiveSnapshot();
+	SPI_finish();
+	CommitTransactionCommand();
+}
+
+Datum
+start_job(PG_FUNCTION_ARGS)
+{
+	BackgroundWorker job = describe("job", BGW_NEVER_RESTART);
+
+	job.bgw_notify_pid = MyProcPid;
+	PG_RETURN_BOOL(RegisterDynamicBackgroundWorker(&job, NULL));
+}
+
+void
+job_main(Datum argument)
+{
+	begin("postgres");
+	pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+	StartTransactionCommand();
+	commit("SELECT public.job()");
+}
+
 void
 scheduler_main(Datum argument)
 {
@@ -94,12 +128,7 @@ scheduler_main(Datum argument)
 		StartTransactionCommand();
 		if (!OidIsValid(get_extension_oid("jobs", true)))
 			proc_exit(0);
-		SPI_connect();
-		PushActiveSnapshot(GetTransactionSnapshot());
-		SPI_execute(psprintf("INSERT INTO public.runs VALUES (%d)", PostPortNumber), false, 0);
-		PopActiveSnapshot();
-		SPI_finish();
-		CommitTransactionCommand();
+		commit(psprintf("INSERT INTO public.runs VALUES (%d)", PostPortNumber));
 		rest();
 	}
 }

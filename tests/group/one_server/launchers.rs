@@ -1,6 +1,6 @@
 //! A scheduler that its launcher starts only once runs on one member, and moves only if it must.
 
-use super::{await_any, connect, crash, number, run, whole};
+use super::{Waiting, await_any, connect, crash, number, run, text, whole};
 use local_group::server::{Server, StopMode, wait_for};
 use postgres::Client;
 use std::path::Path;
@@ -118,6 +118,54 @@ fn a_dismissed_scheduler_cannot_commit_even_if_its_members_turn_has_come_again()
     );
     drop(gate);
     await_any(&mut client, "SELECT count(*) FROM runs WHERE port = -1");
+}
+
+#[test]
+fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
+    let (group, mut client) = with_jobs("launchers-jobs");
+    let first = next_place(&group, &mut client, 0);
+    let (library, port) = (group.dir.join("jobs"), first.port);
+    let mut gate = connect(&group, first.number, "postgres");
+    run(&mut gate, "SELECT pg_advisory_lock(1)");
+    // The scheduler starts one job in a worker, and one in a session of another database.
+    let job = "CREATE TABLE done (); CREATE FUNCTION job() RETURNS void LANGUAGE sql
+        AS 'SELECT pg_advisory_xact_lock_shared(1); INSERT INTO public.done DEFAULT VALUES'";
+    let mut other_gate = group.client(first.number);
+    run(
+        &mut other_gate,
+        &format!("{job}; SELECT pg_advisory_lock(1)"),
+    );
+    run(&mut client, &format!(
+        "{job}; CREATE EXTENSION dblink; CREATE FUNCTION start_job() RETURNS bool LANGUAGE c AS '{}';
+         CREATE FUNCTION start_jobs() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            IF dblink_get_connections() IS NULL THEN
+                PERFORM start_job(), dblink_connect('job', '{}'), dblink_send_query('job', 'SELECT job()');
+            END IF;
+            RETURN NEW;
+         END$$;
+         CREATE TRIGGER start_jobs BEFORE INSERT ON runs FOR EACH ROW WHEN (NEW.port = {port}) EXECUTE FUNCTION start_jobs()",
+        library.display(),
+        first.url("app")
+    ));
+    let waiting = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
+    await_any(
+        &mut gate,
+        &format!("(SELECT count(*) FROM ({waiting}) w) / 2"),
+    );
+    let pids = text(&mut gate, &format!("SELECT ARRAY({waiting})::text"));
+    let bystander = connect(&group, first.number, "postgres");
+    let bystander = Waiting::begin_locally(&group, first.number, bystander, "SELECT job()");
+
+    drain(&group, first.number, "on");
+    next_place(&group, &mut client, port);
+    drop((gate, other_gate));
+    bystander.ends_with("00000");
+    let left = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = ANY ('{pids}')");
+    let mut here = connect(&group, first.number, "postgres");
+    await_any(&mut here, &format!("(({left}) = 0)::int4"));
+    let done = "SELECT count(*) FROM done";
+    assert_eq!(number(&mut client, done), 1);
+    assert_eq!(number(&mut group.client(2), done), 0);
 }
 
 #[test]
