@@ -31,6 +31,9 @@ const PREPARED_GID: u16 = 9802;
 
 /// Lists the locks that all members are to hold for the transaction, and adds keys for those of
 /// relations. Refuses what helpers can't prepare.
+///
+/// Verdicts rely on this list. Each row that the transaction has locked is in it, or else its table
+/// is marked as having more.
 pub fn list_locks() -> Result<Vec<Lock>> {
     let unsupported =
         || refused::prepare("changed the schema, or replaced the storage of a relation");
@@ -73,8 +76,12 @@ pub fn list_locks() -> Result<Vec<Lock>> {
             }
         }
     }
-    let is_locked_row =
-        |key: &&Key| key.flags & (KEY_LOCK_ONLY | KEY_RELATION | KEY_READ) == KEY_LOCK_ONLY;
+    // A row whose identity has no hash function is locked by the key of its table's writers.
+    let is_locked_row = |key: &&Key| {
+        key.flags & (KEY_LOCK_ONLY | KEY_RELATION | KEY_READ) == KEY_LOCK_ONLY
+            || key.flags == KEY_LOCK_ONLY | KEY_RELATION
+                && key.hash == KeyHash::new(key.relation, What::Relation).finish()
+    };
     let of_row = |key: &Key| {
         Lock::new(
             Space(key.relation, database),
@@ -181,8 +188,13 @@ pub fn keep_only(listed: &[Lock], gid: Gid) -> Result<()> {
         };
         // The other locks only make sessions wait, and no session can be told to release one.
         let is_relation = lock.key.space.is(Space::OBJECTS);
-        if !group_locks::is_held(&tag, mode) {
-            two_phase::take_lock(&tag, mode, is_relation)?;
+        if !group_locks::is_held(&tag, mode)
+            && !two_phase::take_lock(&tag, mode, is_relation)?
+            && lock.key.space.is_relation()
+            && let Some((tag, mode)) = tagged(unlisted(lock.key.space.0, Mode::KeyShare))
+        {
+            // Sessions then ask for the pins. Nobody has this lock in a conflicting mode.
+            two_phase::take_lock(&tag, mode, true)?;
         }
         kept.extend(is_relation.then_some((tag.locktag_field2, mode)));
     }

@@ -160,12 +160,19 @@ pub fn release() {
     }
 }
 
-/// Tells the coordinator that this process won't commit its multicast. The phase changes first. So
-/// a coordinator that starts meanwhile either sees the phase or gets the message.
+/// Tells the coordinator that this process won't commit its multicast, and lets go of its locks.
 pub fn abandon() {
     if phase() == Phase::Certified {
         let gid = slot().gid.load(Ordering::SeqCst);
         shmem::order().replaced_gid.fetch_max(gid, Ordering::SeqCst);
+    }
+    leave_to_helper();
+}
+
+/// The same for a transaction that keeps its locks, because it is prepared. The phase changes
+/// first. So a coordinator that starts meanwhile either sees the phase or gets the message.
+pub fn leave_to_helper() {
+    if phase() == Phase::Certified {
         set_phase(Phase::Replaced);
     }
     let ticket = ticket();

@@ -86,10 +86,18 @@ pub(super) fn ask_unless(
         .flatten())
 }
 
-/// The lowest GID above `after` at which a transaction was prepared that holds a key in conflict
-/// with `mode`. This member shows it then. If there is none, it shows the ends of all that held the
-/// key. Without a group, there is none.
-pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Option<Gid>> {
+/// The prepared transaction that holds a key.
+pub(super) enum Holder {
+    /// It was prepared at this GID, which this member shows.
+    At(Gid),
+    /// There is none, and this member shows the ends of all that held the key.
+    Nobody,
+    /// The group can't tell.
+    Unknown,
+}
+
+/// The first transaction that was prepared after a GID, and holds a key in conflict with `mode`.
+pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Holder> {
     let wanted = next_wait();
     if !send(ToCoordinator::NextHolder {
         ticket: wanted,
@@ -97,15 +105,18 @@ pub(super) fn next_holder(hash: u64, mode: LockMode, after: Gid) -> Result<Optio
         mode,
         after,
     }) {
-        return Ok(None);
+        return Ok(Holder::Unknown);
     }
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_COORDINATOR_REPLY);
     let reply = wait
         .while_member(RequiredState::Online)
         .find(|| Ok(reply(wanted)))?;
     Ok(match reply.flatten() {
-        Some(Reply { gid, is_holder }) => (await_visible(gid)? && is_holder).then_some(gid),
-        None => None,
+        Some(Reply { gid, is_holder }) if await_visible(gid)? => match is_holder {
+            true => Holder::At(gid),
+            false => Holder::Nobody,
+        },
+        _ => Holder::Unknown,
     })
 }
 

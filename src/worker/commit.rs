@@ -17,6 +17,7 @@ use crate::process::channel::{self, set_phase, slot};
 use crate::process::wait::Wait;
 use crate::process::{commit_order, disks, left, singleton, xact_log};
 use pgr_core::certifier::pins::{Refusal, Step};
+use pgr_core::changeset::Key;
 use pgr_core::changeset::encode::Relations;
 use pgr_core::changeset::header::{
     FLAG_AWAITED, FLAG_GROUP_XID, FLAG_LOCAL_EFFECTS, FLAG_PINS, FLAG_PLAIN, FLAG_RESERVED,
@@ -70,7 +71,7 @@ pub fn pre_commit() -> Result<bool> {
         replorigin::committed();
         return Ok(true);
     }
-    let certified = certify(pending, held.is_some(), held)?;
+    let certified = certify(pending, held.map_or(0, |_| FLAG_PINS), held)?;
     foreign::used();
     let commits = certified.wait_turn(false);
     replorigin::committed();
@@ -94,16 +95,16 @@ pub(super) struct Certified {
     _held: backend::HeldInterrupts,
 }
 
-/// Multicasts a changeset, and waits for its verdict. `claimed` is given if the transaction has
-/// taken its last locks already.
+/// Multicasts a changeset, and waits for its verdict. `step_flags` are those of its step for the
+/// pins, if it has one. `claimed` is given if the transaction has taken its last locks already.
 pub(super) fn certify(
     mut pending: Pending,
-    has_step: bool,
+    step_flags: u16,
     claimed: Option<Option<Claim>>,
 ) -> Result<Certified> {
     serializable::check_grouped()?;
     await_disk()?;
-    if !has_step {
+    if step_flags == 0 {
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
@@ -126,7 +127,7 @@ pub(super) fn certify(
     let relations = pending.builder.relations();
     let claim = match claimed {
         Some(claim) => claim,
-        None => last_locks(&relations, &coarse)?,
+        None => last_locks(&relations, &coarse, || pending.builder.keys())?,
     };
     for key in group_locks::turns::last_keys() {
         pending.add_key(key)?;
@@ -135,7 +136,7 @@ pub(super) fn certify(
     let _held = backend::HeldInterrupts::new();
     let about_xid = group_xid::message();
     let flag = |is_set, flag| if is_set { flag } else { 0 };
-    let flags = flag(has_step, FLAG_PINS)
+    let flags = step_flags
         | flag(local_effects, FLAG_LOCAL_EFFECTS)
         | flag(about_xid.is_some(), FLAG_GROUP_XID);
     let sent = multicast(pending, relations, flags, replorigin.as_ref(), claim)?;
@@ -167,10 +168,15 @@ pub(super) fn certify(
     })
 }
 
-/// Takes the locks or the reservation for a changeset with keys of these `relations`. For those in
-/// `coarse`, one key stands for all rows.
-fn last_locks(relations: &[u32], coarse: &[u32]) -> Result<Option<Claim>> {
-    let claim = group_locks::commit::before_multicast(relations, coarse, fresh::is_awaited())?;
+/// Takes the locks or the reservation for a changeset with `keys` of these `relations`. For those
+/// in `coarse`, one key stands for all rows.
+fn last_locks(
+    relations: &[u32],
+    coarse: &[u32],
+    keys: impl Fn() -> Vec<Key>,
+) -> Result<Option<Claim>> {
+    let claim =
+        group_locks::commit::before_multicast(relations, coarse, keys, fresh::is_awaited())?;
     if claim.is_none()
         && let Some(gid) = reservation::ask_for(coarse)?
     {

@@ -65,7 +65,8 @@ pub fn hold() -> Result<()> {
     keys.extend(locks::deferrable_keys());
     keys.extend(group_xid::opened().map(group_xid::key));
     let relations = captured::relations();
-    let claim = locks::commit::before_multicast(&relations, &coarse, fresh::is_awaited())?;
+    let claim =
+        locks::commit::before_multicast(&relations, &coarse, || keys.clone(), fresh::is_awaited())?;
     keys.extend(locks::turns::last_keys());
     // Helpers may need the locks that have no keys.
     prepare::give_back(&relations)?;

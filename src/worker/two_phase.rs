@@ -11,6 +11,7 @@ use crate::pg::two_phase::{self, NAME_BYTES_MAX, Prepared, Reserved};
 use crate::pg::{backend, elog, replorigin, shmem, sys, transaction};
 use crate::process::{channel, failover, membership, refused, xact_log};
 use pgr_core::certifier::pins::Step;
+use pgr_core::changeset::header::{FLAG_LOCKS_LISTED, FLAG_PINS};
 use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
@@ -110,7 +111,11 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     captured::add_key(key(name))?;
     captured::add_step(&step)?;
     let pending = captured::take().expect("the step is an entry");
-    let certified = commit::certify(pending, true, None);
+    let flags = match shmem::group().all_run(Release::V0_5) {
+        true => FLAG_PINS | FLAG_LOCKS_LISTED,
+        false => FLAG_PINS,
+    };
+    let certified = commit::certify(pending, flags, None);
     let certified = certified.map_err(|error| {
         if error.sqlstate() == "42710" {
             in_use()
@@ -143,16 +148,19 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     }
 }
 
-/// Lets a helper pass the turn of the transaction, or prepare it if this session has failed to.
-/// Returns its GID.
-pub fn hand_over() -> Option<Gid> {
+/// Lets a helper prepare the transaction, if this session has failed to do so at its turn.
+pub fn hand_over() {
     two_phase::set_prepares(false);
-    PREPARING.take().inspect(|_| channel::abandon())
+    if PREPARING.take().is_some() {
+        channel::abandon();
+    }
 }
 
-/// Called when the transaction is prepared here.
+/// Called when the transaction is prepared here. A helper then passes its turn.
 pub fn prepared() {
-    let Some(gid) = hand_over() else { return };
+    two_phase::set_prepares(false);
+    let Some(gid) = PREPARING.take() else { return };
+    channel::leave_to_helper();
     // Sessions of other members meet the locks of their own member from this GID on.
     locks::objects::unlocked_all();
     shmem::sessions()

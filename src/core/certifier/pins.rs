@@ -9,7 +9,7 @@ use super::{Certifier, Verdict};
 use crate::changeset::decode::Changeset;
 use crate::changeset::entry::Entry;
 use crate::changeset::header::{
-    FLAG_PINS, FLAG_PLAIN, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE,
+    FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_PLAIN, FLAG_STRICT, Header, ISOLATION_SERIALIZABLE,
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::{Codec, fields, variants};
@@ -203,12 +203,27 @@ enum Holder {
         xid: u64,
         since: i64,
     },
+    /// One that was prepared with [`FLAG_LOCKS_LISTED`].
+    Listed {
+        name: Vec<u8>,
+    },
 }
 
 variants!(Holder {
     1 => Prepared { name },
     2 => Committing { member, incarnation, xid, since },
+    3 => Listed { name },
 });
+
+impl Holder {
+    /// The identifier of a prepared transaction.
+    fn name(&self) -> Option<&Vec<u8>> {
+        match self {
+            Holder::Prepared { name } | Holder::Listed { name } => Some(name),
+            Holder::Committing { .. } => None,
+        }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Pinned {
@@ -251,6 +266,13 @@ impl Pins {
         step == Some(&Step::Use {}) && self.committing(header, header.xid).is_some()
     }
 
+    /// Whether the transaction with this name was prepared with [`FLAG_LOCKS_LISTED`].
+    #[must_use]
+    pub fn is_listed(&self, name: &[u8]) -> bool {
+        self.prepared(name)
+            .is_some_and(|gid| matches!(self.holders[&gid].holder, Holder::Listed { .. }))
+    }
+
     /// The lowest GID above `after` at which a transaction was prepared that has written or locked
     /// this key, in conflict with `mode`.
     #[must_use]
@@ -260,7 +282,7 @@ impl Pins {
             let mut same = pinned.pins[from..]
                 .iter()
                 .take_while(|pin| pin.hash == hash);
-            matches!(pinned.holder, Holder::Prepared { .. })
+            pinned.holder.name().is_some()
                 && same.any(|pin| pin.flags & KEY_READ == 0 && pin.mode.conflicts(mode))
         };
         let mut later = self.holders.range(after.next()..);
@@ -363,6 +385,9 @@ impl Pins {
             Some(Step::Prepare { limit, .. }) if self.prepared.len() >= *limit as usize => {
                 Err(Refusal::TooMany)
             }
+            Some(Step::Prepare { name, .. }) if header.flags & FLAG_LOCKS_LISTED != 0 => {
+                Ok(Some(Holder::Listed { name: name.clone() }))
+            }
             Some(Step::Prepare { name, .. }) => Ok(Some(Holder::Prepared { name: name.clone() })),
             Some(&Step::Hold { xid }) => Ok(Some(Holder::Committing {
                 member: header.origin,
@@ -440,9 +465,9 @@ impl Pins {
     /// Returns false if another holder has its GID or its name.
     fn add_holder(&mut self, gid: Gid, pinned: Pinned) -> bool {
         self.count += pinned.pins.len();
-        let is_new = match &pinned.holder {
-            Holder::Prepared { name } => self.prepared.insert(name.clone(), gid).is_none(),
-            Holder::Committing { .. } => self.committing.insert(gid),
+        let is_new = match pinned.holder.name() {
+            Some(name) => self.prepared.insert(name.clone(), gid).is_none(),
+            None => self.committing.insert(gid),
         };
         self.holders.insert(gid, pinned).is_none() && is_new
     }
@@ -452,8 +477,8 @@ impl Pins {
             return Vec::new();
         };
         self.committing.remove(&gid);
-        if let Holder::Prepared { name } = holder {
-            self.prepared.remove(&name);
+        if let Some(name) = holder.name() {
+            self.prepared.remove(name);
         }
         for pin in &pins {
             if let Some(holders @ 2..) = self.index.remove(pin) {

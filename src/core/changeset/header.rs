@@ -38,6 +38,9 @@ pub const FLAG_GROUP_XID: u16 = 1024;
 pub const FLAG_RISING_TIME: u16 = 2048;
 /// The claim of this schema change covers the tables of users, though not the catalogs.
 pub const FLAG_TABLES_COVERED: u16 = 4096;
+/// Sessions can find every lock of this prepared transaction, and wait for it
+/// (`capture/prepare.rs`).
+pub const FLAG_LOCKS_LISTED: u16 = 8192;
 /// All flags. A header with any other bit is refused.
 pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_AWAITED
@@ -50,7 +53,8 @@ pub const FLAGS: u16 = FLAG_LOCAL_EFFECTS
     | FLAG_PLAIN
     | FLAG_GROUP_XID
     | FLAG_RISING_TIME
-    | FLAG_TABLES_COVERED;
+    | FLAG_TABLES_COVERED
+    | FLAG_LOCKS_LISTED;
 /// A flag in the encoded header only: the entries are compressed blocks.
 pub(super) const FLAG_BLOCKS: u16 = 16;
 

@@ -12,11 +12,14 @@ use super::step::Coordinator;
 use crate::certifier::Verdict;
 use crate::certifier::pins::{Refusal, Step};
 use crate::changeset::header::{
-    FLAG_DETACHED, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED, Header,
+    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
+    FLAG_TABLES_COVERED, Header,
 };
 use crate::changeset::{Key, LockMode};
 use crate::ids::{FIRST_NORMAL_OID, Gid, MemberId};
 use crate::locks::directory::{Claim, Directory};
+use crate::writeset::database::scoped_hash;
+use crate::writeset::hash::{KeyHash, What};
 use crate::writeset::key::{KEY_NEW, KEY_READ, KEY_RELATION, KEY_WRITES_ONLY};
 
 /// The first checkpoint of a group that locks across members from its beginning.
@@ -27,15 +30,32 @@ pub fn birth_with_locks(parameters: &GroupParameters) -> Vec<u8> {
     state.encode()
 }
 
-/// Whether the group's locks stand for all keys of a changeset. Rows of catalogs have none.
-fn is_covered(header: &Header, claim: Option<Claim>) -> bool {
-    header.flags & FLAG_SCHEMA == 0 && covers_tables(header, claim)
-}
-
-/// Whether they stand for its keys in the tables of users.
+/// Whether the group's locks stand for the keys of a changeset in the tables of users.
 fn covers_tables(header: &Header, claim: Option<Claim>) -> bool {
     header.flags & (FLAG_SCHEMA | FLAG_TABLES_COVERED) != FLAG_SCHEMA
         && claim.is_some_and(|c| c.is_covered && c.fencing_token != 0)
+}
+
+/// Whether a key of this database stands for the rows of a table, and not for its definition or for
+/// a lock against writers.
+fn stands_for_rows(key: &Key, database: u32) -> bool {
+    let hash = |what| {
+        scoped_hash(
+            database,
+            key.relation,
+            KeyHash::new(key.relation, what).finish(),
+        )
+    };
+    key.flags & (KEY_RELATION | KEY_WRITES_ONLY) == KEY_RELATION
+        && [What::Relation, What::Locks].map(hash).contains(&key.hash)
+}
+
+/// The keys of a changeset that others may have used without waiting for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unlocked {
+    Nothing,
+    Catalogs,
+    All,
 }
 
 impl Replicated {
@@ -57,32 +77,63 @@ impl Replicated {
         keys: impl Iterator<Item = Key> + Clone,
         digest_gids: u64,
     ) -> Result<Verdict, Refusal> {
-        let keys = keys.map(self.narrowing(changeset.0, claim));
-        let verdict = self.certify(changeset, keys, digest_gids)?;
+        let (mut header, step) = (*changeset.0, changeset.1);
+        let unlocked = self.unlocked(changeset, claim, keys.clone());
+        if unlocked == Unlocked::All {
+            // Others may have got its rows before it was prepared, and had nothing to wait for.
+            header.flags &= !FLAG_LOCKS_LISTED;
+        }
+        let keys = keys.map(self.narrowing(&header, claim));
+        let verdict = self.certify((&header, step), keys, digest_gids)?;
         if let Verdict::Pass { gid, .. } = verdict
             && self.directory.is_on
         {
-            if self.commits_without_locks(changeset, claim) {
-                self.directory.uncovered = gid;
-            } else if changeset.0.flags & FLAG_TABLES_COVERED != 0 {
-                self.catalogs_uncovered = gid;
+            match unlocked {
+                Unlocked::Nothing => {}
+                Unlocked::Catalogs => self.catalogs_uncovered = gid,
+                Unlocked::All => self.directory.uncovered = gid,
             }
         }
         Ok(verdict)
     }
 
-    /// Whether others may have got locks on the rows that a changeset commits.
-    fn commits_without_locks(
+    fn unlocked(
         &self,
         (header, step): (&Header, Option<&Step>),
         claim: Option<Claim>,
-    ) -> bool {
+        mut keys: impl Iterator<Item = Key>,
+    ) -> Unlocked {
+        let has = |flag| header.flags & flag != 0;
         // Pins outlast locks: those that PREPARE gives up, and those of a fencing token that
         // expires.
-        let had_only_pins = matches!(step, Some(Step::Decide { commits: true, .. }))
-            || self.has_lost_locks(header, claim);
-        header.flags & FLAG_STRICT != 0 && had_only_pins
-            || header.flags & FLAG_DETACHED == 0 && !covers_tables(header, claim)
+        if has(FLAG_STRICT) {
+            if self.has_lost_locks(header, claim) {
+                return Unlocked::All;
+            }
+            if let Some(Step::Decide {
+                name,
+                commits: true,
+            }) = step
+            {
+                return match self.pins.is_listed(name) {
+                    true => Unlocked::Catalogs,
+                    false => Unlocked::All,
+                };
+            }
+        }
+        if !has(FLAG_DETACHED) && !covers_tables(header, claim) {
+            // A transaction that only notifies, for example, has had no lock to ask for.
+            let spares_tables =
+                has(FLAG_RISING_TIME) && keys.all(|key| key.relation < FIRST_NORMAL_OID);
+            return match spares_tables {
+                true => Unlocked::Catalogs,
+                false => Unlocked::All,
+            };
+        }
+        match has(FLAG_TABLES_COVERED) {
+            true => Unlocked::Catalogs,
+            false => Unlocked::Nothing,
+        }
     }
 
     /// Returns how the keys of a changeset are certified. If locks have kept all others away from a
@@ -95,13 +146,18 @@ impl Replicated {
     ) -> impl Fn(Key) -> Key + Clone + use<> {
         let directory = &self.directory;
         let has_waited =
-            directory.is_on && is_covered(header, claim) && claim.is_some_and(|c| c.has_waited);
+            directory.is_on && covers_tables(header, claim) && claim.is_some_and(|c| c.has_waited);
         let from = if has_waited {
             directory.uncovered
         } else {
             Gid::UNPLACED
         };
-        let from_in_catalogs = from.max(self.catalogs_uncovered);
+        let (is_schema, database) = (header.flags & FLAG_SCHEMA != 0, header.database_number());
+        let from_in_catalogs = if is_schema {
+            Gid::UNPLACED
+        } else {
+            from.max(self.catalogs_uncovered)
+        };
         let (floor, snapshot) = (self.floor(), header.snapshot_gid);
         let is_strict = header.flags & FLAG_STRICT != 0;
         move |mut key| {
@@ -113,7 +169,13 @@ impl Replicated {
                     from
                 };
             let is_of_row = key.flags & KEY_RELATION == 0;
-            if is_guarded && key.flags & KEY_READ == 0 && (!is_of_row || key.lock_gid < floor) {
+            // A reader may lack the group's lock, and then refer to the table in a schema change.
+            let may_shorten = if is_schema {
+                stands_for_rows(&key, database)
+            } else {
+                !is_of_row || key.lock_gid < floor
+            };
+            if is_guarded && key.flags & KEY_READ == 0 && may_shorten {
                 key.lock_gid = snapshot;
             }
             // By this flag the origin says that any other lock of the key was on an equal row.

@@ -54,7 +54,7 @@ pub struct Replicated {
     pub pins: Pins,
     /// Time of the last commit with [`FLAG_RISING_TIME`]; 0 if there is none.
     last_time: i64,
-    /// The last schema change that had the group's locks for all but the catalogs.
+    /// The last commit for which others have waited in the tables of users, but not in catalogs.
     pub(super) catalogs_uncovered: Gid,
 }
 

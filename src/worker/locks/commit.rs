@@ -11,18 +11,20 @@ use crate::process::membership;
 use crate::process::wait::{RequiredState, Topic, Wait};
 use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
+use pgr_core::changeset::Key;
 use pgr_core::locks::directory::Claim;
 use pgr_core::locks::key::{COMMIT_GATE, Lock, Mode, Space};
 use pgr_core::locks::request::WaitPolicy;
 use pgr_core::shmem::conflicts::Kind;
 use std::sync::atomic::Ordering;
 
-/// Takes the last locks before the multicast of a changeset with keys of these `relations`. For
-/// those in `coarse`, one key stands for all rows. Returns `None` if the group doesn't lock across
-/// members.
+/// Takes the last locks before the multicast of a changeset with `keys` of these `relations`.
+/// For those in `coarse`, one key stands for all rows. Returns `None` if the group doesn't lock
+/// across members.
 pub fn before_multicast(
     relations: &[u32],
     coarse: &[u32],
+    keys: impl Fn() -> Vec<Key>,
     is_awaited: bool,
 ) -> Result<Option<Claim>> {
     if !shmem::lock_state().is_on() {
@@ -50,20 +52,28 @@ pub fn before_multicast(
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
     let is_alone = !coarse.is_empty() || has_twins && has_overflowed;
     let in_way = || prepared::in_way_of_commit(relations, coarse);
+    let pass_twins = |waits| match has_twins {
+        true => prepared::pass_twins(&keys, waits),
+        false => Ok(true),
+    };
+    if has_twins {
+        // Others with equal rows wait for this session once it has its turn. So it should not have
+        // to wait itself then, and nobody may wait for it from within the gate.
+        pass_twins(true)?;
+        await_twins()?;
+    }
     loop {
         while let Some(gid) = in_way()? {
             prepare::await_end(gid)?;
         }
         latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
-        if in_way()?.is_none() {
+        if in_way()?.is_none() && pass_twins(false)? {
             break;
         }
         // One was prepared meanwhile. Other commits could queue behind a wait within the gate.
         leave_gate(is_alone);
-    }
-    if has_twins {
-        await_twins()?;
+        pass_twins(true)?;
     }
     check()?;
     Ok(Some(with(|s| {

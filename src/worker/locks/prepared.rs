@@ -1,20 +1,24 @@
 //! Waits for the locks of prepared transactions that PostgreSQL's lock manager does not have.
 //!
 //! Only the certifier knows all that such a transaction holds: its pins. A changeset that meets one
-//! fails. So a session that may meet one asks the coordinator, and waits for the holder first. No
-//! verdict depends on these waits.
+//! fails. So a session that may meet one asks the coordinator, and waits for the holder first.
+//!
+//! Verdicts rely on [`before_keys`] as they do on the group's locks, which such a transaction has
+//! given up. The other waits only spare the session a 40001.
 
+use super::session::{Cover, with};
 use crate::capture::{prepare, role_names};
 use crate::pg::guard::Result;
 use crate::pg::schema::{self, Object};
 use crate::pg::{sys, two_phase};
 use crate::process::membership;
-use crate::worker::barrier;
-use pgr_core::changeset::LockMode;
+use crate::worker::barrier::{self, Holder};
+use pgr_core::changeset::{Key, LockMode};
 use pgr_core::ids::Gid;
-use pgr_core::locks::key::Lock;
+use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::writeset::database::scoped_hash;
 use pgr_core::writeset::hash::{KeyHash, What};
+use pgr_core::writeset::key::{KEY_LOCK_ONLY, KEY_WRITES_ONLY};
 
 /// A key of this database that a session is going to use.
 #[derive(Clone, Copy)]
@@ -49,13 +53,17 @@ impl Probe {
     fn holder(self) -> Result<Option<Gid>> {
         let hash = scoped_hash(membership::number(), self.relation, self.hash);
         let mut after = Gid::ZERO;
-        while let Some(gid) = barrier::next_holder(hash, self.mode, after)? {
-            if prepare::is_open(gid)? {
-                return Ok(Some(gid));
+        loop {
+            match barrier::next_holder(hash, self.mode, after)? {
+                Holder::At(gid) if prepare::is_open(gid)? => return Ok(Some(gid)),
+                Holder::At(gid) => after = gid,
+                Holder::Nobody => return Ok(None),
+                Holder::Unknown => {
+                    with(|s| s.transaction.cover = Cover::Broken);
+                    return Ok(None);
+                }
             }
-            after = gid;
         }
-        Ok(None)
     }
 
     /// Returns false if a prepared transaction is in the way, and the session doesn't wait.
@@ -95,6 +103,34 @@ pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
             if !probe.pass(waits)? {
                 return Ok(false);
             }
+        }
+    }
+    Ok(true)
+}
+
+/// Called when the group has granted these locks, before the writeset gets their keys. A new key
+/// waits for nobody who has only locked a row, and the unique index finds its writers.
+pub(super) fn before_keys(locks: &[Lock]) -> Result<()> {
+    if two_phase::has_any() {
+        for lock in locks.iter().filter(|lock| lock.mode != Mode::Insert) {
+            before_row(&[*lock], true)?;
+        }
+    }
+    Ok(())
+}
+
+/// Called at COMMIT. A session of this member may have taken a row that equals one of these `keys`,
+/// and prepared its transaction since. Returns false if the session would have to wait, and must
+/// not.
+pub(super) fn pass_twins(keys: impl Fn() -> Vec<Key>, waits: bool) -> Result<bool> {
+    if !two_phase::has_any() {
+        return Ok(true);
+    }
+    let of_twins = (keys().into_iter()).filter(|key| key.flags & !KEY_LOCK_ONLY == KEY_WRITES_ONLY);
+    for key in of_twins {
+        let space = Space(key.relation, membership::number());
+        if !before_row(&[Lock::new(space, key.hash, Mode::of_row(key.mode))], waits)? {
+            return Ok(false);
         }
     }
     Ok(true)

@@ -304,6 +304,7 @@ fn lock_keys(capture: impl FnOnce() -> Result<()>, is_tentative: bool) -> Result
             // The heap has changed, so what was tried stays.
             with(|s| s.transaction.tried = None);
             acquire(&locks, WaitPolicy::Wait {}, true)?;
+            prepared::before_keys(&locks)?;
         }
     }
     for Wanted {

@@ -189,6 +189,93 @@ fn one_that_is_checked_by_table_passes_beside_a_schema_change() {
 }
 
 #[test]
+fn one_that_is_checked_by_table_passes_beside_commits_without_locks() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY); INSERT INTO t VALUES (0);
+        CREATE TABLE child (id int4 REFERENCES t)";
+    let (group, [mut first, mut second, _]) = shop("pins-beside", ROOM, init);
+    let mut large = connect(&group, 2, "shop");
+    let refer = "INSERT INTO child VALUES (0)";
+    for (from, own) in [(1, "SELECT"), (70_001, "CREATE TABLE migrated ()")] {
+        run(&mut large, &format!("BEGIN; {own}; {}", load("t", from)));
+        for client in [&mut first, &mut second] {
+            run(client, refer);
+            prepare(client, "a", refer);
+            run(client, "COMMIT PREPARED 'a'");
+            run(client, "NOTIFY news");
+            run(client, "SELECT pg_logical_emit_message(true, 'a', 'b')");
+            run(client, &format!("CREATE ROLE r{from}; DROP ROLE r{from}"));
+        }
+        run(&mut large, "SELECT; COMMIT");
+    }
+    assert_eq!(number(&mut first, "SELECT count(*) FROM t"), 140_001);
+    group.assert_identical();
+}
+
+/// No key of the large transaction names the row, so only its wait keeps the foreign key true.
+#[test]
+fn one_that_is_checked_by_table_waits_for_each_kind_of_locked_row() {
+    let tables = [
+        ("keyed", "id int4 PRIMARY KEY", "int4", "0"),
+        ("keyless", "id int4 UNIQUE", "int4", "0"),
+        (
+            "unhashed",
+            "id bit(32) PRIMARY KEY",
+            "bit(32)",
+            "0::bit(32)",
+        ),
+    ];
+    let create = |(table, key, kind, zero)| {
+        format!(
+            "CREATE TABLE {table} ({key}, n int4 UNIQUE); INSERT INTO {table} VALUES ({zero});
+             CREATE TABLE {table}_child (id {kind} REFERENCES {table} (id));"
+        )
+    };
+    let (group, [mut first, ..]) = shop("pins-kinds", ROOM, &tables.map(create).concat());
+    for (table, _, kind, zero) in tables {
+        let refer = format!("INSERT INTO {table}_child VALUES ({zero})");
+        let load = format!(
+            "BEGIN; SET replication_changeset_memory = '64kB';
+             INSERT INTO {table} SELECT n::{kind}, n FROM generate_series(1, 70000) n"
+        );
+        let change = format!("UPDATE {table} SET id = (-1)::{kind} WHERE id = {zero}; COMMIT");
+        prepare(&mut first, "a", &refer);
+        let large = waiting(&group, 2, &format!("{load}; {change}"));
+        run(&mut first, "COMMIT PREPARED 'a'");
+        large.ends_with("23503");
+    }
+    group.assert_identical();
+}
+
+#[test]
+fn sessions_of_one_member_each_take_one_of_equal_rows_beside_prepared_ones() {
+    let init = "CREATE TABLE t AS SELECT 1 AS v FROM generate_series(1, 9); CREATE TABLE other ()";
+    let (group, [mut first, mut second, _]) = shop("pins-queue", ROOM, init);
+    let lock = |order| format!("SELECT ctid FROM t ORDER BY ctid {order} LIMIT 1 FOR UPDATE");
+    let take = |order| format!("DELETE FROM t WHERE ctid = ({})", lock(order));
+    let (begin, take, lock) = (
+        format!("BEGIN; {}", take("ASC")),
+        take("DESC"),
+        lock("DESC"),
+    );
+    let mut open = connect(&group, 2, "shop");
+    run(&mut open, &begin);
+    run(&mut second, &take);
+    prepare(&mut first, "a", "INSERT INTO other DEFAULT VALUES");
+    run(&mut first, "COMMIT PREPARED 'a'");
+    run(&mut open, "SELECT; COMMIT");
+
+    for (theirs, decision) in [(&take, "COMMIT"), (&take, "ROLLBACK"), (&lock, "COMMIT")] {
+        run(&mut open, &begin);
+        prepare(&mut second, "b", theirs);
+        let commit = Waiting::begin_locally(&group, 2, open, "COMMIT");
+        run(&mut first, &format!("{decision} PREPARED 'b'"));
+        open = commit.ends_with("00000");
+    }
+    assert_eq!(number(&mut first, "SELECT count(*) FROM t"), 3);
+    group.assert_identical();
+}
+
+#[test]
 fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment() {
     const POINT: &str = "replication-commit-gate";
     let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (LIKE t INCLUDING ALL)";

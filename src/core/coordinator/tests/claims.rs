@@ -6,7 +6,8 @@ use crate::certifier::pins::{PREFIX, Step};
 use crate::changeset::decode::Changeset;
 use crate::changeset::encode::Builder;
 use crate::changeset::header::{
-    FLAG_DETACHED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT, FLAG_TABLES_COVERED,
+    FLAG_DETACHED, FLAG_LOCKS_LISTED, FLAG_PINS, FLAG_RISING_TIME, FLAG_SCHEMA, FLAG_STRICT,
+    FLAG_TABLES_COVERED,
 };
 use crate::changeset::{Key, LockMode};
 use crate::codec::Codec;
@@ -17,7 +18,8 @@ use crate::coordinator::testing::changeset;
 use crate::coordinator::{Event, Outcome};
 use crate::ids::{FIRST_NORMAL_OID, Gid, Incarnation, MemberId, MessageId};
 use crate::locks::directory::{Claim, Order};
-use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_READ, KEY_RELATION};
+use crate::writeset::hash::{KeyHash, What};
+use crate::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_LOCK_ONLY, KEY_READ, KEY_RELATION};
 use bytes::Bytes;
 
 const FENCING_TOKENS: [u64; 2] = [2, 3];
@@ -162,52 +164,139 @@ fn locks_excuse_only_a_key_of_a_whole_relation_and_only_if_all_had_them() {
     }
 }
 
+/// Certifies a changeset of the state's last GID, and takes the state through a checkpoint.
+fn passes(
+    state: &mut Replicated,
+    (origin, is_covered): (MemberId, bool),
+    (flags, step): (u16, Option<&Step>),
+    keys: &[Key],
+) -> bool {
+    let bytes = changeset(
+        GROUP,
+        origin,
+        LIFE,
+        state.last_gid(),
+        flags | FLAG_STRICT,
+        &[],
+    );
+    let header = *Changeset::parse(&bytes).expect("a changeset").header();
+    let claim = claim(state.directory.fencing_token(origin), is_covered);
+    let verdict = state.judge((&header, step), Some(claim), keys.iter().copied(), 1);
+    *state = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
+    matches!(verdict, Ok(Verdict::Pass { .. }))
+}
+
 /// Whether a key of a whole `relation` is excused, after another member has written under it and
 /// has then had these changesets committed.
 fn is_excused_after(relation: u32, later: &[(u16, Option<Step>)]) -> bool {
+    is_excused(relation, |state| {
+        for (flags, step) in later {
+            assert!(passes(state, (OTHER, true), (*flags, step.as_ref()), &[]));
+        }
+    })
+}
+
+fn is_excused(relation: u32, later: impl FnOnce(&mut Replicated)) -> bool {
     let mut state = locking().core.replicated;
     let whole = Key {
         relation,
         ..key(KEY_RELATION | KEY_CHECK_FROM_LOCK)
     };
-    let mut passes = |origin: MemberId, flags, step: Option<&Step>, keys: &[Key]| {
-        let bytes = changeset(
-            GROUP,
-            origin,
-            LIFE,
-            state.last_gid(),
-            flags | FLAG_STRICT,
-            &[],
-        );
-        let header = *Changeset::parse(&bytes).expect("a changeset").header();
-        let claim = claim(state.directory.fencing_token(origin), true);
-        let verdict = state.judge((&header, step), Some(claim), keys.iter().copied(), 1);
-        state = Replicated::decode(&state.encode(), &PARAMETERS).expect("a checkpoint");
-        matches!(verdict, Ok(Verdict::Pass { .. }))
-    };
-    assert!(passes(OTHER, 0, None, &[whole]));
-    for (flags, step) in later {
-        assert!(passes(OTHER, *flags, step.as_ref(), &[]), "{step:?}");
+    assert!(passes(&mut state, (OTHER, true), (0, None), &[whole]));
+    later(&mut state);
+    passes(&mut state, (ME, true), (0, None), &[whole])
+}
+
+fn prepare() -> Step {
+    Step::Prepare {
+        name: b"a".to_vec(),
+        owner: Vec::new(),
+        limit: 1,
+        locks: Vec::new(),
     }
-    passes(ME, 0, None, &[whole])
+}
+
+fn decide(commits: bool) -> Step {
+    let name = b"a".to_vec();
+    Step::Decide { name, commits }
 }
 
 #[test]
-fn a_commit_of_a_prepared_transaction_ends_the_reliance_on_locks() {
-    let (name, owner) = (b"a".to_vec(), Vec::new());
-    let prepare = Step::Prepare {
-        name: name.clone(),
-        owner,
-        limit: 1,
-        locks: Vec::new(),
-    };
-    for commits in [false, true] {
-        let decide = Step::Decide {
-            name: name.clone(),
-            commits,
+fn a_commit_of_a_prepared_transaction_ends_the_reliance_on_locks_that_it_has_not_listed() {
+    let (table, catalog) = (FIRST_NORMAL_OID, 1259);
+    for (relation, flags, commits, is_excused) in [
+        (table, 0, false, true),
+        (table, 0, true, false),
+        (table, FLAG_LOCKS_LISTED, true, true),
+        (catalog, FLAG_LOCKS_LISTED, true, false),
+    ] {
+        let later = [
+            (flags, Some(prepare())),
+            (FLAG_DETACHED, Some(decide(commits))),
+        ];
+        assert_eq!(is_excused_after(relation, &later), is_excused, "{later:?}");
+    }
+}
+
+#[test]
+fn the_list_of_a_transaction_that_was_prepared_without_locks_does_not_count() {
+    for is_covered in [false, true] {
+        let mut state = locking().core.replicated;
+        let (step, locked) = (prepare(), key(KEY_LOCK_ONLY));
+        let prepares = (FLAG_LOCKS_LISTED, Some(&step));
+        assert!(passes(&mut state, (OTHER, is_covered), prepares, &[locked]));
+        let whole = Key {
+            lock_gid: state.last_gid(),
+            ..key(KEY_RELATION)
         };
-        let later = [(0, Some(prepare.clone())), (FLAG_DETACHED, Some(decide))];
-        assert_eq!(is_excused_after(FIRST_NORMAL_OID, &later), !commits);
+        let decides = (FLAG_DETACHED, Some(&decide(true)));
+        assert!(passes(&mut state, (OTHER, false), decides, &[]));
+        assert_eq!(
+            passes(&mut state, (ME, true), (0, None), &[whole]),
+            is_covered
+        );
+    }
+}
+
+#[test]
+fn a_commit_without_locks_spares_the_tables_only_if_it_has_no_key_of_one() {
+    let (table, catalog) = (FIRST_NORMAL_OID, 1259);
+    for (mine, theirs, flags, wanted) in [
+        (table, catalog, FLAG_RISING_TIME, true),
+        (table, catalog, 0, false),
+        (table, table, FLAG_RISING_TIME, false),
+        (catalog, catalog, FLAG_RISING_TIME, false),
+    ] {
+        let (hash, relation) = (2, theirs);
+        let keys = [Key {
+            hash,
+            relation,
+            ..key(0)
+        }];
+        let later = |state: &mut _| assert!(passes(state, (OTHER, false), (flags, None), &keys));
+        assert_eq!(is_excused(mine, later), wanted, "{mine} {theirs} {flags}");
+    }
+}
+
+#[test]
+fn a_schema_change_relies_on_locks_only_for_the_rows_of_the_tables_that_it_covers() {
+    let (table, catalog) = (FIRST_NORMAL_OID, 1259);
+    for (relation, what, flags, wanted) in [
+        (table, What::Locks, FLAG_TABLES_COVERED, true),
+        (table, What::Locks, 0, false),
+        (table, What::Definition, FLAG_TABLES_COVERED, false),
+        (catalog, What::Locks, FLAG_TABLES_COVERED, false),
+    ] {
+        let mut state = locking().core.replicated;
+        let hash = KeyHash::new(relation, what).finish();
+        let keys = [Key {
+            hash,
+            relation,
+            ..key(KEY_RELATION | KEY_LOCK_ONLY)
+        }];
+        assert!(passes(&mut state, (OTHER, true), (0, None), &keys));
+        let passed = passes(&mut state, (ME, true), (FLAG_SCHEMA | flags, None), &keys);
+        assert_eq!(passed, wanted, "{relation} {what:?} {flags}");
     }
 }
 
