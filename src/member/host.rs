@@ -36,9 +36,9 @@ use pgr_core::runtime::listeners::Listeners;
 use pgr_core::runtime::peers::Notice;
 use pgr_core::runtime::rejoin;
 use pgr_core::runtime::start::Site;
-use pgr_core::shmem::imsg::loan::Lender;
 use pgr_core::shmem::imsg::message::ToWorker;
 use pgr_core::shmem::imsg::wake;
+use pgr_core::shmem::imsg::zero_copy::ZeroCopy;
 use pgr_core::shmem::{Shared, SlotNo};
 use std::collections::VecDeque;
 use std::io;
@@ -51,7 +51,7 @@ use std::time::Duration;
 pub struct PgHost {
     shared: Shared,
     helpers: Helpers,
-    lender: Lender,
+    zero_copy: ZeroCopy,
     outbox: Outbox,
     positions: Positions,
     /// Slot of the session that waits for START or STOP REPLICATION.
@@ -95,7 +95,7 @@ impl PgHost {
         PgHost {
             shared,
             helpers,
-            lender: Lender::new(shared.pool()),
+            zero_copy: ZeroCopy::new(shared.pool()),
             outbox: Outbox::new(shared, shmem::my_slot()),
             positions: Positions::new(recovered),
             command,

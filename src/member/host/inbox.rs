@@ -288,7 +288,7 @@ impl PgHost {
     /// worker doesn't wait any more.
     fn accept(&self, chain: Chain) -> Option<Chunks> {
         let chain = self.shared.pool().accept(chain, shmem::my_slot())?;
-        Some(self.lender.bytes(chain))
+        Some(self.zero_copy.bytes(chain))
     }
 
     pub(super) fn helper_gone(&mut self, helper: u32, out: &mut VecDeque<replica::Event>) {

@@ -1,8 +1,8 @@
-//! Lends blocks of the pool to the coordinator, so that changesets are sent from where workers have
-//! built them.
+//! Shares blocks of the pool with the coordinator, so that changesets are sent from where workers
+//! have built them.
 //!
 //! A message is kept until the group has ordered it, which can take any time. So only a small part
-//! of the pool is lent. What is beyond that is copied, and its blocks are free at once. So are
+//! of the pool is shared. What is beyond that is copied, and its blocks are free at once. So are
 //! small changesets.
 
 use super::pool::{Chain, Class, Pool};
@@ -11,13 +11,13 @@ use crate::limits::SHARED_FROM_BYTES;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// At most one in this many of the local blocks is lent.
-const LENT_MAX_ONE_IN: usize = 16;
+/// At most one in this many of the local blocks is shared.
+const SHARED_MAX_ONE_IN: usize = 16;
 
 /// Turns chains of local blocks into bytes.
 #[derive(Debug)]
-pub struct Lender {
-    /// Each lent block has a reference, so these count the blocks.
+pub struct ZeroCopy {
+    /// Each shared block has a reference, so these count the blocks.
     pool: Arc<SendPool>,
     all_blocks: usize,
 }
@@ -32,29 +32,29 @@ unsafe impl Send for SendPool {}
 unsafe impl Sync for SendPool {}
 
 /// A block that is freed when nobody needs its bytes any more.
-struct Loan {
+struct SharedBlock {
     pool: Arc<SendPool>,
     /// A chain of one block.
     block: Chain,
 }
 
-impl AsRef<[u8]> for Loan {
+impl AsRef<[u8]> for SharedBlock {
     fn as_ref(&self) -> &[u8] {
         self.pool.0.pieces(self.block).next().unwrap_or_default()
     }
 }
 
-impl Drop for Loan {
+impl Drop for SharedBlock {
     fn drop(&mut self) {
         self.pool.0.free(self.block);
     }
 }
 
-impl Lender {
-    /// Nothing is lent yet.
+impl ZeroCopy {
+    /// Nothing is shared yet.
     #[must_use]
-    pub fn new(pool: Pool<'static>) -> Lender {
-        Lender {
+    pub fn new(pool: Pool<'static>) -> ZeroCopy {
+        ZeroCopy {
             all_blocks: pool.total_blocks(Class::Local) as usize,
             pool: Arc::new(SendPool(pool)),
         }
@@ -64,22 +64,22 @@ impl Lender {
     #[must_use]
     pub fn bytes(&self, chain: Chain) -> Chunks {
         let pool = self.pool.0;
-        if !self.lends(chain) {
+        if !self.shares(chain) {
             let copy = pool.copy(chain);
             pool.free(chain);
             return copy.into();
         }
-        let lend = |block| {
+        let share = |block| {
             let pool = self.pool.clone();
-            Bytes::from_owner(Loan { pool, block })
+            Bytes::from_owner(SharedBlock { pool, block })
         };
-        pool.split(chain).map(lend).collect()
+        pool.split(chain).map(share).collect()
     }
 
-    fn lends(&self, chain: Chain) -> bool {
-        let lent = Arc::strong_count(&self.pool) - 1;
+    fn shares(&self, chain: Chain) -> bool {
+        let shared = Arc::strong_count(&self.pool) - 1;
         chain.len as usize >= SHARED_FROM_BYTES
-            && lent + chain.blocks as usize <= self.all_blocks / LENT_MAX_ONE_IN
+            && shared + chain.blocks as usize <= self.all_blocks / SHARED_MAX_ONE_IN
             && self.pool.0.free_blocks(Class::Local) as usize >= self.all_blocks / 2
     }
 }
@@ -102,18 +102,18 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_lent_until_their_last_user_is_gone() {
+    fn blocks_are_shared_until_their_last_user_is_gone() {
         let region = Region::new(4, 200);
         let pool = region.shared().pool();
-        let (lender, all) = (Lender::new(pool), pool.free_blocks(Class::Local));
+        let (zero_copy, all) = (ZeroCopy::new(pool), pool.free_blocks(Class::Local));
         let (chain, bytes) = chain(pool, 3);
         let places: Vec<_> = pool.pieces(chain).map(<[u8]>::as_ptr).collect();
-        let lent = lender.bytes(chain);
-        assert!(lent.equals(&bytes));
-        assert!(lent.as_slice().iter().map(|c| c.as_ptr()).eq(places));
-        let in_a_frame = lent.as_slice()[1].slice(5..9);
+        let shared = zero_copy.bytes(chain);
+        assert!(shared.equals(&bytes));
+        assert!(shared.as_slice().iter().map(|c| c.as_ptr()).eq(places));
+        let in_a_frame = shared.as_slice()[1].slice(5..9);
         assert_eq!(pool.free_blocks(Class::Local), all - 3);
-        drop(lent);
+        drop(shared);
         assert_eq!(pool.free_blocks(Class::Local), all - 1);
         drop(in_a_frame);
         assert_eq!(pool.free_blocks(Class::Local), all);
@@ -123,10 +123,10 @@ mod tests {
     fn messages_that_wait_for_long_keep_a_small_part_of_the_pool() {
         let region = Region::new(4, 200);
         let pool = region.shared().pool();
-        let (lender, all) = (Lender::new(pool), pool.free_blocks(Class::Local));
+        let (zero_copy, all) = (ZeroCopy::new(pool), pool.free_blocks(Class::Local));
         let take = || {
             let (chain, bytes) = chain(pool, 1);
-            let taken = lender.bytes(chain);
+            let taken = zero_copy.bytes(chain);
             assert!(taken.equals(&bytes));
             taken
         };
