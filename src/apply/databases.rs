@@ -213,7 +213,7 @@ fn make(message: &Message, header: &Header) -> Result<()> {
             pg::with_files(has_files, || pg::create(&c_string(statement)?, plan))?;
             latch::stop_point(c"replication-database-files");
             with_ranges(|ranges| ranges.forget_database(database));
-            with_table(|table| table.head.stocks.forget_database(database));
+            with_table(|table| table.forget_database(database));
             databases::add(database)?;
             // The template may have had an index that this member has not built yet.
             if shmem::chores().rebuilding.load(Ordering::SeqCst) != 0 {

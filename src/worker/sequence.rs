@@ -178,7 +178,7 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
             Answer::Busy {} if was_ended => return Err(ended(rel, rule)),
             Answer::Busy {} => {
                 was_ended = advance(sequence::read(rel)?.state(), rule, 1).is_none();
-                let gid = restock(oid, 1)?;
+                let gid = restock(oid, 1, is_far_from_end(rel, rule)?)?;
                 was_ended &= gid.is_some();
                 after = gid.unwrap_or(after);
             }
@@ -270,8 +270,8 @@ fn ask_position(rel: Handle) -> Result<State> {
 
 /// Requests values for the home, for statements that take `count` each. Returns the GID of the
 /// request once this member shows it, or `None` if the member has restarted.
-pub fn restock(oid: u32, count: u32) -> Result<Option<Gid>> {
-    let range = if loans::is_borrowing() {
+pub fn restock(oid: u32, count: u32, is_far_from_end: bool) -> Result<Option<Gid>> {
+    let range = if is_far_from_end && loans::is_borrowing() {
         LOAN_RANGE
     } else {
         RANGE

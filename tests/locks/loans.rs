@@ -3,6 +3,7 @@
 use super::{Group, LARGE, OTHER, TABLE, Who, row};
 use pgr_core::ids::Gid;
 use pgr_core::limits::{LISTED_KEYS_MAX, LOCKS_IN_SLICE};
+use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode, Space};
@@ -151,6 +152,35 @@ fn the_home_and_two_borrowers_take_turns() {
         // One of them works for more than half of the time, and none is starved.
         let all: u32 = taken.iter().sum();
         assert!(all > 1500 && taken.iter().all(|n| n * 6 > all), "{taken:?}");
+    });
+}
+
+#[test]
+fn a_request_for_the_tables_of_two_borrowers_gets_both() {
+    Group::run("two borrowers", |group| {
+        let in_second = |id| Lock::new(SECOND_TABLE, id, Mode::Write);
+        group.borrow();
+        group.wish(OTHER, SECOND_TABLE);
+        assert!(group.acquire(OTHER, &[in_second(1)]));
+        let (ticket, locks) = (Ticket { slot: 1, number: 1 }, vec![row(2), in_second(2)]);
+        group.members[0].0.with_table(|t| t.set_asking(1, 1));
+        let request = Ahead {
+            locks,
+            ..Ahead::default()
+        };
+        // The second borrower is slow, and the first asks again as soon as it has returned.
+        group.turn(0, |manager| manager.ahead(ticket, request, None));
+        let slow = group.frames.iter().position(|(to, ..)| *to == OTHER.0);
+        let recall = group.frames.remove(slow.expect("a recall"));
+        group.deliver();
+        assert!(group.acquire(BORROWER, &[row(3)]) && !group.takes(BORROWER, row(4)));
+        group.frames.push(recall);
+        group.deliver();
+        assert!(
+            group.members[0]
+                .0
+                .with_table(|t| t.has_prefetched(1, in_second(2)))
+        );
     });
 }
 

@@ -219,6 +219,14 @@ impl Loans {
             && !self.is_full()
     }
 
+    /// Drops the borrowed values of a database.
+    pub fn drop_values_of(&mut self, database: u32) {
+        let all = self.sequences.items[..self.sequences.count].iter_mut();
+        for borrowed in all.filter(|one| one.values.sequence.1 == database) {
+            borrowed.values.count = 0;
+        }
+    }
+
     fn place_of(&self, sequence: Space) -> Option<usize> {
         let all = self.sequences.all();
         (all.binary_search_by_key(&sequence, |one| one.values.sequence)).ok()

@@ -54,7 +54,7 @@ pub(super) fn ask(
     };
     let is_answered = |draw: &Draw| grant.values.iter().any(|v| v.sequence == draw.sequence);
     for draw in draws(after).into_iter().filter(is_answered) {
-        after = sequence::restock(draw.sequence.0, count as u32)?.unwrap_or(after);
+        after = sequence::restock(draw.sequence.0, count as u32, true)?.unwrap_or(after);
     }
     let again = Ahead {
         draws: draws(after),

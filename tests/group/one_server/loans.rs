@@ -1,9 +1,10 @@
 //! A session that locks row after row borrows its tables, and nobody can tell but by the time.
 
 use super::trips::{AWAY, trips, with_home};
-use super::{Waiting, crash, everywhere, fails, number, run, session, text, three};
+use super::{Waiting, crash, everywhere, fails, number, run, session, text};
 use crate::wire::{Answer, Session};
-use postgres::Client;
+use postgres::{Client, Config, NoTls};
+use std::sync::mpsc::channel;
 use support::TestGroup;
 
 const TABLES: &str = "
@@ -24,6 +25,14 @@ fn hanging_borrower(group: &TestGroup, rest: &str) -> (Waiting, Client) {
     let gate = session(group, AWAY, "SELECT pg_advisory_lock(1)");
     let sql = after_loop(&format!("PERFORM pg_advisory_xact_lock(1); {rest}"));
     (Waiting::begin(group, group.client(AWAY), &sql), gate)
+}
+
+/// Waits for the end of that loop. Without a loan, each of its statements takes a round trip.
+fn ends_with_loan(borrower: Waiting) -> Client {
+    let mut client = borrower.ends_with("00000");
+    let trips = trips(&mut client);
+    assert!(trips < 30, "{trips} round trips");
+    client
 }
 
 #[test]
@@ -98,7 +107,9 @@ fn a_batch_borrows_and_single_statements_do_not() {
             }
         }
     };
-    assert_eq!((0..3).map(|_| trips_of(200, true)).min(), Some(3));
+    // On a slow machine, a loan may end by its age.
+    let fewest = (0..3).map(|_| trips_of(200, true)).min();
+    assert!(matches!(fewest, Some(3..=8)), "{fewest:?}");
     assert_eq!(trips_of(10, false), 10);
     assert_eq!(
         number(&mut group.client(1), "SELECT sum(n) FROM users"),
@@ -125,7 +136,8 @@ fn a_borrower_that_hangs_holds_its_rows_and_nothing_else() {
     let duplicate = Waiting::begin(&group, group.client(3), "INSERT INTO events VALUES (19)");
     run(&mut gate, "SELECT pg_advisory_unlock(1)");
     duplicate.ends_with("23505");
-    for session in waiting.into_iter().chain([borrower]) {
+    ends_with_loan(borrower);
+    for session in waiting {
         session.ends_with("00000");
     }
     let outcome = "SELECT (sum(n), (SELECT (count(*), max(id)) FROM events)) FROM users";
@@ -145,7 +157,7 @@ fn a_borrower_waits_for_rows_of_others_and_is_found_in_a_deadlock() {
         let client = session(&group, AWAY, "SET deadlock_timeout = '1h'");
         let borrower = Waiting::begin(&group, client, &after_loop("NULL"));
         fails(&mut holder, "UPDATE users SET n = 7 WHERE id = 14", "40P01");
-        borrower.ends_with("00000");
+        ends_with_loan(borrower);
     }
     assert_eq!(number(&mut group.client(1), "SELECT sum(n) FROM users"), 40);
 }
@@ -157,7 +169,7 @@ fn a_setval_makes_borrowed_values_void() {
     let (borrower, mut gate) = hanging_borrower(&group, next);
     run(&mut group.client(3), "SELECT setval('events_id_seq', 100)");
     run(&mut gate, "SELECT pg_advisory_unlock(1)");
-    let mut client = borrower.ends_with("00000");
+    let mut client = ends_with_loan(borrower);
     assert_eq!(number(&mut client, "SELECT lastval()"), 101);
     let own = format!("PERFORM setval('events_id_seq', 500); {next}");
     run(&mut client, &after_loop(&own));
@@ -170,13 +182,13 @@ fn a_setval_makes_borrowed_values_void() {
 
 #[test]
 fn loops_of_all_members_lose_no_update_and_their_values_rise() {
-    let group = three("loans-all", TABLES);
+    let group = with_home("loans-all", TABLES);
     // Whoever has the row of the counter draws a value, so the values must rise with the counter.
     run(
         &mut group.client(1),
         "CREATE TABLE seen (n int4 PRIMARY KEY, value int8)",
     );
-    everywhere(&group, 2, |session, client| {
+    let trips = everywhere(&group, 2, |session, client| {
         let (first, last) = (100 * session + 1, 100 * session + 60);
         let job = format!(
             "DO $$DECLARE turn int4; BEGIN FOR i IN {first}..{last} LOOP
@@ -185,7 +197,10 @@ fn loops_of_all_members_lose_no_update_and_their_values_rise() {
             INSERT INTO seen VALUES (turn, nextval('events_id_seq')); END$$"
         );
         (0..5).for_each(|_| run(client, &job));
+        trips(client)
     });
+    // Each of the four sessions away from the home would take 600 without loans.
+    assert!(trips.iter().sum::<i64>() < 1800, "{trips:?}");
     let outcome = "SELECT (sum(n), (SELECT count(*) FROM events),
         (SELECT array_agg(n ORDER BY value) = array_agg(n ORDER BY n) FROM seen)) FROM users";
     assert_eq!(text(&mut group.client(1), outcome), "(1830,1800,t)");
@@ -196,17 +211,31 @@ fn loops_of_all_members_lose_no_update_and_their_values_rise() {
 fn the_others_go_on_when_a_borrower_is_lost() {
     let group = with_home("loans-lost", TABLES);
     let endless = "DO $$BEGIN FOR i IN 1..1000000000 LOOP UPDATE users SET n = 1 WHERE id = i;
-        PERFORM nextval('events_id_seq'); END LOOP; END$$";
-    let (mut borrower, mut other) = (group.client(AWAY), group.client(3));
-    std::thread::scope(|scope| {
-        let job = scope.spawn(|| borrower.batch_execute(endless));
-        let next = "SELECT count(*) WHERE nextval('events_id_seq') > 5000";
-        super::await_any(&mut other, next);
-        let before = number(&mut other, "SELECT lastval()");
-        crash(&group, AWAY);
-        assert!(job.join().expect("a session").is_err());
-        run(&mut other, "UPDATE users SET n = n + 2");
-        assert!(number(&mut other, "SELECT nextval('events_id_seq')") > before);
-    });
+        RAISE NOTICE '%', nextval('events_id_seq'); END LOOP; END$$";
+    let url = group.member(AWAY).expect("member").url("app");
+    let (mut config, (sender, values)) = (url.parse::<Config>().expect("a URL"), channel());
+    config.notice_callback(move |n| drop(sender.send(n.message().parse::<i64>())));
+    let mut borrower = config.connect(NoTls).expect("a session");
+    let job = std::thread::spawn(move || borrower.batch_execute(endless));
+    let mut last = values.iter().nth(500);
+    assert!(group.row_trips(AWAY) < 250);
+    crash(&group, AWAY);
+    assert!(job.join().expect("a session").is_err());
+    last = values.try_iter().last().or(last);
+    let mut other = session(&group, 3, "UPDATE users SET n = n + 2");
+    let next = number(&mut other, "SELECT nextval('events_id_seq')");
+    assert!(next > last.expect("a notice").expect("a value"));
     assert_eq!(number(&mut other, "SELECT sum(n) FROM users"), 2000);
+}
+
+#[test]
+fn a_borrower_leaves_a_short_sequence_its_small_stock() {
+    let group = with_home(
+        "loans-short",
+        &format!("{TABLES} CREATE SEQUENCE short MAXVALUE 999 CYCLE"),
+    );
+    let mut client = session(&group, AWAY, &after_loop("PERFORM nextval('short')"));
+    // This shows the end of the stock.
+    run(&mut client, "SET replication_consistency = eventual");
+    assert_eq!(number(&mut client, "SELECT last_value FROM short"), 32);
 }

@@ -1,7 +1,7 @@
 //! This member as a home that lends its tables and sequences (`loan.rs`).
 //!
 //! A wish for a loan follows an ordinary request, and is looked at once: when that request has been
-//! answered. If the loan can't be made then, the session's next request brings the wish again. All
+//! answered or queued. If the loan can't be made then, the session's next request brings the wish again. All
 //! requests that a loan has kept back are answered before the next loan is made.
 
 use super::Manager;
@@ -41,6 +41,8 @@ pub(super) struct State {
     recalled: BTreeSet<MemberId>,
     /// The spaces that are not lent until some time, because it is the turn of this member.
     own_turns: BTreeMap<Space, Duration>,
+    /// The tables that could not be lent in this tick. Finding that out may take long.
+    refused: BTreeSet<Space>,
     /// When each member has last had its turn.
     last_turns: BTreeMap<MemberId, Duration>,
 }
@@ -48,6 +50,10 @@ pub(super) struct State {
 impl State {
     pub fn is_idle(&self) -> bool {
         self.lent.is_empty() && self.asked.is_empty()
+    }
+
+    pub fn tick(&mut self) {
+        self.refused.clear();
     }
 
     /// The member that has borrowed a space.
@@ -82,12 +88,7 @@ impl<S: Server> Manager<S> {
             return;
         }
         let mut owners = Vec::from_iter(self.lending.asked.keys().copied());
-        // A session that waits for a lock would leave its loan unused.
-        owners.retain(|owner| {
-            !self.granting.defers(*owner)
-                && !self.prefetch.defers(*owner)
-                && (owner.member == self.me || !self.home.is_queued(*owner))
-        });
+        owners.retain(|owner| !self.granting.defers(*owner) && !self.prefetch.defers(*owner));
         owners.sort_by_key(|owner| self.lending.last_turns.get(&owner.member).copied());
         for owner in owners {
             let asked = self
@@ -95,10 +96,13 @@ impl<S: Server> Manager<S> {
                 .asked
                 .remove(&owner)
                 .expect("it was just there");
-            self.fulfil(owner.member, asked);
+            // A session that waits for a lock would leave its loan unused.
+            if !self.home.is_queued(owner) {
+                self.fulfil(owner.member, asked);
+            }
         }
-        let wanted = self.granting.deferred_keys();
-        let in_way = (wanted.chain(self.prefetch.deferred_keys()))
+        let in_way = self
+            .deferred_keys()
             .filter_map(|(member, key)| self.lending.in_way(member, key));
         for borrower in BTreeSet::from_iter(in_way) {
             if self.lending.recalled.insert(borrower) {
@@ -107,17 +111,26 @@ impl<S: Server> Manager<S> {
         }
     }
 
+    /// What the requests are for that this home has not answered or queued, and who asks.
+    fn deferred_keys(&self) -> impl Iterator<Item = (MemberId, Key)> {
+        (self.granting.deferred_keys()).chain(self.prefetch.deferred_keys())
+    }
+
     fn fulfil(&mut self, member: MemberId, mut asked: Asked) {
         let is_here = |space: &Space| {
             space.is_relation() && self.is_current(*space, asked.version) && self.is_served(*space)
         };
         asked.wish.tables.retain(is_here);
         asked.wish.sequences.retain(is_here);
+        // A request for the spaces of two borrowers would otherwise never find both of them back.
+        let of_others = self.deferred_keys().filter(|(other, _)| *other != member);
+        let awaited = BTreeSet::from_iter(of_others.map(|(_, key)| key.space));
         let (now, wish, lending) = (self.server.now(), asked.wish, &mut self.lending);
         lending.own_turns.retain(|_, until| now < *until);
         // All or nothing. Two borrowers with a part each would exchange the parts for every row.
         let is_taken = |space| {
             lending.borrower(space).is_some_and(|other| other != member)
+                || awaited.contains(&space)
                 || member != self.me && lending.own_turns.contains_key(&space)
         };
         if wish.spaces().any(is_taken) {
@@ -150,7 +163,7 @@ impl<S: Server> Manager<S> {
     }
 
     fn lend_table(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {
-        if !self.may_lend(space) {
+        if !self.may_lend(space) || self.lending.refused.contains(&space) {
             return;
         }
         let room = LISTED_KEYS_MAX - loan.listed.len();
@@ -164,12 +177,14 @@ impl<S: Server> Manager<S> {
             table.loans_mut().lend(space);
             Some((listed, table.last_gid_in(space)))
         });
-        if let Some((listed, gid)) = found {
-            loan.tables.push(space);
-            loan.listed.extend(&listed);
-            loan.gid = loan.gid.max(gid);
-            self.lending.lent.insert(space, Lent { borrower, listed });
-        }
+        let Some((listed, gid)) = found else {
+            self.lending.refused.insert(space);
+            return;
+        };
+        loan.tables.push(space);
+        loan.listed.extend(&listed);
+        loan.gid = loan.gid.max(gid);
+        self.lending.lent.insert(space, Lent { borrower, listed });
     }
 
     fn lend_values(&mut self, borrower: MemberId, space: Space, loan: &mut Loan) {

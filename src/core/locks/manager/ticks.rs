@@ -73,6 +73,7 @@ impl<S: Server> Manager<S> {
         self.age_unconfirmed();
         self.flush_all();
         self.tick_borrowing();
+        self.lending.tick();
         self.home.recheck();
         self.remote_locks.recheck();
         self.remote_locks.urge(&self.server);
