@@ -238,7 +238,7 @@ pub fn worker_launcher() -> Option<i32> {
     Some(unsafe { sys::pgr_shim_worker_launcher() }).filter(|pid| *pid != 0)
 }
 
-/// The PID of the process that has started this background worker, if that has left it.
+/// The PID of the process that has started this background worker, if that wants to hear of it.
 #[must_use]
 pub fn worker_starter() -> Option<u32> {
     // SAFETY: reads the entry of this background worker.

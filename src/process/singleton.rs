@@ -76,8 +76,12 @@ fn mark(singleton: Singleton) {
 /// Called when a background worker has connected. Returns when it may run, and `take_over` has kept
 /// its predecessor from committing.
 pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
-    if !pg::databases::is_singleton()? {
-        return pg::databases::worker_starter().map_or(Ok(()), |pid| follow(pid).map(drop));
+    // The workers for the jobs of pg_cron have the type by which the setting names its launcher.
+    if let Some(pid) = pg::databases::worker_starter() {
+        follow(pid)?;
+    }
+    if OWN.get().is_some() || !pg::databases::is_singleton()? {
+        return Ok(());
     }
     let database = backend::database();
     let name = Digest::new().bytes(pg::databases::worker_name().to_bytes());
@@ -136,8 +140,8 @@ pub fn enter_session() -> Result<()> {
     }
 }
 
-/// Follows the singleton with this PID. Returns false if there is none, and fails if it is
-/// dismissed.
+/// Follows the singleton with this PID, if its database is replicated. Returns false if no
+/// singleton has the PID, and fails if it is dismissed.
 fn follow(pid: u32) -> Result<bool> {
     let mut slots = shmem::shared().slots().iter();
     let Some((leader, named)) = slots.find_map(|slot| {
@@ -148,6 +152,9 @@ fn follow(pid: u32) -> Result<bool> {
     };
     let marked = leader.singleton.load(SeqCst);
     let (database, name) = ((marked >> 32) as u32, (named >> 32) as u32);
+    if marked != 0 && !databases::is_replicated(database) {
+        return Ok(true);
+    }
     transaction::before_exit(on_exit)?;
     mark(Singleton { database, name });
     // Either the coordinator sees the mark, or this process sees that the turn is over. If the turn
