@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # The commands of docs/backups.md, as they are written there. Barman restores to times before and after a new copy.
+# shellcheck disable=SC2016
 . "$(dirname "$0")/lib/page.sh"
 page=$top/docs/backups.md
 
@@ -32,7 +33,11 @@ new_copy() {
 check "a group archives its WAL" follow Backups
 [ "$failures" -eq 0 ] || exit
 check "it has three databases" run 'createdb shop; createdb crm'
+check "the member has settings in postgresql.auto.conf, as under pgr run" run "
+	psql -p 5602 -c 'ALTER SYSTEM SET archive_mode = on' -c 'ALTER SYSTEM SET port = 5602'"
 check "a backup is restored to a point in time" follow "Restore to a point in time"
+check "its timeline is not in the archive" run \
+	'file=$(ls backup/pg_wal | grep "history$" | tail -n 1); [ ! -e "archive/$file" ]'
 check "the dropped table is back" prints saved "psql -p 5603 -Atc 'TABLE items'"
 
 if install_barman >"$work/log" 2>&1; then
