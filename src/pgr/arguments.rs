@@ -106,12 +106,8 @@ pub enum Command {
     },
     /// Show the state of every member; exit 1 if one is stuck or can't be reached
     Status {
-        /// Folder of the group
-        #[arg(short = 'D', required_unless_present = "connection")]
-        dir: Option<PathBuf>,
-        /// Connection to any member instead
-        #[arg(conflicts_with = "dir")]
-        connection: Option<String>,
+        #[command(flatten)]
+        group: AnyGroup,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -147,13 +143,8 @@ pub enum Command {
     /// Wait until all members have applied the same GID, then compare every table row by row; exit
     /// 1 if they differ
     Verify {
-        /// Folder of the group
-        #[arg(short = 'D', required_unless_present = "connection")]
-        dir: Option<PathBuf>,
-        /// Connection to any member instead; the others are expected at the same port of their
-        /// hosts, unless it names all
-        #[arg(conflicts_with = "dir")]
-        connection: Option<String>,
+        #[command(flatten)]
+        group: AnyGroup,
         /// Seconds to wait until all members are at one GID
         #[arg(long, default_value_t = 60)]
         timeout: u64,
@@ -256,6 +247,16 @@ pub struct OneServer {
     #[arg(short = 'D')]
     pub dir: Option<PathBuf>,
     /// Connection to the member instead; with -D, only who connects
+    pub connection: Option<String>,
+}
+
+#[derive(clap::Args)]
+pub struct AnyGroup {
+    /// Data directory of a member on this machine (PGDATA), or the folder of a group of `pgr up`
+    #[arg(short = 'D')]
+    pub dir: Option<PathBuf>,
+    /// Connection to any member instead; with -D, only who connects. The others are expected at the
+    /// same port of their hosts, unless it names all
     pub connection: Option<String>,
 }
 

@@ -1,11 +1,13 @@
 //! The commands of `pgr`, one function for each.
 
-use crate::arguments::{Command, NewServer, OneServer};
+use crate::arguments::{AnyGroup, Command, NewServer, OneServer};
 use crate::connect::alter;
 use crate::console::{print_report, programs, progress};
+use crate::environment::wrong;
+use crate::members::Entry;
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, drain, health, log, members, moving, shrink, wait};
+use crate::{demo, drain, health, log, moving, shrink, wait};
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, UpOptions, status, verify};
 use nix::sys::signal::Signal;
@@ -79,17 +81,10 @@ pub fn run(command: Command) -> Result<ExitCode> {
             listen,
             server,
         } => new_member::witness(&request(from, dir, listen, server))?,
-        Command::Status {
-            dir,
-            connection,
-            json,
-        } => {
-            return match connection {
-                Some(connection) => super::status::of_member(&connection, json),
-                None => {
-                    let group = LocalGroup::open(&dir.unwrap_or_default())?;
-                    Ok(super::status::of_folder(&group, json))
-                }
+        Command::Status { group, json } => {
+            return match folder(&group)? {
+                Some(group) => Ok(super::status::of_folder(&group, json)),
+                None => super::status::of_member(enter(group)?, json),
             };
         }
         Command::Leave { connection } => alter(&connection, "STOP REPLICATION")?,
@@ -100,19 +95,14 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Leader { connection, member } => {
             alter(&connection, &format!("SET LEADER NUMBER {member}"))?;
         }
-        Command::Verify {
-            dir,
-            connection,
-            timeout,
-        } => {
+        Command::Verify { group, timeout } => {
             let timeout = Duration::from_secs(timeout);
-            let report = match connection {
-                Some(connection) => verify::compare_databases(
-                    |name| members::reach(&connection, name),
-                    &[],
-                    timeout,
-                )?,
-                None => verify::verify(&LocalGroup::open(&dir.unwrap_or_default())?, timeout)?,
+            let report = match folder(&group)? {
+                Some(group) => verify::verify(&group, timeout)?,
+                None => {
+                    let ways = enter(group)?.ways;
+                    verify::compare_databases(|name| ways.reach(name), &[], timeout)?
+                }
             };
             return Ok(print_report(&report));
         }
@@ -134,7 +124,10 @@ pub fn run(command: Command) -> Result<ExitCode> {
             } else {
                 server.start(START_TIMEOUT)?;
             }
-            status::wait_online(server, START_TIMEOUT)?;
+            if status::wait_until(server, &["online", "drained"], START_TIMEOUT)? == "drained" {
+                let (number, data) = (m.member, server.data.display());
+                println!("member {number} is drained; `pgr drain --undo -D {data}` ends that");
+            }
         }
         Command::Pause(m) => LocalGroup::open(&m.dir.dir)?
             .member(m.member)?
@@ -159,6 +152,27 @@ pub fn run(command: Command) -> Result<ExitCode> {
 
 fn target(server: OneServer) -> Result<Target> {
     Target::new(server.dir, server.connection.as_deref())
+}
+
+/// The group of `pgr up`, if the user has named one.
+fn folder(group: &AnyGroup) -> Result<Option<LocalGroup>> {
+    match (
+        group.dir.as_deref().filter(|dir| LocalGroup::is_in(dir)),
+        &group.connection,
+    ) {
+        (Some(_), Some(_)) => Err(wrong(
+            "-D",
+            "the folder of a group takes no connection string",
+        )),
+        (dir, _) => dir.map(LocalGroup::open).transpose(),
+    }
+}
+
+fn enter(group: AnyGroup) -> Result<Entry> {
+    Entry::open(&Target::with_password(
+        group.dir,
+        group.connection.as_deref(),
+    )?)
 }
 
 fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {

@@ -22,20 +22,19 @@ pub fn parse(connection: &str) -> Result<Conninfo> {
 
 /// Connects. On a terminal, it asks for a password that is missing.
 pub fn connect(connection: &str) -> Result<Connection> {
-    connect_by(connection, Connection::open)
+    connect_by(&parse(connection)?, Connection::open)
 }
 
 /// The same with another way to open the connection.
 pub fn connect_by(
-    connection: &str,
+    conninfo: &Conninfo,
     open: fn(&Conninfo) -> libpq::Result<Connection>,
 ) -> Result<Connection> {
-    let conninfo = parse(connection)?;
-    let opened = match open(&conninfo) {
+    let opened = match open(conninfo) {
         Err(error) if error.needs_password && io::stdin().is_terminal() => {
             let password =
                 ask_password().map_err(|e| LocalGroupError::new("reading the password", e))?;
-            open(&conninfo.with("password", password))
+            open(&conninfo.clone().with("password", password))
         }
         opened => opened,
     };

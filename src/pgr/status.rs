@@ -1,8 +1,7 @@
 //! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
 
-use super::connect::connect_by;
 use super::json::Json;
-use super::members;
+use super::members::{self, Entry, Ways};
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
 use local_group::libpq::Connection;
 use local_group::status::{GroupState, group_state};
@@ -11,13 +10,13 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 /// Prints the group as one member knows it.
-pub fn of_member(connection: &str, json: bool) -> Result<ExitCode> {
-    let mut member = connect_by(connection, Connection::open_at_once)?;
+pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
+    let (mut member, ways) = (entry.session, entry.ways);
     let report = Report::ask(&mut member);
     let report = report.map_err(|why| LocalGroupError::new("asking the server", why))?;
     let (mut problems, local) = (report.problems(), not_replicated(&mut member, &report));
     problems.extend(invalid_indexes(&mut member, &report));
-    problems.extend(invalid_on_others(&member, &report));
+    problems.extend(invalid_on_others(&ways, &report));
     if json {
         let member = |m: &Member| {
             let fields = [
@@ -75,12 +74,12 @@ fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
 }
 
 /// Likewise for the other members, as far as they are found as `pgr verify` finds them.
-fn invalid_on_others(member: &Connection, report: &Report) -> Vec<String> {
+fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
     let is_asked = |m: &&Member| {
         m.id != report.member_id && m.is_connected && m.state.as_deref() == Some("online")
     };
     let ask = |other: &Member| {
-        let server = members::look(&member.same_server(), other).ok()?;
+        let server = members::look(&ways.like, other).ok()?;
         let mut connection = Connection::open_at_once(&server).ok()?;
         scope::in_all(&mut connection, |database| {
             indexes::invalid(other.id, database)

@@ -44,6 +44,24 @@ impl Target {
         Ok(Target { conninfo, data })
     }
 
+    /// The same, but `POSTGRES_PASSWORD` also completes a string that names the superuser and has
+    /// no password. A container has that variable, and other members ask for a password.
+    pub fn with_password(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
+        let mut target = Target::new(data, connection)?;
+        if target.conninfo.get("user") == Some(&environment::superuser()?)
+            && target.conninfo.get("passfile").is_none()
+            && let Some(password) = environment::value("POSTGRES_PASSWORD")?
+        {
+            target.conninfo = target.conninfo.with_default("password", password);
+        }
+        Ok(target)
+    }
+
+    /// Whether the server is that of a data directory.
+    pub fn is_local(&self) -> bool {
+        self.data.is_some()
+    }
+
     /// The server of a connection string, or else the one on this host.
     pub fn on_host(host: &str, connection: Option<&str>) -> Result<Target> {
         let mut conninfo = Target::new(None, connection)?.conninfo;

@@ -126,6 +126,28 @@ fn status_fails_while_a_member_is_away() {
 }
 
 #[test]
+fn a_member_is_found_by_its_data_directory_and_starts_drained() {
+    let group = group("pgr-data", 1, "");
+    for (command, wanted) in [("status", "as member 1 knows it"), ("verify", "identical")] {
+        for (succeeded, text) in [
+            pgr(&group, &[command, "-D", "m1"], &[]),
+            pgr(&group, &[command], &[("PGDATA", "m1")]),
+        ] {
+            assert!(succeeded && text.contains(wanted), "{command}: {text}");
+        }
+    }
+    group.execute(1, "ALTER SYSTEM SET replication_drain = on");
+    group.servers[0].stop(StopMode::Fast).expect("stop");
+    let (succeeded, text) = pgr(&group, &["status", "-D", "m1"], &[]);
+    assert!(
+        !succeeded && text.contains("no server runs in m1"),
+        "{text}"
+    );
+    let (succeeded, text) = pgr(&group, &["start", "-D", ".", "1"], &[]);
+    assert!(succeeded && text.contains("pgr drain --undo"), "{text}");
+}
+
+#[test]
 fn a_log_that_ends_before_its_data_is_noticed() {
     let group = group("pgr-log", 1, "CREATE TABLE t (id int4 PRIMARY KEY)");
     let server = &group.servers[0];

@@ -116,7 +116,7 @@ impl LocalGroup {
     /// Creates the folder of a group with its secret, but no server.
     pub fn create(dir: &Path, options: &UpOptions) -> Result<LocalGroup> {
         let step = format!("making {}", dir.display());
-        if dir.join("cluster.conf").exists() {
+        if LocalGroup::is_in(dir) {
             return Err(LocalGroupError::new(
                 step,
                 "there is a cluster already; `pgr down --purge` removes it",
@@ -155,6 +155,12 @@ impl LocalGroup {
         };
         group.save()?;
         Ok(group)
+    }
+
+    /// Whether [`LocalGroup::create`] made this folder.
+    #[must_use]
+    pub fn is_in(dir: &Path) -> bool {
+        dir.join("cluster.conf").exists()
     }
 
     /// Opens a folder that [`LocalGroup::create`] made.

@@ -105,4 +105,4 @@ pub(crate) fn db_error(error: &postgres::Error) -> String {
 const SECURE: &str = "SET search_path = pg_catalog, pg_temp; SET standard_conforming_strings = on";
 
 /// Options of a connection that asks a member about itself, however far that is behind.
-const AT_ONCE: &str = "-c replication_consistency=eventual";
+pub const AT_ONCE: &str = "-c replication_consistency=eventual";

@@ -1,7 +1,7 @@
 //! The database at one end of a move.
 
 use crate::connect::{connect, identifier};
-use crate::members;
+use crate::members::Ways;
 use crate::new_member::during;
 use crate::wait::POLL_INTERVAL;
 use local_group::libpq::{Connection, Row};
@@ -153,9 +153,8 @@ impl End {
     /// A further session on each server.
     pub fn servers(&mut self) -> Result<Vec<End>> {
         let sessions = if self.is_group {
-            let (same, all) = (self.session.same_server(), self.session.conninfo());
-            let all = all.with("password", same.get("password").unwrap_or_default());
-            let members = members::reach(&all.to_text(), same.get("dbname"))?;
+            let same = self.session.same_server();
+            let members = Ways::from(&self.session).reach(same.get("dbname"))?;
             if !members.unreached.is_empty() {
                 return Err(self.error(members.unreached.join("; ")));
             }

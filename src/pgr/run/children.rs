@@ -7,7 +7,7 @@ use super::log::{NOTIFY_SOCKET, notify, say};
 use crate::new_member::during;
 use local_group::{LocalGroupError, Result};
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::sys::signal::{SigHandler, SigSet, Signal, kill, killpg, signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid, getppid};
 use std::collections::BTreeMap;
@@ -116,6 +116,18 @@ impl Child {
             if getppid() != parent {
                 return Err(std::io::ErrorKind::Interrupted.into());
             }
+            // A shell ignores SIGINT and SIGQUIT for a command with `&`, and exec keeps that. A stop
+            // would be lost until the server has its handlers. A reload must not end it meanwhile.
+            let stops = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
+            let reload = (kind == Kind::Server).then_some((Signal::SIGHUP, SigHandler::SigIgn));
+            for (which, action) in stops
+                .map(|stop| (stop, SigHandler::SigDfl))
+                .into_iter()
+                .chain(reload)
+            {
+                // SAFETY: neither action runs any code.
+                unsafe { signal(which, action) }?;
+            }
             Ok(SigSet::empty().thread_set_mask()?)
         };
         // SAFETY: the closure only makes system calls; it neither allocates nor locks.
@@ -131,6 +143,13 @@ impl Child {
         let pid = Pid::from_raw(command.spawn().map_err(during(step))?.id().cast_signed());
         children.running.insert(pid, kind);
         Ok(Child(pid))
+    }
+
+    pub fn send(&self, signal: Signal) {
+        if children().running.contains_key(&self.0) {
+            // It may have ended. Its id is not given away before it is reaped.
+            let _ = kill(self.0, signal);
+        }
     }
 
     /// How it has ended, if it does so within this time.

@@ -9,11 +9,12 @@ use super::lobby::{self, Lobby, OTHER_SECRET};
 use super::log::say;
 use super::options::Options;
 use super::place::Place;
+use super::watch::Watch;
 use crate::new_member::during;
 use crate::target::Answer;
 use crate::wait::pause_after;
 use local_group::Result;
-use pgr_core::gcs::egcs::secret::{AuthError, Secret};
+use pgr_core::gcs::egcs::secret::AuthError;
 use pgr_core::gcs::egcs::tls::Trust;
 use pgr_core::gcs::options::Address;
 use pgr_core::runtime::join;
@@ -31,20 +32,30 @@ enum Peer {
 }
 
 /// Waits as long as neither way is open. There is a secret if there are other peers.
-pub fn decide(
+pub fn decide(place: &Place, watch: &Watch, content: Content, options: &Options) -> Result<Way> {
+    loop {
+        if let Some(way) = decide_with_secret(place, watch, content, options)? {
+            return Ok(way);
+        }
+    }
+}
+
+/// Returns `None` as soon as the user has changed the secret.
+fn decide_with_secret(
     place: &Place,
-    secrets: &[Secret],
+    watch: &Watch,
     content: Content,
     options: &Options,
-) -> Result<Way> {
+) -> Result<Option<Way>> {
+    let secrets = watch.secrets();
     let forms = options.may_form && place.is_first();
     if place.others().next().is_none() {
         let why = "there is no other peer to join; name --peers, or allow a new group with --form";
         return forms
-            .then_some(Way::Form)
+            .then_some(Some(Way::Form))
             .ok_or_else(|| during("looking for the group")(why));
     }
-    let trust = Trust::of_secrets(secrets.to_vec()).map_err(during("signing a certificate"))?;
+    let trust = Trust::of_secrets(secrets.clone()).map_err(during("signing a certificate"))?;
     let _lobby = (content == Content::Empty)
         .then(|| Lobby::open(place, secrets[0]))
         .transpose()?;
@@ -57,11 +68,11 @@ pub fn decide(
         (false, false) => "waiting for a member; a new group needs --form".into(),
     };
     let begun = Instant::now();
-    loop {
+    while watch.secrets() == secrets {
         let (mut news, mut are_empty) = (vec![aim.clone()], true);
         for peer in place.others() {
             match ask(peer, place, &trust, options) {
-                Ok(Peer::Member) => return Ok(Way::Join(peer.clone())),
+                Ok(Peer::Member) => return Ok(Some(Way::Join(peer.clone()))),
                 Ok(Peer::Empty) => news.push(format!("{peer}: it is empty")),
                 Err(why) => {
                     are_empty = false;
@@ -70,11 +81,13 @@ pub fn decide(
             }
         }
         if forms && are_empty {
-            return Ok(Way::Form);
+            return Ok(Some(Way::Form));
         }
         say(&news.join("; "));
         std::thread::sleep(pause_after(begun));
+        watch.refresh();
     }
+    Ok(None)
 }
 
 fn ask(peer: &Address, place: &Place, trust: &Trust, options: &Options) -> Answer<Peer> {

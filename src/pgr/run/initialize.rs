@@ -5,6 +5,7 @@ use super::data::{Data, FORMING, STAGE};
 use super::log::say;
 use super::options::Options;
 use super::server::{Purpose, Server};
+use super::watch::Watch;
 use crate::connect::identifier;
 use crate::console::programs;
 use crate::environment::{plain, superuser, value, wrong};
@@ -55,7 +56,13 @@ impl Recipe {
     }
 
     /// Makes the data of a new group. After a failure, the next attempt begins anew.
-    pub fn make_first(&self, data: &Data, options: &Options, target: &Target) -> Result<()> {
+    pub fn make_first(
+        &self,
+        data: &Data,
+        options: &Options,
+        watch: &Watch,
+        target: &Target,
+    ) -> Result<()> {
         if self.password.is_none() && self.host_method != "trust" {
             return Err(wrong(
                 PASSWORD,
@@ -69,7 +76,7 @@ impl Recipe {
             .transpose()?
             .unwrap_or_default();
         self.initdb(data)?;
-        let server = Server::start(options, Purpose::Setup)?;
+        let server = Server::start(options, watch, Purpose::Setup)?;
         let mut session = server.until(target, Ok)?;
         if !["postgres", "template1"].contains(&&*self.database) {
             (session.execute(&format!("CREATE DATABASE {}", identifier(&self.database))))

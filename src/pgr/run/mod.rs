@@ -14,5 +14,6 @@ mod place;
 mod secret;
 mod server;
 mod steps;
+mod watch;
 
 pub use steps::run;

@@ -30,20 +30,23 @@ impl Source {
         }
     }
 
+    /// That is no error, because Docker mounts a secret in this way.
+    pub fn warn_if_open(&self) {
+        if let Source::File(file) = self
+            && let Ok(mode) = fs::metadata(file).map(|found| found.mode() & 0o7777)
+            && mode & 0o007 != 0
+        {
+            let name = file.display();
+            say(&format!(
+                "warning: {name} has mode {mode:04o}, which is open to all users"
+            ));
+        }
+    }
+
     pub fn read(&self) -> Result<Vec<Secret>> {
         let (name, text) = match self {
             Source::Variable(text) => (VARIABLE.into(), text.clone()),
-            Source::File(file) => {
-                let (name, text) = (file.display().to_string(), environment::read(file)?);
-                let mode = fs::metadata(file).map_or(0, |found| found.mode() & 0o7777);
-                // No error: that is how Docker mounts a secret.
-                if mode & 0o007 != 0 {
-                    say(&format!(
-                        "warning: {name} has mode {mode:04o}, which is open to all users"
-                    ));
-                }
-                (name, text)
-            }
+            Source::File(file) => (file.display().to_string(), environment::read(file)?),
         };
         secret::parse(text.as_bytes()).map_err(|e| {
             let why = format!("{e}; `openssl rand -hex 32` makes a secret");
@@ -52,11 +55,11 @@ impl Source {
     }
 }
 
-/// Replaces the server's copy in one step.
-pub fn store(data: &Path, secrets: &[Secret]) -> Result<()> {
+/// Replaces the server's copy in one step. Returns whether it was different.
+pub fn store(data: &Path, secrets: &[Secret]) -> Result<bool> {
     let file = data.join(DEFAULT_SECRET);
     if secret::load(&file).is_ok_and(|stored| stored == secrets) {
-        return Ok(());
+        return Ok(false);
     }
     let step = format!("writing {}", file.display());
     // Base backups leave out a file whose name begins like this.
@@ -65,5 +68,6 @@ pub fn store(data: &Path, secrets: &[Secret]) -> Result<()> {
         fs::remove_file(&temporary).map_err(during(&step))?;
     }
     secret::store(&temporary, secrets).map_err(during(&step))?;
-    fs::rename(temporary, file).map_err(during(&step))
+    fs::rename(temporary, file).map_err(during(&step))?;
+    Ok(true)
 }

@@ -5,6 +5,7 @@ use super::data::PRIVATE;
 use super::log::say;
 use super::options::Options;
 use super::secret;
+use super::watch::Watch;
 use crate::new_member::{during, program};
 use crate::target::{Answer, Target};
 use crate::wait::pause_after;
@@ -14,10 +15,12 @@ use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Where the clients of Debian and Red Hat look for a socket. Ours look in `/tmp`.
 const SYSTEM_SOCKETS: &str = "/var/run/postgresql";
+/// How often the user's files are read while the server runs.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -27,7 +30,10 @@ pub enum Purpose {
     Setup,
 }
 
-pub struct Server(Child);
+pub struct Server {
+    child: Child,
+    watch: Watch,
+}
 
 fn postgres(options: &Options) -> Result<Command> {
     let mut command = program("postgres")?;
@@ -73,7 +79,7 @@ pub fn stop_signal(target: &Target) -> Signal {
 }
 
 impl Server {
-    pub fn start(options: &Options, purpose: Purpose) -> Result<Server> {
+    pub fn start(options: &Options, watch: &Watch, purpose: Purpose) -> Result<Server> {
         let mut command = postgres(options)?;
         let sockets = setting(options, "unix_socket_directories")?;
         if purpose == Purpose::Setup {
@@ -86,14 +92,27 @@ impl Server {
             // The server takes lock files with this id for stale.
             command.env("PG_GRANDPARENT_PID", pid);
         }
-        Child::start("starting the server", &mut command, Kind::Server).map(Server)
+        Ok(Server {
+            child: Child::start("starting the server", &mut command, Kind::Server)?,
+            watch: watch.clone(),
+        })
+    }
+
+    /// How it has ended, if it does so within this time. Otherwise it gets what has changed in the
+    /// user's files.
+    fn attend(&self, time: Duration) -> Option<ExitStatus> {
+        let ended = self.child.end_within(time);
+        if ended.is_none() && self.watch.refresh() {
+            self.child.send(Signal::SIGHUP);
+        }
+        ended
     }
 
     /// Asks until the answer is good, and logs the bad ones.
     pub fn until<T>(&self, target: &Target, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
         let begun = Instant::now();
         loop {
-            if let Some(status) = self.0.end_within(pause_after(begun)) {
+            if let Some(status) = self.attend(pause_after(begun)) {
                 return Err(LocalGroupError::new("the server has ended", status));
             }
             if !is_stopping() {
@@ -106,6 +125,10 @@ impl Server {
     }
 
     pub fn end(self) -> ExitStatus {
-        self.0.end()
+        loop {
+            if let Some(status) = self.attend(WATCH_INTERVAL) {
+                return status;
+            }
+        }
     }
 }

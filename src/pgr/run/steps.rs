@@ -1,5 +1,6 @@
 //! The way from any data directory to a member that is online.
 
+use super::children;
 use super::data::{Content, Data, FORMING};
 use super::founding::{self, Way};
 use super::initialize::Recipe;
@@ -7,7 +8,7 @@ use super::log::{notify, say};
 use super::options::Options;
 use super::place::Place;
 use super::server::{self, Purpose, Server};
-use super::{children, secret};
+use super::watch::Watch;
 use crate::arguments::Run;
 use crate::connect::identifier;
 use crate::environment::wrong;
@@ -19,14 +20,14 @@ use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use pgr_core::datadir::left_group::Left;
 use pgr_core::datadir::{auto_conf, group_file};
-use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::options::{self as gcs, DEFAULT_SECRET, Network};
+
+const WAITING_FOR_COPY: &str = "waiting for a copy of the data";
 
 struct Machine {
     options: Options,
     recipe: Recipe,
-    /// Empty if the user has given none.
-    secrets: Vec<Secret>,
+    watch: Watch,
     target: Target,
     data: Data,
 }
@@ -35,15 +36,10 @@ struct Machine {
 pub fn run(flags: Run) -> Result<()> {
     // These read files that may be only root's.
     let (options, recipe) = (Options::of(flags)?, Recipe::from_environment()?);
-    let secrets = options
-        .secret
-        .as_ref()
-        .map(secret::Source::read)
-        .transpose()?
-        .unwrap_or_default();
+    let watch = Watch::begin(&options)?;
     let target = Target::new(Some(options.data.clone()), None)?;
     Data::make(&options.data, recipe.wal.as_deref())?;
-    serve_signals(&options, target.clone())?;
+    serve_signals(watch.clone(), target.clone())?;
     let data = Data::take(&options.data)?;
     if let Some(address) = &options.health {
         let (listener, target) = (health::listen(address)?, target.clone());
@@ -52,7 +48,7 @@ pub fn run(flags: Run) -> Result<()> {
     let machine = Machine {
         options,
         recipe,
-        secrets,
+        watch,
         target,
         data,
     };
@@ -71,24 +67,14 @@ pub fn run(flags: Run) -> Result<()> {
     Ok(())
 }
 
-fn serve_signals(options: &Options, target: Target) -> Result<()> {
-    let (source, data) = (options.secret.clone(), options.data.clone());
-    let before_reload = move || {
-        if let Some(source) = source
-            .as_ref()
-            .filter(|_| data.join(DEFAULT_SECRET).exists())
-            && let Err(error) = source.read().and_then(|new| secret::store(&data, &new))
-        {
-            say(&format!("the secret stays as it was: {error}"));
-        }
-    };
+fn serve_signals(watch: Watch, target: Target) -> Result<()> {
     let before_stop = move || {
         if let Err(why) = drain::before_stop(&target) {
             say(&format!("stopping without a complete handover: {why}"));
         }
         server::stop_signal(&target)
     };
-    children::serve_signals(before_reload, before_stop)
+    children::serve_signals(move || watch.refresh_at_once(), before_stop)
 }
 
 impl Machine {
@@ -96,17 +82,20 @@ impl Machine {
         let (options, data) = (&self.options, &self.data);
         let forms = self.prepare()?;
         if data.has(JOINING) {
-            let has_copy = |mut session| match Report::ask(&mut session) {
-                Ok(_) => Ok(()),
-                Err(why) => Err(format!("waiting for a copy of the data: {why}")),
+            let has_copy = |mut session| match Report::query(&mut session) {
+                Ok(Some(_)) => Ok(()),
+                Ok(None) => Err(format!(
+                    "{WAITING_FOR_COPY}, which needs a majority of the members; the server logs the details"
+                )),
+                Err(why) => Err(format!("{WAITING_FOR_COPY}: {why}")),
             };
-            Server::start(options, Purpose::Setup)?.until(&self.target, has_copy)?;
+            Server::start(options, &self.watch, Purpose::Setup)?.until(&self.target, has_copy)?;
             data.unmark(JOINING)?;
         }
         let network = self.configured()?.map(|gcs| gcs.network);
         let wants_group = !options.peers.is_empty()
             || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
-        let server = Server::start(options, Purpose::Clients)?;
+        let server = Server::start(options, &self.watch, Purpose::Clients)?;
         if forms {
             let mut session = server.until(&self.target, Ok)?;
             let group = identifier(&options.group);
@@ -149,15 +138,15 @@ impl Machine {
             }
             let place = Place::find(options, network.and_then(Network::advertised))?;
             forms = is_new && self.find_group(&place, content)?;
-            let kept = former.as_ref().filter(|_| self.secrets.is_empty());
+            let kept = former.as_ref().filter(|_| options.secret.is_none());
             let gcs = place.gcs(kept.map_or(DEFAULT_SECRET, |former| &former.secret));
             // A member whose disk is full must still start.
             if former.is_none_or(|former| former.to_string() != gcs) {
                 auto_conf::set_gcs(&data.path, &gcs).map_err(during("setting replication_gcs"))?;
             }
         }
-        if !self.secrets.is_empty() && !self.has_left() {
-            secret::store(&data.path, &self.secrets)?;
+        if !self.has_left() {
+            self.watch.store_secret()?;
         }
         Ok(forms)
     }
@@ -165,7 +154,7 @@ impl Machine {
     /// Returns whether there is none, so that this machine forms it.
     fn find_group(&self, place: &Place, content: Content) -> Result<bool> {
         let (options, data) = (&self.options, &self.data);
-        if self.secrets.is_empty() && place.others().next().is_some() {
+        if options.secret.is_none() && place.others().next().is_some() {
             let why = "there is none; use --secret-file, PGR_SECRET_FILE or PGR_SECRET";
             return Err(wrong("the group's secret", why));
         }
@@ -177,7 +166,7 @@ impl Machine {
             return refuse("from which only the first peer can form one, with --form");
         }
         match (
-            founding::decide(place, &self.secrets, content, options)?,
+            founding::decide(place, &self.watch, content, options)?,
             content,
         ) {
             (Way::Join(member), Content::Empty) => {
@@ -188,7 +177,7 @@ impl Machine {
             (Way::Form, Content::Empty) => {
                 say("making the data of a new group");
                 self.recipe
-                    .make_first(data, options, &self.target)
+                    .make_first(data, options, &self.watch, &self.target)
                     .map(|()| true)
             }
             (Way::Form, _) => Ok(true),
@@ -212,7 +201,9 @@ impl Machine {
         if self.has_left() {
             let data = self.data.path.display();
             return Err(format!(
-                "this server has left its group; to join again, empty {data}"
+                "this server has left its group; to join again, empty {data}, but only if that group \
+                 still has the data. If this is the only copy, such as a restored backup, begin a \
+                 new group from it with ALLOW WRITES and START REPLICATION"
             ));
         }
         if self.data.has("standby.signal") || !wants_group && !group_file::exists(&self.data.path) {

@@ -39,7 +39,11 @@ extern "C" fn ignore_notice(_: *mut c_void, _: *const c_char) {}
 impl Connection {
     /// Connects without waiting for a member that lags, if the user may.
     pub fn open_at_once(conninfo: &Conninfo) -> Result<Connection> {
-        match Connection::open(&conninfo.clone().with_default("options", AT_ONCE)) {
+        let at_once = match conninfo.options.get("options") {
+            Some(none) if none.is_empty() => conninfo.clone().with("options", AT_ONCE),
+            _ => conninfo.clone().with_default("options", AT_ONCE),
+        };
+        match Connection::open(&at_once) {
             // A pooler, or a server without replication, refuses the option.
             Err(e)
                 if ["options", "replication_consistency"]

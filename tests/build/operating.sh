@@ -1,0 +1,106 @@
+#!/usr/bin/env bash
+# What an operator does to three machines under pgr run, after the group has been formed.
+# shellcheck disable=SC2034,SC2154,SC2317,SC2016
+. "$(dirname "$0")/lib/fleet.sh"
+programs=$(unpack install | tail -n 1)
+export PGPASSWORD=x POSTGRES_PASSWORD=x POSTGRES_DB=app PGR_HEALTH=0.0.0.0:8008
+member() { on "$1" pgr run -D data --peers a,b,c --secret-file secret --form "${flags[@]}"; }
+is_ready() { on "$1" pgr wait -D data --timeout 2 2>>"$work/log"; }
+flags=()
+
+# Replaces a file in one step, as Kubernetes does.
+save() { # machine, file, lines…
+	printf '%s\n' "${@:3}" | install -m 600 -o "$(account)" /dev/stdin "$homes/$1/new"
+	mv "$homes/$1/new" "$homes/$1/$2"
+}
+old=$(openssl rand -hex 32) new=$(openssl rand -hex 32)
+for name in a b c; do
+	host_of[$name]=$name data_of[$name]=$homes/$name/data
+	publish "$name"
+	save "$name" secret "$old"
+done
+
+formed() {
+	save c secret "$new" && each boot a b c && says a 'c:7501: it has another secret' &&
+		save c secret "$old" && is_whole && logged ask a 'CREATE TABLE items (id int8 PRIMARY KEY)'
+}
+step "a machine that waits takes a corrected secret, and the group forms" formed
+step "pgr verify needs only a data directory and the variables of pgr run" \
+	attempt b env -u PGPASSWORD pgr verify -D data
+
+has_secret() { cmp -s "$homes/$1/secret" "${data_of[$1]}/pg_group.secret"; }
+malformed() {
+	save a secret "${new:1}" && says a 'the secret stays as it is: .* 64 hexadecimal' &&
+		gives "$old" cat "${data_of[a]}/pg_group.secret"
+}
+step "a malformed secret is named, and changes nothing" malformed
+secrets() {
+	local name
+	for name in a b c; do save "$name" secret "$@"; done
+	each 'at_last has_secret' a b c
+}
+rotated() {
+	secrets "$old" "$new" && secrets "$new" "$old" && secrets "$new" && halt c && boot c && is_whole
+}
+step "a changed secret takes effect by itself" rotated
+
+# The balancer runs on machine d, and knows only member c.
+session() { # commands of psql
+	on d timeout 100 psql -XAt -v ON_ERROR_STOP=1 -h localhost -U postgres app "$@" 2>&1
+}
+balanced() {
+	sed '/^resolvers/,/hold valid/d; /default-server resolvers/d; /server member[23]/d; s/member1:/c:/' \
+		"$top/deploy/balancer/haproxy.cfg" >"$homes/haproxy.cfg"
+	on d haproxy -db -f ../haproxy.cfg >"$homes/d/log" 2>&1 &
+	at_last session -c SELECT
+}
+# Opens a session, runs a command, and then uses the session again.
+outlasts() { # command…
+	local client
+	rm -f "$homes/d/"{open,go}
+	session -c '\! touch open; until [ -e go ]; do sleep 0.1; done' -c 'SELECT 1' >"$work/session" &
+	client=$!
+	at_last test -e "$homes/d/open" && "$@" && touch "$homes/d/go" && wait "$client"
+}
+turns_away() { ! session -c SELECT; }
+drained() { on c pgr drain -D data --grace 0 && at_last turns_away; }
+keeps_sessions() {
+	outlasts drained && ! grep 'is DOWN' "$homes/d/log" && on c pgr drain -D data --undo &&
+		at_last session -c SELECT
+}
+ends_sessions() {
+	! outlasts ip -n "$net" link set port2 down && grep 'closed the connection' "$work/session" &&
+		ip -n "$net" link set port2 up && is_whole && at_last session -c SELECT
+}
+if command -v haproxy >/dev/null; then
+	step "the balancer leads to a member" logged balanced
+	step "it sends a drained member no new sessions, and keeps the old ones" logged keeps_sessions
+	step "it ends the sessions of a machine without power" logged ends_sessions
+	crash d
+else
+	skip "the balancer" "it needs haproxy"
+fi
+
+# A shell ignores SIGINT for a command with `&`. This server never gets to set its handlers.
+stopped_early() {
+	mkdir -p "$homes/slow/bin" && ln -s "$programs"/* "$homes/slow/bin" &&
+		ln -s "$programs/../lib" "$homes/slow" && rm "$homes/slow/bin/postgres" &&
+		install /dev/stdin "$homes/slow/bin/postgres" <<-SH || return 1
+			#!/bin/sh
+			case " \$* " in *" -C "*) exec $programs/postgres "\$@" ;; esac
+			echo the server hangs
+			exec sleep infinity
+		SH
+	on c env --ignore-signal=INT,QUIT PGR_BINDIR="$homes/slow/bin" pgr run -D data >"$homes/c/log" 2>&1 &
+	job_of[c]=$!
+	says c 'the server hangs' && halt c
+}
+step "a member stops" halt c
+step "a stop ends a server that has only just started" stopped_early
+
+abandoned() {
+	each wipe b c && at_last answers a 'SELECT state FROM pg_stat_get_replication_group()' no_quorum &&
+		sed -n '/^## The majority is lost/,/^```$/{/^ALTER/p}' "$top/docs/operations.md" |
+		on a psql -X -v ON_ERROR_STOP=1 -U postgres app && each boot b c && is_whole
+}
+step "after a lost majority, empty machines join the survivor's new group" logged abandoned
