@@ -15,8 +15,11 @@ database: app
 initScripts: {}
 # Settings of the server, such as shared_buffers: 1GB. A change restarts one pod after the other.
 settings: {}
+# Refuses an upgrade that would restart a pod while the group needs it for its majority.
+checkMajority: true
 
 storage:
+  # To raise this later, follow "Enlarge the volumes" in docs/kubernetes.md.
   size: 10Gi
   className: ""
 resources: {}

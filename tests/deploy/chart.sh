@@ -34,6 +34,13 @@ control_plane() {
 step "an API server runs" logged control_plane
 
 cd "$top" || exit
+step "volumes can grow" logged control kubectl create -f - <<'YAML'
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: disks, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
+provisioner: example/none
+allowVolumeExpansion: true
+YAML
 step "the chart has no default secret" refused 'set secretName' \
 	control helm install db deploy/chart --set image=x
 step "it passes lint" logged control helm lint --strict deploy/chart \
@@ -58,6 +65,48 @@ field() { control kubectl get "$1" -o "jsonpath={$2}"; }
 step "three pods pass the restricted security standard" at_last gives 'db-0 db-1 db-2' \
 	field pods '.items[*].metadata.name'
 step "the disruption budget keeps two" at_last gives 2 field pdb/db .status.desiredHealthy
+
+# No kubelet reports on the pods and their volumes, so the test does.
+report() { control kubectl patch "$1" --subresource status -p "{\"status\": $2}"; }
+are_ready() { # True or False for each pod
+	local i=0 value
+	for value; do
+		at_last report "pod/db-$((i++))" \
+			'{"phase": "Running", "conditions": [{"type": "Ready", "status": "'"$value"'"}]}' || return 1
+	done
+}
+uids() { field pods '.items[*].metadata.uid'; }
+enlarged() {
+	local i before
+	before=$(uids)
+	for i in 0 1 2; do
+		report "pvc/data-db-$i" '{"phase": "Bound", "capacity": {"storage": "10Gi"}}' || return 1
+	done
+	from_page 'Enlarge the volumes' &&
+		gives '20Gi 20Gi 20Gi' field pvc '.items[*].spec.resources.requests.storage' &&
+		gives 20Gi field statefulset/db '.spec.volumeClaimTemplates[0].spec.resources.requests.storage' &&
+		at_last gives 'db db db' field pods '.items[*].metadata.ownerReferences[0].name' &&
+		gives "$before" uids
+}
+is_updated() {
+	local revision
+	revision=$(field statefulset/db .status.updateRevision) &&
+		gives "$(field statefulset/db .metadata.generation)" field statefulset/db .status.observedGeneration &&
+		gives "$revision $revision $revision" field pods '.items[*].metadata.labels.controller-revision-hash'
+}
+settled() { are_ready True True True && is_updated; }
+step "the pods are updated" logged at_last settled
+step "the manual's commands enlarge the volumes, and keep the pods" logged enlarged
+restart() { upgrade --dry-run=server --set settings.work_mem=8MB "$@"; }
+first_is_away() {
+	are_ready False True True && refused 'db-0 is not ready' restart &&
+		restart --set checkMajority=false && upgrade --set form=true
+}
+step "an upgrade restarts no pod that the majority needs" logged first_is_away
+is_let_through() { are_ready "$@" && restart; }
+step "it may mend the pod that is replaced first" logged is_let_through True True False
+step "it may mend a group without a majority" logged is_let_through False False True
+step "it runs when all are ready" logged is_let_through True True True
 
 pod() { # machine, object
 	control python3 tests/deploy/kubelet.py "$2" "$homes/$1/pod" &&

@@ -26,11 +26,12 @@ const FOLLOWED: [&str; 5] = [
 ];
 
 /// Sections that need machines or containers, so they are left to such scripts.
-const DEPLOYED: [&str; 7] = [
+const DEPLOYED: [&str; 8] = [
     // The commands come from the page.
     "one-command: Start a group",
     "containers: Three members with compose",
     "kubernetes: Install",
+    "kubernetes: Enlarge the volumes",
     // The scripts have their own form of the command.
     "one-command: Restart one after the other",
     "containers: One container",

@@ -51,3 +51,31 @@ securityContext:
     secretName: {{ required $missing .Values.secretName | quote }}
     defaultMode: 0440
 {{- end }}
+
+{{/*
+Fails if a rolling update would cost the majority. The controller replaces pods from the highest
+number down, and waits only for those that it has passed. So it overlooks a pod that is not ready
+below a ready one. Without a majority there is nothing to lose, and the update may be the remedy.
+*/}}
+{{- define "postgres-r.checkMajority" -}}
+{{- $ready := 0 }}
+{{- $away := list }}
+{{- $overlooked := list }}
+{{- range $i := until (int .members) }}
+{{- $name := printf "%s-%d" $.Release.Name $i }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace $name }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $pod }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = true }}{{ end }}
+{{- end }}
+{{- if and $isReady (not (dig "metadata" "deletionTimestamp" "" $pod)) }}
+{{- $ready = add1 $ready }}
+{{- $overlooked = $away }}
+{{- else }}
+{{- $away = append $away $name }}
+{{- end }}
+{{- end }}
+{{- if and $overlooked (eq (int $ready) (int (add1 (div .members 2)))) }}
+{{- fail (printf "%s is not ready, and the restart of another pod would cost the group its majority. Wait until it is ready, or set checkMajority=false" (join ", " $overlooked)) }}
+{{- end }}
+{{- end }}

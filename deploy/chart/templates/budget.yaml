@@ -4,6 +4,7 @@ metadata:
   name: {{ .Release.Name | quote }}
   labels: {{- include "postgres-r.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  # Two members need each other for their majority.
+  maxUnavailable: {{ ternary 0 1 (eq (int .Values.members) 2) }}
   selector:
     matchLabels: {{- include "postgres-r.labels" . | nindent 6 }}

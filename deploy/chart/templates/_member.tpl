@@ -1,0 +1,81 @@
+{{/* The template of the members' pods. Every change of it restarts them. */}}
+{{- define "postgres-r.member" -}}
+metadata:
+  labels: {{- include "postgres-r.labels" . | nindent 4 }}
+  annotations:
+    prometheus.io/scrape: "true"
+    prometheus.io/port: "8008"
+    prometheus.io/path: /metrics
+spec:
+  {{- include "postgres-r.pod" . | nindent 2 }}
+  terminationGracePeriodSeconds: 300
+  topologySpreadConstraints:
+    - topologyKey: topology.kubernetes.io/zone
+      maxSkew: 1
+      whenUnsatisfiable: {{ .Values.spread.zones }}
+      labelSelector:
+        matchLabels: {{- include "postgres-r.labels" . | nindent 10 }}
+    - topologyKey: kubernetes.io/hostname
+      maxSkew: 1
+      whenUnsatisfiable: {{ .Values.spread.nodes }}
+      labelSelector:
+        matchLabels: {{- include "postgres-r.labels" . | nindent 10 }}
+  containers:
+    - name: member
+      {{- include "postgres-r.container" . | nindent 6 }}
+      command:
+        - pgr
+        - run
+        - "--"
+        {{- range $name, $value := .Values.settings }}
+        {{- $text := ternary $value (toJson $value) (kindIs "string" $value) }}
+        - {{ include "postgres-r.literal" (printf "--%s=%s" $name $text) }}
+        {{- end }}
+      envFrom:
+        - configMapRef: {name: {{ .Release.Name }}-group}
+      env:
+        {{- include "postgres-r.login" . | nindent 8 }}
+        - {name: POSTGRES_DB, value: {{ include "postgres-r.literal" .Values.database }}}
+        - {name: PGDATA, value: /var/lib/postgresql/member}
+        - {name: PGR_SECRET_FILE, value: /etc/postgres-r/secret}
+        - {name: PGR_INIT_SCRIPTS, value: /docker-entrypoint-initdb.d}
+        - {name: PGR_HEALTH, value: "0.0.0.0:8008"}
+        {{- range .Values.extraEnv }}
+        - {{ toJson . }}
+        {{- end }}
+      ports:
+        - {name: postgres, containerPort: 5432}
+        - {name: members, containerPort: 7501}
+        - {name: health, containerPort: 8008}
+      readinessProbe:
+        httpGet: {port: health, path: /writable}
+        periodSeconds: 2
+        timeoutSeconds: 5
+        failureThreshold: 2
+      # A restart helps no member that copies, recovers or lacks a majority.
+      livenessProbe:
+        httpGet: {port: health, path: /alive}
+        timeoutSeconds: 5
+        failureThreshold: 6
+      lifecycle:
+        preStop:
+          exec: {command: [pgr, drain, --timeout, "20"]}
+      resources: {{ toJson .Values.resources }}
+      volumeMounts:
+        - {name: data, mountPath: /var/lib/postgresql}
+        - {name: secret, mountPath: /etc/postgres-r, readOnly: true}
+        - {name: init, mountPath: /docker-entrypoint-initdb.d, readOnly: true}
+        - {name: tmp, mountPath: /tmp}
+        - {name: shm, mountPath: /dev/shm}
+        {{- range .Values.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
+  volumes:
+    {{- include "postgres-r.secret" . | nindent 4 }}
+    - {name: init, configMap: {name: {{ .Release.Name }}-init}}
+    - {name: tmp, emptyDir: {}}
+    - {name: shm, emptyDir: {medium: Memory}}
+    {{- range .Values.extraVolumes }}
+    - {{ toJson . }}
+    {{- end }}
+{{- end }}
