@@ -1,9 +1,10 @@
 # Alert rules for Prometheus. They expect a job "postgres-r" that scrapes `pgr health` of every member.
+# Under another job's name, PostgresRDown knows only the members that have answered in the last day.
 groups:
   - name: postgres-r
     rules:
       - alert: PostgresRDown
-        expr: up{job="postgres-r"} == 0
+        expr: up{job="postgres-r"} == 0 or up == 0 and on (job, instance) last_over_time(postgres_r_failure[1d])
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} does not answer, or belongs to no group"}
@@ -45,3 +46,68 @@ groups:
         expr: increase(postgres_r_trigger_errors_total[10m]) > 0
         labels: {severity: warning}
         annotations: {summary: "triggers fail on {{ $labels.instance }} where changes are applied"}
+      - alert: PostgresRGone
+        expr: absent(postgres_r_failure)
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "no member gives any metrics"}
+      - alert: PostgresRReleasesDiffer
+        expr: count by (job, system_id) (count by (job, system_id, release) (postgres_r_release)) > 1
+        for: 1d
+        labels: {severity: warning}
+        annotations: {summary: "the members of a group run different releases"}
+      - alert: PostgresRSettingsDiffer
+        expr: count by (job, system_id) (count_values by (job, system_id) ("checksum", postgres_r_settings_checksum)) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "the members of a group have different settings; pgr status names them"}
+      - alert: PostgresRRulesDiffer
+        expr: count by (job, system_id) (count_values by (job, system_id) ("checksum", postgres_r_rules_checksum)) > 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "the members of a group differ in pg_hba.conf or pg_ident.conf"}
+      - alert: PostgresRBadConfiguration
+        expr: postgres_r_configuration_errors > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} would not start again; pgr status names the line"}
+      - alert: PostgresRRestartPending
+        expr: postgres_r_pending_restart_settings > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} needs a restart for a setting"}
+      - alert: PostgresRArchivingFails
+        expr: postgres_r_archiving_fails == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} fails to archive its WAL"}
+      - alert: PostgresRArchivingEnded
+        expr: postgres_r_archiving == 0 and on (job, instance) max_over_time(postgres_r_archiving[1d]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} no longer archives its WAL"}
+      - alert: PostgresRDiskFills
+        expr: postgres_r_disk_free_bytes / postgres_r_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has less than a tenth of its disk free"}
+      - alert: PostgresRClock
+        expr: abs(postgres_r_clock_seconds - timestamp(postgres_r_clock_seconds)) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "the clock of {{ $labels.instance }} is more than 5 seconds from that of Prometheus"}
+      - alert: PostgresRSlotLost
+        expr: postgres_r_slots_lost > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has invalidated a replication slot"}
+      - alert: PostgresRSlotIdle
+        expr: postgres_r_slots_idle > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "a slot that nobody reads keeps WAL on {{ $labels.instance }}"}
+      - alert: PostgresRFailoverSlot
+        expr: postgres_r_failover_slots_unready > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "the consumer of a failover slot could not move to {{ $labels.instance }}"}

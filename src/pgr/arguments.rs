@@ -104,7 +104,7 @@ pub enum Command {
         #[command(flatten)]
         server: NewServer,
     },
-    /// Show the state of every member; exit 1 if one is stuck or can't be reached
+    /// Show the state of every member; exit 1 if there is a problem
     Status {
         #[command(flatten)]
         group: AnyGroup,
@@ -112,6 +112,9 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Print the state, statistics and configuration of all members for a bug report, without
+    /// secrets or rows
+    Report(OneServer),
     /// Let a member leave its group
     Leave {
         /// Connection to the member

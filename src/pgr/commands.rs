@@ -7,7 +7,7 @@ use crate::environment::wrong;
 use crate::members::Entry;
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, drain, health, log, moving, shrink, wait};
+use crate::{demo, diagnostics, drain, health, log, moving, shrink, wait};
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, UpOptions, status, verify};
 use nix::sys::signal::Signal;
@@ -84,9 +84,10 @@ pub fn run(command: Command) -> Result<ExitCode> {
         Command::Status { group, json } => {
             return match folder(&group)? {
                 Some(group) => Ok(super::status::of_folder(&group, json)),
-                None => super::status::of_member(enter(group)?, json),
+                None => super::status::of_member(enter(group.dir, group.connection)?, json),
             };
         }
+        Command::Report(server) => diagnostics::print(enter(server.dir, server.connection)?)?,
         Command::Leave { connection } => alter(&connection, "STOP REPLICATION")?,
         Command::Remove { connection, member } => {
             alter(&connection, &format!("REMOVE MEMBER NUMBER {member}"))?;
@@ -100,7 +101,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             let report = match folder(&group)? {
                 Some(group) => verify::verify(&group, timeout)?,
                 None => {
-                    let ways = enter(group)?.ways;
+                    let ways = enter(group.dir, group.connection)?.ways;
                     verify::compare_databases(|name| ways.reach(name), &[], timeout)?
                 }
             };
@@ -124,7 +125,11 @@ pub fn run(command: Command) -> Result<ExitCode> {
             } else {
                 server.start(START_TIMEOUT)?;
             }
-            if status::wait_until(server, &["online", "drained"], START_TIMEOUT)? == "drained" {
+            status::wait_until(server, &["online", "drained"], START_TIMEOUT)?;
+            // The member may be online for a moment before it drains.
+            let drains = (server.open("postgres"))
+                .and_then(|mut session| session.query_one(&format!("SHOW {}", drain::SETTING)));
+            if drains.is_ok_and(|row| row.text(0) == "on") {
                 let (number, data) = (m.member, server.data.display());
                 println!("member {number} is drained; `pgr drain --undo -D {data}` ends that");
             }
@@ -168,11 +173,8 @@ fn folder(group: &AnyGroup) -> Result<Option<LocalGroup>> {
     }
 }
 
-fn enter(group: AnyGroup) -> Result<Entry> {
-    Entry::open(&Target::with_password(
-        group.dir,
-        group.connection.as_deref(),
-    )?)
+fn enter(dir: Option<PathBuf>, connection: Option<String>) -> Result<Entry> {
+    Entry::open(&Target::with_password(dir, connection.as_deref())?)
 }
 
 fn request(from: String, data: PathBuf, listen: String, server: NewServer) -> Request {

@@ -1,6 +1,7 @@
 //! What several commands share: where the programs are, and what they print.
 
 use local_group::{LocalGroupError, Result, report};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -15,6 +16,18 @@ pub fn programs() -> Result<PathBuf> {
     me.parent()
         .map(Path::to_path_buf)
         .ok_or_else(|| LocalGroupError::new(step, "this program is in no folder"))
+}
+
+/// Ends the process without its exit handlers. OpenSSL's would free what a thread still uses that
+/// waits for a slow server, and the process would crash.
+#[expect(
+    unsafe_code,
+    reason = "the standard library always runs those handlers"
+)]
+pub fn exit(code: ExitCode) -> ! {
+    let _ = std::io::stdout().flush();
+    // SAFETY: this only makes a system call.
+    unsafe { nix::libc::_exit((code != ExitCode::SUCCESS).into()) }
 }
 
 /// Returns a function that prints what is being done, with the time since the start.

@@ -2,7 +2,9 @@
 
 use super::connect::NO_GROUP;
 use super::http::{self, Response};
+use super::members::Ways;
 use super::report::Report;
+use super::survey::Survey;
 use super::target::Target;
 use super::{metrics, page};
 use local_group::libpq::{self, Connection};
@@ -53,22 +55,14 @@ pub fn answer(listener: &TcpListener, mut target: Target) -> ! {
         .with("connect_timeout", TIMEOUT.as_secs())
         .with("tcp_user_timeout", TIMEOUT.as_millis())
         .with_default("application_name", "pgr health");
-    let mut member = Member {
-        target,
-        client: None,
-    };
-    let (requests, waiting) = mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
-    std::thread::spawn(move || {
-        for (path, reply) in waiting {
-            // The request may have timed out.
-            let _ = reply.send(member.answer(&path));
-        }
-    });
+    // The page waits for other members. That must not delay a balancer's check.
+    let (pages, others) = (Member::spawn(target.clone()), Member::spawn(target));
     http::serve(listener, move |path| {
         if path == "/alive" {
             return Response::text(200, "alive");
         }
         let (reply, answer) = mpsc::channel();
+        let requests = if path == PAGE { &pages } else { &others };
         let sent = requests.try_send((path.to_owned(), reply)).ok();
         sent.and_then(|()| answer.recv_timeout(ANSWER_TIMEOUT).ok())
             .unwrap_or_else(|| unavailable(path, "the server does not answer"))
@@ -89,6 +83,23 @@ struct Member {
 }
 
 impl Member {
+    /// Starts a thread that answers requests one after the other.
+    fn spawn(target: Target) -> mpsc::SyncSender<(String, mpsc::Sender<Response>)> {
+        let mut member = Member {
+            target,
+            client: None,
+        };
+        let (requests, waiting) =
+            mpsc::sync_channel::<(String, mpsc::Sender<Response>)>(WAITING_MAX);
+        std::thread::spawn(move || {
+            for (path, reply) in waiting {
+                // The request may have timed out.
+                let _ = reply.send(member.answer(&path));
+            }
+        });
+        requests
+    }
+
     fn answer(&mut self, path: &str) -> Response {
         let was_connected = self.client.is_some();
         match self.ask(path) {
@@ -115,13 +126,22 @@ impl Member {
                 "state = 'online' AND last_ordered_gid - last_committed_gid <= {IN_STEP_MAX}"
             ))?,
             "/metrics" => metrics::collect(self.client()?)?.map(|text| Response::text(200, &text)),
-            PAGE => Report::query(self.client()?)?
-                .map(|report| Response::html(200, page::of_group(&report))),
+            PAGE => self.page()?,
             _ => Some(Response::text(
                 404,
                 "/writable, /readable, /in-step, /alive, /metrics, /status",
             )),
         })
+    }
+
+    fn page(&mut self) -> libpq::Result<Option<Response>> {
+        let target = self.target.clone();
+        let session = self.client()?;
+        Ok(Report::query(session)?.map(|report| {
+            let ways = Ways::of(&target, session);
+            let survey = Survey::take(session, &report, &ways, TIMEOUT);
+            Response::html(200, page::of_group(&report, &survey))
+        }))
     }
 
     fn client(&mut self) -> libpq::Result<&mut Connection> {

@@ -17,6 +17,10 @@ impl Json {
         Json(format!("[{}]", items.join(",\n ")))
     }
 
+    pub fn strings(all: &[String]) -> Json {
+        Json::array(all.iter().map(|text| Json::string(&**text)))
+    }
+
     /// A finite number or a boolean, or null.
     pub fn plain(value: Option<impl ToString>) -> Json {
         Json(value.map_or_else(|| "null".into(), |value| value.to_string()))

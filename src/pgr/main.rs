@@ -5,6 +5,7 @@ mod commands;
 mod connect;
 mod console;
 mod demo;
+mod diagnostics;
 mod drain;
 mod environment;
 mod health;
@@ -21,6 +22,7 @@ mod report;
 mod run;
 mod shrink;
 mod status;
+mod survey;
 mod target;
 mod wait;
 
@@ -28,13 +30,11 @@ use arguments::Arguments;
 use clap::Parser;
 use std::process::ExitCode;
 
-fn main() -> ExitCode {
+fn main() {
     let arguments = Arguments::parse();
-    match commands::run(arguments.command) {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("pgr: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    let code = commands::run(arguments.command).unwrap_or_else(|error| {
+        eprintln!("pgr: {error}");
+        ExitCode::FAILURE
+    });
+    console::exit(code)
 }

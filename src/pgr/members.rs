@@ -3,11 +3,13 @@
 use super::connect::connect_by;
 use super::new_member::during;
 use super::report::{Member, Report};
-use super::target::Target;
+use super::target::{Answer, Target};
 use local_group::libpq::{Connection, Conninfo};
 use local_group::verify::Members;
 use local_group::{LocalGroupError, Result};
 use std::collections::BTreeMap;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 /// A session on the member that the user has named, and the ways to the others.
 pub struct Entry {
@@ -63,6 +65,62 @@ impl Ways {
         ways
     }
 
+    /// Asks all other members that are connected and have data, at the same time. `ask` gets a
+    /// session on one, and its own report. Threads ask, because a server that stands still enforces
+    /// no timeout.
+    pub fn ask_others<T: Send + 'static>(
+        &self,
+        report: &Report,
+        time: Duration,
+        ask: fn(&mut Connection, &Report) -> Answer<T>,
+    ) -> BTreeMap<u16, Answer<T>> {
+        let is_asked =
+            |m: &&Member| m.id != report.member_id && m.is_connected && m.role != "witness";
+        let others = Vec::from_iter(report.members.iter().filter(is_asked));
+        let wanted = BTreeMap::from_iter(others.iter().map(|m| (m.id, m.address.clone())));
+        let named = self
+            .named
+            .iter()
+            .filter(|_| self.named.len() > 1 && !others.is_empty());
+        let guessed = others
+            .iter()
+            .map(|m| (on_host_of(&self.like, m), Some(m.id)));
+        let (begun, (sender, answers)) = (Instant::now(), mpsc::channel());
+        for (server, expected) in named.map(|server| (server.clone(), None)).chain(guessed) {
+            let (sender, wanted) = (sender.clone(), wanted.clone());
+            std::thread::spawn(move || {
+                let found = Connection::open_at_once(&server)
+                    .map_err(|e| e.message)
+                    .and_then(|mut session| {
+                        let own = Report::ask(&mut session)?;
+                        let id = own.member_id;
+                        if own
+                            .own()
+                            .is_none_or(|m| wanted.get(&id) != Some(&m.address))
+                            || expected.is_some_and(|expected| expected != id)
+                        {
+                            return Err(is_another(&server, id));
+                        }
+                        Ok((id, ask(&mut session, &own)))
+                    });
+                let answer = found.map_or_else(|why| expected.map(|id| (id, Err(why))), Some);
+                // The time may be over.
+                let _ = answer.map(|answer| sender.send(answer));
+            });
+        }
+        drop(sender);
+        let silent = |id: &u16| (*id, Err("it does not answer".to_owned()));
+        let mut all: BTreeMap<u16, Answer<T>> = wanted.keys().map(silent).collect();
+        while all.values().any(Answer::is_err)
+            && let Ok((id, answer)) = answers.recv_timeout(time.saturating_sub(begun.elapsed()))
+        {
+            if all[&id].is_err() {
+                all.insert(id, answer);
+            }
+        }
+        all
+    }
+
     /// Connects to a database, by default the group's first, on every member that has data.
     pub fn reach(&self, database: Option<&str>) -> Result<Members> {
         let (mut found, mut failures, mut group) = (BTreeMap::new(), Vec::new(), None);
@@ -91,25 +149,38 @@ impl Ways {
 }
 
 /// Looks for a member on the host of its address.
-pub fn look(like: &Conninfo, member: &Member) -> std::result::Result<Conninfo, String> {
-    let address = &*member.address;
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let (host, port) = (
-        host.trim_matches(['[', ']']),
-        like.get("port").unwrap_or("5432"),
-    );
-    let server = like.at(host, port);
-    let found = ask(&server)
-        .map_err(|why| format!("{host}, port {port}: {why}"))?
-        .member_id;
-    if found == member.id {
-        return Ok(server);
+pub fn look(like: &Conninfo, member: &Member) -> Answer<Conninfo> {
+    let server = on_host_of(like, member);
+    match ask(&server)
+        .map_err(|why| format!("{}: {why}", place(&server)))?
+        .member_id
+    {
+        found if found == member.id => Ok(server),
+        found => Err(is_another(&server, found)),
     }
-    Err(format!(
-        "{host}, port {port}, is member {found}; name the hosts and ports of all members"
-    ))
 }
 
-fn ask(server: &Conninfo) -> std::result::Result<Report, String> {
+fn on_host_of(like: &Conninfo, member: &Member) -> Conninfo {
+    let address = &*member.address;
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    like.at(
+        host.trim_matches(['[', ']']),
+        like.get("port").unwrap_or("5432"),
+    )
+}
+
+fn place(server: &Conninfo) -> String {
+    let [host, port] = ["host", "port"].map(|key| server.get(key).unwrap_or_default());
+    format!("{host}, port {port}")
+}
+
+fn is_another(server: &Conninfo, found: u16) -> String {
+    format!(
+        "{}, is member {found}; name the hosts and ports of all members",
+        place(server)
+    )
+}
+
+fn ask(server: &Conninfo) -> Answer<Report> {
     Report::ask(&mut Connection::open(server).map_err(|e| e.to_string())?)
 }

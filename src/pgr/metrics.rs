@@ -1,6 +1,7 @@
 //! The statistics of a member in the text format of Prometheus.
 
-use super::report::members_source;
+use super::report::{Report, members_source};
+use super::survey::{Archiving, Facts};
 use local_group::libpq::{Connection, Result};
 use pgr_core::group_state::GroupState;
 use std::fmt::Write as _;
@@ -112,7 +113,54 @@ pub fn collect(server: &mut Connection) -> Result<Option<String>> {
         &[relation],
         CONFLICTS,
     )?;
+    // The group's state matters most when these can't be had.
+    if let Some(report) = Report::query(server)?
+        && let Ok(facts) = Facts::ask(server, &report)
+    {
+        text += &of_facts(report.member_id, &facts);
+    }
     Ok(Some(text))
+}
+
+/// The label `system_id` lets a query compare the members of one group.
+fn of_facts(member_id: u16, facts: &Facts) -> String {
+    let (configuration, slots) = (&facts.configuration, &facts.slots);
+    let count = |count: usize| Some(count as f64);
+    let flag = |is: bool| Some(f64::from(u8::from(is)));
+    #[rustfmt::skip]
+    let metrics = [
+        ("release", Some(1.0), "The release of Postgres-R that the member runs."),
+        ("settings_checksum", Some(configuration.settings_checksum().into()), "A checksum of the settings that members must have in common."),
+        ("rules_checksum", configuration.rules_checksum().map(f64::from), "A checksum of pg_hba.conf and pg_ident.conf."),
+        ("configuration_errors", configuration.rules.as_ref().and(count(configuration.errors.len())), "Lines of the configuration that would make a start fail."),
+        ("pending_restart_settings", count(configuration.pending_restart.len()), "Settings that a restart would change."),
+        ("archiving", flag(facts.archiving != Archiving::Off), "Whether archive_mode is on."),
+        ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether the last attempt to archive WAL has failed."),
+        ("disk_free_bytes", facts.disk.map(|disk| disk.free as f64), "Free space on the disk of the data or of WAL, whichever is fuller."),
+        ("disk_size_bytes", facts.disk.map(|disk| disk.size as f64), "The size of that disk."),
+        ("clock_seconds", Some(facts.clock.time), "The server's clock, since 1970."),
+        ("slots", count(slots.len()), "Replication slots."),
+        ("slots_lost", count(slots.iter().filter(|slot| slot.is_lost).count()), "Slots that were invalidated."),
+        ("slots_idle", count(slots.iter().filter(|slot| slot.is_idle).count()), "Slots without a consumer that keep more WAL than max_wal_size."),
+        ("failover_slots_unready", count(facts.unready_slots.len()), "Failover slots whose consumers can't go on at this member."),
+    ];
+    let mut text = String::new();
+    for (name, value, help) in metrics {
+        let Some(value) = value else { continue };
+        let mut labels = format!(
+            "member_id=\"{member_id}\",system_id=\"{}\"",
+            facts.system_id
+        );
+        if name == "release" {
+            labels += &format!(",release=\"{}\"", facts.release);
+        }
+        let name = format!("postgres_r_{name}");
+        let _ = writeln!(
+            text,
+            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{{labels}}} {value}"
+        );
+    }
+    text
 }
 
 /// Metrics with a sample for each row of `source`, but none for NULL. A label is a name and an SQL

@@ -1,6 +1,7 @@
 //! The status page: plain HTML, without scripts or other resources.
 
 use super::report::Report;
+use super::survey::Survey;
 
 const HEAD: &str = r#"<!DOCTYPE html>
 <html lang="en">
@@ -9,30 +10,36 @@ const HEAD: &str = r#"<!DOCTYPE html>
 <meta http-equiv="refresh" content="10">
 <style>
 :root { color-scheme: light dark; font-family: sans-serif }
-table { border-collapse: collapse }
+table { border-collapse: collapse; margin-bottom: 2em }
 th, td { border-bottom: 1px solid gray; padding: .3em .8em; text-align: left; white-space: nowrap }
 li { color: light-dark(darkred, salmon); font-weight: bold }
 </style>
 "#;
 
 /// The page of a group.
-pub fn of_group(report: &Report) -> String {
+pub fn of_group(report: &Report, survey: &Survey) -> String {
     let mut body = element("p", &report.summary());
-    let problems: String = report.problems().iter().map(|p| element("li", p)).collect();
+    let findings = survey.findings();
+    let problems = report.problems().into_iter().chain(findings.problems);
+    let problems: String = problems.map(|problem| element("li", &problem)).collect();
     body += &match &*problems {
-        "" => element("p", "All members are sound."),
+        "" => element("p", "No problem was found."),
         _ => format!("<ul>{problems}</ul>\n"),
     };
-    body += "<table>\n";
-    for (i, row) in report.table().iter().enumerate() {
+    body += &table(&report.table());
+    body += &table(&survey.table());
+    body.extend((findings.notes.iter()).map(|note| element("p", &format!("Note: {note}"))));
+    page(&format!("Postgres-R: {}", report.group), &body)
+}
+
+fn table(rows: &[Vec<String>]) -> String {
+    let mut text = String::from("<table>\n");
+    for (i, row) in rows.iter().enumerate() {
         let tag = if i == 0 { "th" } else { "td" };
         let cells: String = row.iter().map(|cell| element(tag, cell)).collect();
-        body += &format!("<tr>{cells}</tr>\n");
+        text += &format!("<tr>{cells}</tr>\n");
     }
-    page(
-        &format!("Postgres-R: {}", report.group),
-        &(body + "</table>\n"),
-    )
+    text + "</table>\n"
 }
 
 /// The page for a member that can't be asked. It goes on reloading itself.

@@ -1,13 +1,20 @@
 //! `pgr status`: the members as a table or as JSON. The exit code says whether all are sound.
 
 use super::json::Json;
-use super::members::{self, Entry, Ways};
+use super::members::{Entry, Ways};
 use super::report::{Member, Report, cell, time_cell, yes_or_no};
+use super::survey::{Facts, Findings, Survey};
 use local_group::libpq::Connection;
 use local_group::status::{GroupState, group_state};
 use local_group::{LocalGroup, LocalGroupError, Result, Server, indexes, scope};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// How long the other members may take to answer.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a search in each of their databases.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints the group as one member knows it.
 pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
@@ -17,6 +24,9 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
     let (mut problems, local) = (report.problems(), not_replicated(&mut member, &report));
     problems.extend(invalid_indexes(&mut member, &report));
     problems.extend(invalid_on_others(&ways, &report));
+    let survey = Survey::take(&mut member, &report, &ways, TIMEOUT);
+    let mut findings = survey.findings();
+    findings.problems.splice(0..0, problems);
     if json {
         let member = |m: &Member| {
             let fields = [
@@ -27,33 +37,36 @@ pub fn of_member(entry: Entry, json: bool) -> Result<ExitCode> {
                 ("last_committed_gid", Json::plain(m.last_committed_gid)),
                 ("round_trip_seconds", Json::plain(m.round_trip_seconds)),
             ];
-            Json::object(fields.into_iter().chain(health_fields(m)))
+            Json::object(
+                fields
+                    .into_iter()
+                    .chain(health_fields(m))
+                    .chain(survey.fields(m.id)),
+            )
         };
         let group = Json::object([
             ("group", Json::string(&*report.group)),
             ("database", Json::string(&*report.database)),
-            ("databases", strings(&report.databases)),
+            ("databases", Json::strings(&report.databases)),
             ("member_id", Json::plain(Some(report.member_id))),
             ("state", Json::string(&*report.state)),
             ("failure", Json::string(report.failure.as_deref())),
             ("leader", Json::plain(report.leader().map(|m| m.id))),
-            ("problems", strings(&problems)),
-            ("not_replicated", strings(&local)),
+            ("problems", Json::strings(&findings.problems)),
+            ("notes", Json::strings(&findings.notes)),
+            ("not_replicated", Json::strings(&local)),
             ("members", Json::array(report.members.iter().map(member))),
         ]);
         println!("{group}");
     } else {
         println!("{}", report.summary());
-        print_table(&report.table(), &problems);
+        print_table(&report.table());
+        print_survey(&survey, &findings);
         local
             .iter()
             .for_each(|what| println!("not replicated: {what}"));
     }
-    Ok(ExitCode::from(u8::from(!problems.is_empty())))
-}
-
-fn strings(all: &[String]) -> Json {
-    Json::array(all.iter().map(|text| Json::string(&**text)))
+    Ok(ExitCode::from(u8::from(!findings.problems.is_empty())))
 }
 
 /// What a member that is online keeps for itself. That counts as no problem.
@@ -75,24 +88,9 @@ fn invalid_indexes(member: &mut Connection, report: &Report) -> Vec<String> {
 
 /// Likewise for the other members, as far as they are found as `pgr verify` finds them.
 fn invalid_on_others(ways: &Ways, report: &Report) -> Vec<String> {
-    let is_asked = |m: &&Member| {
-        m.id != report.member_id && m.is_connected && m.state.as_deref() == Some("online")
-    };
-    let ask = |other: &Member| {
-        let server = members::look(&ways.like, other).ok()?;
-        let mut connection = Connection::open_at_once(&server).ok()?;
-        scope::in_all(&mut connection, |database| {
-            indexes::invalid(other.id, database)
-        })
-        .ok()
-    };
-    report
-        .members
-        .iter()
-        .filter(is_asked)
-        .filter_map(ask)
-        .flatten()
-        .collect()
+    let ask = |member: &mut Connection, own: &Report| Ok(invalid_indexes(member, own));
+    let answers = ways.ask_others(report, SEARCH_TIMEOUT, ask);
+    answers.into_values().flatten().flatten().collect()
 }
 
 fn health_fields(m: &Member) -> [(&'static str, Json); 7] {
@@ -135,13 +133,14 @@ impl Local<'_> {
         "flush",
     ];
 
-    fn ask(server: &Server) -> Local<'_> {
+    fn ask<'a>(server: &'a Server, survey: &mut Survey) -> Local<'a> {
         let (mut local, mut invalid) = (Vec::new(), Vec::new());
         let mut ask = || {
             let mut member = server.open("postgres").map_err(|e| e.to_string())?;
             let report = Report::ask(&mut member)?;
             local = not_replicated(&mut member, &report);
             invalid = invalid_indexes(&mut member, &report);
+            (survey.0).insert(report.member_id, Facts::ask(&mut member, &report));
             Ok((report, group_state(server).map_err(|e| e.cause)?))
         };
         let said = match server.pid() {
@@ -190,7 +189,7 @@ impl Local<'_> {
         cells
     }
 
-    fn json(&self) -> Json {
+    fn json(&self, survey: &Survey) -> Json {
         let state = self
             .said
             .as_ref()
@@ -217,11 +216,12 @@ impl Local<'_> {
             fields.push(("group", Json::string(&*g.group)));
             fields.push(("database", Json::string(&*g.database)));
             fields.extend(numbers.map(|(name, number)| (name, Json::plain(Some(number)))));
-            fields.push(("not_replicated", strings(&self.local)));
-            fields.push(("invalid_indexes", strings(&self.invalid)));
+            fields.push(("not_replicated", Json::strings(&self.local)));
+            fields.push(("invalid_indexes", Json::strings(&self.invalid)));
             fields.push(("failure", Json::string(g.failure.as_deref())));
             fields.push(("round_trip_seconds", Json::plain(Self::round_trip(report))));
             fields.extend(report.own().into_iter().flat_map(health_fields));
+            fields.extend(survey.fields(report.member_id));
         }
         Json::object(fields)
     }
@@ -229,7 +229,13 @@ impl Local<'_> {
 
 /// Prints what each member of a local group says of itself.
 pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
-    let members: Vec<Local<'_>> = group.servers.iter().map(Local::ask).collect();
+    let mut survey = Survey(BTreeMap::new());
+    let members = Vec::from_iter(
+        group
+            .servers
+            .iter()
+            .map(|server| Local::ask(server, &mut survey)),
+    );
     let (mut problems, mut unreached) = (BTreeSet::new(), Vec::new());
     for member in &members {
         problems.extend(member.invalid.iter().cloned());
@@ -241,21 +247,38 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
     if !unreached.is_empty() {
         problems.insert(format!("not reached: member {}", unreached.join(", ")));
     }
+    let mut findings = survey.findings();
+    findings.problems.splice(0..0, problems);
     if json {
-        println!("{}", Json::array(members.iter().map(Local::json)));
+        println!(
+            "{}",
+            Json::array(members.iter().map(|member| member.json(&survey)))
+        );
     } else {
         let mut table = vec![Local::HEADINGS.map(String::from).to_vec()];
         table.extend(members.iter().map(Local::cells));
-        print_table(&table, &problems);
+        print_table(&table);
+        print_survey(&survey, &findings);
         let local = BTreeSet::from_iter(members.iter().flat_map(|member| &member.local));
         local
             .iter()
             .for_each(|what| println!("not replicated: {what}"));
     }
-    ExitCode::from(u8::from(!problems.is_empty()))
+    ExitCode::from(u8::from(!findings.problems.is_empty()))
 }
 
-fn print_table<'a>(rows: &[Vec<String>], problems: impl IntoIterator<Item = &'a String>) {
+pub fn print_survey(survey: &Survey, findings: &Findings) {
+    println!();
+    print_table(&survey.table());
+    for problem in &findings.problems {
+        println!("{problem}");
+    }
+    for note in &findings.notes {
+        println!("note: {note}");
+    }
+}
+
+pub fn print_table(rows: &[Vec<String>]) {
     let width = |column: usize| {
         rows.iter()
             .filter_map(|row| row.get(column))
@@ -266,8 +289,5 @@ fn print_table<'a>(rows: &[Vec<String>], problems: impl IntoIterator<Item = &'a 
         let pad = |(i, cell): (usize, &String)| format!("{cell:0$}", width(i).unwrap_or_default());
         let cells: Vec<String> = row.iter().enumerate().map(pad).collect();
         println!("{}", cells.join("  ").trim_end());
-    }
-    for problem in problems {
-        println!("{problem}");
     }
 }

@@ -44,6 +44,20 @@ rotated() {
 }
 step "a changed secret takes effect by itself" rotated
 
+is_sound() { attempt "$1" pgr status -D data; }
+page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep -q "$2"; }
+compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
+step "pgr status finds all members alike" at_last compared
+forgotten() {
+	local name
+	for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
+	is_sound a && wipe c && boot c && is_whole &&
+		refused 'differ in the rules of pg_hba.conf' on a pgr status -D data &&
+		at_last page_says b 'differ in the rules of pg_hba.conf' &&
+		cp "${data_of[a]}/pg_hba.conf" "${data_of[c]}" && at_last is_sound a
+}
+step "it tells, like the page, that a wiped machine has lost a rule" forgotten
+
 # The balancer runs on machine d, and knows only member c.
 session() { # commands of psql
 	on d timeout 100 psql -XAt -v ON_ERROR_STOP=1 -h localhost -U postgres app "$@" 2>&1

@@ -1,5 +1,6 @@
 //! `pgr` with connection strings, and `pgr log`.
 
+use crate::health::Health;
 use local_group::server::{StopMode, wait_for};
 use std::fs;
 use std::process::Command;
@@ -145,6 +146,114 @@ fn a_member_is_found_by_its_data_directory_and_starts_drained() {
     );
     let (succeeded, text) = pgr(&group, &["start", "-D", ".", "1"], &[]);
     assert!(succeeded && text.contains("pgr drain --undo"), "{text}");
+}
+
+#[test]
+fn status_and_report_tell_how_the_members_differ() {
+    let init =
+        "CREATE TABLE t (v text); INSERT INTO t VALUES ('private row'); CREATE ROLE guest LOGIN";
+    let group = group("pgr-survey", 2, init);
+    let second = &group.servers[1];
+    let both = format!(
+        "host=127.0.0.1,127.0.0.1 port={},{} user=postgres",
+        group.port, second.port
+    );
+    let status = |connection: &str| pgr(&group, &["status", connection], &[]);
+    let shows = |succeeds: bool, lines: &[&str]| {
+        let has_all = |(succeeded, text): (bool, String)| {
+            succeeded == succeeds && lines.iter().all(|line| text.contains(line))
+        };
+        wait_for(TIMEOUT, || has_all(status(&both)).then_some(()))
+            .unwrap_or_else(|| panic!("{lines:?}: {}", status(&both).1));
+        assert!(has_all(pgr(&group, &["status", "-D", "."], &[])));
+    };
+    shows(true, &[env!("CARGO_PKG_VERSION"), " %)"]);
+    assert!(!status(&both).1.contains("note:"), "{}", status(&both).1);
+    let (succeeded, text) = status(&group.servers[0].url("postgres"));
+    assert!(
+        succeeded && text.contains("note: member 2 is not compared"),
+        "{text}"
+    );
+    let (succeeded, text) = status(&format!("{both} user=guest"));
+    assert!(
+        succeeded && text.contains("that needs a superuser"),
+        "{text}"
+    );
+
+    for sql in [
+        "ALTER SYSTEM SET work_mem = '7MB'",
+        "ALTER SYSTEM SET max_prepared_transactions = 77",
+        "ALTER SYSTEM SET archive_mode = on",
+        "ALTER SYSTEM SET archive_command = 'false private key'",
+        "SELECT pg_reload_conf()",
+    ] {
+        group.execute(2, sql);
+    }
+    let pending = "note: member 2 needs a restart for archive_mode, max_prepared_transactions";
+    shows(true, &[pending, r#"on member 1; "7168kB" on member 2"#]);
+
+    second.stop(StopMode::Fast).expect("stop");
+    group.start(2);
+    group.execute(2, "SELECT pg_create_restore_point('p'), pg_switch_wal(), pg_create_physical_replication_slot('standby')");
+    let hba = second.data.join("pg_hba.conf");
+    let rules = fs::read_to_string(&hba).expect("read");
+    let radius = "host all nobody all radius radiusservers=127.0.0.1 radiussecrets=private";
+    fs::write(&hba, format!("nonsense\n{rules}{radius}\n")).expect("write");
+    shows(
+        false,
+        &[
+            r#"on member 1; "77" on member 2"#,
+            "members differ in the rules of pg_hba.conf: one version on member 1; another on member 2",
+            "member 2 would not start again: there is an error in line 1 of",
+            "member 2 fails to archive its WAL",
+        ],
+    );
+    let json = pgr(&group, &["status", "--json", &both], &[]).1;
+    let part = r#"{"members": [{"member_id": 2, "archiving": "failing", "pending_restart": [], "slots": [{"name": "standby"}]}]}"#;
+    assert!(contains(&group, &json, part), "{json}");
+
+    let health = [1, 2].map(|number| Health::of(&group, number));
+    let sample = |member: usize, name: &str| {
+        let metrics = health[member - 1].get("/metrics").1;
+        let line = metrics
+            .lines()
+            .find(|line| line.starts_with(&format!("postgres_r_{name}{{")));
+        line.and_then(|line| line.rsplit(' ').next())
+            .expect(name)
+            .to_owned()
+    };
+    for name in [
+        "settings_checksum",
+        "rules_checksum",
+        "archiving_fails",
+        "configuration_errors",
+        "slots",
+    ] {
+        assert_ne!(sample(1, name), sample(2, name), "{name}");
+    }
+    let page = health[1].get("/status").1;
+    assert!(page.contains("<li>member 2 fails to archive"), "{page}");
+
+    let mut client = group.client(2);
+    client
+        .batch_execute("BEGIN; SELECT 'private text' FROM t")
+        .expect("a query");
+    let (succeeded, report) = pgr(&group, &["report", &both], &[]);
+    for part in [
+        "# member 2",
+        "max_prepared_transactions = 77",
+        "idle in transaction",
+        "radiussecrets",
+    ] {
+        assert!(
+            succeeded && report.contains(part),
+            "{part} is not in {report}"
+        );
+    }
+    assert!(!report.contains("error: "), "{report}");
+    for text in [report, json, page, status(&both).1] {
+        assert!(!text.contains("private"), "{text}");
+    }
 }
 
 #[test]

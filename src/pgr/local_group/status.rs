@@ -132,14 +132,14 @@ pub fn wait_pool_free(server: &Server, timeout: Duration) -> Result<()> {
 
 /// Waits until a member accepts clients of its replicated database.
 pub fn wait_online(server: &Server, timeout: Duration) -> Result<()> {
-    wait_until(server, &["online"], timeout).map(drop)
+    wait_until(server, &["online"], timeout)
 }
 
-/// The same, but any of these states ends the wait. Returns that state.
-pub fn wait_until(server: &Server, states: &[&str], timeout: Duration) -> Result<String> {
+/// The same, but any of these states ends the wait.
+pub fn wait_until(server: &Server, states: &[&str], timeout: Duration) -> Result<()> {
     let (mut last, mut asked) = (String::new(), Asked::new(server));
     wait_for(timeout, || match asked.state() {
-        Ok(g) if states.contains(&&*g.state) => Some(Ok(g.state)),
+        Ok(g) if states.contains(&&*g.state) => Some(Ok(())),
         Ok(g) if g.state == "failed" || g.state == "left" => Some(Err(LocalGroupError::on(
             server,
             "waiting until it is online",

@@ -12,7 +12,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid, getppid};
 use std::collections::BTreeMap;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ fn begin_stop() -> bool {
     notify("STOPPING=1");
     let mut children = children();
     if children.running.is_empty() {
-        std::process::exit(0);
+        crate::console::exit(ExitCode::SUCCESS);
     }
     !std::mem::replace(&mut children.is_stopping, true)
 }

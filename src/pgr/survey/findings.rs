@@ -1,0 +1,255 @@
+//! What is wrong by the members' answers. This does no I/O.
+
+use super::Survey;
+use super::configuration::{Kind, Rules};
+use super::facts::{Archiving, Facts};
+use std::collections::BTreeSet;
+
+/// Two clocks may be this far apart.
+const CLOCK_SECONDS_MAX: f64 = 5.0;
+/// A disk is nearly full if it has less than both of these free.
+const FREE_PERCENT_MIN: u64 = 5;
+const FREE_BYTES_MIN: u64 = 2 << 30;
+
+/// A sentence for each.
+#[derive(Default)]
+pub struct Findings {
+    /// These need an administrator.
+    pub problems: Vec<String>,
+    /// These may be intended, or pass by themselves.
+    pub notes: Vec<String>,
+}
+
+impl Survey {
+    pub fn findings(&self) -> Findings {
+        let mut found = Findings::default();
+        for (id, answer) in &self.0 {
+            match answer {
+                Ok(facts) => found.add_member(*id, facts),
+                Err(why) => {
+                    let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
+                    (found.notes).push(format!(
+                        "member {id} is not compared with the others: {why}"
+                    ));
+                }
+            }
+        }
+        let all = Vec::from_iter(self.answers());
+        let releases = camps(all.iter().map(|(id, facts)| (*id, &facts.release)));
+        found
+            .notes
+            .extend(difference("their release", &releases, true));
+        found.add_clocks(&all);
+        let with_data = Vec::from_iter(all.into_iter().filter(|(_, facts)| !facts.is_witness));
+        found.add_settings(&with_data);
+        found.add_rules(&with_data, "pg_hba.conf", |rules| &rules.hba);
+        found.add_rules(&with_data, "pg_ident.conf", |rules| &rules.ident);
+        if with_data.len() > 1
+            && with_data
+                .iter()
+                .any(|(_, facts)| facts.configuration.rules.is_none())
+        {
+            (found.notes).push(
+                "the rules of access are not compared, because that needs a superuser".into(),
+            );
+        }
+        found
+    }
+}
+
+impl Findings {
+    fn add_member(&mut self, id: u16, facts: &Facts) {
+        let (mut problems, mut notes) = (Vec::new(), Vec::new());
+        let configuration = &facts.configuration;
+        for place in &configuration.errors {
+            problems.push(format!(
+                "would not start again: there is an error in {place}"
+            ));
+        }
+        if !configuration.pending_restart.is_empty() {
+            notes.push(format!(
+                "needs a restart for {}",
+                configuration.pending_restart.join(", ")
+            ));
+        }
+        if facts.archiving == Archiving::Failing {
+            problems.push("fails to archive its WAL".into());
+        }
+        if let Some(disk) = facts.disk
+            && disk.percent_free() < FREE_PERCENT_MIN
+            && disk.free < FREE_BYTES_MIN
+        {
+            problems.push(format!("has only {disk} of its disk free"));
+        }
+        for slot in &facts.slots {
+            if slot.is_lost {
+                problems.push(format!("has invalidated the slot {}", slot.name));
+            } else if slot.is_idle {
+                problems.push(format!(
+                    "keeps more than max_wal_size for the slot {}, which nobody reads",
+                    slot.name
+                ));
+            }
+        }
+        for (name, state) in &facts.unready_slots {
+            notes.push(format!("has the failover slot {name} in state {state}"));
+        }
+        let of_member = |text: String| format!("member {id} {text}");
+        self.problems.extend(problems.into_iter().map(of_member));
+        self.notes.extend(notes.into_iter().map(of_member));
+    }
+
+    /// Compares the members with each other, since this machine's clock may be the wrong one.
+    fn add_clocks(&mut self, all: &[(u16, &Facts)]) {
+        let bounds = |sign: f64| {
+            (all.iter()).map(move |(id, f)| (*id, f.clock.offset + sign * f.clock.error))
+        };
+        let by_time = |a: &(u16, f64), b: &(u16, f64)| a.1.total_cmp(&b.1);
+        if let (Some((fast, ahead)), Some((slow, behind))) =
+            (bounds(-1.0).max_by(by_time), bounds(1.0).min_by(by_time))
+            && ahead - behind > CLOCK_SECONDS_MAX
+        {
+            let seconds = ahead - behind;
+            (self.problems).push(format!(
+                "the clock of member {fast} is {seconds:.0} s ahead of that of member {slow}"
+            ));
+        }
+    }
+
+    /// A setting that a member's release lacks is no difference.
+    fn add_settings(&mut self, all: &[(u16, &Facts)]) {
+        let names = all
+            .iter()
+            .flat_map(|(_, facts)| facts.configuration.settings.keys());
+        for name in BTreeSet::from_iter(names) {
+            let settings =
+                Vec::from_iter((all.iter()).filter_map(|(id, facts)| {
+                    Some((*id, facts.configuration.settings.get(name)?))
+                }));
+            let values = camps(settings.iter().map(|(id, setting)| (*id, &setting.value)));
+            let (_, setting) = settings[0];
+            let found = difference(name, &values, setting.may_be_shown);
+            match setting.kind {
+                Kind::Own => {}
+                Kind::Tuning => self.notes.extend(found),
+                Kind::Common => self.problems.extend(found),
+            }
+        }
+    }
+
+    fn add_rules(&mut self, all: &[(u16, &Facts)], file: &str, lines: fn(&Rules) -> &Vec<String>) {
+        let texts = Vec::from_iter((all.iter()).filter_map(|(id, facts)| {
+            Some((*id, lines(facts.configuration.rules.as_ref()?).join("\n")))
+        }));
+        let versions = camps(texts.iter().map(|(id, text)| (*id, text)));
+        self.problems.extend(difference(
+            &format!("the rules of {file}"),
+            &versions,
+            false,
+        ));
+    }
+}
+
+/// Each value with the members that have it.
+fn camps<'a>(values: impl Iterator<Item = (u16, &'a String)>) -> Vec<(&'a String, Vec<String>)> {
+    let mut camps: Vec<(&String, Vec<String>)> = Vec::new();
+    for (id, value) in values {
+        match camps.iter_mut().find(|(known, _)| *known == value) {
+            Some((_, members)) => members.push(id.to_string()),
+            None => camps.push((value, vec![id.to_string()])),
+        }
+    }
+    camps
+}
+
+fn difference(what: &str, camps: &[(&String, Vec<String>)], shows_values: bool) -> Option<String> {
+    let camp = |(i, (value, members)): (usize, &(&String, Vec<String>))| {
+        let value = match (shows_values, i) {
+            (true, _) => format!("\"{value}\""),
+            (false, 0) => "one version".into(),
+            (false, _) => "another".into(),
+        };
+        let plural = if members.len() > 1 { "s" } else { "" };
+        format!("{value} on member{plural} {}", members.join(", "))
+    };
+    let all = Vec::from_iter(camps.iter().enumerate().map(camp));
+    (all.len() > 1).then(|| format!("members differ in {what}: {}", all.join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::facts::{Clock, Disk, Slot};
+    use super::*;
+
+    fn findings(all: [Facts; 2]) -> Findings {
+        Survey((1..).zip(all.map(Ok)).collect()).findings()
+    }
+
+    #[test]
+    fn clocks_are_compared_with_each_other_and_a_slow_answer_proves_nothing() {
+        let with = |offset, error| Facts {
+            clock: Clock {
+                time: 0.0,
+                offset,
+                error,
+            },
+            ..Facts::default()
+        };
+        assert!(
+            findings([with(900.0, 0.0), with(904.0, 0.0)])
+                .problems
+                .is_empty()
+        );
+        assert!(
+            findings([with(0.0, 0.0), with(9.0, 8.0)])
+                .problems
+                .is_empty()
+        );
+        assert_eq!(
+            findings([with(0.0, 0.0), with(-60.0, 1.0)]).problems,
+            ["the clock of member 1 is 59 s ahead of that of member 2"]
+        );
+    }
+
+    #[test]
+    fn a_disk_is_nearly_full_only_by_both_measures() {
+        let with = |free: u64, size: u64| Facts {
+            disk: Some(Disk {
+                free: free << 20,
+                size: size << 20,
+            }),
+            ..Facts::default()
+        };
+        assert!(
+            findings([with(500, 1000), with(40_000, 1_000_000)])
+                .problems
+                .is_empty()
+        );
+        assert_eq!(
+            findings([with(500, 1000), with(300, 10_000)]).problems,
+            ["member 2 has only 300 MB (3 %) of its disk free"]
+        );
+    }
+
+    #[test]
+    fn another_release_is_a_note_and_a_forgotten_slot_a_problem() {
+        let with = |release: &str, is_idle| Facts {
+            release: release.into(),
+            slots: vec![Slot {
+                name: "s".into(),
+                is_lost: false,
+                is_idle,
+            }],
+            ..Facts::default()
+        };
+        let found = findings([with("0.4.0", false), with("0.5.0", true)]);
+        assert_eq!(
+            found.notes[0],
+            r#"members differ in their release: "0.4.0" on member 1; "0.5.0" on member 2"#
+        );
+        assert_eq!(
+            found.problems,
+            ["member 2 keeps more than max_wal_size for the slot s, which nobody reads"]
+        );
+    }
+}

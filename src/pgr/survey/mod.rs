@@ -1,0 +1,92 @@
+//! What each member knows only of itself: its configuration, its disk and its clock. The group does
+//! not pass these on, so `pgr` asks every member, and compares the answers.
+
+mod configuration;
+mod facts;
+mod findings;
+
+pub use configuration::Configuration;
+pub use facts::{Archiving, Facts};
+pub use findings::Findings;
+
+use crate::json::Json;
+use crate::members::Ways;
+use crate::report::{Report, cell};
+use crate::target::Answer;
+use local_group::libpq::Connection;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The answers by the members' numbers.
+pub struct Survey(pub BTreeMap<u16, Answer<Facts>>);
+
+impl Survey {
+    /// Asks the member of this session, and all others that it reaches within the time.
+    pub fn take(session: &mut Connection, report: &Report, ways: &Ways, time: Duration) -> Survey {
+        let mut all = ways.ask_others(report, time, Facts::ask);
+        all.insert(report.member_id, Facts::ask(session, report));
+        Survey(all)
+    }
+
+    fn answers(&self) -> impl Iterator<Item = (u16, &Facts)> {
+        (self.0.iter()).filter_map(|(id, facts)| Some((*id, facts.as_ref().ok()?)))
+    }
+
+    /// The members that have answered as cells of a table. The first row has the headings.
+    pub fn table(&self) -> Vec<Vec<String>> {
+        let headings = [
+            "member",
+            "release",
+            "restart",
+            "archiving",
+            "free disk",
+            "clock",
+            "slots",
+        ];
+        let row = |(id, facts): (u16, &Facts)| {
+            let is_pending = !facts.configuration.pending_restart.is_empty();
+            vec![
+                id.to_string(),
+                facts.release.clone(),
+                if is_pending { "pending" } else { "no" }.into(),
+                facts.archiving.name().into(),
+                cell(facts.disk),
+                // Adding zero turns -0.0 into 0.0.
+                format!("{:+.1} s", (facts.clock.offset * 10.0).round() / 10.0 + 0.0),
+                facts.slots.len().to_string(),
+            ]
+        };
+        let mut table = vec![headings.map(String::from).to_vec()];
+        table.extend(self.answers().map(row));
+        table
+    }
+
+    /// More fields for a member's object. They are null if it has not answered.
+    pub fn fields(&self, id: u16) -> [(&'static str, Json); 6] {
+        let facts = self.0.get(&id).and_then(|facts| facts.as_ref().ok());
+        let slots = |facts: &Facts| {
+            Json::array(facts.slots.iter().map(|slot| {
+                Json::object([
+                    ("name", Json::string(&*slot.name)),
+                    ("lost", Json::plain(Some(slot.is_lost))),
+                    ("idle", Json::plain(Some(slot.is_idle))),
+                ])
+            }))
+        };
+        let pending = |facts: &Facts| Json::strings(&facts.configuration.pending_restart);
+        [
+            ("release", Json::string(facts.map(|f| &*f.release))),
+            ("pending_restart", Json::plain(facts.map(pending))),
+            ("archiving", Json::string(facts.map(|f| f.archiving.name()))),
+            (
+                "free_disk_bytes",
+                Json::plain(facts.and_then(|f| f.disk).map(|disk| disk.free)),
+            ),
+            (
+                "clock_offset_seconds",
+                Json::plain(facts.map(|f| f.clock.offset)),
+            ),
+            ("slots", Json::plain(facts.map(slots))),
+        ]
+    }
+}
