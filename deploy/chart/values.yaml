@@ -3,6 +3,8 @@ image: ""
 imagePullSecrets: []
 # Required: a Secret with the keys `password` (the superuser's) and `secret` (the group's).
 secretName: ""
+# A Secret with the keys `tls.crt` and `tls.key` for clients, in place of self-signed certificates.
+tlsSecretName: ""
 
 # Change this only by `helm upgrade`, which also takes surplus members out of the group.
 members: 3

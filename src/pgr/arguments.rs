@@ -293,6 +293,13 @@ pub struct Run {
     /// Port for clients (PGR_PORT)
     #[arg(long)]
     pub port: Option<NonZeroU16>,
+    /// Certificate that clients get, in PEM format, followed by its chain; by default a self-signed
+    /// one (PGR_TLS_CERT_FILE)
+    #[arg(long)]
+    pub tls_cert_file: Option<PathBuf>,
+    /// Private key of that certificate (PGR_TLS_KEY_FILE)
+    #[arg(long)]
+    pub tls_key_file: Option<PathBuf>,
     /// HOST:PORT of the health checks, or off; by default 127.0.0.1:8008 (PGR_HEALTH)
     #[arg(long)]
     pub health: Option<String>,

@@ -4,9 +4,8 @@
 . "$(dirname "$0")/lib/fleet.sh"
 programs=$(unpack install | tail -n 1)
 export PGPASSWORD=x POSTGRES_PASSWORD=x POSTGRES_DB=app PGR_HEALTH=0.0.0.0:8008
-member() { on "$1" pgr run -D data --peers a,b,c --secret-file secret --form "${flags[@]}"; }
+member() { on "$1" pgr run -D data --peers a,b,c --secret-file secret --form; }
 is_ready() { on "$1" pgr wait -D data --timeout 2 2>>"$work/log"; }
-flags=()
 
 # Replaces a file in one step, as Kubernetes does.
 save() { # machine, file, lines…
@@ -40,23 +39,46 @@ secrets() {
 	each 'at_last has_secret' a b c
 }
 rotated() {
-	secrets "$old" "$new" && secrets "$new" "$old" && secrets "$new" && halt c && boot c && is_whole
+	secrets "$old" "$new" && secrets "$new" "$old" && secrets "$new" && halt c &&
+		chmod -R g+rwX "${data_of[c]}" && boot c && is_whole
 }
 step "a changed secret takes effect by itself" rotated
 
-is_sound() { attempt "$1" pgr status -D data; }
-page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep -q "$2"; }
-compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
-step "pgr status finds all members alike" at_last compared
-forgotten() {
-	local name
-	for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
-	is_sound a && wipe c && boot c && is_whole &&
-		refused 'differ in the rules of pg_hba.conf' on a pgr status -D data &&
-		at_last page_says b 'differ in the rules of pg_hba.conf' &&
-		cp "${data_of[a]}/pg_hba.conf" "${data_of[c]}" && at_last is_sound a
+encrypts() { # machine, options
+	on d psql -XAt "host=$1 user=postgres dbname=app $2" -c 'SELECT ssl FROM pg_stat_ssl
+		WHERE pid = pg_backend_pid()' 2>>"$work/log" | grep -qx t
 }
-step "it tells, like the page, that a wiped machine has lost a rule" forgotten
+binds() { encrypts "$1" 'sslmode=require channel_binding=require'; }
+step "clients get TLS without any set-up" each binds a b c
+cat "$homes"/[abc]/data/server.crt >"$homes/own.crt"
+verifies() { encrypts "$2" "sslmode=verify-full sslrootcert=../$1.crt"; } # authority, machine
+step "they can pin the members' certificates" each 'verifies own' a b c
+# The files are as Kubernetes mounts them, and as an editor on Windows saves them.
+issue() { # authority
+	local new=(openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256)
+	"${new[@]}" -subj "/CN=$1" -keyout "$work/ca.key" -out "$homes/$1.crt" &&
+		"${new[@]}" -subj /CN=c -CA "$homes/$1.crt" -CAkey "$work/ca.key" \
+			-keyout "$homes/c/tls.key" -out "$homes/c/tls.crt" &&
+		sed -i 's/$/\r/' "$homes"/c/tls.* && chmod 644 "$homes"/c/tls.*
+}
+certified() {
+	issue first && halt c &&
+		PGR_TLS_CERT_FILE=tls.crt PGR_TLS_KEY_FILE=tls.key boot c && is_whole && verifies first c
+}
+step "a member takes the operator's certificate" logged certified
+renewed() { issue second && at_last verifies second c && ! verifies first c; }
+step "a renewed one takes effect by itself" logged renewed
+broken() {
+	echo nonsense >"$homes/c/tls.key" && says c 'tls.key: it has no PRIVATE KEY' &&
+		verifies second c && on c pg_basebackup -U postgres -Ft -D - -X none -c fast |
+		tar -t >"$work/files" && grep -qx PG_VERSION "$work/files" && ! grep tls "$work/files"
+}
+step "a broken one is named, and no backup has the operator's key" logged broken
+
+is_sound() { attempt "$1" pgr status -D data; }
+compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
+for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
+step "pgr status finds all members alike" at_last compared
 
 # The balancer runs on machine d, and knows only member c.
 session() { # commands of psql
@@ -83,10 +105,12 @@ keeps_sessions() {
 		at_last session -c SELECT
 }
 ends_sessions() {
-	! outlasts ip -n "$net" link set port2 down && grep 'closed the connection' "$work/session" &&
+	! outlasts ip -n "$net" link set port2 down &&
+		grep 'connection to server was lost' "$work/session" &&
 		ip -n "$net" link set port2 up && is_whole && at_last session -c SELECT
 }
 if command -v haproxy >/dev/null; then
+	at_exit=('crash d' "${at_exit[@]}")
 	step "the balancer leads to a member" logged balanced
 	step "it sends a drained member no new sessions, and keeps the old ones" logged keeps_sessions
 	step "it ends the sessions of a machine without power" logged ends_sessions
@@ -118,3 +142,7 @@ abandoned() {
 		on a psql -X -v ON_ERROR_STOP=1 -U postgres app && each boot b c && is_whole
 }
 step "after a lost majority, empty machines join the survivor's new group" logged abandoned
+page_says() { on d curl -s --noproxy '*' "http://$1:8008/status" | grep "$2" >/dev/null; }
+step "pgr status tells that they lack a rule" refused 'differ in the rules of pg_hba.conf' \
+	on a pgr status -D data
+step "so does the page" at_last page_says b 'differ in the rules of pg_hba.conf'

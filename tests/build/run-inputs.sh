@@ -26,6 +26,8 @@ names '"b:x" has no port' '' '--peers a,b:x'
 names 'a:7501 is there twice' '' '--peers a,A:7501'
 names '10.0.0.1:7501, the address for other members' '' '--form --listen 10.0.0.1'
 names 'choose one with --advertise' '' '--peers c:1,c:2'
+names 'it needs --tls-key-file' '' '--tls-cert-file ../secret'
+names 'secret: it has no CERTIFICATE' PGR_TLS_KEY_FILE=../secret '--tls-cert-file ../secret'
 names '"maybe" is neither' PGR_FORM=maybe ''
 names 'allow a new group with --form' POSTGRES_PASSWORD=x ''
 names 'POSTGRES_PASSWORD: it is not set' POSTGRES_PASSWORD= --form

@@ -50,7 +50,14 @@ from_page() { # heading
 		grep -E '^(kubectl|helm) ')"
 }
 step "the manual's commands install it" logged from_page Install
+certificate() {
+	openssl req -x509 -nodes -newkey rsa:2048 -subj '/CN=*.db-members.default.svc' \
+		-keyout "$work/tls.key" -out "$homes/tls.crt" &&
+		control kubectl create secret tls db-tls --cert "$homes/tls.crt" --key "$work/tls.key"
+}
+step "there is a certificate for clients" logged certificate
 cat >"$work/values.yaml" <<'YAML'
+tlsSecretName: db-tls
 initScripts:
   items.sql: |
     CREATE TABLE items (id int8 PRIMARY KEY);
@@ -132,6 +139,8 @@ formed() { each boot c a && each publish a c && is_whole; }
 step "the pods form a group" formed
 step "settings arrive as they were written" gives "it's \"\$\$\" and \$(PGDATA)|10000000kB" \
 	ask c "SELECT current_setting('app.text'), current_setting('temp_file_limit')"
+step "clients get the operator's certificate" attempt d psql -c SELECT \
+	"host=${host_of[b]} user=postgres sslmode=verify-full sslrootcert=../tls.crt"
 annotation() { field pod/db-0 ".metadata.annotations.prometheus\\.io/$1"; }
 step "metrics are where the annotations say" gives 200 \
 	http_status a "$(annotation port)$(annotation path)"

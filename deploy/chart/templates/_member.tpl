@@ -40,6 +40,10 @@ spec:
         - {name: PGR_SECRET_FILE, value: /etc/postgres-r/secret}
         - {name: PGR_INIT_SCRIPTS, value: /docker-entrypoint-initdb.d}
         - {name: PGR_HEALTH, value: "0.0.0.0:8008"}
+        {{- if .Values.tlsSecretName }}
+        - {name: PGR_TLS_CERT_FILE, value: /etc/postgres-r-tls/tls.crt}
+        - {name: PGR_TLS_KEY_FILE, value: /etc/postgres-r-tls/tls.key}
+        {{- end }}
         {{- range .Values.extraEnv }}
         - {{ toJson . }}
         {{- end }}
@@ -67,6 +71,9 @@ spec:
         - {name: init, mountPath: /docker-entrypoint-initdb.d, readOnly: true}
         - {name: tmp, mountPath: /tmp}
         - {name: shm, mountPath: /dev/shm}
+        {{- if .Values.tlsSecretName }}
+        - {name: tls, mountPath: /etc/postgres-r-tls, readOnly: true}
+        {{- end }}
         {{- range .Values.extraVolumeMounts }}
         - {{ toJson . }}
         {{- end }}
@@ -75,6 +82,9 @@ spec:
     - {name: init, configMap: {name: {{ .Release.Name }}-init}}
     - {name: tmp, emptyDir: {}}
     - {name: shm, emptyDir: {medium: Memory}}
+    {{- with .Values.tlsSecretName }}
+    - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+    {{- end }}
     {{- range .Values.extraVolumes }}
     - {{ toJson . }}
     {{- end }}

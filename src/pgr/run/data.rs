@@ -1,6 +1,7 @@
 //! The data directory, and how far it has come. Nothing is written beside it.
 
 use super::log::say;
+use super::tls;
 use crate::environment::wrong;
 use crate::new_member::{during, empty, is_free};
 use crate::target::{JOINING, UNFINISHED};
@@ -130,10 +131,15 @@ impl Data {
 
     /// Takes back the rights that Kubernetes gives a group on each mount.
     pub fn mend_modes(&self) -> Result<()> {
-        let secret = self.path.join(DEFAULT_SECRET);
-        for (path, forbidden, mode) in [(&self.path, 0o027, 0o700), (&secret, 0o077, 0o600)] {
-            if fs::metadata(path).is_ok_and(|is| is.uid() != 0 && is.mode() & forbidden != 0) {
-                fs::set_permissions(path, Permissions::from_mode(mode)).map_err(during(
+        let private = [DEFAULT_SECRET, tls::OWN_KEY, tls::COPY]
+            .map(|name| (self.path.join(name), 0o077, 0o600));
+        let me = nix::unistd::geteuid().as_raw();
+        for (path, forbidden, mode) in [(self.path.clone(), 0o027, 0o700)]
+            .into_iter()
+            .chain(private)
+        {
+            if fs::metadata(&path).is_ok_and(|is| is.uid() == me && is.mode() & forbidden != 0) {
+                fs::set_permissions(&path, Permissions::from_mode(mode)).map_err(during(
                     &format!("giving {} mode {mode:04o}", path.display()),
                 ))?;
             }

@@ -5,6 +5,7 @@ use super::data::{Data, FORMING, STAGE};
 use super::log::say;
 use super::options::Options;
 use super::server::{Purpose, Server};
+use super::tls;
 use super::watch::Watch;
 use crate::connect::identifier;
 use crate::console::programs;
@@ -49,8 +50,8 @@ impl Recipe {
     }
 
     /// Makes an empty server, whose data a copy will replace.
-    pub fn make_newcomer(&self, data: &Data) -> Result<()> {
-        self.initdb(data)?;
+    pub fn make_newcomer(&self, data: &Data, host: &str) -> Result<()> {
+        self.initdb(data, host)?;
         data.mark(JOINING)?;
         finish(data)
     }
@@ -59,6 +60,7 @@ impl Recipe {
     pub fn make_first(
         &self,
         data: &Data,
+        host: &str,
         options: &Options,
         watch: &Watch,
         target: &Target,
@@ -75,7 +77,7 @@ impl Recipe {
             .map(list)
             .transpose()?
             .unwrap_or_default();
-        self.initdb(data)?;
+        self.initdb(data, host)?;
         let server = Server::start(options, watch, Purpose::Setup)?;
         let mut session = server.until(target, Ok)?;
         if !["postgres", "template1"].contains(&&*self.database) {
@@ -97,7 +99,7 @@ impl Recipe {
         finish(data)
     }
 
-    fn initdb(&self, data: &Data) -> Result<()> {
+    fn initdb(&self, data: &Data, host: &str) -> Result<()> {
         let step = "running initdb";
         let mut command = program("initdb")?;
         command.args([
@@ -105,6 +107,7 @@ impl Recipe {
             "--no-instructions",
             "--auth=peer",
             "--set=listen_addresses=*",
+            "--set=ssl=on",
         ]);
         command
             .args(["-U", &self.user])
@@ -127,6 +130,7 @@ impl Recipe {
         data.begin()?;
         run(step, &mut command)?;
         data.unstage()?;
+        tls::make_own(&data.path, host)?;
         self.write_rules(&data.path)
             .map_err(during("writing pg_hba.conf and pg_ident.conf"))
     }

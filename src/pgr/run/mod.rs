@@ -14,6 +14,7 @@ mod place;
 mod secret;
 mod server;
 mod steps;
+mod tls;
 mod watch;
 
 pub use steps::run;

@@ -1,6 +1,7 @@
 //! What the user has asked for, by flags or else by the environment.
 
 use super::secret::Source;
+use super::tls;
 use crate::arguments::Run;
 use crate::environment::{plain, value, wrong};
 use crate::peers;
@@ -18,6 +19,7 @@ pub struct Options {
     pub may_form: bool,
     pub group: String,
     pub secret: Option<Source>,
+    pub tls: Option<tls::Source>,
     pub listen: Option<Address>,
     pub advertise: Option<Address>,
     pub health: Option<String>,
@@ -51,6 +53,10 @@ impl Options {
             may_form: flags.form || is_on("PGR_FORM")?,
             group,
             secret: Source::of(flags.secret_file)?,
+            tls: tls::Source::of(
+                given(flags.tls_cert_file, "PGR_TLS_CERT_FILE")?,
+                given(flags.tls_key_file, "PGR_TLS_KEY_FILE")?,
+            )?,
             listen: address("--listen", flags.listen, "PGR_LISTEN")?,
             advertise: address("--advertise", flags.advertise, "PGR_ADVERTISE")?,
             health: Some(health).filter(|health| health != "off"),

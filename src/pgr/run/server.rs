@@ -4,8 +4,8 @@ use super::children::{Child, Kind, is_stopping};
 use super::data::PRIVATE;
 use super::log::say;
 use super::options::Options;
-use super::secret;
 use super::watch::Watch;
+use super::{secret, tls};
 use crate::new_member::{during, program};
 use crate::target::{Answer, Target};
 use crate::wait::pause_after;
@@ -84,6 +84,9 @@ impl Server {
         let sockets = setting(options, "unix_socket_directories")?;
         if purpose == Purpose::Setup {
             command.args([PRIVATE, "--archive_mode=off", "--restart_after_crash=on"]);
+        } else {
+            watch.store_certificates()?;
+            command.args(options.tls.iter().flat_map(|_| tls::arguments()));
         }
         if sockets == "/tmp" && access(SYSTEM_SOCKETS, AccessFlags::W_OK).is_ok() {
             command.arg(format!("--unix_socket_directories=/tmp,{SYSTEM_SOCKETS}"));

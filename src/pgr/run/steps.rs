@@ -171,13 +171,15 @@ impl Machine {
         ) {
             (Way::Join(member), Content::Empty) => {
                 say(&format!("joining the group of {member} as {}", place.own));
-                self.recipe.make_newcomer(data).map(|()| false)
+                self.recipe
+                    .make_newcomer(data, &place.own.host)
+                    .map(|()| false)
             }
             (Way::Join(member), _) => refuse(&format!("but {member} is a member of one")),
             (Way::Form, Content::Empty) => {
                 say("making the data of a new group");
                 self.recipe
-                    .make_first(data, options, &self.watch, &self.target)
+                    .make_first(data, &place.own.host, options, &self.watch, &self.target)
                     .map(|()| true)
             }
             (Way::Form, _) => Ok(true),

@@ -1,11 +1,12 @@
-//! Keeps the server's copy of the secret equal to what the user has given.
+//! Keeps the server's copies of the secret and the certificates equal to what the user has given.
 //!
-//! The file is polled. Kubernetes replaces a link above it and editors replace the file itself, so
-//! a notification about the file would miss both.
+//! The files are polled. Kubernetes replaces a link above a file and editors replace the file
+//! itself, so a notification about the file would miss both.
 
 use super::log::say;
 use super::options::Options;
 use super::secret::{self, Source};
+use super::tls;
 use local_group::Result;
 use pgr_core::gcs::egcs::secret::Secret;
 use pgr_core::gcs::options::DEFAULT_SECRET;
@@ -59,6 +60,7 @@ impl<T: Clone + PartialEq> Watched<T> {
 struct Files {
     data: PathBuf,
     secret: Option<(Source, Watched<Vec<Secret>>)>,
+    tls: Option<(tls::Source, Watched<String>)>,
 }
 
 /// The main thread and the thread for signals share this. Its lock also guards the copies.
@@ -71,10 +73,17 @@ impl Watch {
         let mut files = Files {
             data: options.data.clone(),
             secret: None,
+            tls: None,
         };
         if let Some(source) = &options.secret {
             source.warn_if_open();
             files.secret = Some((source.clone(), Watched::new("the secret", source.read()?)));
+        }
+        if let Some(source) = &options.tls {
+            files.tls = Some((
+                source.clone(),
+                Watched::new("the certificate", source.read()?),
+            ));
         }
         Ok(Watch(Arc::new(Mutex::new(files))))
     }
@@ -96,18 +105,37 @@ impl Watch {
         }
     }
 
+    /// Without certificates of the user's, this removes the copy that an earlier start has left.
+    pub fn store_certificates(&self) -> Result<()> {
+        let files = self.files();
+        match &files.tls {
+            Some((_, content)) => tls::store(&files.data, &content.value).map(drop),
+            None => {
+                // Usually there is none.
+                let _ = std::fs::remove_file(files.data.join(tls::COPY));
+                Ok(())
+            }
+        }
+    }
+
     /// Reads the files again, and mends the copies that exist. Returns whether the server must
     /// reload.
     ///
     /// A server that leaves its group removes its secret, and must stay without one. If it begins
     /// a new group, it makes one up, which no other machine has. This replaces that one, too.
     pub fn refresh(&self) -> bool {
-        let Files { data, secret } = &mut *self.files();
-        secret.as_mut().is_some_and(|(source, secrets)| {
-            secrets.refresh(source.read(), |secrets| {
-                Ok(data.join(DEFAULT_SECRET).exists() && secret::store(data, secrets)?)
+        let Files { data, secret, tls } = &mut *self.files();
+        let has_new_certificate = tls.as_mut().is_some_and(|(source, content)| {
+            content.refresh(source.read(), |content| {
+                Ok(data.join(tls::COPY).exists() && tls::store(data, content)?)
             })
-        })
+        });
+        has_new_certificate
+            | secret.as_mut().is_some_and(|(source, secrets)| {
+                secrets.refresh(source.read(), |secrets| {
+                    Ok(data.join(DEFAULT_SECRET).exists() && secret::store(data, secrets)?)
+                })
+            })
     }
 
     /// The same when the user says that the files are complete.

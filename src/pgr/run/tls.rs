@@ -1,0 +1,100 @@
+//! Certificates for clients: one that a new data directory makes for itself, or the user's.
+
+use crate::environment::{self, wrong};
+use crate::new_member::during;
+use local_group::Result;
+use rcgen::{CertificateParams, DnType, KeyPair};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+/// These two are PostgreSQL's defaults.
+const OWN_CERTIFICATE: &str = "server.crt";
+pub const OWN_KEY: &str = "server.key";
+/// The server's copy of the user's certificates and key. They share a file, so that they change in
+/// one step. Base backups leave out a file whose name begins like this.
+pub const COPY: &str = "pgsql_tmp.tls";
+
+/// The user's files. The server gets a copy, because a mounted key seldom has the owner and the
+/// mode that the server asks for.
+#[derive(Clone)]
+pub struct Source {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+impl Source {
+    pub fn of(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<Source>> {
+        match (certificate, key) {
+            (Some(certificate), Some(key)) => Ok(Some(Source { certificate, key })),
+            (None, None) => Ok(None),
+            (Some(_), None) => Err(wrong("--tls-cert-file", "it needs --tls-key-file")),
+            (None, Some(_)) => Err(wrong("--tls-key-file", "it needs --tls-cert-file")),
+        }
+    }
+
+    /// The content of the copy. Only the server finds out whether the key fits.
+    pub fn read(&self) -> Result<String> {
+        let read = |file: &Path, label: &str| match environment::read(file)? {
+            text if text.contains(&format!("{label}-----")) => Ok(text + "\n"),
+            _ => Err(wrong(
+                &file.display().to_string(),
+                format!("it has no {label} in PEM format"),
+            )),
+        };
+        let certificates = read(&self.certificate, "CERTIFICATE")?;
+        let key = read(&self.key, "PRIVATE KEY")?;
+        // One file may have both. Its certificates must not come twice.
+        Ok(if key == certificates {
+            key
+        } else {
+            certificates + &key
+        })
+    }
+}
+
+/// Arguments for a server that is to use the copy.
+pub fn arguments() -> [String; 3] {
+    [
+        "--ssl=on".into(),
+        format!("--ssl_cert_file={COPY}"),
+        format!("--ssl_key_file={COPY}"),
+    ]
+}
+
+/// Replaces the server's copy in one step. Returns whether it was different.
+pub fn store(data: &Path, content: &str) -> Result<bool> {
+    let (file, temporary) = (data.join(COPY), data.join(format!("{COPY}.new")));
+    if fs::read_to_string(&file).is_ok_and(|stored| stored == content) {
+        return Ok(false);
+    }
+    (write_private(&temporary, content).and_then(|()| fs::rename(temporary, &file)))
+        .map_err(during(&format!("writing {}", file.display())))?;
+    Ok(true)
+}
+
+/// Gives a new data directory a self-signed certificate, which does not expire. The key is for
+/// ECDSA with SHA-256, because channel binding needs a signature with a hash.
+pub fn make_own(data: &Path, host: &str) -> Result<()> {
+    let step = "making a certificate for clients";
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(during(step))?;
+    let names = [host.trim_matches(['[', ']']), "localhost"].map(String::from);
+    let mut params = CertificateParams::new(names).map_err(during(step))?;
+    params.distinguished_name.push(DnType::CommonName, host);
+    let certificate = params.self_signed(&key).map_err(during(step))?;
+    write_private(&data.join(OWN_KEY), &key.serialize_pem()).map_err(during(step))?;
+    write_private(&data.join(OWN_CERTIFICATE), &certificate.pem()).map_err(during(step))
+}
+
+fn write_private(file: &Path, content: &str) -> io::Result<()> {
+    let mut options = File::options();
+    let mut file = options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(file)?;
+    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    file.write_all(content.as_bytes())
+}
