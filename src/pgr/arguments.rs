@@ -50,6 +50,8 @@ pub enum Command {
         #[arg(long, conflicts_with_all = ["force", "grace"])]
         undo: bool,
     },
+    /// Drain and restart all members in turn; they must run under `pgr run`
+    Restart(Restart),
     /// Create a group: member I listens on 127.0.0.1, port PORT+I-1, superuser postgres
     Up {
         /// Number of members
@@ -261,6 +263,24 @@ pub struct AnyGroup {
     /// Connection to any member instead; with -D, only who connects. The others are expected at the
     /// same port of their hosts, unless it names all
     pub connection: Option<String>,
+}
+
+#[derive(clap::Args)]
+pub struct Restart {
+    #[command(flatten)]
+    pub server: OneServer,
+    /// Only the members on which a setting waits for a restart
+    #[arg(long)]
+    pub pending: bool,
+    /// Seconds that balancers get to notice each drain
+    #[arg(long, default_value_t = 5)]
+    pub grace: u64,
+    /// Seconds that each member gets to come back
+    #[arg(long, default_value_t = 300)]
+    pub timeout: u64,
+    /// Also if the others are no majority without a member
+    #[arg(long)]
+    pub force: bool,
 }
 
 #[derive(clap::Args)]

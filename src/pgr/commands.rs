@@ -7,7 +7,7 @@ use crate::environment::wrong;
 use crate::members::Entry;
 use crate::new_member::{self, Request};
 use crate::target::Target;
-use crate::{demo, diagnostics, drain, health, log, moving, shrink, wait};
+use crate::{demo, diagnostics, drain, health, log, moving, restart, shrink, wait};
 use local_group::server::StopMode;
 use local_group::{LocalGroup, Result, UpOptions, status, verify};
 use nix::sys::signal::Signal;
@@ -40,6 +40,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
             let [grace, timeout] = [grace, timeout].map(Duration::from_secs);
             drain::drain(&target(server)?, grace, timeout, force)?;
         }
+        Command::Restart(flags) => restart::restart(&flags)?,
         Command::Up {
             members,
             dir,

@@ -19,6 +19,7 @@ mod new_member;
 mod page;
 mod peers;
 mod report;
+mod restart;
 mod run;
 mod shrink;
 mod status;

@@ -77,6 +77,11 @@ impl Member {
         }
     }
 
+    /// Whether it counts in majorities.
+    pub fn votes(&self) -> bool {
+        matches!(&*self.role, "voter" | "witness")
+    }
+
     fn problem(&self) -> Option<String> {
         if !self.is_connected {
             return Some("is not connected".into());

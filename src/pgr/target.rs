@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 pub const UNFINISHED: &str = "pgr.unfinished";
 /// One in a data directory that waits for a copy from a member.
 pub const JOINING: &str = "pgr.joining";
+/// One by which `pgr restart` asks `pgr run` to restart its server.
+pub const RESTART: &str = "pgr.restart";
+/// A setting that is on in a server whose `pgr run` looks for that file.
+pub const SUPERVISED: &str = "pgr.supervised";
 
 /// An error that is a text for the user.
 pub type Answer<T> = std::result::Result<T, String>;
@@ -57,6 +61,13 @@ impl Target {
         Ok(target)
     }
 
+    pub fn at(conninfo: Conninfo) -> Target {
+        Target {
+            conninfo,
+            data: None,
+        }
+    }
+
     /// Whether the server is that of a data directory.
     pub fn is_local(&self) -> bool {
         self.data.is_some()
@@ -68,10 +79,7 @@ impl Target {
         if connection.is_none() {
             conninfo = conninfo.with("host", host);
         }
-        Ok(Target {
-            conninfo,
-            data: None,
-        })
+        Ok(Target::at(conninfo))
     }
 
     /// The way to the server as it runs now.

@@ -80,6 +80,44 @@ compared() { : >"$work/log" && is_sound a && ! grep -E 'note:' "$work/log"; }
 for name in a b c; do echo 'host all guest all reject' >>"${data_of[$name]}/pg_hba.conf"; done
 step "pgr status finds all members alike" at_last compared
 
+restart() { # flags
+	on a env -u PGPASSWORD -u POSTGRES_PASSWORD bash -c \
+		"$(grep -m 1 'pgr restart -D' "$top/docs/one-command.md") --grace 0 $*"
+}
+save a password x
+started() { ask "$1" 'SELECT pg_postmaster_start_time()'; }
+set_on() { logged ask "$1" "ALTER SYSTEM SET $2"; }
+checked() {
+	local before
+	before=$(each started a b c)
+	echo 'work_mem = much' >>"${data_of[b]}/postgresql.auto.conf"
+	refused 'would not start again: .* of .*postgresql.auto.conf' restart &&
+		sed -i '$d' "${data_of[b]}/postgresql.auto.conf" && gives "$before" each started a b c
+}
+step "pgr restart touches no member while one has a wrong setting" checked
+# Only a start looks for this library. Member c is drained, so it comes first.
+stops() {
+	local before
+	before=$(each started a b)
+	set_on c 'shared_preload_libraries = missing' && attempt c pgr drain -D data --grace 0 &&
+		refused 'waiting until it is online again' restart --timeout 5 && at_last is_off c &&
+		says c 'could not access file "missing"' && refused 'it is not connected' restart &&
+		gives "$before" each started a b &&
+		sed -i '/missing/d' "${data_of[c]}/postgresql.auto.conf" && boot c && is_whole
+}
+step "it stops at a member that does not come back" stops
+restarts() {
+	local name lines
+	lines=$(cat "$homes"/[abc]/log | grep -c no_quorum)
+	for name in a b c; do set_on "$name" 'max_prepared_transactions = 7' || return 1; done
+	begin_writes && writes_on && logged restart && writes_on && end_writes &&
+		gives $'7\n7\n7' each prepared a b c && each nothing_lost a b c &&
+		[ "$(cat "$homes"/[abc]/log | grep -c no_quorum)" = "$lines" ] &&
+		gives 'members restarted: 0' restart --pending
+}
+prepared() { ask "$1" 'SHOW max_prepared_transactions'; }
+step "it restarts all under a load, and the group keeps its majority" restarts
+
 # The balancer runs on machine d, and knows only member c.
 session() { # commands of psql
 	on d timeout 100 psql -XAt -v ON_ERROR_STOP=1 -h localhost -U postgres app "$@" 2>&1

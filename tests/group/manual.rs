@@ -29,11 +29,11 @@ const FOLLOWED: [&str; 5] = [
 const DEPLOYED: [&str; 8] = [
     // The commands come from the page.
     "one-command: Start a group",
+    "one-command: Restart one after the other",
     "containers: Three members with compose",
     "kubernetes: Install",
     "kubernetes: Enlarge the volumes",
     // The scripts have their own form of the command.
-    "one-command: Restart one after the other",
     "containers: One container",
     "kubernetes: Scale",
     // No test has systemd. One runs the command of the unit.

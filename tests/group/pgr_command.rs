@@ -137,6 +137,13 @@ fn a_member_is_found_by_its_data_directory_and_starts_drained() {
             assert!(succeeded && text.contains(wanted), "{command}: {text}");
         }
     }
+    for (flags, why) in [
+        (&[][..], "fewer than three voters"),
+        (&["--force"], "under a `pgr run`"),
+    ] {
+        let (succeeded, text) = pgr(&group, &[&["restart", "-D", "m1"], flags].concat(), &[]);
+        assert!(!succeeded && text.contains(why), "{text}");
+    }
     group.execute(1, "ALTER SYSTEM SET replication_drain = on");
     group.servers[0].stop(StopMode::Fast).expect("stop");
     let (succeeded, text) = pgr(&group, &["status", "-D", "m1"], &[]);

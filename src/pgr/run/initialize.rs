@@ -78,8 +78,8 @@ impl Recipe {
             .transpose()?
             .unwrap_or_default();
         self.initdb(data, host)?;
-        let server = Server::start(options, watch, Purpose::Setup)?;
-        let mut session = server.until(target, Ok)?;
+        let server = Server::start(options, watch, target, Purpose::Setup)?;
+        let mut session = server.until(Ok)?;
         if !["postgres", "template1"].contains(&&*self.database) {
             (session.execute(&format!("CREATE DATABASE {}", identifier(&self.database))))
                 .map_err(during("creating the database"))?;

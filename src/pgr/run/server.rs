@@ -6,14 +6,16 @@ use super::log::say;
 use super::options::Options;
 use super::watch::Watch;
 use super::{secret, tls};
+use crate::drain;
 use crate::new_member::{during, program};
-use crate::target::{Answer, Target};
+use crate::target::{Answer, RESTART, SUPERVISED, Target};
 use crate::wait::pause_after;
 use local_group::libpq::{Connection, Ping};
 use local_group::{LocalGroupError, Result};
 use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
-use std::path::Path;
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
@@ -33,6 +35,9 @@ pub enum Purpose {
 pub struct Server {
     child: Child,
     watch: Watch,
+    target: Target,
+    /// The file that asks for a restart, until it has been seen. A server for setup has none.
+    restart: RefCell<Option<PathBuf>>,
 }
 
 fn postgres(options: &Options) -> Result<Command> {
@@ -69,9 +74,15 @@ fn dead_postmaster(data: &Path) -> Option<String> {
     (is_zombie || Path::new(&format!("/proc/self/task/{pid}")).exists()).then(|| pid.to_string())
 }
 
-/// A fast shutdown, unless the server restarts after a crash or with a new copy. It then counts as
-/// ready, but takes no clients, and PostgreSQL 18 would wait for its checkpointer for ever.
-pub fn stop_signal(target: &Target) -> Signal {
+/// Lets the member hand over its duties. Returns the signal that stops its server.
+///
+/// That is a fast shutdown, unless the server restarts after a crash or with a new copy. It then
+/// counts as ready, but takes no clients, and PostgreSQL 18 would wait for its checkpointer for
+/// ever.
+pub fn prepare_stop(target: &Target) -> Signal {
+    if let Err(why) = drain::before_stop(target) {
+        say(&format!("stopping without a complete handover: {why}"));
+    }
     match target.entrance().map(|ready| Connection::ping(&ready)) {
         Ok(Ok(Ping::Closed | Ping::Silent)) => Signal::SIGQUIT,
         _ => Signal::SIGINT,
@@ -79,12 +90,18 @@ pub fn stop_signal(target: &Target) -> Signal {
 }
 
 impl Server {
-    pub fn start(options: &Options, watch: &Watch, purpose: Purpose) -> Result<Server> {
+    pub fn start(
+        options: &Options,
+        watch: &Watch,
+        target: &Target,
+        purpose: Purpose,
+    ) -> Result<Server> {
         let mut command = postgres(options)?;
         let sockets = setting(options, "unix_socket_directories")?;
         if purpose == Purpose::Setup {
             command.args([PRIVATE, "--archive_mode=off", "--restart_after_crash=on"]);
         } else {
+            command.arg(format!("--{SUPERVISED}=on"));
             watch.store_certificates()?;
             command.args(options.tls.iter().flat_map(|_| tls::arguments()));
         }
@@ -98,28 +115,43 @@ impl Server {
         Ok(Server {
             child: Child::start("starting the server", &mut command, Kind::Server)?,
             watch: watch.clone(),
+            target: target.clone(),
+            restart: RefCell::new(
+                (purpose == Purpose::Clients).then(|| options.data.join(RESTART)),
+            ),
         })
     }
 
     /// How it has ended, if it does so within this time. Otherwise it gets what has changed in the
-    /// user's files.
+    /// user's files, or stops for a restart.
     fn attend(&self, time: Duration) -> Option<ExitStatus> {
-        let ended = self.child.end_within(time);
-        if ended.is_none() && self.watch.refresh() {
+        if let Some(status) = self.child.end_within(time) {
+            return Some(status);
+        }
+        if self.watch.refresh() {
             self.child.send(Signal::SIGHUP);
         }
-        ended
+        if self
+            .restart
+            .borrow_mut()
+            .take_if(|file| file.exists())
+            .is_some()
+        {
+            say("restarting the server, as pgr restart has asked");
+            self.child.send(prepare_stop(&self.target));
+        }
+        None
     }
 
     /// Asks until the answer is good, and logs the bad ones.
-    pub fn until<T>(&self, target: &Target, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
+    pub fn until<T>(&self, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.attend(pause_after(begun)) {
                 return Err(LocalGroupError::new("the server has ended", status));
             }
             if !is_stopping() {
-                match target.open_any().and_then(&ask) {
+                match self.target.open_any().and_then(&ask) {
                     Ok(answer) => return Ok(answer),
                     Err(why) => say(&why),
                 }

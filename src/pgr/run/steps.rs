@@ -14,7 +14,7 @@ use crate::connect::identifier;
 use crate::environment::wrong;
 use crate::new_member::during;
 use crate::report::Report;
-use crate::target::{Answer, JOINING, Target};
+use crate::target::{Answer, JOINING, RESTART, Target};
 use crate::{drain, health, wait};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
@@ -52,7 +52,13 @@ pub fn run(flags: Run) -> Result<()> {
         target,
         data,
     };
-    let ended = machine.start().map(Server::end);
+    let ended = loop {
+        machine.data.unmark(RESTART)?;
+        let ended = machine.start().map(Server::end);
+        if children::is_stopping() || !machine.data.has(RESTART) {
+            break ended;
+        }
+    };
     if children::is_stopping() {
         // The next start may be one without pgr.
         machine.end_drain()?;
@@ -68,13 +74,10 @@ pub fn run(flags: Run) -> Result<()> {
 }
 
 fn serve_signals(watch: Watch, target: Target) -> Result<()> {
-    let before_stop = move || {
-        if let Err(why) = drain::before_stop(&target) {
-            say(&format!("stopping without a complete handover: {why}"));
-        }
-        server::stop_signal(&target)
-    };
-    children::serve_signals(move || watch.refresh_at_once(), before_stop)
+    children::serve_signals(
+        move || watch.refresh_at_once(),
+        move || server::prepare_stop(&target),
+    )
 }
 
 impl Machine {
@@ -89,15 +92,15 @@ impl Machine {
                 )),
                 Err(why) => Err(format!("{WAITING_FOR_COPY}: {why}")),
             };
-            Server::start(options, &self.watch, Purpose::Setup)?.until(&self.target, has_copy)?;
+            Server::start(options, &self.watch, &self.target, Purpose::Setup)?.until(has_copy)?;
             data.unmark(JOINING)?;
         }
         let network = self.configured()?.map(|gcs| gcs.network);
         let wants_group = !options.peers.is_empty()
             || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
-        let server = Server::start(options, &self.watch, Purpose::Clients)?;
+        let server = Server::start(options, &self.watch, &self.target, Purpose::Clients)?;
         if forms {
-            let mut session = server.until(&self.target, Ok)?;
+            let mut session = server.until(Ok)?;
             let group = identifier(&options.group);
             data.mark(FORMING)?;
             (session.execute(&format!("ALTER SYSTEM START REPLICATION IN GROUP {group}")))
@@ -107,7 +110,7 @@ impl Machine {
         if group_file::exists(&data.path) {
             data.unmark(FORMING)?;
         }
-        say(&server.until(&self.target, |session| self.readiness(session, wants_group))?);
+        say(&server.until(|session| self.readiness(session, wants_group))?);
         notify("READY=1");
         Ok(server)
     }

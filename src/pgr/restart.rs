@@ -1,0 +1,157 @@
+//! `pgr restart`: restarts all members in turn, from any machine.
+//!
+//! SQL can't start a server. So the command leaves the file [`RESTART`] in a member's data
+//! directory, and the `pgr run` of that member does the rest.
+//!
+//! Invariant: it asks a member to restart only while that is drained, and after the one before it
+//! is online again. It keeps no state, so it can be interrupted and repeated.
+
+use crate::arguments::Restart;
+use crate::members::{self, Entry};
+use crate::new_member::during;
+use crate::report::{Member, Report};
+use crate::status::TIMEOUT;
+use crate::survey::Configuration;
+use crate::target::{Answer, RESTART, SUPERVISED, Target};
+use crate::{drain, wait};
+use local_group::libpq::{Connection, Conninfo};
+use local_group::{LocalGroupError, Result};
+use std::time::Duration;
+
+/// An idle transaction holds up each member for at most this long.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A member that can be restarted.
+struct Ready {
+    server: Conninfo,
+    is_pending: bool,
+    is_drained: bool,
+}
+
+pub fn restart(flags: &Restart) -> Result<()> {
+    let target =
+        Target::with_password(flags.server.dir.clone(), flags.server.connection.as_deref())?;
+    let turns = plan(&target, flags)?;
+    for (id, member) in &turns {
+        take_turn(*id, member, flags)
+            .map_err(|e| LocalGroupError::of((*id).into(), e.step, e.cause))?;
+    }
+    println!("members restarted: {}", turns.len());
+    Ok(())
+}
+
+/// Checks all members before it touches one. Returns those to restart, in their order.
+fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
+    let step = "checking the group";
+    let Entry { mut session, ways } = Entry::open(target)?;
+    let report = Report::ask(&mut session).map_err(during(step))?;
+    if !flags.force && report.members.iter().filter(|m| m.votes()).count() < 3 {
+        let why = "with fewer than three voters, each restart interrupts all writes (see --force)";
+        return Err(during(step)(why));
+    }
+    let mut answers = ways.ask_others(&report, TIMEOUT, check);
+    answers.insert(report.member_id, check(&mut session, &report));
+    let mut turns = Vec::new();
+    for member in &report.members {
+        let id = member.id;
+        if member.role == "witness" {
+            println!("member {id} is a witness, and is left out");
+            continue;
+        }
+        let answer = answers
+            .remove(&id)
+            .unwrap_or_else(|| Err("it is not connected".into()));
+        let ready = answer.map_err(|why| LocalGroupError::of(id.into(), step, why))?;
+        if ready.is_pending || !flags.pending {
+            turns.push((member, ready));
+        }
+    }
+    // An interrupted command has left its member drained. The lead should move only once.
+    turns.sort_by_key(|(member, ready)| (!ready.is_drained, member.is_leader));
+    let way = |(member, ready): (&Member, Ready)| {
+        let way = match member.id == report.member_id {
+            true if target.is_local() => target.clone(),
+            // The user may have named a balancer, which leads elsewhere the next time.
+            true => Target::at(members::look(&ways.like, member).unwrap_or(ready.server)),
+            false => Target::at(ready.server),
+        };
+        (member.id, way)
+    };
+    Ok(turns.into_iter().map(way).collect())
+}
+
+fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
+    let sql = format!(
+        "SELECT current_setting('is_superuser')::bool, current_setting('{SUPERVISED}', true) = 'on'"
+    );
+    let row = session.query_one(&sql).map_err(|e| e.message)?;
+    if !row.is_true(0) {
+        return Err("only a superuser can restart it".into());
+    }
+    if !row.is_true(1) {
+        return Err("it does not run under a `pgr run` that can restart it".into());
+    }
+    let is_drained = report.state.starts_with("drain");
+    if !is_drained && report.state != "online" {
+        return Err(format!("it is {}", report.state));
+    }
+    let configuration = Configuration::ask(session).map_err(|e| e.message)?;
+    if let Some(place) = configuration.errors.first() {
+        return Err(format!(
+            "it would not start again: there is an error in {place}"
+        ));
+    }
+    Ok(Ready {
+        server: session.same_server(),
+        is_pending: !configuration.pending_restart.is_empty(),
+        is_drained,
+    })
+}
+
+fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
+    let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
+    drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), flags.force)?;
+    let outcome = wait::until(member, Duration::ZERO, move |session| request(session, id))
+        .map_err(during("asking for the restart"))
+        .and_then(|before| {
+            let is_back = move |session: &mut Connection| {
+                if started(session)? == before {
+                    return Err("its server has not stopped".into());
+                }
+                wait::online(session)
+            };
+            wait::until(member, timeout, is_back)
+                .map_err(during("waiting until it is online again"))
+        });
+    if outcome.is_err() {
+        // If its server still runs, that should take clients again.
+        let _ = drain::undo(member);
+    }
+    outcome.map(|_| println!("member {id} is online again"))
+}
+
+/// Returns the time of the start of the server that is to end.
+fn request(session: &mut Connection, id: u16) -> Answer<String> {
+    let report = Report::ask(session)?;
+    if (report.member_id, &*report.state) != (id, "drained") {
+        return Err(format!(
+            "member {} answers, and is {}",
+            report.member_id, report.state
+        ));
+    }
+    let before = started(session)?;
+    let copy = format!(
+        "SELECT format('COPY (SELECT) TO %L', current_setting('data_directory') || '/{RESTART}')"
+    );
+    let copy = session.query_one(&copy).map_err(|e| e.message)?;
+    match session.execute(copy.text(0)) {
+        // The shutdown may be quicker than the answer.
+        Err(e) if e.code.as_deref().is_some_and(|code| code != "57P01") => Err(e.message),
+        _ => Ok(before),
+    }
+}
+
+fn started(session: &mut Connection) -> Answer<String> {
+    let row = session.query_one("SELECT extract(epoch FROM pg_postmaster_start_time())");
+    row.map(|row| row.text(0).into()).map_err(|e| e.message)
+}
