@@ -93,7 +93,7 @@ fn has_duties(report: &Report) -> bool {
     )
 }
 
-fn others_are_a_majority(report: &Report) -> bool {
+pub fn others_are_a_majority(report: &Report) -> bool {
     let votes = |m: &&Member| m.votes();
     2 * report.others_in_service().filter(votes).count()
         > report.members.iter().filter(votes).count()

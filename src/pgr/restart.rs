@@ -110,19 +110,21 @@ fn check(session: &mut Connection, report: &Report) -> Answer<Ready> {
 
 fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
     let [grace, timeout] = [flags.grace, flags.timeout].map(Duration::from_secs);
-    drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), flags.force)?;
-    let outcome = wait::until(member, Duration::ZERO, move |session| request(session, id))
-        .map_err(during("asking for the restart"))
-        .and_then(|before| {
-            let is_back = move |session: &mut Connection| {
-                if started(session)? == before {
-                    return Err("its server has not stopped".into());
-                }
-                wait::online(session)
-            };
-            wait::until(member, timeout, is_back)
-                .map_err(during("waiting until it is online again"))
-        });
+    let force = flags.force;
+    drain::drain(member, grace, timeout.min(DRAIN_TIMEOUT), force)?;
+    let outcome = wait::until(member, Duration::ZERO, move |session| {
+        request(session, id, force)
+    })
+    .map_err(during("asking for the restart"))
+    .and_then(|before| {
+        let is_back = move |session: &mut Connection| {
+            if started(session)? == before {
+                return Err("its server has not stopped".into());
+            }
+            wait::online(session)
+        };
+        wait::until(member, timeout, is_back).map_err(during("waiting until it is online again"))
+    });
     if outcome.is_err() {
         // If its server still runs, that should take clients again.
         let _ = drain::undo(member);
@@ -131,13 +133,17 @@ fn take_turn(id: u16, member: &Target, flags: &Restart) -> Result<()> {
 }
 
 /// Returns the time of the start of the server that is to end.
-fn request(session: &mut Connection, id: u16) -> Answer<String> {
+fn request(session: &mut Connection, id: u16, force: bool) -> Answer<String> {
     let report = Report::ask(session)?;
     if (report.member_id, &*report.state) != (id, "drained") {
         return Err(format!(
             "member {} answers, and is {}",
             report.member_id, report.state
         ));
+    }
+    // Another member may have failed while this one has waited for its transactions.
+    if !force && !drain::others_are_a_majority(&report) {
+        return Err("the other members are no longer a majority".into());
     }
     let before = started(session)?;
     let copy = format!(
