@@ -135,7 +135,7 @@ fn of_facts(member_id: u16, facts: &Facts) -> String {
         ("configuration_errors", configuration.rules.as_ref().and(count(configuration.errors.len())), "Lines of the configuration that would make a start fail."),
         ("pending_restart_settings", count(configuration.pending_restart.len()), "Settings that a restart would change."),
         ("archiving", flag(facts.archiving != Archiving::Off), "Whether archive_mode is on."),
-        ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether the last attempt to archive WAL has failed."),
+        ("archiving_fails", flag(facts.archiving == Archiving::Failing), "Whether archiving fails, or lacks a command."),
         ("disk_free_bytes", facts.disk.map(|disk| disk.free as f64), "Free space on the disk of the data or of WAL, whichever is fuller."),
         ("disk_size_bytes", facts.disk.map(|disk| disk.size as f64), "The size of that disk."),
         ("clock_seconds", Some(facts.clock.time), "The server's clock, since 1970."),

@@ -13,7 +13,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const SERVER: &str = "SELECT substring(postgres_r_version() FROM '^Postgres-R ([^,]*)'),
         (SELECT system_identifier FROM pg_control_system()),
         current_setting('archive_mode') <> 'off',
-        last_failed_time > coalesce(last_archived_time, '-infinity'),
+        last_failed_time > coalesce(last_archived_time, '-infinity')
+            OR (SELECT bool_and(setting = '') FROM pg_settings WHERE name IN ('archive_command', 'archive_library')),
         to_regproc('pg_stat_get_replication_failover_slots') IS NOT NULL
     FROM pg_stat_archiver";
 
@@ -50,7 +51,7 @@ pub enum Archiving {
     #[default]
     Off,
     On,
-    /// The last attempt has failed.
+    /// The last attempt has failed, or WAL piles up for lack of a command.
     Failing,
 }
 
