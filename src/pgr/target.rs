@@ -110,6 +110,21 @@ impl Target {
     }
 }
 
+/// A session for a command that polls. It is kept while it works, because libpq prints the notices
+/// of every login.
+#[derive(Default)]
+pub struct Kept(Option<Connection>);
+
+impl Kept {
+    pub fn or_open(
+        &mut self,
+        open: impl FnOnce() -> Answer<Connection>,
+    ) -> Answer<&mut Connection> {
+        let kept = (self.0.take()).and_then(|mut kept| kept.execute("SELECT").ok().map(|()| kept));
+        Ok(self.0.insert(kept.map_or_else(open, Ok)?))
+    }
+}
+
 fn listens_at(data: &Path) -> Answer<(String, u16)> {
     let file = data.join("postmaster.pid");
     let running = fs::read_to_string(&file).map_err(|e| match e.kind() {

@@ -1,7 +1,7 @@
 //! `pgr wait`: ends when a member is online.
 
 use crate::report::Report;
-use crate::target::{Answer, Target};
+use crate::target::{Answer, Kept, Target};
 use local_group::libpq::Connection;
 use local_group::{LocalGroupError, Result};
 use std::sync::mpsc;
@@ -46,8 +46,9 @@ pub fn until<T: Send + 'static>(
 ) -> Answer<T> {
     let (begun, target, (sender, answers)) = (Instant::now(), target.clone(), mpsc::channel());
     std::thread::spawn(move || {
+        let mut session = Kept::default();
         loop {
-            let answer = target.open().and_then(|mut session| ask(&mut session));
+            let answer = session.or_open(|| target.open()).and_then(&ask);
             let is_good = answer.is_ok();
             if sender.send(answer).is_err() || is_good {
                 return;

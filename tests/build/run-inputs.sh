@@ -92,6 +92,7 @@ ready_when_online() {
 		psql -U postgres app -c 'INSERT INTO items VALUES (8)' >"$homes/b/log" 2>&1 &
 	job_of[b]=$!
 	says b 'STATUS=the member is no_quorum' && ! grep READY "$homes/b/log" &&
-		refused 'the member is no_quorum' on b pgr wait -D data --timeout 0 && boot a && has_ended b
+		refused 'the member is no_quorum' on b pgr wait -D data --timeout 2 &&
+		[ "$(cat "$work/log" "$homes/b/log" | grep -c NOTICE)" -le 2 ] && boot a && has_ended b
 }
 step "the service and pgr wait are ready only when the member is online" ready_when_online

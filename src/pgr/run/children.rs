@@ -116,8 +116,9 @@ impl Child {
             if getppid() != parent {
                 return Err(std::io::ErrorKind::Interrupted.into());
             }
-            // A shell ignores SIGINT and SIGQUIT for a command with `&`, and exec keeps that. A stop
-            // would be lost until the server has its handlers. A reload must not end it meanwhile.
+            // A shell ignores SIGINT and SIGQUIT for a command with `&`, and exec keeps that.
+            // A stop would be lost until the server has its handlers. A reload, however, must not
+            // end it meanwhile.
             let stops = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
             let reload = (kind == Kind::Server).then_some((Signal::SIGHUP, SigHandler::SigIgn));
             for (which, action) in stops

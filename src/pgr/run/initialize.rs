@@ -79,7 +79,7 @@ impl Recipe {
             .unwrap_or_default();
         self.initdb(data, host)?;
         let server = Server::start(options, watch, target, Purpose::Setup)?;
-        let mut session = server.until(Ok)?;
+        let mut session = server.session()?;
         if !["postgres", "template1"].contains(&&*self.database) {
             (session.execute(&format!("CREATE DATABASE {}", identifier(&self.database))))
                 .map_err(during("creating the database"))?;

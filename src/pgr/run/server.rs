@@ -8,7 +8,7 @@ use super::watch::Watch;
 use super::{secret, tls};
 use crate::drain;
 use crate::new_member::{during, program};
-use crate::target::{Answer, RESTART, SUPERVISED, Target};
+use crate::target::{Answer, Kept, RESTART, SUPERVISED, Target};
 use crate::wait::pause_after;
 use local_group::libpq::{Connection, Ping};
 use local_group::{LocalGroupError, Result};
@@ -144,19 +144,24 @@ impl Server {
     }
 
     /// Asks until the answer is good, and logs the bad ones.
-    pub fn until<T>(&self, ask: impl Fn(Connection) -> Answer<T>) -> Result<T> {
-        let begun = Instant::now();
+    pub fn until<T>(&self, ask: impl Fn(&mut Connection) -> Answer<T>) -> Result<T> {
+        let (begun, mut session) = (Instant::now(), Kept::default());
         loop {
             if let Some(status) = self.attend(pause_after(begun)) {
                 return Err(LocalGroupError::new("the server has ended", status));
             }
             if !is_stopping() {
-                match self.target.open_any().and_then(&ask) {
+                match session.or_open(|| self.target.open_any()).and_then(&ask) {
                     Ok(answer) => return Ok(answer),
                     Err(why) => say(&why),
                 }
             }
         }
+    }
+
+    /// Waits until the server takes a connection.
+    pub fn session(&self) -> Result<Connection> {
+        self.until(|_| self.target.open_any())
     }
 
     pub fn end(self) -> ExitStatus {

@@ -85,7 +85,7 @@ impl Machine {
         let (options, data) = (&self.options, &self.data);
         let forms = self.prepare()?;
         if data.has(JOINING) {
-            let has_copy = |mut session| match Report::query(&mut session) {
+            let has_copy = |session: &mut Connection| match Report::query(session) {
                 Ok(Some(_)) => Ok(()),
                 Ok(None) => Err(format!(
                     "{WAITING_FOR_COPY}, which needs a majority of the members; the server logs the details"
@@ -100,7 +100,7 @@ impl Machine {
             || matches!(network, Some(Network::Tcp { seeds, .. }) if !seeds.is_empty());
         let server = Server::start(options, &self.watch, &self.target, Purpose::Clients)?;
         if forms {
-            let mut session = server.until(Ok)?;
+            let mut session = server.session()?;
             let group = identifier(&options.group);
             data.mark(FORMING)?;
             (session.execute(&format!("ALTER SYSTEM START REPLICATION IN GROUP {group}")))
@@ -202,7 +202,7 @@ impl Machine {
         matches!(Left::read(&self.data.path), Ok(Some(_)))
     }
 
-    fn readiness(&self, mut session: Connection, wants_group: bool) -> Answer<String> {
+    fn readiness(&self, session: &mut Connection, wants_group: bool) -> Answer<String> {
         if self.has_left() {
             let data = self.data.path.display();
             return Err(format!(
@@ -214,7 +214,7 @@ impl Machine {
         if self.data.has("standby.signal") || !wants_group && !group_file::exists(&self.data.path) {
             return Ok("the server is ready; it is no member of a group".into());
         }
-        let report = wait::online(&mut session)?;
+        let report = wait::online(session)?;
         Ok(format!(
             "member {} of group {} is {}",
             report.member_id, report.group, report.state
