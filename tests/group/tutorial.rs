@@ -163,6 +163,9 @@ fn outline(output: &[String]) -> Vec<String> {
         (_, rule) if rule.starts_with("--") => "--".into(),
         (0, word) => word.into(),
         (_, "ms") => "s".into(),
+        (_, "MB" | "TB") => "GB".into(),
+        // The offset of a clock has either sign.
+        (_, word) if word.len() > 1 && word.starts_with(['+', '-']) => "+".into(),
         (_, word) => word.replace(|c: char| c.is_ascii_digit(), ""),
     }));
     words.sort();
