@@ -1,12 +1,12 @@
 //! Loans: a home lets another member grant the keys of some tables, and hand out the next values of
 //! some sequences, for a moment. So a session that locks row after row there pays no round trips.
 //!
-//! Why no key is granted twice: a loan lists the keys that anybody but its borrower holds or awaits.
-//! The home goes on granting the listed keys, and the borrower asks for them as usual. The borrower
-//! grants all other keys to its own sessions, and the home keeps back the requests of everybody else
-//! for them. The loan ends in one of three ways. The borrower returns it, with the keys that it still
-//! holds. Or the home changes, and then the borrower reports those keys like any others. Or the
-//! borrower's fencing token expires, and then its changesets fail.
+//! Why no key is granted twice: a loan lists the keys that anybody but its borrower holds or
+//! awaits. The home goes on granting the listed keys, and the borrower asks for them as usual. The
+//! borrower grants all other keys to its own sessions, and the home keeps back the requests of
+//! everybody else for them. The loan ends in one of three ways. The borrower returns it, with the
+//! keys that it still holds. Or the home changes, and then the borrower reports those keys like any
+//! others. Or the borrower's fencing token expires, and then its changesets fail.
 //!
 //! Why the values of a sequence keep rising: the home hands out none while some are lent. The
 //! borrower hands them out only under its lease, which the home outlasts if the borrower is lost.

@@ -1,8 +1,8 @@
 //! This member as a borrower (`loan.rs`). It asks for loans along with the requests of the sessions
 //! that want them, and returns all its loans together.
 //!
-//! No session takes part in a return. So whoever waits for one is in no deadlock, and a session that
-//! hangs holds up nobody.
+//! No session takes part in a return. So whoever waits for one is in no deadlock, and a session
+//! that hangs holds up nobody.
 
 use super::Manager;
 use crate::ids::MemberId;

@@ -1,8 +1,8 @@
 //! This member as a home that lends its tables and sequences (`loan.rs`).
 //!
 //! A wish for a loan follows an ordinary request, and is looked at once: when that request has been
-//! answered or queued. If the loan can't be made then, the session's next request brings the wish again. All
-//! requests that a loan has kept back are answered before the next loan is made.
+//! answered or queued. If the loan can't be made then, the session's next request brings the wish
+//! again. All requests that a loan has kept back are answered before the next loan is made.
 
 use super::Manager;
 use crate::ids::MemberId;

@@ -92,7 +92,8 @@ impl Table<'_> {
         let (tables, values) = self.head.loans.take_borrowed();
         let mut held = Vec::with_capacity(std::mem::take(&mut self.head.loans.unreported));
         for (slot, lists) in (0..).zip(self.lists.iter_mut()) {
-            // They are among the newest ones, so the older locks of a large transaction are not read.
+            // They are among the newest ones, so the older locks of a large transaction are not
+            // read.
             let (mut at, round) = (lists.rows, lists.round);
             while lists.unreported > 0 && at != NONE {
                 let record = &mut self.records[at as usize];
