@@ -14,7 +14,7 @@ use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{heap, sequence, shmem, sys};
+use crate::pg::{self, heap, sequence, shmem, sys};
 use crate::process::membership;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::SerialKey;
@@ -22,7 +22,8 @@ use pgr_core::locks::key::{Lock, Mode, Space};
 use pgr_core::mode::Release;
 use pgr_core::writeset::database::is_of_server;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
-use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_UNIQUE};
+use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_RELATION, KEY_UNIQUE};
+use pgr_core::writeset::table_mode::ACCESS_SHARE;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -37,7 +38,7 @@ pub struct Wanted {
     pub lock: Lock,
     /// How the writeset has the key.
     pub usage: KeyUse,
-    /// Whether it is the turn to write a relation whose constraints no key of a row can express.
+    /// Whether it is a turn at a relation whose constraints no key of a row can express.
     pub is_turn: bool,
     /// Whether equal rows share the key, so that two sessions of this member may have it.
     pub has_twins: bool,
@@ -138,7 +139,7 @@ fn add(
     let wanted = lock.map(|mode| Wanted {
         lock: Lock::new(space(relation), hash, mode),
         usage,
-        is_turn: false,
+        is_turn: usage.flags & KEY_RELATION != 0,
         has_twins,
     });
     if wanted.is_some_and(want) {
@@ -169,6 +170,21 @@ fn want(wanted: Wanted) -> bool {
 
 fn turn_of(relation: &Relation) -> Lock {
     Lock::new(space(relation), relation.own_key(), Mode::Update)
+}
+
+/// The lock of the turn to write a table, if its writers take turns.
+pub fn turn_of_table(oid: u32) -> Result<Option<Lock>> {
+    if pg::relation::persistence_and_kind(oid)? != (b'p', b'r') {
+        return Ok(None);
+    }
+    // LOCK TABLE ONLY has the keys of partitions, but not their locks.
+    pg::relation::lock(oid, ACCESS_SHARE)?;
+    let Some(rel) = pg::relation::open_unlocked(oid)? else {
+        return Ok(None);
+    };
+    let relation = shared(rel)?.filter(|relation| relation.exclusive);
+    pg::relation::close(rel, 0)?;
+    Ok(relation.as_deref().map(turn_of))
 }
 
 /// What is about to happen to an existing row.

@@ -11,7 +11,7 @@ use pgr_core::writeset::hash::KeyHash;
 use pgr_core::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
 use rapidhash::fast::SeedableState;
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::mem::ManuallyDrop;
 
 /// When the current transaction was granted its table locks. Each lock has the `last_committed_gid`
@@ -21,6 +21,8 @@ struct Granted {
     /// Local id of that transaction. Locks of an earlier one are void.
     transaction: u32,
     at: HashMap<(u32, i32), Gid, SeedableState<'static>>,
+    /// The relations that have got the key of a writer for a lock, and not for a row.
+    as_writer: BTreeSet<u32>,
 }
 
 thread_local! {
@@ -41,17 +43,29 @@ pub fn granted(relation: u32, mode: i32) -> Result<()> {
     // Certification must keep all entries that are newer than the lock, however long it takes until
     // the first key.
     transaction::announce()?;
-    let (now, transaction) = (transaction::now(), local_id());
+    let now = transaction::now();
+    with_granted(|granted| granted.at.insert((relation, mode), now));
+    Ok(())
+}
+
+fn with_granted<T>(body: impl FnOnce(&mut Granted) -> T) -> T {
+    let transaction = local_id();
     GRANTED.with(|granted| {
         let mut granted = granted.borrow_mut();
         let granted = granted.get_or_insert_default();
         if granted.transaction != transaction {
             granted.transaction = transaction;
             granted.at.clear();
+            granted.as_writer.clear();
         }
-        granted.at.insert((relation, mode), now);
-    });
-    Ok(())
+        body(granted)
+    })
+}
+
+/// The relations that have got the key of a writer for a lock, in ascending order. A rollback to a
+/// savepoint takes none from this list.
+pub fn locked_as_writer() -> Vec<u32> {
+    with_granted(|granted| granted.as_writer.iter().copied().collect())
 }
 
 /// Visits the relations, and their indexes, that the transaction has locked to change rows.
@@ -134,6 +148,9 @@ pub fn held(relation: u32, mode: i32) -> Result<()> {
 }
 
 fn append(relation: u32, mode: i32, keys: &[TableKey]) -> Result<()> {
+    if mode == ROW_EXCLUSIVE {
+        with_granted(|granted| granted.as_writer.insert(relation));
+    }
     let lock_gid = lock_gid(relation, mode);
     keys.iter().try_for_each(|k| key(relation, *k, lock_gid))
 }

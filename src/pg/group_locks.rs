@@ -223,11 +223,11 @@ pub fn blocking_pids(slot: u32) -> Result<(u64, Vec<i32>)> {
     ))
 }
 
-/// Waits until no other transaction of this server commits changes of a relation, and keeps it so
-/// until this one has ended.
-pub fn lock_commits(relation: u32) -> Result<()> {
+/// Waits until no other transaction of this server commits changes of a relation in a conflicting
+/// `mode`, and keeps it so until this one has ended.
+pub fn lock_commits(relation: u32, mode: i32) -> Result<()> {
     // SAFETY: in a transaction.
-    guard::call0(|e| unsafe { sys::pgr_shim_lock_commits(relation, e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_lock_commits(relation, mode, e) })
 }
 
 /// What the user lacks to signal a session.

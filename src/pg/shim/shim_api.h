@@ -773,7 +773,7 @@ extern uint32 pgr_shim_transaction_of(int process);
 extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int *n,
 								   ErrorData **edata);
 extern int	pgr_shim_held_locks(PgrHeldLock **list, int *n, ErrorData **edata);
-extern int	pgr_shim_lock_commits(Oid relation, ErrorData **edata);
+extern int	pgr_shim_lock_commits(Oid relation, int mode, ErrorData **edata);
 extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);
 extern int	pgr_shim_leader_of(int process);

@@ -243,9 +243,9 @@ pgr_shim_held_locks(PgrHeldLock **list, int *n, ErrorData **edata)
  * commit changes of a relation.  No object of PostgreSQL has its class.
  */
 int
-pgr_shim_lock_commits(Oid relation, ErrorData **edata)
+pgr_shim_lock_commits(Oid relation, int mode, ErrorData **edata)
 {
-	PGR_GUARD(edata, LockSharedObject(InvalidOid, relation, 0, ExclusiveLock));
+	PGR_GUARD(edata, LockSharedObject(InvalidOid, relation, 0, mode));
 }
 
 static int

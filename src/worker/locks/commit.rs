@@ -46,8 +46,8 @@ pub fn before_multicast(
         )));
     }
     prefetch::give_back();
+    turns::add_for_table_locks(relations)?;
     loans::end();
-    turns::await_others()?;
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
     let is_alone = !coarse.is_empty() || has_twins && has_overflowed;
@@ -56,16 +56,20 @@ pub fn before_multicast(
         true => prepared::pass_twins(&keys, waits),
         false => Ok(true),
     };
-    if has_twins {
-        // Others with equal rows wait for this session once it has its turn. So it should not have
-        // to wait itself then, and nobody may wait for it from within the gate.
-        pass_twins(true)?;
-        await_twins()?;
-    }
-    loop {
+    let await_prepared = || {
         while let Some(gid) = in_way()? {
             prepare::await_end(gid)?;
         }
+        pass_twins(true)
+    };
+    // Others wait for this session once it has its turns. So it should not have to wait itself
+    // then, and nobody may wait for it from within the gate.
+    await_prepared()?;
+    turns::await_others()?;
+    if has_twins {
+        await_twins()?;
+    }
+    loop {
         latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
         if in_way()?.is_none() && pass_twins(false)? {
@@ -73,7 +77,7 @@ pub fn before_multicast(
         }
         // One was prepared meanwhile. Other commits could queue behind a wait within the gate.
         leave_gate(is_alone);
-        pass_twins(true)?;
+        await_prepared()?;
     }
     check()?;
     Ok(Some(with(|s| {
@@ -114,7 +118,7 @@ fn gate(mode: Mode) -> Lock {
 fn pass_gate(is_alone: bool) -> Result<()> {
     if is_alone {
         // Remote strong locks don't keep out each other.
-        group_locks::lock_commits(0)?;
+        group_locks::lock_commits(0, Mode::Exclusive.lock_number())?;
         objects::strong(gate(Mode::AccessExclusive), WaitPolicy::Wait {}).map(drop)
     } else {
         objects::weak(

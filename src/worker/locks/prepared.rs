@@ -29,6 +29,15 @@ struct Probe {
 }
 
 impl Probe {
+    /// Meets a transaction that has the key of this lock in a conflicting mode.
+    fn of(lock: &Lock) -> Probe {
+        Probe {
+            relation: lock.key.space.0,
+            hash: lock.key.id,
+            mode: lock.mode.of_writeset(),
+        }
+    }
+
     /// Meets a transaction that has one key for all rows of the table.
     fn any_row(relation: u32) -> Probe {
         let hash = KeyHash::new(relation, What::Locks).finish();
@@ -94,12 +103,11 @@ pub(super) fn before_row(locks: &[Lock], waits: bool) -> Result<bool> {
         return Ok(true);
     };
     if prepare::has_unlisted(relation)? {
-        let of_row = |lock: &Lock| Probe {
-            relation,
-            hash: lock.key.id,
-            mode: lock.mode.of_writeset(),
-        };
-        for probe in locks.iter().map(of_row).chain([Probe::any_row(relation)]) {
+        for probe in locks
+            .iter()
+            .map(Probe::of)
+            .chain([Probe::any_row(relation)])
+        {
             if !probe.pass(waits)? {
                 return Ok(false);
             }
@@ -134,6 +142,15 @@ pub(super) fn pass_twins(keys: impl Fn() -> Vec<Key>, waits: bool) -> Result<boo
         }
     }
     Ok(true)
+}
+
+/// Called at COMMIT, when the session has its turn at a table. The one before it gives up that turn
+/// before this server counts it as prepared, so only the pins are sure to show it.
+pub(super) fn at_turn(lock: Lock) -> Result<()> {
+    if two_phase::limit() > 0 {
+        Probe::of(&lock).pass(true)?;
+    }
+    prepare::await_rows(&[lock], true).map(drop)
 }
 
 /// Called before a role is renamed or dropped.

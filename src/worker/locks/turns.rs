@@ -5,19 +5,57 @@
 //! committed since its turn began. That is needless if all those others were sessions of this
 //! member, because PostgreSQL has compared their rows. So the key for that check is added only at
 //! COMMIT. Its window begins there, unless a helper has changed the table since the turn began.
+//!
+//! The key of the turn also meets a transaction that has only locked the table in ROW EXCLUSIVE
+//! mode, or has locked a row whose identity has no hash function. So these take a turn as well, in
+//! the mode of their own key.
 
 use super::session::{Turn, with};
-use crate::capture::prepare;
+use super::{prepared, rows};
 use crate::capture::transaction::{self as captured, KeyUse};
+use crate::capture::{prepare, row_locks, table_lock};
 use crate::pg::guard::Result;
 use crate::pg::{group_locks, shmem};
 use pgr_core::changeset::Key;
-use pgr_core::locks::key::Lock;
+use pgr_core::locks::key::{Lock, Mode};
 use pgr_core::writeset::key::KEY_CHECK_FROM_LOCK;
+use pgr_core::writeset::table_mode::WRITER;
+use std::cmp::Reverse;
 
 /// Called before the first index entries of the transaction in such a table, with the group's lock.
-pub(super) fn begin(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Result<()> {
+pub(super) fn begin(lock: Lock, usage: KeyUse) -> Result<()> {
     prepare::await_rows(&[lock], true)?;
+    let mut turn = turn_from_now(lock, usage);
+    captured::add_key(unchecked(turn.key))?;
+    turn.place = captured::place();
+    keep(lock, turn);
+    Ok(())
+}
+
+/// Takes the turns for those of these `relations` that the transaction has locked in ROW EXCLUSIVE
+/// mode, and not written. Called at its end, so that it holds up the writers only briefly.
+pub fn add_for_table_locks(relations: &[u32]) -> Result<()> {
+    let (_, mode, flags) = WRITER;
+    for table in table_lock::locked_as_writer() {
+        if relations.contains(&table)
+            && let Some(turn) = row_locks::turn_of_table(table)?
+            && !locks().contains(&turn)
+        {
+            let lock = Lock::new(turn.key.space, turn.key.id, Mode::of_row(mode));
+            rows::await_lock(lock)?;
+            keep(lock, turn_from_now(lock, KeyUse { mode, flags }));
+        }
+    }
+    Ok(())
+}
+
+fn keep(lock: Lock, turn: Turn) {
+    with(|s| {
+        s.transaction.turns.entry(lock).or_insert(turn);
+    });
+}
+
+fn turn_from_now(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Turn {
     let (relation, hash) = (lock.key.space.0, lock.key.id);
     let key = Key {
         hash,
@@ -27,17 +65,11 @@ pub(super) fn begin(lock: Lock, KeyUse { mode, flags }: KeyUse) -> Result<()> {
         flags,
     };
     let changes = shmem::applied().table_changes.count(relation);
-    captured::add_key(unchecked(key))?;
-    let place = captured::place();
-    let turn = Turn {
+    Turn {
         key,
-        place,
+        place: captured::place(),
         changes,
-    };
-    with(|s| {
-        s.transaction.turns.entry(lock).or_insert(turn);
-    });
-    Ok(())
+    }
 }
 
 fn unchecked(key: Key) -> Key {
@@ -64,11 +96,17 @@ pub fn locks() -> Vec<Lock> {
     with(|s| s.transaction.turns.keys().copied().collect())
 }
 
-/// Waits for the other writers of these tables that commit on this member, or are prepared.
+/// Waits for the others with a turn at these tables that commit on this member, or are prepared.
 pub(super) fn await_others() -> Result<()> {
-    locks().into_iter().try_for_each(|lock| {
-        group_locks::lock_commits(lock.key.space.0)?;
-        prepare::await_rows(&[lock], true).map(drop)
+    let mut locks = locks();
+    // Two sessions that each went from a weak mode to a strong one would wait for each other.
+    locks.sort_by_key(|lock| (lock.key.space.0, Reverse(lock.mode.of_writeset())));
+    locks.dedup_by_key(|lock| lock.key.space.0);
+    // Nobody should queue behind a wait that may be long.
+    prepare::await_rows(&locks, true)?;
+    locks.into_iter().try_for_each(|lock| {
+        group_locks::lock_commits(lock.key.space.0, lock.mode.of_tuple().lock_number())?;
+        prepared::at_turn(lock)
     })
 }
 

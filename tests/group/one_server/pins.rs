@@ -3,7 +3,8 @@
 use super::{
     Waiting, await_any, connect, crash, fails, go_on, number, prepare, run, shop, stop_at,
 };
-use support::TestGroup;
+use local_group::server::wait_for;
+use support::{TIMEOUT, TestGroup};
 
 const ROOM: &str = "max_prepared_transactions = 4\n";
 
@@ -296,5 +297,75 @@ fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment
     run(&mut first, &load("other", 0));
     run(&mut first, "COMMIT PREPARED 'large'");
     late.expect("it has begun").join().expect("it commits");
+    group.assert_identical();
+}
+
+#[test]
+fn a_commit_that_waits_for_a_prepared_one_has_not_taken_its_turns() {
+    let init = "CREATE TABLE t (id int4 PRIMARY KEY);
+        CREATE TABLE queue AS SELECT 1 AS v FROM generate_series(1, 2);
+        CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&))";
+    let (group, [mut first, mut second, _]) = shop("pins-turns", ROOM, init);
+    let work = |end, n| {
+        format!(
+            "DELETE FROM queue WHERE ctid = (SELECT {end}(ctid) FROM queue);
+             INSERT INTO booking VALUES ('[{n},{n}]')"
+        )
+    };
+    prepare(&mut first, "small", "INSERT INTO t VALUES (-1)");
+    let large = waiting(&group, 2, &format!("{}; {}", load("t", 0), work("min", 1)));
+    let other = work("max", 2);
+    let other = std::thread::spawn(move || run(&mut second, &other));
+    wait_for(TIMEOUT, || other.is_finished().then_some(())).expect("it waits for nobody");
+    other.join().expect("it commits");
+    run(&mut first, "COMMIT PREPARED 'small'");
+    large.ends_with("00000");
+    assert_eq!(number(&mut first, "SELECT count(*) FROM queue"), 0);
+    group.assert_identical();
+}
+
+#[test]
+fn all_that_meet_the_turn_of_a_writer_take_turns_with_it() {
+    const ROUNDS: usize = 60;
+    let init = "CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&));
+        CREATE TABLE other (id int4);
+        CREATE TABLE parent (id bit(8) PRIMARY KEY, v int4); CREATE TABLE child (id bit(8) REFERENCES parent);
+        INSERT INTO parent VALUES (77::bit(8), 0), (78::bit(8), 0)";
+    let (group, [mut first, ..]) = shop("pins-lockers", ROOM, init);
+    prepare(&mut first, "a", "DELETE FROM booking WHERE false");
+    for member in [1, 2] {
+        let book = format!("INSERT INTO booking VALUES ('[-{member},-{member}]')");
+        let writer = waiting(&group, member, &book);
+        run(&mut first, "COMMIT PREPARED 'a'");
+        writer.ends_with("00000");
+        prepare(&mut first, "a", "LOCK booking IN ROW EXCLUSIVE MODE");
+    }
+    run(&mut first, "ROLLBACK PREPARED 'a'");
+
+    // Each session has its member, and the statements that it repeats. `#` is a new number.
+    let race = |sessions: &[(usize, &[&str])]| {
+        std::thread::scope(|scope| {
+            for (nth, (member, statements)) in sessions.iter().enumerate() {
+                let mut client = connect(&group, *member, "shop");
+                scope.spawn(move || {
+                    for new in nth * ROUNDS..(nth + 1) * ROUNDS {
+                        for sql in *statements {
+                            run(&mut client, &sql.replace('#', &new.to_string()));
+                        }
+                    }
+                });
+            }
+        });
+        run(&mut connect(&group, 1, "shop"), "DELETE FROM booking");
+    };
+    let book = ["INSERT INTO booking VALUES ('[#,#]')"];
+    let lock = ["BEGIN; LOCK booking IN ROW EXCLUSIVE MODE; INSERT INTO other VALUES (#); COMMIT"];
+    race(&[(1, &book), (1, &lock), (2, &lock)]);
+    let prepares = format!("BEGIN; {}; PREPARE TRANSACTION '#'", book[0]);
+    let prepares = [&prepares, "COMMIT PREPARED '#'"];
+    race(&[(1, &book), (1, &book), (1, &prepares), (1, &prepares)]);
+    let refer = ["INSERT INTO child VALUES (77::bit(8))"];
+    let update = ["UPDATE parent SET v = # WHERE id = 78::bit(8)"];
+    race(&[(1, &refer), (1, &update), (2, &refer)]);
     group.assert_identical();
 }
