@@ -5,6 +5,7 @@ use super::{guc, sys};
 use pgr_core::datadir::group_file;
 use pgr_core::locks::lock_state::SharedLockState;
 use pgr_core::shmem::control::{Applied, Bell, Chores, CommitOrder, Membership, Reports, Sessions};
+use pgr_core::shmem::readings::Readings;
 use pgr_core::shmem::{Shape, Shared, SlotNo};
 use std::path::Path;
 use std::ptr;
@@ -50,6 +51,9 @@ pub struct Server {
     pub is_sealed: AtomicU32,
     /// State of `process::lost_xids`. Set in recovery, then moved by compare-and-swap.
     pub lost_xids: AtomicU32,
+    /// The LSNs of messages outside of transactions. They have a ring of their own, so that many
+    /// messages don't displace the LSNs that consumers have read. Used under the state lock.
+    pub message_lsns: Readings,
 }
 
 /// The data directory, which is the working directory of every process of the server.

@@ -77,10 +77,17 @@ pub fn note_reading(role: u32, lsn: Lsn, reading: Reading) {
     shmem::with_state_lock(|| shared().readings.add(role, lsn, reading));
 }
 
+/// Notes that a role has got the LSN of its message.
+pub fn note_message(role: u32, lsn: Lsn, reading: Reading) {
+    shmem::with_state_lock(|| shmem::server().message_lsns.add(role, lsn, reading));
+}
+
 /// What an LSN stands for, if a role has lately read it here.
 #[must_use]
 pub fn reading(role: u32, lsn: Lsn) -> Option<Reading> {
-    shmem::with_state_lock(|| shared().readings.find(role, lsn))
+    let rings = [&shared().readings, &shmem::server().message_lsns];
+    let found = shmem::with_state_lock(|| rings.map(|ring| ring.find(role, lsn)));
+    found.into_iter().flatten().reduce(Reading::earliest)
 }
 
 /// Lets the keeper of the copies look at them.

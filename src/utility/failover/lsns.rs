@@ -54,23 +54,23 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
     let passed = shmem::order().shown();
     failover::flush()?;
     let lsn = lsn.max(decoding::flushed());
-    note(lsn, passed);
+    failover::note_reading(role(), lsn, reading(passed));
     Ok(lsn)
 }
 
 /// Called with the LSN of a message that belongs to no transaction. Consumers use one as a mark.
 pub fn emitted(lsn: Lsn) {
     if failover::is_member() && !failover::shared().is_empty() {
-        note(lsn, shmem::order().shown());
+        failover::note_message(role(), lsn, reading(shmem::order().shown()));
     }
 }
 
-fn note(lsn: Lsn, passed: Gid) {
+fn reading(passed: Gid) -> Reading {
     let seen = match transaction::has_one_snapshot() {
         true => SEEN.get().min(passed),
         false => passed,
     };
-    failover::note_reading(role(), lsn, Reading { seen, passed });
+    Reading { seen, passed }
 }
 
 /// Whether this role has read the LSN on this member, where it stood for this GID.

@@ -130,6 +130,13 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
     let seen = [2, 3].map(|member| ids(&mut group.client(member), &up_to_mark));
     assert_eq!(seen, ["41 78", "41"]);
 
+    // Many messages don't displace an LSN that was read.
+    let read = text(&mut two, "SELECT pg_current_wal_lsn()");
+    let many = "SELECT pg_logical_emit_message(false, 'p', '') FROM generate_series(1, 1100)";
+    run(&mut two, many);
+    let up_to_read = format!("peek_changes('s', '{read}', NULL)");
+    assert_eq!(ids(&mut two, &up_to_read), "41 78 42");
+
     run(&mut connect(&group, 3, "postgres"), DROP);
     fails(&mut two, PEEK, "42704");
     fails(&mut two, DROP, "42704");
