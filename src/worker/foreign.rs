@@ -12,7 +12,7 @@ use crate::capture::{prepare, serializable, trigger};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{backend, query, shmem, transaction, two_phase};
 use crate::process::channel::{self, set_phase, slot};
-use crate::process::left;
+use crate::process::{left, singleton};
 use pgr_core::certifier::pins::Step;
 use pgr_core::locks::directory::Claim;
 use pgr_core::mode::Release;
@@ -50,6 +50,7 @@ pub fn before_write(name: &str) -> Result<()> {
 
 /// Called before the foreign servers commit. Afterwards the transaction loses against no other.
 pub fn hold() -> Result<()> {
+    singleton::check()?;
     // Its id could still be ended after the foreign servers have committed.
     group_xid::need_changeset()?;
     if captured::extent() != Extent::Changes {
@@ -74,6 +75,8 @@ pub fn hold() -> Result<()> {
     SENT.set(Some(xid));
     let gid = detached::send_step(&Step::Hold { xid }, &keys, claim)?.verdict()?;
     ask::await_grant(gid.ok_or_else(errors::closed)?)?;
+    // This member has learned by now of a successor that has taken over before that GID.
+    singleton::check()?;
     group_xid::check()?;
     guard::check_interrupts()?;
     slot()

@@ -130,13 +130,19 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
     // The scheduler starts one job in a worker, and one in a session of another database.
     let job = "CREATE TABLE done (); CREATE FUNCTION job() RETURNS void LANGUAGE sql
         AS 'SELECT pg_advisory_xact_lock_shared(1); INSERT INTO public.done DEFAULT VALUES'";
+    let far = format!(
+        "CREATE EXTENSION postgres_fdw;
+         CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'app');
+         CREATE USER MAPPING FOR postgres SERVER s; CREATE FOREIGN TABLE far () SERVER s;
+         CREATE RULE far AS ON INSERT TO done DO ALSO INSERT INTO public.far DEFAULT VALUES"
+    );
     let mut other_gate = group.client(first.number);
     run(
         &mut other_gate,
-        &format!("{job}; SELECT pg_advisory_lock(1)"),
+        &format!("{job}; CREATE TABLE far (); SELECT pg_advisory_lock(1)"),
     );
     run(&mut client, &format!(
-        "{job}; CREATE EXTENSION dblink; CREATE FUNCTION start_job() RETURNS bool LANGUAGE c AS '{}';
+        "{job}; {far}; CREATE EXTENSION dblink; CREATE FUNCTION start_job() RETURNS bool LANGUAGE c AS '{}';
          CREATE FUNCTION start_jobs() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
             IF dblink_get_connections() IS NULL THEN
                 PERFORM start_job(), dblink_connect('job', '{}'), dblink_send_query('job', 'SELECT job()');
@@ -166,6 +172,7 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
     let done = "SELECT count(*) FROM done";
     assert_eq!(number(&mut client, done), 1);
     assert_eq!(number(&mut group.client(2), done), 0);
+    assert_eq!(number(&mut group.client(2), "SELECT count(*) FROM far"), 1);
 }
 
 #[test]
