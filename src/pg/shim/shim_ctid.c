@@ -216,6 +216,15 @@ has_ctid(Node *node, Walk *walk)
 				   (Node *) columns, walk);
 }
 
+/* Is this a whole ctid, or its text?  Many rows share a part of one, or a hash. */
+static bool
+is_whole(Node *place)
+{
+	while (IsA(place, RelabelType) || IsA(place, CoerceViaIO))
+		place = (Node *) (IsA(place, RelabelType) ? ((RelabelType *) place)->arg : ((CoerceViaIO *) place)->arg);
+	return IsA(place, Var);
+}
+
 /* Reports a comparison of the ctid in "place" with a "value" from outside. */
 static void
 check_sides(Oid operator, Node *place, Node *value, List *queries)
@@ -235,7 +244,8 @@ check_sides(Oid operator, Node *place, Node *value, List *queries)
 	if (!is_search)
 		return;
 	name = get_opname(operator);
-	pgr_plans_ctid_search(of_place.table, strcmp(name, "=") != 0 && strcmp(name, "<>") != 0);
+	pgr_plans_ctid_search(of_place.table,
+						  !is_whole(place) || (strcmp(name, "=") != 0 && strcmp(name, "<>") != 0));
 }
 
 /* Looks at one node.  Within the test of a SubLink, "subquery" makes the right sides. */

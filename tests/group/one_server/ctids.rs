@@ -110,7 +110,13 @@ fn a_search_by_ctid_fails_with_another_members_snapshot_and_warns_otherwise() {
         "SELECT FROM t WHERE ctid = '(0,1)'; SELECT FROM pg_class WHERE ctid < '(1,1)'",
     );
     run(&mut client, "SELECT FROM t WHERE length(ctid::text) > 3");
+    run(&mut client, "SELECT FROM t WHERE ctid::text = '(0,1)'");
     assert_eq!(warnings.try_iter().count(), 0);
+    for part in ["abs(hashtext(ctid::text))", "(ctid::text::point)[0]::int"] {
+        let mut client = config.connect(NoTls).expect("a session");
+        run(&mut client, &format!("SELECT FROM t WHERE {part} % 4 = 0"));
+        assert_eq!(warnings.try_iter().count(), 1, "{part}");
+    }
     run(&mut client, &format!("{RANGE}; {RANGE}"));
     assert_eq!(warnings.try_iter().count(), 1);
 }
