@@ -12,12 +12,14 @@ use super::tables::BATCH_ROWS;
 use super::{databases, exports, failover, row_check, sequences};
 use crate::capture::message::{
     CHECKS, DATABASES, EXPORTS, FAILOVER_SLOTS, FROZEN, INDEX_OIDS, MAINTENANCE, NOTIFIER, ROLES,
+    TAKEOVER,
 };
 use crate::member::template_copier;
 use crate::pg::guard::{Result, internal};
 use crate::pg::heap::{Context, PerRow};
 use crate::pg::large_object::{self, METADATA};
 use crate::pg::{notify, transaction};
+use crate::process::singleton;
 use crate::worker::roles;
 use pgr_core::certifier::pins;
 use pgr_core::changeset::compress::Opened;
@@ -253,6 +255,11 @@ impl<'c> EntryApplier<'c> {
             Entry::Message { prefix, content } if prefix == ROLES => {
                 position.map_or(Ok(()), |(header, _)| roles::handle(content, header.origin))
             }
+            Entry::Message { prefix, .. } if prefix == TAKEOVER => {
+                let (header, gid) = position.ok_or_else(|| internal("a message has no GID"))?;
+                singleton::note_takeover(header.origin, gid);
+                Ok(())
+            }
             Entry::Message { prefix, content } => transaction::emit_message(prefix, content),
             Entry::LargeObject { oid, owner, acl } => {
                 beside_rows(memory, METADATA, relation, || {
@@ -320,6 +327,7 @@ fn may_change_database(entry: &Entry<'_>) -> bool {
             FAILOVER_SLOTS,
             GROUP_XIDS,
             ROLES,
+            TAKEOVER,
         ]
         .contains(prefix),
         Entry::Schema(step) => !matches!(step, SchemaStep::Answer { .. }),

@@ -30,6 +30,9 @@ pub const EXPORTS: &CStr = c"postgres_r exports";
 pub const NOTIFIER: &CStr = c"postgres_r notifier";
 /// Prefix of messages about frozen rows (`frozen.rs`). No session can send one.
 pub const FROZEN: &CStr = c"postgres_r frozen rows";
+/// Prefix of the message that a singleton takes over (`worker/singleton.rs`). No session can send
+/// one.
+pub const TAKEOVER: &CStr = c"postgres_r takeover";
 
 /// Whether messages with this prefix are between members only.
 #[must_use]
@@ -38,6 +41,7 @@ pub fn is_reserved(prefix: &CStr) -> bool {
         INDEX_OIDS,
         CHECKS,
         ROLES,
+        TAKEOVER,
         DATABASES,
         FAILOVER_SLOTS,
         MAINTENANCE,

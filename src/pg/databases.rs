@@ -245,10 +245,20 @@ pub fn worker_starter() -> Option<u32> {
     Some(unsafe { sys::pgr_shim_worker_starter() }.cast_unsigned()).filter(|pid| *pid != 0)
 }
 
-/// Has the connections that this process opens with libpq name it in their options.
-pub fn sign_connections() -> Result<()> {
+/// Has the connections that this process opens with libpq name it in their options. The `remark` is
+/// one word for other servers.
+pub fn sign_connections(remark: &CStr) -> Result<()> {
     // SAFETY: changes the environment of this process, which has one thread.
-    guard::call0(|e| unsafe { sys::pgr_shim_sign_connections(e) })
+    guard::call0(|e| unsafe { sys::pgr_shim_sign_connections(remark.as_ptr(), e) })
+}
+
+/// The remark with which a process of any server has signed the connection of this session.
+#[must_use]
+pub fn connection_remark() -> Option<&'static str> {
+    // SAFETY: returns a C string that lasts as long as this process.
+    let rest = unsafe { CStr::from_ptr(sys::pgr_shim_connection_remark()) };
+    let word = rest.to_bytes().split(|byte| *byte == b' ').next()?;
+    std::str::from_utf8(word).ok()
 }
 
 /// The PID of the process of this server that has signed the connection of this session.

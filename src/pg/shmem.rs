@@ -54,6 +54,20 @@ pub struct Server {
     /// The LSNs of messages outside of transactions. They have a ring of their own, so that many
     /// messages don't displace the LSNs that consumers have read. Used under the state lock.
     pub message_lsns: Readings,
+    /// Written by helpers; see `process::singleton`.
+    pub takeovers: Takeovers,
+}
+
+/// Where and when singletons have last taken over. Used under the state lock.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct Takeovers {
+    /// The GID of the last takeover.
+    pub last_gid: AtomicU64,
+    /// Its member.
+    pub last_member: AtomicU32,
+    /// The GID of the last one on any other member.
+    pub elsewhere_gid: AtomicU64,
 }
 
 /// The data directory, which is the working directory of every process of the server.

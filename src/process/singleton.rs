@@ -6,16 +6,18 @@
 //! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
 //!
 //! A scheduler often leaves its jobs to other processes: to background workers that it starts, or
-//! to sessions that it opens on its own server. These *followers* end with its turn, too.
+//! to sessions that it opens on its own server. These *followers* end with its turn, too. A
+//! session that it opens on another member goes on, but can't commit once a successor has begun.
 
 use super::channel::{self, slot};
 use super::wait::{self, Topic, Wait};
 use super::{databases, launchers};
 use crate::pg::guard::{self, PgError, Result};
 use crate::pg::{self, backend, elog, group_locks, shmem, sys, transaction};
+use pgr_core::ids::{Gid, MemberId};
 use pgr_core::writeset::hash::Digest;
 use std::cell::Cell;
-use std::ffi::c_int;
+use std::ffi::{CString, c_int};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -36,6 +38,8 @@ pub struct Singleton {
 thread_local! {
     /// The singleton that this process is, or follows.
     static OWN: Cell<Option<Singleton>> = const { Cell::new(None) };
+    /// If that runs on another member: which one, and the GID at which this session has begun.
+    static REMOTE: Cell<Option<(MemberId, Gid)>> = const { Cell::new(None) };
 }
 
 /// Whether the workers of a database may run on this member.
@@ -90,7 +94,7 @@ pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
     transaction::before_exit(on_exit)?;
     launchers::note_own();
     slot().singleton_name.store(with_own_pid(name), SeqCst);
-    pg::databases::sign_connections()?;
+    pg::databases::sign_connections(&remark(singleton))?;
     if !may_run(database) {
         if launchers::is_idle()? {
             // The extension may be about to be committed.
@@ -136,8 +140,63 @@ pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
 pub fn enter_session() -> Result<()> {
     match pg::databases::connection_signer() {
         Some(pid) if !follow(pid)? => Err(moved()),
-        _ => Ok(()),
+        Some(_) => Ok(()),
+        None => {
+            if let Some((member, singleton)) = remote_signer() {
+                OWN.set(Some(singleton));
+                REMOTE.set(Some((member, shmem::order().shown())));
+            }
+            Ok(())
+        }
     }
+}
+
+/// What other members must know to follow a singleton: its group, member, database and name.
+fn remark(Singleton { database, name }: Singleton) -> CString {
+    if !databases::is_replicated(database) {
+        return CString::default();
+    }
+    let (group, member) = (shmem::group().id().0, shmem::group().me().0);
+    let number = databases::number(database);
+    CString::new(format!("{group}/{member}/{number}/{name}")).expect("digits")
+}
+
+/// Reverses [`remark`], if this session has one of this group.
+fn remote_signer() -> Option<(MemberId, Singleton)> {
+    let mut parts = pg::databases::connection_remark()?.split('/');
+    let group: u64 = parts.next()?.parse().ok()?;
+    let member = MemberId(parts.next()?.parse().ok()?);
+    let mut next = || parts.next()?.parse::<u32>().ok();
+    let (database, name) = (databases::oid(next()?), next()?);
+    (group == shmem::group().id().0).then_some((member, Singleton { database, name }))
+}
+
+/// Notes that a singleton has taken over on this member at this GID, which is not visible yet. All
+/// singletons run on one member, so it does not matter which one it is.
+pub fn note_takeover(member: MemberId, gid: Gid) {
+    let known = &shmem::server().takeovers;
+    let member = u32::from(member.0);
+    shmem::with_state_lock(|| {
+        // Helpers may come here in any order.
+        let last = known.last_gid.fetch_max(gid.0, SeqCst);
+        if known.last_member.load(SeqCst) != member {
+            known.elsewhere_gid.fetch_max(last.min(gid.0), SeqCst);
+            if gid.0 > last {
+                known.last_member.store(member, SeqCst);
+            }
+        }
+    });
+}
+
+/// The last GID at which a singleton has taken over on any other member than this one.
+fn last_takeover_beside(member: MemberId) -> Gid {
+    let known = &shmem::server().takeovers;
+    shmem::with_state_lock(
+        || match known.last_member.load(SeqCst) == u32::from(member.0) {
+            true => Gid(known.elsewhere_gid.load(SeqCst)),
+            false => Gid(known.last_gid.load(SeqCst)),
+        },
+    )
 }
 
 /// Follows the singleton with this PID, if its database is replicated. Returns false if no
@@ -187,6 +246,10 @@ extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
 
 /// Fails in a singleton and in its followers, if another member may be running it.
 pub fn check() -> Result<()> {
+    if let Some((member, began)) = REMOTE.get() {
+        let has_moved = last_takeover_beside(member) > began;
+        return if has_moved { Err(moved()) } else { Ok(()) };
+    }
     // One that was dismissed has had a successor, even if its member's turn has come again.
     if let Some(Singleton { database, .. }) = OWN.get()
         && (slot().singleton.load(SeqCst) == 0 || !may_run(database))
@@ -199,7 +262,7 @@ pub fn check() -> Result<()> {
 
 fn moved() -> PgError {
     let message = match slot().singleton_name.load(SeqCst) {
-        0 => "the background worker that has started this process no longer runs on this member",
+        0 => "the background worker that has started this process no longer runs on its member",
         _ => "this background worker runs on another member now",
     };
     PgError::new("25006", message)

@@ -3,16 +3,19 @@
 //! Its member may not know yet that another one runs the worker. So the successor first writes a
 //! key, and every changeset of the worker or of its followers locks that key. A changeset whose
 //! snapshot GID is below the successor's then fails certification. One with a later snapshot GID is
-//! never sent, because its member has learned of the change before it applied that GID.
+//! never sent, because its member has learned of the change before it applied that GID. For a
+//! follower on another member, a message beside the successor's key brings that news.
 
 use super::{barrier, detached, errors};
+use crate::capture::message::TAKEOVER;
 use crate::capture::transaction::{self as captured, Pending};
 use crate::pg::guard::Result;
 use crate::pg::sequence::with_ranges;
-use crate::pg::{replorigin, sys};
+use crate::pg::{replorigin, shmem, sys};
 use crate::process::singleton::{self, Singleton};
 use crate::process::{channel, databases};
 use pgr_core::changeset::{Key, LockMode};
+use pgr_core::mode::Release;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::writeset::hash::{KeyHash, What};
 use pgr_core::writeset::key::{KEY_BLIND, KEY_LOCK_ONLY};
@@ -37,7 +40,11 @@ pub fn take_over(singleton: Singleton) -> Result<()> {
     channel::attach(false);
     let ticket = with_ranges(Ranges::ticket);
     let sent = detached::send(0, ticket, |builder, _| {
-        builder.key(key(singleton, LockMode::Update, KEY_BLIND))
+        builder.key(key(singleton, LockMode::Update, KEY_BLIND))?;
+        match shmem::group().all_run(Release::V0_5) {
+            true => builder.message(TAKEOVER, &[]),
+            false => Ok(()),
+        }
     })?;
     let gid = sent.await_order(sys::WAIT_EVENT_REPLICATION_LEAD)?;
     match barrier::await_visible(gid.ok_or_else(errors::closed)?)? {

@@ -504,24 +504,35 @@ pgr_shim_worker_starter(void)
  * The option by which a connection names the process that has opened it.  Any
  * server accepts a setting with a dot.  The time tells this server from others.
  */
-#define SIGNATURE "-c postgres_r.opened_by=" INT64_FORMAT "/"
+#define OPTION "-c postgres_r.opened_by="
+#define SIGNATURE OPTION INT64_FORMAT "/"
 
 static void
-sign_connections(void)
+sign_connections(const char *remark)
 {
 	const char *others = getenv("PGOPTIONS");
-	char	   *options = psprintf(SIGNATURE "%d %s", PgStartTime, MyProcPid, others != NULL ? others : "");
+	char	   *options = psprintf(SIGNATURE "%d@%s %s", PgStartTime, MyProcPid, remark, others != NULL ? others : "");
 
 	if (setenv("PGOPTIONS", options, 1) != 0)
 		ereport(ERROR, errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory"));
 	pfree(options);
 }
 
-/* Has libpq send that option for this process. */
+/* Has libpq send that option for this process, with a remark for other servers. */
 int
-pgr_shim_sign_connections(ErrorData **edata)
+pgr_shim_sign_connections(const char *remark, ErrorData **edata)
 {
-	PGR_GUARD(edata, sign_connections());
+	PGR_GUARD(edata, sign_connections(remark));
+}
+
+/* The options of this session from that remark on, or "". */
+const char *
+pgr_shim_connection_remark(void)
+{
+	const char *options = MyProcPort != NULL ? MyProcPort->cmdline_options : NULL;
+	const char *at = options != NULL && strncmp(options, OPTION, strlen(OPTION)) == 0 ? strchr(options, '@') : NULL;
+
+	return at != NULL ? at + 1 : "";
 }
 
 /* The process of this server that has signed the connection of this session, or 0. */

@@ -127,7 +127,18 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
     let (library, port) = (group.dir.join("jobs"), first.port);
     let mut gate = connect(&group, first.number, "postgres");
     run(&mut gate, "SELECT pg_advisory_lock(1)");
-    // The scheduler starts one job in a worker, and one in a session of another database.
+    // The scheduler starts one job in a worker, one in a session of another database, and one on
+    // each other member.
+    let others = || group.servers.iter().filter(|server| server.port != port);
+    let start_elsewhere = |server: &Server| {
+        let (name, url) = (server.number, server.url("app"));
+        format!(
+            "PERFORM dblink_connect('{name}', '{url}'), dblink_send_query('{name}', 'SELECT job() AS elsewhere');"
+        )
+    };
+    // A job on another member commits as long as its scheduler stays.
+    let early = others().next().expect("a member").url("app");
+    let elsewhere: String = others().map(start_elsewhere).collect();
     let job = "CREATE TABLE done (); CREATE FUNCTION job() RETURNS void LANGUAGE sql
         AS 'SELECT pg_advisory_xact_lock_shared(1); INSERT INTO public.done DEFAULT VALUES'";
     let far = format!(
@@ -139,13 +150,15 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
     let mut other_gate = group.client(first.number);
     run(
         &mut other_gate,
-        &format!("{job}; CREATE TABLE far (); SELECT pg_advisory_lock(1)"),
+        &format!("{job}; CREATE TABLE far (); CREATE TABLE early (); SELECT pg_advisory_lock(1)"),
     );
     run(&mut client, &format!(
         "{job}; {far}; CREATE EXTENSION dblink; CREATE FUNCTION start_job() RETURNS bool LANGUAGE c AS '{}';
          CREATE FUNCTION start_jobs() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
             IF dblink_get_connections() IS NULL THEN
                 PERFORM start_job(), dblink_connect('job', '{}'), dblink_send_query('job', 'SELECT job()');
+                {elsewhere}
+                PERFORM dblink_exec('{early}', 'INSERT INTO early DEFAULT VALUES');
             END IF;
             RETURN NEW;
          END$$;
@@ -158,6 +171,16 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
         &mut gate,
         &format!("(SELECT count(*) FROM ({waiting}) w) / 2"),
     );
+    let await_elsewhere = |count| {
+        let jobs = "SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE query = 'SELECT job() AS elsewhere' AND state = 'active'";
+        for server in others() {
+            let mut watcher = group.client(server.number);
+            run(&mut watcher, "SET replication_activity = member");
+            await_any(&mut watcher, &format!("(({jobs}) = {count})::int4"));
+        }
+    };
+    await_elsewhere(1);
+    await_any(&mut group.client(2), "SELECT count(*) FROM early");
     let pids = text(&mut gate, &format!("SELECT ARRAY({waiting})::text"));
     let bystander = connect(&group, first.number, "postgres");
     let bystander = Waiting::begin_locally(&group, first.number, bystander, "SELECT job()");
@@ -169,6 +192,7 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
     let left = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = ANY ('{pids}')");
     let mut here = connect(&group, first.number, "postgres");
     await_any(&mut here, &format!("(({left}) = 0)::int4"));
+    await_elsewhere(0);
     let done = "SELECT count(*) FROM done";
     assert_eq!(number(&mut client, done), 1);
     assert_eq!(number(&mut group.client(2), done), 0);
