@@ -537,6 +537,45 @@ fn define(rel: &mut Relation, index: Handle) -> Result<Option<(Definition, Info)
     Ok(index::definition(index, info)?.map(|definition| (definition, info)))
 }
 
+/// The hash functions and collations of the `keys` of an index, up to the first key that has none.
+fn key_hashes(columns: &[Column], index: Handle, keys: &[i16]) -> Result<Vec<(HashProc, u32)>> {
+    let own_columns = relation::columns(index);
+    let mut hashes = Vec::with_capacity(keys.len());
+    for (i, key) in keys.iter().enumerate() {
+        // For a plain column, the type of the index attribute can differ: `name` is stored as
+        // cstring.
+        let typid = if *key > 0 {
+            columns[*key as usize - 1].typid
+        } else {
+            own_columns[i].typid
+        };
+        match relation::index_hash(index, i, typid)? {
+            Some(hash) => hashes.push((hash, relation::index_collation(index, i))),
+            None => break,
+        }
+    }
+    Ok(hashes)
+}
+
+/// Whether a table is [`Relation::exclusive`]. Unlike [`lookup`], this evaluates no expression of
+/// an index, so it needs no snapshot and runs no user's code.
+pub fn is_exclusive(rel: Handle) -> Result<bool> {
+    let (columns, mut is_exclusive) = (relation::columns(rel), false);
+    for index in relation::indexes(rel)? {
+        let Some(index) = relation::open(index, sys::AccessShareLock as i32)? else {
+            continue;
+        };
+        let (form, heap_columns) = (relation::index_form(index), relation::index_columns(index));
+        let keys = &heap_columns[..form.indnkeyatts as usize];
+        is_exclusive |= form.indisexclusion
+            || form.indislive
+                && form.indisunique
+                && key_hashes(&columns, index, keys)?.len() < keys.len();
+        relation::close(index, sys::AccessShareLock as i32)?;
+    }
+    Ok(is_exclusive)
+}
+
 /// Adds what matters of an index to the relation.
 fn add_index(
     rel: &mut Relation,
@@ -560,21 +599,7 @@ fn add_index(
         return Ok(());
     }
     rel.has_inert_keys &= !form.indisunique || guess::is_inert(index)?;
-    let own_columns = relation::columns(index);
-    let mut hashes = Vec::with_capacity(keys.len());
-    for (i, key) in keys.iter().enumerate() {
-        // For a plain column, the type of the index attribute can differ: `name` is stored as
-        // cstring.
-        let typid = if *key > 0 {
-            columns[*key as usize - 1].typid
-        } else {
-            own_columns[i].typid
-        };
-        match relation::index_hash(index, i, typid)? {
-            Some(hash) => hashes.push((hash, relation::index_collation(index, i))),
-            None => break,
-        }
-    }
+    let hashes = key_hashes(columns, index, keys)?;
     if form.indisunique && hashes.len() < keys.len() {
         rel.exclusive = true;
         rel.unmet |= !form.indimmediate;

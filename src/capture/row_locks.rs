@@ -172,7 +172,8 @@ fn turn_of(relation: &Relation) -> Lock {
     Lock::new(space(relation), relation.own_key(), Mode::Update)
 }
 
-/// The lock of the turn to write a table, if its writers take turns.
+/// The lock of the turn to write a table, if its writers take turns. It is called at COMMIT, where
+/// there is no snapshot.
 pub fn turn_of_table(oid: u32) -> Result<Option<Lock>> {
     if pg::relation::persistence_and_kind(oid)? != (b'p', b'r') {
         return Ok(None);
@@ -182,9 +183,11 @@ pub fn turn_of_table(oid: u32) -> Result<Option<Lock>> {
     let Some(rel) = pg::relation::open_unlocked(oid)? else {
         return Ok(None);
     };
-    let relation = shared(rel)?.filter(|relation| relation.exclusive);
+    let has_turns =
+        !relation::is_catalog(oid) && !sequence::is_new(rel) && relation::is_exclusive(rel)?;
     pg::relation::close(rel, 0)?;
-    Ok(relation.as_deref().map(turn_of))
+    let key = KeyHash::new(oid, What::Relation).finish();
+    Ok(has_turns.then(|| Lock::new(Space(oid, membership::number()), key, Mode::Update)))
 }
 
 /// What is about to happen to an existing row.

@@ -114,8 +114,9 @@ pub(super) struct Transaction {
     pub(super) claims: Vec<Lock>,
     /// The row locks that its deferred foreign keys are going to need. They are guesses.
     pub(super) deferred: BTreeSet<Lock>,
-    /// Its turns to write relations whose writers commit one at a time.
-    pub(super) turns: BTreeMap<Lock, Turn>,
+    /// Its turns to write relations whose writers commit one at a time, by their locks and the
+    /// flags of their keys. FOR UPDATE has the same lock as a write, but not its check.
+    pub(super) turns: BTreeMap<(Lock, u8), Turn>,
     /// Whether it has keys that equal rows share.
     pub(super) has_twins: bool,
     /// Its values of deferrable unique indexes.

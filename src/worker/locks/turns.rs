@@ -33,7 +33,7 @@ pub(super) fn begin(lock: Lock, usage: KeyUse) -> Result<()> {
 }
 
 /// Takes the turns for those of these `relations` that the transaction has locked in ROW EXCLUSIVE
-/// mode, and not written. Called at its end, so that it holds up the writers only briefly.
+/// mode, and not written. Called at its end, so that the writers wait for it only from then on.
 pub fn add_for_table_locks(relations: &[u32]) -> Result<()> {
     let (_, mode, flags) = WRITER;
     for table in table_lock::locked_as_writer() {
@@ -51,7 +51,8 @@ pub fn add_for_table_locks(relations: &[u32]) -> Result<()> {
 
 fn keep(lock: Lock, turn: Turn) {
     with(|s| {
-        s.transaction.turns.entry(lock).or_insert(turn);
+        let name = (lock, turn.key.flags);
+        s.transaction.turns.entry(name).or_insert(turn);
     });
 }
 
@@ -86,14 +87,17 @@ pub(super) fn subtransaction_aborted() {
         }
         let wanted = unchecked(turn.key);
         turn.place = captured::place();
-        (captured::keys().0.iter()).any(|key| (key.hash, key.flags) == (wanted.hash, wanted.flags))
+        let name = |key: &Key| (key.hash, key.mode, key.flags);
+        (captured::keys().0.iter()).any(|key| name(key) == name(&wanted))
     };
     with(|s| s.transaction.turns.retain(|_, turn| stays(turn)));
 }
 
 /// The locks of the transaction's turns.
 pub fn locks() -> Vec<Lock> {
-    with(|s| s.transaction.turns.keys().copied().collect())
+    let mut locks = with(|s| Vec::from_iter(s.transaction.turns.keys().map(|name| name.0)));
+    locks.dedup();
+    locks
 }
 
 /// Waits for the others with a turn at these tables that commit on this member, or are prepared.

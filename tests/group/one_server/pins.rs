@@ -369,3 +369,38 @@ fn all_that_meet_the_turn_of_a_writer_take_turns_with_it() {
     race(&[(1, &refer), (1, &update), (2, &refer)]);
     group.assert_identical();
 }
+
+#[test]
+fn a_row_lock_does_not_replace_the_check_of_a_later_write() {
+    let init = "CREATE TABLE booking (id bit(8) PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&));
+        INSERT INTO booking VALUES (1::bit(8), '[9,9]')";
+    let (group, [mut first, mut second, _]) = shop("pins-locker-writes", ROOM, init);
+    run(
+        &mut first,
+        "SET replication_row_locks = commit; BEGIN; SELECT FROM booking FOR UPDATE;
+         INSERT INTO booking VALUES (2::bit(8), '[1,5)')",
+    );
+    run(
+        &mut second,
+        "INSERT INTO booking VALUES (3::bit(8), '[2,6)')",
+    );
+    await_any(
+        &mut connect(&group, 1, "shop"),
+        "SELECT count(*) FROM booking WHERE id = 3::bit(8)",
+    );
+    fails(&mut first, "COMMIT", "40001");
+    assert_eq!(number(&mut second, "SELECT count(*) FROM booking"), 2);
+}
+
+#[test]
+fn a_commit_evaluates_no_index_of_a_table_that_it_has_only_locked() {
+    let init = "CREATE FUNCTION five() RETURNS int4 IMMUTABLE LANGUAGE sql AS 'SELECT 5';
+        CREATE TABLE t (v int4); CREATE INDEX ON t (v) WHERE v > five(); CREATE TABLE other (id int4)";
+    let (group, [_, mut second, mut third]) = shop("pins-locked-only", ROOM, init);
+    let work = "LOCK t IN ROW EXCLUSIVE MODE; INSERT INTO other VALUES (1)";
+    run(&mut second, &format!("BEGIN; {work}; COMMIT"));
+    prepare(&mut third, "a", work);
+    run(&mut third, "COMMIT PREPARED 'a'");
+    assert_eq!(number(&mut second, "SELECT count(*) FROM other"), 2);
+    group.assert_identical();
+}
