@@ -82,9 +82,9 @@ impl Ways {
             .named
             .iter()
             .filter(|_| self.named.len() > 1 && !others.is_empty());
-        let guessed = others
-            .iter()
-            .map(|m| (on_host_of(&self.like, m), Some(m.id)));
+        // Whatever listens there could ask for the password in clear text.
+        let careful = self.like.clone().with_default("require_auth", "!password");
+        let guessed = others.iter().map(|m| (on_host_of(&careful, m), Some(m.id)));
         let (begun, (sender, answers)) = (Instant::now(), mpsc::channel());
         for (server, expected) in named.map(|server| (server.clone(), None)).chain(guessed) {
             let (sender, wanted) = (sender.clone(), wanted.clone());

@@ -69,13 +69,12 @@ fn plan(target: &Target, flags: &Restart) -> Result<Vec<(u16, Target)>> {
     // An interrupted command has left its member drained. The lead should move only once.
     turns.sort_by_key(|(member, ready)| (!ready.is_drained, member.is_leader));
     let way = |(member, ready): (&Member, Ready)| {
-        let way = match member.id == report.member_id {
-            true if target.is_local() => target.clone(),
+        let way = match member.id == report.member_id && target.is_local() {
+            true => target.clone(),
             // The user may have named a balancer, which leads elsewhere the next time.
-            true => Target::at(members::look(&ways.like, member).unwrap_or(ready.server)),
-            false => Target::at(ready.server),
+            false => Target::at(members::look(&ways.like, member).unwrap_or(ready.server)),
         };
-        (member.id, way)
+        (member.id, way.of_member(member.id))
     };
     Ok(turns.into_iter().map(way).collect())
 }

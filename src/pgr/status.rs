@@ -254,6 +254,7 @@ pub fn of_folder(group: &LocalGroup, json: bool) -> ExitCode {
             "{}",
             Json::array(members.iter().map(|member| member.json(&survey)))
         );
+        (findings.problems.iter()).for_each(|problem| eprintln!("{problem}"));
     } else {
         let mut table = vec![Local::HEADINGS.map(String::from).to_vec()];
         table.extend(members.iter().map(Local::cells));

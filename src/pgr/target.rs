@@ -24,6 +24,8 @@ pub type Answer<T> = std::result::Result<T, String>;
 pub struct Target {
     pub conninfo: Conninfo,
     data: Option<PathBuf>,
+    /// The member that must answer. A balancer may lead to another one each time.
+    member: Option<u16>,
 }
 
 impl Target {
@@ -45,15 +47,23 @@ impl Target {
                 conninfo = conninfo.with("password", password);
             }
         }
-        Ok(Target { conninfo, data })
+        Ok(Target {
+            data,
+            ..Target::at(conninfo)
+        })
     }
 
-    /// The same, but `POSTGRES_PASSWORD` also completes a string that names the superuser and has
-    /// no password. A container has that variable, and other members ask for a password.
+    /// The same, but `POSTGRES_PASSWORD` also completes a string that names the superuser and no
+    /// host. A container has that variable, and other members ask for a password.
     pub fn with_password(data: Option<PathBuf>, connection: Option<&str>) -> Result<Target> {
         let mut target = Target::new(data, connection)?;
         if target.conninfo.get("user") == Some(&environment::superuser()?)
-            && target.conninfo.get("passfile").is_none()
+            && ["host", "hostaddr", "service", "passfile"]
+                .iter()
+                .all(|key| target.conninfo.get(key).is_none())
+            && ["PGHOST", "PGHOSTADDR", "PGPASSFILE", "PGPASSWORD"]
+                .iter()
+                .all(|name| std::env::var_os(name).is_none())
             && let Some(password) = environment::value("POSTGRES_PASSWORD")?
         {
             target.conninfo = target.conninfo.with_default("password", password);
@@ -65,7 +75,14 @@ impl Target {
         Target {
             conninfo,
             data: None,
+            member: None,
         }
+    }
+
+    /// Lets [`Target::open`] fail unless it reaches the member with this number.
+    pub fn of_member(self, id: u16) -> Target {
+        let member = Some(id);
+        Target { member, ..self }
     }
 
     /// Whether the server is that of a data directory.
@@ -101,7 +118,17 @@ impl Target {
         if has(UNFINISHED) || has(JOINING) {
             return Err("the server does not have its data yet".into());
         }
-        self.open_any()
+        let mut session = self.open_any()?;
+        if let Some(id) = self.member {
+            let sql = "SELECT member_id FROM pg_stat_get_replication_group()";
+            let row = session.query_opt(sql).map_err(|e| e.message)?;
+            if row.and_then(|row| row.number(0)) != Some(id) {
+                return Err(format!(
+                    "another server than member {id} answers; name the hosts and ports of the members, not a balancer"
+                ));
+            }
+        }
+        Ok(session)
     }
 
     /// Also to one that only `pgr run` is to use.

@@ -50,7 +50,7 @@ pub fn until<T: Send + 'static>(
         loop {
             let answer = session.or_open(|| target.open()).and_then(&ask);
             let is_good = answer.is_ok();
-            if sender.send(answer).is_err() || is_good {
+            if sender.send(answer).is_err() || is_good || timeout.is_zero() {
                 return;
             }
             std::thread::sleep(pause_after(begun));

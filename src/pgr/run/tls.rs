@@ -37,10 +37,10 @@ impl Source {
     /// The content of the copy. Only the server finds out whether the key fits.
     pub fn read(&self) -> Result<String> {
         let read = |file: &Path, label: &str| match environment::read(file)? {
-            text if text.contains(&format!("{label}-----")) => Ok(text + "\n"),
+            text if has_whole(&text, label) => Ok(text + "\n"),
             _ => Err(wrong(
                 &file.display().to_string(),
-                format!("it has no {label} in PEM format"),
+                format!("it has no {label} in PEM format, or only a part of one"),
             )),
         };
         let certificates = read(&self.certificate, "CERTIFICATE")?;
@@ -52,6 +52,12 @@ impl Source {
             certificates + &key
         })
     }
+}
+
+/// Whether a text has such a block of PEM, and is not cut off in the middle of any.
+fn has_whole(text: &str, label: &str) -> bool {
+    let [begins, ends] = ["-----BEGIN ", "-----END "].map(|mark| text.matches(mark).count());
+    begins == ends && text.matches(&format!("{label}-----")).count() >= 2
 }
 
 /// Arguments for a server that is to use the copy.
@@ -97,4 +103,17 @@ fn write_private(file: &Path, content: &str) -> io::Result<()> {
         .open(file)?;
     file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     file.write_all(content.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_whole;
+
+    #[test]
+    fn a_file_that_is_being_written_is_not_taken() {
+        let one = "-----BEGIN CERTIFICATE-----\r\nAA\r\n-----END CERTIFICATE-----\r\n";
+        assert!(has_whole(one, "CERTIFICATE") && !has_whole(one, "PRIVATE KEY"));
+        assert!(!has_whole(&one[..32], "CERTIFICATE"));
+        assert!(!has_whole(&format!("{one}{}", &one[..32]), "CERTIFICATE"));
+    }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 /// `reset_val` is free of what this session has SET. What the client has sent hides the server's
 /// value altogether.
 const SETTINGS: &str = "SELECT name, reset_val, unit, category, vartype = 'string', reset_val IS NOT DISTINCT FROM boot_val,
-        pending_restart, source = 'command line'
-    FROM pg_settings WHERE context <> 'internal' AND source NOT IN ('client', 'override')";
+        pending_restart, source = 'command line', source = 'override'
+    FROM pg_settings WHERE context <> 'internal' AND source <> 'client'";
 
 const MAY_READ_FILES: &str = "SELECT bool_and(has_function_privilege(f, 'EXECUTE'))
     FROM unnest('{pg_show_all_file_settings(),pg_hba_file_rules(),pg_ident_file_mappings()}'::text[]) f";
@@ -75,6 +75,8 @@ const TUNING: &[&str] = &[
     "replication_lock_buffers",
     "replication_log_keep_size",
     "replication_max_helpers",
+    // Data directories of earlier releases have no certificate.
+    "ssl",
     "wal_buffers",
 ];
 
@@ -165,7 +167,10 @@ impl Configuration {
         let mut needs_restart = Vec::new();
         for row in &rows {
             let name = row.text(0);
-            found.settings.insert(name.into(), Setting::of(row));
+            // The server has computed such a value, as that of `hba_file`.
+            if !row.is_true(8) {
+                found.settings.insert(name.into(), Setting::of(row));
+            }
             if !row.is_true(6) {
                 continue;
             }

@@ -116,7 +116,7 @@ impl Findings {
         }
     }
 
-    /// A setting that a member's release lacks is no difference.
+    /// A setting that a member's release lacks is no difference. Nor are the defaults of releases.
     fn add_settings(&mut self, all: &[(u16, &Facts)]) {
         let names = all
             .iter()
@@ -126,6 +126,9 @@ impl Findings {
                 Vec::from_iter((all.iter()).filter_map(|(id, facts)| {
                     Some((*id, facts.configuration.settings.get(name)?))
                 }));
+            if settings.iter().all(|(_, setting)| setting.is_default) {
+                continue;
+            }
             let values = camps(settings.iter().map(|(id, setting)| (*id, &setting.value)));
             let (_, setting) = settings[0];
             let found = difference(name, &values, setting.may_be_shown);
@@ -209,6 +212,23 @@ mod tests {
             findings([with(0.0, 0.0), with(-60.0, 1.0)]).problems,
             ["the clock of member 1 is 59 s ahead of that of member 2"]
         );
+    }
+
+    #[test]
+    fn a_default_that_a_release_has_changed_is_no_difference() {
+        let with = |value: &str, is_default| {
+            let setting = super::super::configuration::Setting {
+                value: value.into(),
+                kind: Kind::Common,
+                is_default,
+                may_be_shown: true,
+            };
+            let mut facts = Facts::default();
+            facts.configuration.settings.insert("s".into(), setting);
+            facts
+        };
+        let problems = |is_default| findings([with("off", true), with("on", is_default)]).problems;
+        assert_eq!((problems(true).len(), problems(false).len()), (0, 1));
     }
 
     #[test]
