@@ -11,8 +11,8 @@ pub fn is_made() -> bool {
     ticket != 0 && ticket == u64::from(transaction::local_id())
 }
 
-/// Takes a new request to abort the current transaction. The value tells whether the other
-/// transaction can't continue otherwise.
+/// Consumes a pending request to abort the current transaction. The value is true if the requester
+/// can't continue otherwise, and false if it is a trigger, which can give up.
 pub fn take() -> Option<bool> {
     let (slot, id) = (slot(), u64::from(transaction::local_id()));
     let asked = slot.victim_ticket.load(Ordering::Acquire) == id
@@ -29,7 +29,8 @@ pub fn is_deferred() -> bool {
     (backend::is_ending() || backend::is_preparing()) && is_made()
 }
 
-/// Whether a wait for a GID would last as long as the session does, or as a fault of the disk.
+/// Whether it is pointless to wait for a GID to become visible: either a helper waits for this very
+/// transaction, or the member's disk takes no writes.
 pub fn is_hopeless() -> bool {
     is_deferred() || is_stalled()
 }

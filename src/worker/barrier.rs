@@ -12,7 +12,8 @@ use pgr_core::shmem::clock::since_boot;
 use pgr_core::shmem::imsg::message::{ToCoordinator, ToWorker};
 use std::cell::Cell;
 
-/// First number for waits. The numbers of transactions are lower.
+/// The tickets of this file's requests count on from here. Those of transactions are lower, so the
+/// answers can't be confused.
 const WAITS: u64 = 1 << 63;
 
 thread_local! {
@@ -86,11 +87,11 @@ pub(super) fn ask_unless(
         .flatten())
 }
 
-/// The prepared transaction that holds a key.
+/// The answer to the question of which prepared transaction has pinned a key.
 pub(super) enum Holder {
-    /// It was prepared at this GID, which this member shows.
+    /// The holder was prepared at this GID, which is visible here.
     At(Gid),
-    /// There is none, and this member shows the ends of all that held the key.
+    /// No prepared transaction holds the key, and the ends of all that did are visible here.
     Nobody,
     /// The group can't tell.
     Unknown,
@@ -127,7 +128,7 @@ fn send(question: ToCoordinator) -> bool {
 /// A GID that the coordinator has named.
 struct Reply {
     gid: Gid,
-    /// Whether it is that of a prepared transaction which holds the key in question.
+    /// Whether `gid` is that of a prepared transaction which holds the key in question.
     is_holder: bool,
 }
 
@@ -147,8 +148,9 @@ fn answer(wanted: u64) -> Option<Option<Gid>> {
     reply(wanted).map(|reply| reply.map(|reply| reply.gid))
 }
 
-/// The highest GID that any member can have acknowledged by now. A read lease tells that, if the
-/// session's `reads` may rely on one.
+/// The highest GID that any member can have acknowledged by now. With `Reads::Fresh` and a valid
+/// read lease, this member knows it without asking. Otherwise it takes a read barrier, and the
+/// result is `None` if that fails or the session `gives_up`.
 pub(super) fn acknowledged(reads: Reads, gives_up: impl Fn() -> bool) -> Result<Option<Gid>> {
     match (reads == Reads::Fresh)
         .then(|| shmem::lock_state().fresh_from(since_boot()))

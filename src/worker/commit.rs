@@ -39,7 +39,8 @@ use std::time::Instant;
 thread_local! {
     /// GID of this session's transaction that a helper commits.
     static REPLACED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Whether effects of that transaction on the session are lost.
+    /// Whether the transaction in `REPLACED` had effects on the session, which the helper's commit
+    /// lacks.
     static LOCAL_LOST: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -53,7 +54,8 @@ pub fn pre_commit() -> Result<bool> {
         captured::add_step(&Step::Use {})?;
     }
     let Some(pending) = captured::take() else {
-        // Its client may have relied on rows that it has only locked.
+        // The transaction has no changeset, but its client may have relied on rows that it has only
+        // locked. So it must still have its locks.
         session::check()?;
         serializable::check_uncaptured()?;
         group_xid::commit_empty()?;
@@ -86,7 +88,7 @@ pub fn pre_commit() -> Result<bool> {
     Ok(commits)
 }
 
-/// A transaction that has passed. The process serves no interrupts while this exists.
+/// A transaction that has passed certification. The process serves no interrupts while this exists.
 pub(super) struct Certified {
     pub gid: Gid,
     time: i64,
@@ -95,8 +97,10 @@ pub(super) struct Certified {
     _held: backend::HeldInterrupts,
 }
 
-/// Multicasts a changeset, and waits for its verdict. `step_flags` are those of its step for the
-/// pins, if it has one. `claimed` is given if the transaction has taken its last locks already.
+/// Multicasts a changeset, and waits for its verdict. `step_flags` are the header's flags for a
+/// step that pins keys or ends their pins, or 0 if the changeset has no such step. `claimed` is the
+/// transaction's claim if it has taken its last locks already, before foreign servers committed
+/// (`foreign.rs`).
 pub(super) fn certify(
     mut pending: Pending,
     step_flags: u16,
@@ -108,7 +112,8 @@ pub(super) fn certify(
         large::send_rest(&mut pending)?;
     }
     pending.add_reads()?;
-    // These must be there before many keys of a table are replaced by one.
+    // The keys of deferrable values must be added before `large::complete`, which may replace many
+    // keys of a table by one.
     for key in group_locks::deferrable_keys() {
         pending.add_key(key)?;
     }
@@ -119,7 +124,8 @@ pub(super) fn certify(
         pending.add_replorigin(replorigin.entry(), replorigin.is_exclusive())?;
     }
     if pending.drops_replorigin {
-        // The last transactions with this origin must not be a conflict.
+        // See the last transactions of the dropped replication origin first, so that certification
+        // does not take them for a conflict.
         barrier::catch_up()?;
     }
     let coarse = large::complete(&mut pending)?;
@@ -185,8 +191,8 @@ fn last_locks(
     Ok(claim)
 }
 
-/// Holds a commit back while this server's disk takes no writes. It is not sent yet, so it can fail
-/// for certain.
+/// Holds a commit back while this server's disk takes no writes. The changeset is not sent yet, so
+/// after a timeout the client can be told for certain that the transaction has failed.
 fn await_disk() -> Result<()> {
     if disks::is_stalled()
         && !Wait::on(sys::WAIT_EVENT_REPLICATION_DISK)
@@ -259,8 +265,8 @@ fn multicast(
     // The snapshot GID must be read here: all locks are held, and no code of the transaction is
     // left to run.
     let header = header(flags, transaction::xid()?);
-    // This must come after the snapshot GID. Certification detects a conflict with everything that
-    // is committed here later.
+    // This check must come after the snapshot GID is read. If another member's commit of the same
+    // transaction becomes visible here later, certification detects the conflict.
     if let Some(replorigin) = replorigin.filter(|s| replorigin::is_subscriber() && s.is_here()) {
         return Err(applied_already(replorigin.entry()));
     }
@@ -287,7 +293,7 @@ fn multicast(
 
 fn send(changeset: Chain, claim: Option<Claim>) -> Result<()> {
     let pool = shmem::shared().pool();
-    // These are answers to earlier transactions that gave up.
+    // Discard the answers to earlier transactions that gave up waiting.
     while channel::receive().is_some() {}
     let changeset = pool.post(changeset);
     set_phase(Phase::Multicast);
@@ -361,8 +367,9 @@ fn failed(relation: u32, kind: Kind) {
 }
 
 impl Certified {
-    /// Waits for the commit turn, or if it `prepares`, until all earlier transactions are visible.
-    /// Returns false if a helper does the rest instead.
+    /// Waits for the transaction's turn to write its commit record. If it `prepares`, waits until
+    /// all earlier transactions are visible instead. Returns false if the session must roll back,
+    /// and a helper finishes the transaction.
     pub(super) fn wait_turn(&self, prepares: bool) -> bool {
         let (gid, time) = (self.gid, self.time);
         wait_turn(
@@ -373,7 +380,7 @@ impl Certified {
         )
     }
 
-    /// Leaves the rest to a helper.
+    /// Has a helper finish the transaction. The session must roll its own work back.
     pub(super) fn give_up(&self) {
         replaced(self.gid, self.local_effects, 0);
     }
@@ -386,8 +393,8 @@ fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -
     } else {
         &shmem::order().logged
     };
-    // Functions may also have left effects on the session. This is checked only if it matters. If
-    // the check fails, the transaction counts as one with local effects.
+    // Functions may also have left effects on the session. That is checked only when the answer is
+    // needed. If the check fails, the transaction counts as one with local effects.
     let local_effects = || local_effects || transaction::keeps_session_state().unwrap_or(true);
     let mut gave_back = false;
     // Notifications are queued before the commit record, because nothing may fail after it. No
@@ -424,8 +431,9 @@ fn wait_turn(commit: Commit, sent: &Sent, local_effects: bool, prepares: bool) -
             replaced(gid, local_effects(), 0);
             return Some(false);
         }
-        // A process with a lower GID may wait for one of our locks. If it asked before it noticed
-        // that locks were released, it has its lock by now.
+        // A process with a lower GID may wait for one of this transaction's locks, and ask it to
+        // abort. Its request may date from before the locks were given back. So from then on, a
+        // request counts only if somebody still waits.
         let still_waits = |_: &bool| !gave_back || locks::is_any_awaited().unwrap_or(true);
         let request = abort_request::take().filter(still_waits);
         match request.map(|is_firm| wait_rule::answer(gave_back, is_firm, local_effects())) {

@@ -31,13 +31,13 @@ thread_local! {
     static AWAITED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
     /// GID of this session's commit that statements on all members must see.
     static UNACKNOWLEDGED: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Begin of the commit after which the session pauses.
+    /// If the session must pause after its commit, the time at which that commit was sent.
     static PAUSES: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Called before LOCK TABLE or SET CONSTRAINTS. PostgreSQL takes no snapshot for them, but they
-/// look up names. And a lock would be in the way of the very commits that the transaction is to
-/// see.
+/// must wait as if it did, because they look up names. Besides, a table lock that is taken before
+/// the wait could block the very commits that the transaction waits for.
 pub fn before_statement_without_snapshot() -> Result<()> {
     if !transaction::has_snapshot() {
         before_snapshot()
@@ -80,7 +80,8 @@ pub fn before_snapshot() -> Result<()> {
     } else {
         await_acknowledged_commits(reads)?;
     }
-    // The transaction has read invalidations before the wait, and reads more only with a new lock.
+    // The transaction has accepted invalidation messages before the wait. PostgreSQL would accept
+    // those that have come since only when it takes a new lock.
     transaction::accept_invalidations()
 }
 
@@ -129,7 +130,8 @@ fn await_acknowledged_commits(reads: Reads) -> Result<()> {
 }
 
 fn is_client_of_group() -> bool {
-    // It takes a snapshot to drop its temporary objects, while a helper may wait for its end.
+    // An exiting backend takes a snapshot to drop its temporary objects. It must not wait for a
+    // helper then, because the helper may be waiting for it to exit.
     if backend::is_exiting() {
         return false;
     }
@@ -171,13 +173,14 @@ fn read_after() -> Result<()> {
             return Ok(());
         }
     }
-    // The GIDs that a member shows only grow.
+    // The last visible GID only grows, so later statements need not check this value of the setting
+    // again.
     backend::set_reads_after(false);
     Ok(())
 }
 
-/// Waits for a while until the background process has built all indexes. The session holds nothing
-/// yet for which that process could wait.
+/// Waits up to `INDEX_TIMEOUT` until the index builder has built all indexes. The session holds
+/// nothing yet for which the builder could wait.
 fn await_index_builds() -> Result<()> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_INDEX_BUILD)
         .woken_by(Topic::Chores)
@@ -221,7 +224,8 @@ pub fn pause_after_commit(began: Instant) {
     backend::set_awaits_shown(true);
 }
 
-/// Waits for the session's turn under the limit on commits. An interrupt ends that.
+/// Waits for the session's turn under the limit on the rate of commits, which applies while a
+/// member falls behind. An interrupt ends the wait.
 fn pause(longest: Duration) {
     let pacer = &shmem::reports().pacer;
     let turn = pacer.take_turn(clock::now_us(), longest);
@@ -250,8 +254,8 @@ pub fn after_commit() {
     {
         return;
     }
-    // This is the behaviour of a synchronous standby: a cancel ends only the wait, and a
-    // termination still ends the session.
+    // As in a wait for a synchronous standby, a cancel ends only the wait, and a termination still
+    // ends the session.
     backend::forget_cancel();
     elog::log(
         sys::WARNING,

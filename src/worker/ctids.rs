@@ -7,8 +7,9 @@ use std::ffi::CStr;
 
 const HINT: &CStr = c"Keep all connections of this client on one member. Port 5433 of the load balancer of Postgres-R does that.";
 
-/// Called before a query is planned that searches a table by values of `ctid` from outside. Returns
-/// whether the client was warned.
+/// Called before a query is planned that searches a table by values of `ctid` from outside the
+/// query, such as constants or parameters. Fails under a snapshot of another member, and otherwise
+/// warns if `warns` is set. Returns whether the client was warned.
 pub fn check_search(table: u32, warns: bool) -> Result<bool> {
     if snapshots::is_remote() {
         let name = relation::name_of(table).unwrap_or_default();

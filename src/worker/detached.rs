@@ -38,7 +38,8 @@ impl Sent {
         .transpose()
     }
 
-    /// Waits for the verdict, and serves no interrupts. `None` if it can't be awaited.
+    /// Waits for the verdict, and serves no interrupts. Returns the changeset's GID, or `None` if
+    /// the wait was given up and the outcome is unknown.
     pub fn verdict(&self) -> Result<Option<Gid>> {
         outgoing::await_verdict(self.incarnation, Instant::now(), || {
             self.ordered().transpose()
@@ -46,8 +47,9 @@ impl Sent {
         .transpose()
     }
 
-    /// Waits for the verdict where a cancel does no harm. `None` if the member has restarted. It
-    /// fails if the member is not online.
+    /// Waits for the verdict, and serves interrupts, so it is for changesets whose outcome need not
+    /// be known after a cancel. Returns the GID, or `None` if the member has restarted. Fails if
+    /// the member is not online.
     pub fn await_order(&self, event: u32) -> Result<Option<Gid>> {
         let look = || {
             Ok(self.ordered()?.map(Some).or_else(|| {
@@ -60,7 +62,7 @@ impl Sent {
             .ok_or_else(errors::closed)
     }
 
-    /// What the member must be, for a verdict to come.
+    /// The state in which this member must stay for the verdict to arrive.
     pub const fn standing(&self) -> RequiredState {
         RequiredState::OpenIn(self.incarnation)
     }
@@ -71,8 +73,8 @@ impl Sent {
     }
 }
 
-/// Sends a changeset with these flags and the content that `add` gives it. No other message of this
-/// process has the same ticket.
+/// Sends a changeset with these flags and the content that `add` gives it. `ticket` identifies the
+/// answer, so no other message of this process may have the same one.
 pub fn send(
     flags: u16,
     ticket: u64,
@@ -81,13 +83,14 @@ pub fn send(
     send_claimed(outgoing::header(flags, 0), ticket, None, add)
 }
 
-/// Sends a message that concerns the whole server. It travels under number 0, whose helpers handle
-/// it even if that database was dropped.
+/// Sends a message that concerns the whole server. It goes to the helpers of database number 0, the
+/// group's first database, which handle it even if that database was dropped.
 pub fn send_to_server(flags: u16, prefix: &CStr, content: &[u8], keys: &[Key]) -> Result<Sent> {
     send_to(0, flags, prefix, content, keys)
 }
 
-/// Sends a message to the helpers of the database with this number, whichever this process has.
+/// Sends a message to the helpers of the database with this number. That need not be the database
+/// to which this process is connected.
 pub fn send_to(
     number: u32,
     flags: u16,
@@ -107,7 +110,8 @@ pub fn send_to(
     })
 }
 
-/// Sends a changeset with a step for the pins, and these keys.
+/// Sends a changeset with these keys, and a step that pins keys or ends their pins
+/// (`src/core/certifier/pins.rs`).
 pub fn send_step(step: &Step, keys: &[Key], claim: Option<Claim>) -> Result<Sent> {
     send_claimed(
         outgoing::header(FLAG_PINS, 0),
@@ -164,7 +168,7 @@ pub fn send_schema(step: SchemaStep<'_>) -> Result<Sent> {
 /// Sends a helper's answer to a question of another member. The session that asks waits a limited
 /// time, so an answer that can't be sent is only logged.
 pub fn answer(step: SchemaStep<'_>) -> Option<Sent> {
-    // These are about earlier answers.
+    // Discard the coordinator's replies to earlier answers, for which nobody has waited.
     while channel::receive().is_some() {}
     let log = |error: &_| {
         elog::log(

@@ -33,8 +33,8 @@ fn lost(relation: u32, gid: Gid, origin: MemberId) -> PgError {
     ))
 }
 
-/// This error doesn't count as a loss, because the session with the reservation has lost more
-/// often.
+/// The error for a change of a relation that another member has reserved. It doesn't count as a
+/// loss in `fairness.rs`, because the session with the reservation has lost more often.
 fn reserved(relation: u32, member: MemberId) -> PgError {
     serialization().detail(format!(
         "{} is reserved by member {member} for another transaction.",
@@ -42,7 +42,8 @@ fn reserved(relation: u32, member: MemberId) -> PgError {
     ))
 }
 
-/// The error for a changeset that does not agree with the prepared transactions.
+/// The error for a changeset that certification has refused because of the group's prepared
+/// transactions.
 pub(super) fn refused(refusal: Refusal) -> PgError {
     match refusal {
         Refusal::Pinned(relation) => could_not_serialize("a prepared transaction").detail(format!(
@@ -119,7 +120,8 @@ pub fn closed_in(state: GroupState) -> PgError {
 pub fn refused_now(message: &str, state: GroupState) -> PgError {
     // The same SQLSTATE as on a read-only server, so a connection pool keeps the connection.
     let error = PgError::new("25006", message);
-    // A member that can't store its log also loses its majority, which is not the cause.
+    // A member that can't store its log also loses its majority. Report the disk then, which is the
+    // cause.
     let state = match state {
         GroupState::Online | GroupState::NoQuorum if disks::takes_no_writes() => {
             GroupState::Stalled
@@ -144,7 +146,8 @@ pub fn refused_now(message: &str, state: GroupState) -> PgError {
     }
 }
 
-/// The error of a transaction whose member was expelled.
+/// The error of a transaction whose locks have ended with its member's fencing token, as when the
+/// member was expelled.
 #[must_use]
 pub fn locks_lost() -> PgError {
     PgError::new("40001", "could not serialize access due to lost locks")

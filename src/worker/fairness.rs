@@ -1,8 +1,9 @@
 //! Fairness for sessions that lose several times in a row.
 //!
-//! With the group's locks, an optimistic session that keeps losing waits for its rows. What a
-//! SERIALIZABLE transaction has only read has no such locks, so its next attempt locks the tables
-//! instead. With local locks, the member reserves the relations of the conflicts
+//! With the group's locks, an optimistic session asks for its row locks only at COMMIT. If it keeps
+//! losing, it takes them at once instead, and waits for them. Rows that a SERIALIZABLE transaction
+//! has only read have no locks, so a session that keeps failing on its reads locks the tables in
+//! its next attempts. With local locks, the member reserves the relations of the conflicts
 //! (`reservation.rs`).
 
 use super::fragments;
@@ -23,7 +24,8 @@ struct Record {
     relations: [u32; RESERVED_RELATIONS_MAX],
     /// Local id of the last transaction that lost.
     lost: u32,
-    /// Local id of the transaction that has kept the other members out of its relations.
+    /// Local id of the current transaction, if it has asked to keep other members out of its
+    /// relations, by a reservation or by strong locks; otherwise 0.
     asked: u32,
 }
 
@@ -42,15 +44,16 @@ fn add(relations: &mut [u32], relation: u32) {
 }
 
 /// The SERIALIZABLE transactions that have failed certification since the session's last commit.
-/// Conflicts that one server has, too, don't count: table locks would only make them dearer.
+/// Serialization failures that PostgreSQL itself detects don't count: a single server has them,
+/// too, and table locks would only make them more expensive.
 #[derive(Clone, Copy, Default)]
 struct Outdated {
     count: u32,
     /// Tables of these conflicts, latest first; 0 means none.
     tables: [u32; RESERVED_RELATIONS_MAX],
-    /// How many of the next transactions lock them.
+    /// How many of the session's next transactions lock these tables.
     turns: u32,
-    /// Local id of the last transaction that has.
+    /// Local id of the last transaction that has locked the tables.
     locked: u32,
 }
 
@@ -72,7 +75,8 @@ pub fn lost(relation: u32) {
     publish();
 }
 
-/// Tells PostgreSQL whether the next transaction has anything to do before its snapshot.
+/// Sets the flag that makes PostgreSQL call `consistency::before_snapshot`, if the next transaction
+/// has to reserve or lock tables there.
 fn publish() {
     backend::set_reserves(keeps_losing() || OUTDATED.get().turns > 0);
 }
@@ -85,15 +89,17 @@ pub fn outdated(relation: u32) {
     }
     let mut outdated = OUTDATED.get();
     outdated.count = outdated.count.saturating_add(1);
-    // A client may run other transactions between its attempts. Each loss outlasts one more.
+    // A client may run other transactions between its attempts, and those use up turns. So each
+    // further loss makes one more transaction take the locks.
     outdated.turns = outdated.count.saturating_sub(LOSSES_BEFORE_LOCKS - 1);
     add(&mut outdated.tables, relation);
     OUTDATED.set(outdated);
     publish();
 }
 
-/// Called before a transaction takes its first snapshot. If the session's reads were outdated
-/// several times in a row, keeps all writers out of these tables.
+/// Called before a transaction takes its first snapshot. If the session's SERIALIZABLE transactions
+/// have failed certification several times in a row, locks the tables of those conflicts against
+/// all writers.
 pub fn lock_outdated() -> Result<()> {
     let (mut outdated, id) = (OUTDATED.get(), transaction::local_id());
     let may_write = transaction::is_serializable() && !transaction::is_read_only();
@@ -103,7 +109,7 @@ pub fn lock_outdated() -> Result<()> {
     (outdated.turns, outdated.locked) = (outdated.turns - 1, id);
     OUTDATED.set(outdated);
     publish();
-    // Sessions that do this at the same time must not wait for each other in a circle.
+    // Lock in the order of OIDs, so that sessions which do this at the same time don't deadlock.
     outdated.tables.sort_unstable();
     for oid in outdated.tables.into_iter().filter(|oid| *oid != 0) {
         // As for LOCK TABLE: a role that may only read a table can't keep its writers out.
@@ -136,8 +142,9 @@ pub fn overtaken() {
     table_lock::each_granted(lost);
 }
 
-/// With the group's locks, called before a statement takes strong ones on these relations. Writers
-/// must not wait for what other members have left to do of earlier statements.
+/// Called before a statement takes strong locks on these relations. With the group's locks, it
+/// first lets the other members finish the fragments of earlier statements. Otherwise the writers
+/// that the strong locks keep out would wait for that work, too.
 pub fn before_strong_locks(relations: &[u32]) -> Result<()> {
     let mut record = RECORD.get();
     if relations.is_empty()
@@ -164,13 +171,15 @@ pub(super) fn expect_losses(relations: &[u32]) {
     RECORD.set(record);
 }
 
-/// Whether the current transaction may keep the other members out, and has not done so yet.
+/// Whether the session has lost often enough to reserve relations, and its current transaction has
+/// not done so yet.
 pub(super) fn has_turn() -> bool {
     let record = RECORD.get();
     keeps_losing() && record.relations[0] != 0 && record.asked != transaction::local_id()
 }
 
-/// Records that it does so now. Returns the relations in which the session has lost.
+/// Records that the current transaction asks for a reservation. Returns the relations in which the
+/// session has lost.
 pub(super) fn take_turn() -> [u32; RESERVED_RELATIONS_MAX] {
     let (record, asked) = (RECORD.get(), transaction::local_id());
     RECORD.set(Record { asked, ..record });
@@ -197,7 +206,8 @@ pub fn ended() {
     RECORD.set(record);
 }
 
-/// Whether the transaction asks for its rows only at COMMIT. A session that keeps losing waits.
+/// Whether the transaction asks for its row locks only at COMMIT. A session that keeps losing takes
+/// them at once, whatever its setting.
 #[must_use]
 pub fn is_optimistic() -> bool {
     guc::locks_rows_at_commit() && !keeps_losing()

@@ -127,7 +127,7 @@ pub fn settle() -> Result<()> {
     await_unordered(0)
 }
 
-/// Waits until at most so many fragments are not ordered.
+/// Waits until at most `most` of the sent fragments are not ordered yet.
 fn await_unordered(most: u32) -> Result<()> {
     let are_few = || with(|ahead| ahead.as_ref().is_none_or(|a| a.unordered <= most));
     Wait::on(sys::WAIT_EVENT_REPLICATION_FRAGMENTS)
@@ -147,9 +147,10 @@ fn take_ordered() {
     }
 }
 
-/// Handles answers. Returns an error if the transaction can no longer commit.
+/// Reads the coordinator's answers about fragments. Returns an error if the transaction can no
+/// longer commit.
 fn look() -> Result<()> {
-    // These answers belong to waits that have ended.
+    // Discard the answers to waits that have ended.
     while channel::receive().is_some() {}
     take_ordered();
     let incarnation = shmem::group().incarnation.load(Ordering::SeqCst);
@@ -189,6 +190,7 @@ fn send_next() -> Result<()> {
         .database
         .store(membership::number(), Ordering::Relaxed);
     if channel::request(ToCoordinator::Fragment { ticket, fragment }).is_err() {
+        // The queue to the coordinator is full. Keep the bytes for the next try, and wait for room.
         // The coordinator empties the queue before it sleeps.
         pool.free(fragment);
         with(|ahead| {
@@ -232,8 +234,9 @@ pub fn end() {
         UNTOLD.with(|untold| untold.borrow_mut().push(ahead.of.ticket));
     }
     UNTOLD.with(|untold| {
-        // If the queue is full, the message is sent later. It is not essential, because the slot's
-        // next fragments, or a restart of the member, also end these.
+        // If the queue is full, the message is sent at the end of a later transaction. It is not
+        // essential: the group also drops the fragments when the process in this slot sends those
+        // of another transaction, or when the member restarts.
         untold.borrow_mut().retain(|&ticket| {
             channel::has_coordinator()
                 && channel::request(ToCoordinator::DropFragments { ticket }).is_err()

@@ -44,7 +44,8 @@ pub fn is_awaited() -> bool {
         && (guc::reads() != Reads::Eventual || guc::consistent_after())
 }
 
-/// Notes whether a statement sees all that was acknowledged.
+/// Notes whether the current statement sees all acknowledged commits. If it may not, the client
+/// gets a WARNING, unless the previous statement was in the same case.
 pub fn note(is_fresh: bool) {
     if !IS_WARNED.replace(!is_fresh) && !is_fresh {
         let message = "this member can't tell what its replication group has committed, and may show old data";
@@ -72,8 +73,9 @@ pub fn warn_if_left() {
     }
 }
 
-/// Called by a helper before it commits a GID that may have invalidations. PostgreSQL sends them
-/// only when the commit is visible.
+/// Called by a helper before it commits a GID that may invalidate caches. PostgreSQL sends the
+/// invalidation messages only after the commit is visible. This announcement lets a session that
+/// sees the commit wait for them in `await_invalidations`.
 pub fn announce_invalidations(gid: Gid) -> Result<()> {
     end_invalidations();
     await_invalidations()?;
@@ -82,7 +84,8 @@ pub fn announce_invalidations(gid: Gid) -> Result<()> {
     Ok(())
 }
 
-/// Called by a helper when that transaction has ended, or the process does.
+/// Withdraws the announcement of `announce_invalidations`. Called by a helper when its transaction
+/// has ended, or when it exits.
 pub fn end_invalidations() {
     if let gid @ 1.. = ANNOUNCED.take() {
         let _ = shmem::order().invalidating.compare_exchange(
@@ -95,7 +98,8 @@ pub fn end_invalidations() {
     }
 }
 
-/// Waits until a helper has told all sessions of the schema change that it has just made visible.
+/// If a helper has just made a schema change visible, waits until it has sent the invalidation
+/// messages, too.
 pub fn await_invalidations() -> Result<()> {
     let are_told = || {
         let gid = shmem::order().invalidating.load(Ordering::SeqCst);
@@ -139,7 +143,8 @@ pub fn spread(gid: Gid) {
     }
 }
 
-/// Called before a listener gets notifications. Its client may look for their cause on any member.
+/// Called before a listener gets notifications. Its client may react by reading on any member, so
+/// all of them must see the commits that have sent the notifications.
 pub fn before_notifying() {
     spread(shmem::order().logged.passed());
 }

@@ -1,4 +1,8 @@
 //! The group id of the session's transaction (`src/core/xact_log/README.md`).
+//!
+//! A group id is made of a *number*, which all members count in commit order. A transaction that
+//! needs its id before it commits *opens* a number by an ordered message. Its changeset closes that
+//! number, or else a message that ends it.
 
 use super::{barrier, detached, errors, trips};
 use crate::capture::transaction::{self as captured, Extent, Pending};
@@ -20,11 +24,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 thread_local! {
-    /// What the slot says, until the transaction ends.
+    /// The number that the transaction has opened or asked for. Other processes read a copy of this
+    /// in the process's slot in shared memory.
     static HOLD: Cell<Hold> = const { Cell::new(Hold::Nothing) };
-    /// Whether the group has ordered the end of that number.
+    /// Whether the group has ordered the commit that closes the transaction's number.
     static IS_DECIDED: Cell<bool> = const { Cell::new(false) };
-    /// The last number that the session has rolled back before it sent a changeset.
+    /// The number of the session's last transaction that had opened one, and was rolled back before
+    /// it sent a changeset.
     static ROLLED_BACK: Cell<Option<Number>> = const { Cell::new(None) };
     /// Whether the group may commit the transaction, whatever this process does.
     static IS_SENT: Cell<bool> = const { Cell::new(false) };
@@ -40,7 +46,8 @@ pub fn is_wanted() -> bool {
     guc::has_group_xids().unwrap_or_else(|| shmem::try_shared().is_some() && is_default())
 }
 
-/// It does not change within a transaction, which would then have two ids.
+/// The group's default for `replication_group_xids`. It is read once per transaction, because a
+/// transaction in which it changed would have two ids.
 fn is_default() -> bool {
     let (transaction, (of, _)) = (transaction::local_id(), DEFAULT.get());
     if transaction == 0 || transaction != of {
@@ -123,18 +130,19 @@ pub fn send(message: &Message) -> Result<detached::Sent> {
         Message::End { numbers, .. } => numbers.iter().copied().map(key).collect(),
         _ => Vec::new(),
     };
-    // These are about earlier messages.
+    // Discard the coordinator's replies to earlier messages, for which nobody waits any more.
     while channel::receive().is_some() {}
     detached::send_to_server(FLAG_GROUP_XID, PREFIX, &message.encoded(), &keys)
 }
 
-/// The key of a number.
+/// The key that every changeset writes which closes this number, so that only one of them passes
+/// certification.
 #[must_use]
 pub fn key(number: Number) -> Key {
     message::key(number, captured::now())
 }
 
-/// What the changeset of the transaction does to the log.
+/// What the changeset of the transaction does to the log of group ids.
 #[must_use]
 pub fn message() -> Option<Message> {
     let own = opened().map(|number| Message::Own { number });
@@ -157,8 +165,9 @@ pub fn need_changeset() -> Result<()> {
     }
 }
 
-/// Fails if the number was ended for this member. It must be called after the snapshot GID is read:
-/// certification finds a later end.
+/// Fails if the group has ended the transaction's number as an orphan, because this member was
+/// away. It must be called after the snapshot GID is read, because certification detects only an
+/// end that comes after that GID.
 pub fn check() -> Result<()> {
     match opened().map(|number| LOG.state(number)).transpose()? {
         None | Some(State::Open(_)) => Ok(()),
@@ -194,7 +203,9 @@ pub fn commit_empty() -> Result<()> {
     Ok(())
 }
 
-/// Called at the end of a transaction. A number that this can't end becomes an orphan.
+/// Called at the end of a transaction. Tells the group that an opened number was rolled back,
+/// unless its commit is ordered. If that message can't be sent, the number is ended later as an
+/// orphan (`src/core/xact_log/orphans.rs`).
 pub fn ended() {
     if let Some(number) = opened().filter(|_| !IS_DECIDED.get() && channel::is_attached()) {
         let (commits, numbers) = (false, vec![number]);

@@ -19,31 +19,35 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::time::Duration;
 
-/// The task that a question names. Releases before 0.4.0 keep answers under it, and need a number
-/// between those of slots and of indexes.
+/// The task number for questions that concern neither a slot nor an index. Releases before 0.4.0
+/// file answers under the task number. So it must lie above those of failover slots, and below the
+/// OIDs of indexes, which serve as task numbers, too.
 pub const TASK: Oid = Oid(FIRST_NORMAL_OID - 1);
 
-/// A connection that is lost for a shorter time is made again.
+/// How long a statement waits for a member that is away, since a lost connection may only need to
+/// be made again.
 const AWAY: Duration = Duration::from_secs(5);
 
 /// What it means if a member does not answer.
 #[derive(Clone, Copy)]
 pub enum Silence<'a> {
-    /// A minority must not stop the statement. It goes on without members that are away, and with a
-    /// WARNING without those that take longer than this to say whether (the text) is so.
+    /// Silence counts as consent, because a minority must not stop the statement. It does not wait
+    /// for members that are away. It waits this long for the others, and then warns that a member
+    /// "has not said whether", followed by the text.
     Consents(Duration, &'a str),
     /// The statement fails if a member is away, or takes longer than this.
     Forbids(Duration, Need<'a>),
-    /// An answer takes as long as the member's work. The statement waits for these members.
+    /// Silence means that the member is still working. The statement waits without a timeout for
+    /// the members that the function selects.
     Works(&'a dyn Fn(&MemberRow) -> bool),
 }
 
-/// What a statement can't do without all members.
+/// An action that needs all members, in the words of the error if one is missing.
 #[derive(Clone, Copy)]
 pub struct Need<'a> {
-    /// That, for the message.
+    /// The action. It follows "cannot" in the message.
     pub what: &'a str,
-    /// What else can be done, for the hint.
+    /// What the user can do instead, for the hint.
     pub instead: &'a str,
 }
 
@@ -73,9 +77,9 @@ impl Need<'_> {
 /// What the other members have said so far.
 #[derive(Default)]
 pub struct Poll {
-    /// The last answer of each.
+    /// The last answer of each member.
     pub answers: BTreeMap<MemberId, Answer>,
-    /// The members without one that are waited for.
+    /// The members that have not answered, and are still waited for.
     pub awaited: Vec<MemberId>,
 }
 
@@ -102,8 +106,8 @@ pub fn ordered(question: &Sent) -> Result<Gid> {
         .ok_or_else(errors::closed)
 }
 
-/// Waits for answers as of `since` or later, until nobody is awaited or the poll `is_enough`. Fails
-/// if this member does.
+/// Collects the answers that are dated at the GID `since` or later, until no member is awaited or
+/// `is_enough` returns true. Fails if this member leaves the group or fails.
 pub fn gather(
     subject: Subject,
     since: Gid,
@@ -165,7 +169,8 @@ pub fn gather(
     }
 }
 
-/// The SQLSTATE of an objection, if it is among those that mean the same here.
+/// The SQLSTATE to raise for an objection: its own if that is among the `known` ones, which mean
+/// the same to this session's client, and otherwise 55000.
 #[must_use]
 pub fn sqlstate(objection: &Answer, known: &[&'static str]) -> &'static str {
     let said = guard::unpack_sqlstate(objection.sqlstate);
@@ -177,10 +182,11 @@ pub fn reply(task: Oid, since: Gid, objection: Option<(String, String)>) {
     send_reply(task, since, objection);
 }
 
-/// Says why this member can't build an index, and waits until that is ordered.
+/// Tells the group why this member can't build an index, and waits until that message is ordered.
 pub fn object(index: Oid, objection: (String, String)) {
     if let Some(sent) = send_reply(index, shmem::order().shown(), Some(objection)) {
-        // If it is lost, the index is set aside here.
+        // If the objection is lost, the origin commits the index all the same. This member then
+        // sets the index aside.
         drop(sent.verdict());
     }
 }
@@ -207,9 +213,10 @@ fn send_reply(task: Oid, since: Gid, objection: Option<(String, String)>) -> Opt
 pub fn subject(task: Oid, since: Gid) -> Subject {
     match task.0 {
         index @ FIRST_NORMAL_OID.. => Subject::Index(membership::number(), index),
-        // A slot is copied after the GID that announces it.
+        // The answer about a failover slot is dated at the GID that has announced the slot.
         ..=TASK_MAX => Subject::Question(since),
-        // A helper answers at the question's turn.
+        // A helper answers while it applies the question, so its answer is dated at the GID before
+        // the question's.
         _ => Subject::Question(since.next()),
     }
 }

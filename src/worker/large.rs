@@ -43,8 +43,9 @@ pub fn send_ahead() -> Result<()> {
     fragments::send()
 }
 
-/// Tells other members at once what a rollback has undone of the fragments. Their helpers hold its
-/// locks, and the session may now stay idle.
+/// Called after a subtransaction was rolled back. Tells the other members at once which of the
+/// fragments no longer count. Helpers that have applied them still hold their locks, and the
+/// session may now stay idle for long.
 pub fn subtransaction_aborted() {
     if fragments::try_send()
         && let Some(correction) = captured::take_correction()
@@ -54,8 +55,9 @@ pub fn subtransaction_aborted() {
     }
 }
 
-/// Called at COMMIT, before anything is added to the changeset. Other members apply the whole of a
-/// large transaction ahead of its turn, for all that follows it must wait.
+/// Sends the last entries of a large transaction as fragments, too. Called at COMMIT, before
+/// anything is added to the changeset. Other members can then apply all of it before its turn in
+/// the commit order, when every later transaction would have to wait for that work.
 pub fn send_rest(pending: &mut Pending) -> Result<()> {
     if let Some(taken) = pending.take_rest() {
         fragments::send()?;
@@ -65,8 +67,8 @@ pub fn send_rest(pending: &mut Pending) -> Result<()> {
     Ok(())
 }
 
-/// Waits for a while for memory. What the coordinator has not read yet will be free soon. What idle
-/// transactions hold will not.
+/// Waits up to `TIMEOUT` for shared memory. Memory of messages that the coordinator has not read
+/// yet will be free soon, but idle transactions may keep theirs indefinitely.
 fn await_room() -> Result<()> {
     Wait::on(sys::WAIT_EVENT_REPLICATION_BUFFERS)
         .woken_by(Topic::Room)

@@ -7,9 +7,10 @@ use std::ffi::c_char;
 use std::io::Write;
 
 thread_local! {
-    /// GID of the last transaction of this session that passed.
+    /// GID of the last transaction of this session that passed certification.
     static LAST: Cell<Gid> = const { Cell::new(Gid::ZERO) };
-    /// Id of its group. A session can outlast a group, and the next one begins with GID 1.
+    /// Id of the group that assigned `LAST`. A session can outlast a group, and the next group
+    /// begins with GID 1.
     static LAST_GROUP: Cell<u64> = const { Cell::new(0) };
     /// Text of `replication_last_gid`, as a C string.
     static LAST_GID: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };

@@ -1,7 +1,8 @@
-//! A login sees every acknowledged commit, as a statement does, and the sessions of all members.
+//! A login sees every acknowledged commit, as a statement does. Its connection limits count the
+//! sessions of all members.
 //!
-//! It reads only a few catalogs before its first snapshot. So it waits for the last change of
-//! these, and not for a backlog of other work.
+//! A login reads only a few catalogs before its first snapshot. So it waits for the last change of
+//! those catalogs, and not for a backlog of other work.
 
 use super::locks::ask;
 use super::{barrier, fresh, roles};
@@ -27,7 +28,8 @@ pub fn before_login() -> Result<()> {
     let gives_up = || is_stalled() || Instant::now() > deadline;
     channel::attach(false);
     let acknowledged = barrier::acknowledged(reads, gives_up)?;
-    // The coordinator has delivered that GID, so it has noted all changes up to it.
+    // The coordinator has delivered the GID `acknowledged`, so `login_gid` covers all changes up to
+    // that GID.
     let last_change = Gid(shmem::reports().login_gid.load(Ordering::SeqCst));
     let wanted = acknowledged.unwrap_or_default().min(last_change);
     if wanted > shmem::order().shown() {
@@ -41,16 +43,18 @@ pub fn before_login() -> Result<()> {
     transaction::accept_invalidations()
 }
 
-/// Whether an administrator wants to look at this member as it is. Others could use that to get
-/// around a change of their own role.
+/// Whether the client has asked in its connection options not to wait, and is a superuser or has
+/// the privileges of `pg_monitor`. Other users could use the option to get around a change of their
+/// own role.
 fn opts_out() -> Result<bool> {
     let options = login::options().to_ascii_lowercase().replace('-', "_");
     let is_it = |word: &str| word.ends_with("replication_consistency=eventual");
     Ok(options.split_ascii_whitespace().any(is_it) && login::is_monitor()?)
 }
 
-/// Refuses a new session if those of all members exceed a CONNECTION LIMIT. Other members must see
-/// it already. So of two that come at once, at least one counts the other.
+/// Refuses a new session if the sessions of all members together exceed a CONNECTION LIMIT. The new
+/// session must be visible to other members before this is called. Then, of two sessions that log
+/// in at once, at least one counts the other.
 pub fn check_limits() -> Result<()> {
     if !shmem::lock_state().mode().limits_connections_of_group() {
         return Ok(());

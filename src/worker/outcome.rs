@@ -10,8 +10,8 @@ use std::ffi::CStr;
 use std::path::Path;
 
 /// SQLSTATE if the result is unknown. Drivers and frameworks retry errors of the classes 08, 40,
-/// 53, 55, 57 and 58. Such a retry would be wrong, because the transaction may be committed. No
-/// list contains this code.
+/// 53, 55, 57 and 58. Such a retry would be wrong, because the transaction may be committed. So
+/// this code is in a class of its own.
 const UNKNOWN: &str = "PR003";
 /// SQLSTATE if the transaction is committed but some of its effects are missing.
 const COMMITTED: &str = "PR002";

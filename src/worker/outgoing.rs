@@ -66,7 +66,8 @@ pub fn header(mut flags: u16, xid: u64) -> Header {
     }
 }
 
-/// This member's time, unless the other members know that its clock is wrong.
+/// The time for a changeset's header. It is this member's, and is corrected if the other members'
+/// clocks show that it is wrong.
 fn group_time() -> i64 {
     let (before, own, after) = (clock::now_us(), backend::now(), clock::now_us());
     let bounds = shmem::reports().time_bounds.get();
@@ -118,11 +119,13 @@ pub(super) fn timeout() -> Option<Duration> {
         .min()
 }
 
-/// Waits for the verdict on what an incarnation has sent, and serves no interrupts.
+/// Waits for the verdict on a changeset that was sent in this incarnation of the member, and serves
+/// no interrupts.
 ///
-/// It gives up if the member restarts, or lacks a majority or its disk while the session is
-/// impatient. The worker of a subscription always is: it must release the publisher, so that
-/// another member can receive the same transactions.
+/// Returns `None` if the member restarts. It also does so if the member has no majority or a
+/// stalled disk, and the session was interrupted or has timed out. The worker of a subscription
+/// gives up at once in that state: it must release the publisher's slot, so that another member can
+/// receive the same transactions.
 pub(super) fn await_verdict<T>(
     incarnation: u32,
     since: Instant,

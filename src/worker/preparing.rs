@@ -4,9 +4,10 @@
 //! each at its first use, and never again, even if that fails. So the 40001 must answer the
 //! execution and not the Parse message.
 //!
-//! Parse analysis needs a transaction. An empty block stands in for the failed one while one
-//! message is served, and then fails too. A statement must mean the same there. So this is not done
-//! if the lost transaction had changed settings or catalogs.
+//! Parse analysis needs a transaction. So an empty transaction block, the stand-in, replaces the
+//! failed one while one message is served, and then fails too. A statement must mean the same in
+//! the stand-in as in the lost transaction. So there is no stand-in if that transaction had changed
+//! settings or catalogs.
 
 use crate::pg::backend;
 use crate::pg::guard::Result;
@@ -21,13 +22,14 @@ const ABORT_DELAY_MAX: Duration = Duration::from_millis(100);
 thread_local! {
     /// Whether an empty block can stand in for the one that lost last.
     static REPLACEABLE: Cell<bool> = const { Cell::new(false) };
-    /// Whether the current block is such a one.
+    /// Whether the current transaction block is an empty one that stands in for a lost one.
     static STANDS_IN: Cell<bool> = const { Cell::new(false) };
     /// Since when an abort waits for the end of the current message.
     static DELAYED_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Called before a Parse message is served, and before those that follow while the batch prepares.
+/// Called before a Parse message is served, and before each further message as long as the client's
+/// batch has only prepared statements.
 pub fn before_message(kind: c_int, body: &[u8]) -> Result<()> {
     let analyses = match (u8::try_from(kind), body) {
         // Parse, or Describe of a statement, with a name.
@@ -46,7 +48,8 @@ pub fn before_message(kind: c_int, body: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Called after each message while the batch prepares, also after an error.
+/// Called after each message as long as the client's batch has only prepared statements, also after
+/// an error.
 pub fn after_message() -> Result<()> {
     DELAYED_SINCE.set(None);
     // The stand-in must be gone before any other message is read: it could commit.

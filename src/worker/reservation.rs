@@ -20,13 +20,14 @@ use std::time::{Duration, Instant};
 
 /// A member is in step if it shows what was ordered within this time.
 const IN_STEP: Duration = Duration::from_millis(100);
-/// A member may never get in step. Its session gets through after it has waited so often for what
-/// was ordered.
+/// A member may never get in step. So a session goes on after it has waited this many times for
+/// what was ordered.
 const CATCH_UP_ROUNDS: u32 = 5;
 
 /// A group is quiet if no other member has written for this long.
 const QUIET: Duration = Duration::from_secs(1);
-/// A schema change of a table with so many pages is about as quick as a round trip between regions.
+/// A schema change of a table with up to this many pages takes about as long as a round trip
+/// between regions.
 const SMALL_PAGES: u32 = 128;
 
 thread_local! {
@@ -35,8 +36,9 @@ thread_local! {
 }
 
 /// Called before a statement takes strong locks on these relations. Every change of another member
-/// there would be a conflict, so the transaction requests a reservation. It doesn't help if the
-/// transaction can't see what is committed until then.
+/// there would be a conflict, so this makes the transaction request a reservation. That is of no
+/// use if the transaction keeps an older snapshot, and so can't see what is committed before the
+/// reservation.
 pub fn expect(relations: &[u32]) {
     let is_late = transaction::has_xid() && transaction::has_one_snapshot();
     if !(relations.is_empty() || is_late || holds() || shmem::lock_state().is_on()) {
@@ -79,7 +81,8 @@ pub fn wants() -> bool {
 /// Requests the reservation. Returns the GID up to which the transaction must see everything.
 /// Without a group the result is `None`, and the transaction continues without a reservation.
 pub fn ask() -> Result<Option<Gid>> {
-    // Writers must not wait for what other members have left to do of earlier statements.
+    // Let the other members finish the fragments of earlier statements first. Otherwise the writers
+    // that the reservation keeps out would wait for that work, too.
     fragments::settle()?;
     await_in_step()?;
     let relations = fairness::take_turn();
@@ -91,11 +94,12 @@ pub fn ask() -> Result<Option<Gid>> {
     })
 }
 
-/// Waits while this member lags. With a reservation, the writers of all other members would wait
-/// for that, too.
+/// Waits while this member lags. Once it has the reservation, the writers of all other members
+/// would have to wait while it catches up.
 fn await_in_step() -> Result<()> {
-    // The question would cost a round trip. The lag is that of the last tick, so it may miss what
-    // helpers have got since.
+    // A read barrier costs a round trip, so skip it if the member does not lag. The lag dates from
+    // the coordinator's last tick, and may miss what helpers have got since. So the GIDs are
+    // compared, too.
     let shows_all =
         shmem::order().shown().0 >= shmem::reports().ordered_gid.load(Ordering::Relaxed);
     if shows_all && shmem::reports().health.of(shmem::group().me()).lag == Some(Duration::ZERO) {

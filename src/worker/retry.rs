@@ -5,9 +5,10 @@
 //! everything that was committed before it began (READ COMMITTED). And no part of its answer was
 //! sent.
 //!
-//! The client's messages are then read again, followed by new ones. A statement that lost before
-//! its Sync was read may lose again with it. The retry begins when the winning transaction is
-//! visible here. Otherwise the statement would lose again.
+//! For the retry, the client's messages are kept and read again, followed by new ones. If a
+//! statement lost before its Sync was read, the retry includes that Sync, and may lose again there.
+//! The retry begins only when the winning transaction is visible here, because the statement would
+//! otherwise lose to it again.
 
 use super::barrier;
 use crate::pg::guard::Result;
@@ -33,7 +34,7 @@ enum Winner {
 /// The current query.
 struct Query {
     messages: Batch,
-    /// Position where its answer begins.
+    /// Where the query's answer begins in the output to the client.
     mark: Mark,
     tries: u32,
 }
@@ -45,11 +46,12 @@ thread_local! {
     };
     /// Relation in which the current transaction has lost, and the cause.
     static LOST: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
-    /// The transaction of [`allow_once`].
+    /// Local id of the transaction to which [`allow_once`] has granted a second run.
     static ONCE: Cell<Option<u32>> = const { Cell::new(None) };
-    /// Whether its statement runs for the second time.
+    /// Whether the statement that `allow_once` has granted a second run is in that run now.
     static IS_SECOND: Cell<bool> = const { Cell::new(false) };
-    /// The same values for the transaction that is run again.
+    /// For a transaction that is run again: the relation in which its last attempt has lost, and
+    /// the cause, which it must wait for.
     static AWAITED: Cell<Option<(u32, Winner)>> = const { Cell::new(None) };
 }
 
@@ -147,7 +149,7 @@ pub fn next_kind() -> u8 {
     with(|query| query.messages.next().expect("a message is left").0)
 }
 
-/// Reads the body of that message.
+/// Reads the body of the next message that is read again, and moves past it.
 pub fn read_next(into: &mut Message) -> Result<()> {
     with(|query| {
         let (_, body) = query.messages.next().expect("a message is left");

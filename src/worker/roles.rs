@@ -29,11 +29,13 @@ use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
 use std::time::Duration;
 
-/// A member that needs longer counts as away. A minority must not stop writes.
+/// A member that takes longer to answer counts as away, because a minority must not stop writes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const MICROSECONDS_PER_MINUTE: u64 = 60_000_000;
 
-/// Stands for the other OID in a question about a stored role, which may not be committed yet.
+/// The cache and the answers are filed under a pair of OIDs, this member's and the other's. This
+/// takes the place of the other's in a question about a role that is stored in a row, and may not
+/// be committed yet.
 const STORED: u32 = 0;
 
 /// Kinds of messages; see `changeset/FORMAT.md`.
@@ -70,7 +72,8 @@ pub fn check(roles: BTreeSet<u32>) -> Result<()> {
             _ if member.id == shmem::group().me() || member.role == MemberRole::Witness => false,
             Agreement::Same => false,
             Agreement::Silent => can_answer(member) && cache.takes_reminder(minute()),
-            // The operator may have made the role anew since.
+            // Ask again even if the OIDs differed. The operator may have created the role anew
+            // since.
             Agreement::Differs | Agreement::Unknown => true,
         };
         let open: Vec<&MemberRow> = members.iter().filter(is_open).collect();
@@ -97,8 +100,8 @@ fn ask(role: u32, name: &CStr, members: &[&MemberRow]) -> Result<()> {
     other.map_or(Ok(()), |answer| Err(differs(name, answer.member)))
 }
 
-/// Waits until these members have said whether the role `own` is `theirs`. The others among them
-/// are remembered as silent.
+/// Waits until these members have said whether the role with the OID `own` here has the OID
+/// `theirs` on their side. Those that don't answer are remembered as silent.
 fn gather(question: Gid, (own, theirs): (u32, u32), members: &[&MemberRow]) -> Result<Poll> {
     let is_enough = |poll: &Poll| {
         if abort_request::is_deferred() {
@@ -137,7 +140,7 @@ fn record(member: MemberId, (own, theirs): (u32, u32), is_same: bool) {
     );
 }
 
-/// This member's OID for the role of a session; 0 if that is not known for sure.
+/// This member's OID for the role of a session on `member`; 0 if that is not known for sure.
 pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
     let by_name = names::server_object_oid(sys::AuthIdRelationId, &c_string(login.name)?)?;
     let theirs = login.oid.unwrap_or(by_name);
@@ -153,7 +156,8 @@ pub fn of_session(member: MemberId, login: Login<'_>) -> Result<u32> {
     Ok(0)
 }
 
-/// Whether a role of this member has the OID `theirs` on another one. That never changes.
+/// Whether the role with the OID `own` here has the OID `theirs` on another member. The answer
+/// never changes, so it is cached.
 fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
     let (cache, key) = (&shmem::applied().role_oids, key(member, own).under(theirs));
     match cache.get(key) {
@@ -166,7 +170,7 @@ fn is_pair(member: MemberId, own: u32, theirs: u32) -> Result<bool> {
     let (Some(member), Some(Named { name, key: guard })) = (member, role_names::read(own)?) else {
         return Ok(false);
     };
-    // Others don't know a name that is not committed.
+    // Other members don't know a role's name that this transaction has not committed yet.
     if roles::is_written(own)? {
         return Ok(false);
     }
@@ -195,8 +199,8 @@ fn differs(name: &CStr, member: MemberId) -> PgError {
     .hint("Store the role's name as text, or create the role anew in the replicated database.")
 }
 
-/// Helpers handle the message after all earlier commits, so they know the roles that the sender
-/// knew.
+/// Sends a question or an answer. Helpers handle it after all earlier commits, so they know the
+/// roles that the sender knew.
 fn send(
     kind: u8,
     flag: bool,
@@ -266,7 +270,7 @@ fn answer(asker: MemberId, role: u32, name: &CStr, is_uncommitted: bool) -> Resu
 }
 
 fn reply(kind: u8, is_same: bool, role: u32, rest: &[u8]) {
-    // These are about earlier answers.
+    // Discard the coordinator's replies to earlier answers, for which nobody has waited.
     while channel::receive().is_some() {}
     // A member that catches up can't send. It is asked again.
     if let Err(error) = send(kind, is_same, role, rest, &[]) {

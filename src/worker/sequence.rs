@@ -40,17 +40,20 @@ const EVENT: u32 = sys::WAIT_EVENT_REPLICATION_SEQUENCE;
 const DEMANDS_KEPT: usize = 16;
 /// Least number of values in a request, unless `replication_sequence_range` is set.
 const RANGE: u32 = 32;
-/// The same for a session that borrows. It is going to take many, and each request ends its loans.
+/// Least number of values in a request of a session that asks for loans (`locks/loans.rs`). Such a
+/// session is going to take many values, and each request ends its loans.
 const LOAN_RANGE: u32 = 2048;
-/// A request for the home lasts for so many statements like the one that has found it empty.
+/// A request that refills the home's stock asks for enough values for this many statements like the
+/// one that has found the stock empty.
 const STATEMENTS_IN_STOCK: u32 = 8;
-/// Sessions draw ahead from a sequence, or borrow it, only if it has so many values left. Otherwise
-/// those that they never use could make it end, or wrap around, before its time.
+/// Sessions prefetch values of a sequence, or borrow it, only if it has at least this many values
+/// left. Otherwise the values that they never use could exhaust it, or make it wrap around, before
+/// its time.
 const DRAW_MARGIN: u32 = 1 << 20;
 
 thread_local! {
-    /// The last requests of the session, for some sequences. Two sequences with the same place
-    /// replace each other.
+    /// The session's last request for each of a few sequences, indexed by OID modulo
+    /// `DEMANDS_KEPT`. Two sequences with the same index replace each other.
     static DEMANDS: RefCell<[Option<(u32, Demand)>; DEMANDS_KEPT]> =
         const { RefCell::new([None; DEMANDS_KEPT]) };
     /// The start of the last statement that has caught up with the group to read a sequence.
@@ -116,7 +119,8 @@ pub fn may_draw_ahead(oid: u32, is_identity: bool) -> Result<bool> {
     {
         return Ok(false);
     }
-    // A statement without rows neither waits for the sequence nor keeps a lock on it.
+    // The statement may never call nextval. So this check must neither wait for the sequence's lock
+    // nor keep it.
     let (mut lock, mut may) = (Tentative::default(), false);
     if lock.add(oid, sys::AccessShareLock as i32)?
         && let Some(rel) = relation::open(oid, 0)?
@@ -174,7 +178,8 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
                 taken(oid);
                 return Ok(Some(value));
             }
-            // The home has applied all requests that could still get values.
+            // The sequence was exhausted before the last refill, and the home has applied that
+            // refill. So no request is left that could still bring it values.
             Answer::Busy {} if was_ended => return Err(ended(rel, rule)),
             Answer::Busy {} => {
                 was_ended = advance(sequence::read(rel)?.state(), rule, 1).is_none();
@@ -192,8 +197,9 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     }
 }
 
-/// Where a sequence stands without the stock of its home, if that reaches up to its `last` value.
-/// That stays true only while the session has a lock that keeps nextval out.
+/// The state of a sequence as if the unused values in its home's stock had never been taken. `last`
+/// is the last value in the tuple. `None` if the stock does not reach up to that value, or can't be
+/// asked for. The result stays true only while the session has a lock that keeps nextval out.
 pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     if !shmem::lock_state().mode().hides_stocked_values()
         || backend::is_helper()
@@ -226,8 +232,8 @@ pub fn position(rel: Handle, last: i64) -> Result<Option<State>> {
     Ok(None)
 }
 
-/// The state that SQL shows of a sequence, if it is not the one in its tuple: that after the last
-/// value which a session has got.
+/// The state that SQL shows of a sequence: that after the last value which any session has got.
+/// `None` if the caller is to show the tuple, which also counts the home's stock as used.
 pub fn shown(rel: Handle) -> Result<Option<State>> {
     let may_ask = fresh::reads() != Reads::Eventual
         && RequiredState::Granting.holds()
@@ -245,15 +251,17 @@ pub fn shown(rel: Handle) -> Result<Option<State>> {
 
 fn ask_position(rel: Handle) -> Result<State> {
     channel::attach(false);
-    // nextval returns before all members show its request for values.
+    // nextval returns before all members have applied its request for values. So the tuple here may
+    // be out of date, and the statement catches up once.
     let statement = backend::statement_start();
     if CAUGHT_UP_IN.get() != statement {
         barrier::catch_up()?;
         CAUGHT_UP_IN.set(statement);
     }
     let tuple = sequence::read(rel)?;
-    // Only a request leaves a tag. A parallel worker can't tell otherwise that its transaction has
-    // restarted the sequence, and left the stock behind.
+    // A restart leaves the home's stock behind, and a parallel worker does not know whether its
+    // transaction has restarted the sequence. So it goes by the tuple's tag, which a helper sets
+    // when it applies a request, and which the new storage of a restart lacks.
     let has_stock = match slot().part() == Some(Part::Parallel) {
         true => tuple.tag() != 0,
         false => tuple.state().called,
@@ -264,12 +272,13 @@ fn ask_position(rel: Handle) -> Result<State> {
     } else {
         None
     };
-    // The caller's copy of the tuple may be older than this one.
+    // Return a state even if there is no stock: the caller has read the tuple before the wait
+    // above, so its copy may be older.
     Ok(found.unwrap_or(stored))
 }
 
-/// Requests values for the home, for statements that take `count` each. Returns the GID of the
-/// request once this member shows it, or `None` if the member has restarted.
+/// Refills the stock of the sequence's home, for statements that take `count` values each. Returns
+/// the GID of the request once it is visible here, or `None` if the member has restarted.
 pub fn restock(oid: u32, count: u32, is_far_from_end: bool) -> Result<Option<Gid>> {
     let range = if is_far_from_end && loans::is_borrowing() {
         LOAN_RANGE
@@ -391,8 +400,8 @@ pub fn before_commit() -> Result<()> {
     Ok(())
 }
 
-/// Called when the transaction has passed with this GID. The member's ranges of restarted sequences
-/// become invalid.
+/// Called when the transaction has passed certification with this GID. The member's ranges of
+/// restarted sequences become invalid.
 pub fn certified(gid: Gid) {
     RESTARTED.with(|all| {
         for oid in &*all.borrow() {
@@ -543,8 +552,8 @@ fn send(oid: u32, change: SequenceChange, ticket: u64) -> Result<Sent> {
 /// Value of `relpersistence` for permanent relations.
 const PERMANENT: c_char = b'p' as c_char;
 
-/// Changes of a sequence are applied one after the other. None of them fails because of another
-/// one.
+/// How a changeset uses the key of a sequence. The mode makes helpers apply the changes of one
+/// sequence in order. The key is blind, so that no change fails certification because of another.
 const USE: KeyUse = KeyUse {
     mode: LockMode::Update,
     flags: KEY_BLIND,
@@ -562,7 +571,8 @@ fn capture(rel: Handle) -> Result<()> {
     captured::sequence(oid, SequenceChange::Set { last, called })
 }
 
-/// Refuses calls in helpers, because the same code runs on every member.
+/// Refuses a change of a sequence in a helper, as by a trigger. The same trigger runs on every
+/// member, so each would change the sequence again.
 fn refuse_helpers(what: &str) -> Result<()> {
     if !backend::is_helper() {
         return Ok(());

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 thread_local! {
     static OWN: Trips = Trips::default();
-    /// What the last one was for.
+    /// The purpose of the session's last round trip.
     static LAST: Cell<Option<Purpose>> = const { Cell::new(None) };
 }
 
@@ -22,8 +22,9 @@ pub fn note(purpose: Purpose, count: u64, since: Instant) {
     }
 }
 
-/// Counts the wait of a commit for the members with a read lease. On the leader it is part of the
-/// commit's one round trip. Elsewhere it is a second one, which a release of locks shares.
+/// Counts the wait of a commit for the promises of the members with a read lease. On the leader,
+/// that wait is part of the commit's one round trip. On other members it is a second one, unless
+/// the release of the transaction's locks has just been counted, which shares it.
 pub fn note_promises(since: Instant) {
     let is_shared = shmem::lock_state().leads() || LAST.get() == Some(Purpose::Release);
     note(Purpose::Commit, (!is_shared).into(), since);

@@ -1,7 +1,9 @@
-//! Reports the first write to an unlogged table after this member has told another one of its rows.
+//! Reports the first write to an unlogged table after this member has answered another member's
+//! question about the table's rows.
 //!
-//! That member is committing a schema change which relies on them. If the report is ordered first,
-//! the change fails certification. Otherwise the change is applied before the writer goes on.
+//! The member that has asked is committing a schema change which relies on the answer. If the
+//! report is ordered first, the change fails certification. Otherwise the change is applied before
+//! the writer goes on.
 
 use super::detached::{self, Sent};
 use super::{barrier, errors};
@@ -16,7 +18,7 @@ use pgr_core::ids::Oid;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::writeset::key::KEY_BLIND;
 
-/// Sends the report.
+/// Tells the group that this member is about to write to the table.
 pub fn report(table: u32) -> Result<Sent> {
     detached::send(
         FLAG_SCHEMA,

@@ -26,7 +26,8 @@ thread_local! {
         const { ManuallyDrop::new(RefCell::new(Vec::new())) };
     /// Local id of a transaction that must abort, until it has ended at all levels.
     static DOOMED: Cell<u32> = const { Cell::new(0) };
-    /// Whether [`DETAIL`] is about a transaction that was idle for too long.
+    /// Whether the transaction was aborted because it was idle while it kept too much of the group
+    /// log, and not because of a conflict.
     static IDLE: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -60,7 +61,8 @@ pub fn serve() -> Result<()> {
     }
     let for_log = slot().victim_gid.load(Ordering::Relaxed) == Cause::LOG.gid.0;
     if for_log && !backend::is_idle() {
-        // The session will get another request when it is idle.
+        // A transaction that keeps too much of the log is aborted only while it is idle. The
+        // session will get another request then.
         abort_request::take();
         return Ok(());
     }
@@ -158,8 +160,10 @@ pub fn tell(message: c_int) -> Result<()> {
     told()
 }
 
-/// Does the same as [`tell`] once the statement is known. A command that ends a failed block
-/// succeeds, or reports the failure itself.
+/// Raises the error of a transaction that was aborted while idle, for a Query, Parse or Bind
+/// message whose statement is now known. [`tell`] leaves those messages to this function. If the
+/// statement `ends` a failed block, it gets no error here: it succeeds, or reports the failure
+/// itself.
 pub fn tell_statement(ends: bool) -> Result<()> {
     if ends && query::in_block() {
         backend::set_untold(false);

@@ -6,7 +6,8 @@ use crate::pg::{elog, sys};
 
 /// Called before a query is planned. Returns whether the client was warned.
 pub fn warn(uses: sys::PgrXidUses) -> Result<bool> {
-    // A snapshot beside catalogs or temporary tables alone meets only ids of this member.
+    // If a query takes a snapshot and uses only catalogs or temporary tables, it can compare the
+    // snapshot only with ids of this member, which is harmless.
     let compares_snapshot = uses.takes_snapshot && (uses.has_shared_tables || !uses.has_tables);
     let (detail, hint) = if uses.reads_xmin {
         (

@@ -50,7 +50,7 @@ impl Mark {
         }
     }
 
-    /// Replaces it durably.
+    /// Writes the mark to a slot's folder durably, in place of any earlier one.
     pub fn write(self, folder: &Path) -> io::Result<()> {
         let content = (VERSION, self).encoded();
         let sum = crc32fast::hash(&content);

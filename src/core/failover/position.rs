@@ -20,7 +20,7 @@ pub const fn after(gid: Gid) -> u64 {
     BASE + (gid.0 << CHANGE_BITS)
 }
 
-/// The last GID that lies wholly before a position. `None` if the value is no position.
+/// The last GID that lies wholly before a position. `None` if the value is not a position.
 #[must_use]
 pub const fn gid(value: u64) -> Option<Gid> {
     match value / BASE {
@@ -44,8 +44,9 @@ pub fn text(value: u64) -> String {
 /// What an LSN that a session has read stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading {
-    /// The session's snapshot has shown all up to this GID. A stream that starts at the LSN goes on
-    /// from here, so that it completes a copy which was made with that snapshot.
+    /// The session's snapshot showed all transactions up to this GID. A stream that starts at the
+    /// LSN continues after this GID, so that it has all changes which a copy of the data made with
+    /// that snapshot lacks.
     pub seen: Gid,
     /// The last GID before the LSN.
     pub passed: Gid,
@@ -54,7 +55,8 @@ pub struct Reading {
 fields!(Reading { seen, passed });
 
 impl Reading {
-    /// What is true of both readings.
+    /// Combines two readings of one LSN. It takes the lower GIDs, so that a consumer misses nothing
+    /// whichever reading it means.
     #[must_use]
     pub fn earliest(self, other: Reading) -> Reading {
         Reading {
@@ -77,12 +79,14 @@ pub struct Output {
     pub commit: u64,
     /// The position after the transaction's commit.
     pub end: u64,
-    /// If the group has prepared it, what stands for its XID; otherwise 0.
+    /// For a transaction that the group has prepared, the XID that the plugin is shown in place of
+    /// this member's; otherwise 0.
     pub xid: u32,
 }
 
 impl Output {
-    /// For a record that has no GID, and comes after `passed`. Confirming it confirms nothing new.
+    /// The output for a record that has no GID, and follows the GID `passed`. Confirming its
+    /// positions confirms nothing beyond `passed`.
     #[must_use]
     pub const fn between(passed: Gid) -> Output {
         let at = after(passed);
@@ -96,8 +100,9 @@ impl Output {
         }
     }
 
-    /// For the record that has this GID. If it is COMMIT PREPARED, the plugin may get the PREPARE
-    /// only now. That lies before the commit, so that a consumer can't confirm both by the first.
+    /// The output for the record with this GID. At COMMIT PREPARED, the plugin may get the PREPARE
+    /// together with the commit. So `prepared` lies before `commit`: a consumer that confirms the
+    /// PREPARE must not thereby confirm the commit.
     #[must_use]
     pub const fn of(gid: Gid) -> Output {
         let end = after(gid);
@@ -111,9 +116,9 @@ impl Output {
         }
     }
 
-    /// This output, for a transaction that was prepared at this GID. A subscriber names such a
-    /// transaction by its XID, and may get its end from another member. So that XID is made of the
-    /// GID, too.
+    /// Sets the XID for a transaction that was prepared at this GID. A subscriber names a prepared
+    /// transaction by its XID, and may get its COMMIT PREPARED or ROLLBACK PREPARED from another
+    /// member. So the XID is derived from the GID, and is the same on all members.
     #[must_use]
     pub const fn prepared_at(self, gid: Gid) -> Output {
         const FIRST_NORMAL: u64 = 3;

@@ -1,7 +1,7 @@
 //! The group's list of failover slots. Every member changes it by the same requests, at their GIDs.
 //!
-//! A request does no more if it is applied twice at its GID, even to a list that has taken it in
-//! part. So the list can be stored without a transaction.
+//! Requests are idempotent: applying those of a GID again has no further effect, even if the stored
+//! list already reflects some of them. So the list can be stored without a transaction.
 
 use super::position::Lsn;
 use crate::codec::{fields, variants};
@@ -20,13 +20,14 @@ pub struct Hold {
 fields!(Hold { member, since });
 
 impl Hold {
-    /// Of a slot that nobody uses.
+    /// The hold of a slot that nobody uses.
     pub const NONE: Hold = Hold {
         member: MemberId(0),
         since: Gid::ZERO,
     };
 
-    /// Whether a request may end it whose sender has found `known` to be stale.
+    /// Whether a request may override this hold. It may if the slot is free, or if this is the hold
+    /// `known`, which the sender of the request has found to be stale.
     fn yields_to(self, known: Hold) -> bool {
         self == Hold::NONE || self == known
     }
@@ -35,7 +36,7 @@ impl Hold {
 /// A failover slot. Its encoding has the same length all its life.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Slot {
-    /// GID at which it was announced. A later slot of the same name has another one.
+    /// GID at which the slot was announced. A later slot of the same name has another id.
     pub id: Gid,
     /// Its name.
     pub name: Vec<u8>,
@@ -43,16 +44,18 @@ pub struct Slot {
     pub database: u32,
     /// Name of its output plugin.
     pub plugin: Vec<u8>,
-    /// If it was a slot of one member before, the end of that member's WAL then; otherwise 0.
+    /// If the slot belonged to one member before it became a failover slot, the end of that
+    /// member's WAL at the time of the change; otherwise 0.
     pub former_lsn: Lsn,
-    /// While it is being created, the task under which members say whether they have a copy; then
-    /// 0.
+    /// While the slot is being created, the task number under which members answer whether they
+    /// have made a copy (`worker/inquiry.rs`); afterwards 0.
     pub task: u32,
-    /// Who creates it or streams from it.
+    /// The member that is creating the slot, or streams from it.
     pub hold: Hold,
     /// The last GID that its consumer has confirmed.
     pub consumed: Gid,
-    /// That GID, or the last one of the requests about slots that follow it directly.
+    /// Equal to `consumed`, or higher if the GIDs that directly follow `consumed` are requests
+    /// about slots. Those have no output, so the slot passes them without a confirmation.
     pub confirmed: Gid,
     /// Transactions that are prepared after this GID are decoded at PREPARE. [`NO_TWO_PHASE`] if
     /// none are.
@@ -72,14 +75,15 @@ fields!(Slot {
     two_phase
 });
 
-/// Higher numbers are those of other tasks (`worker/inquiry.rs`).
+/// The highest task number of a slot. Higher numbers belong to other kinds of questions
+/// (`worker/inquiry.rs`).
 pub const TASK_MAX: u32 = 255;
 
 /// See [`Slot::two_phase`].
 pub const NO_TWO_PHASE: Gid = Gid::UNPLACED;
 
 impl Slot {
-    /// Whether it has no position yet.
+    /// Whether the slot is only announced: it is still being created, and has no position yet.
     #[must_use]
     pub const fn is_announced(&self) -> bool {
         self.task != 0
@@ -92,7 +96,8 @@ impl Slot {
     }
 }
 
-/// A change of one slot. All but the first name it by its `id`, and do nothing if it is gone.
+/// A change of one slot. All requests but `Announce` name the slot by its `id`, and do nothing if
+/// it is gone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Request {
@@ -109,15 +114,16 @@ pub enum Request {
         confirmed: Gid,
         two_phase: Gid,
     },
-    /// The sender streams from the slot, if nobody does or if `stale` says so.
+    /// The sender gets the hold in order to stream, if the slot is free or still has the hold
+    /// `stale`.
     Take { id: Gid, stale: Hold },
-    /// Its consumer has everything up to a GID.
+    /// The slot's consumer has confirmed everything up to a GID.
     Confirm { id: Gid, gid: Gid },
-    /// A hold has ended. A slot that is only announced goes with it.
+    /// A hold has ended. If the slot is only announced, its creation has failed, and it is removed.
     Release { id: Gid, hold: Hold },
     /// See [`Slot::two_phase`].
     TwoPhase { id: Gid, from: Gid },
-    /// The slot is dropped, on the condition of `Take`.
+    /// The slot is dropped, if it is free or still has the hold `stale`.
     Drop { id: Gid, stale: Hold },
 }
 
@@ -137,8 +143,9 @@ pub fn apply(slots: &mut Vec<Slot>, requests: &[Request], member: MemberId, at: 
     for request in requests {
         apply_one(slots, request, hold);
     }
-    // This GID has nothing for consumers. If they had to confirm it, each confirmation would call
-    // for the next one.
+    // The GID of these requests has no output, so slots that are up to date pass it at once. If
+    // consumers had to confirm it, each confirmation would take a new GID, which would have to be
+    // confirmed in turn.
     for slot in slots {
         if !slot.is_announced() && slot.confirmed.0.checked_add(1) == Some(at.0) {
             slot.confirmed = at;

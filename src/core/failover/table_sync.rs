@@ -1,10 +1,12 @@
 //! The slots with which a subscriber copies tables.
 //!
-//! The subscriber compares their positions with those of its main slot, and would skip changes if
-//! one had LSNs and the other positions. It asks for the kind that its subscription names, which
-//! need not be that of the main slot. Nothing tells the publisher which slot that is.
+//! There are two kinds of slots: failover slots, which show positions, and slots of one member,
+//! which show LSNs. The subscriber compares the progress of a table's slot with that of its main
+//! slot, and would skip changes if the two were of different kinds. It asks for the kind that its
+//! subscription's option `failover` names, which need not be that of the main slot. Nothing tells
+//! the publisher which slot is the main one.
 
-/// Whether a name is one of `ReplicationSlotNameForTablesync`.
+/// Whether a slot's name has the form that `ReplicationSlotNameForTablesync` generates.
 #[must_use]
 pub fn is_name(name: &[u8]) -> bool {
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
@@ -16,17 +18,18 @@ pub fn is_name(name: &[u8]) -> bool {
 /// Whether a database has slots of a kind that could be a subscriber's main slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Presence {
-    /// It has none.
+    /// The database has no such slot.
     None,
-    /// It has some, and nobody streams from them.
+    /// The database has such slots, and nobody streams from them.
     Idle,
-    /// Somebody streams from one, as a subscriber does while it copies tables.
+    /// Somebody streams from such a slot, as a subscriber does while it copies tables.
     Active,
 }
 
-/// Whether the slot gets the kind that was asked for. Otherwise it gets the other one. `None` if
-/// the kind of the main slot is in doubt. `is_guess` says that the subscriber has named no kind,
-/// and the group's default stands in for that.
+/// Whether a table's slot gets the kind that the subscriber has asked for, and not the other kind.
+/// `asked` and `other` tell which possible main slots of these two kinds exist. Returns `None` if
+/// the kind of the main slot is in doubt. `is_guess` says that the subscriber has named no kind, so
+/// that the group's default counts as the one it has asked for.
 #[must_use]
 pub const fn gets_asked_kind(asked: Presence, other: Presence, is_guess: bool) -> Option<bool> {
     match (asked, other) {

@@ -63,7 +63,8 @@ enum Turn {
 /// A member's records with their ends, and the GID of each that has output.
 type Wal = Vec<(Record, Lsn, Option<Gid>)>;
 
-/// The WAL of a member, with so many records of its own after each one of the group.
+/// The WAL of a member. `noise` says how many records without a GID follow each record of the
+/// group.
 fn wal(turns: &[Turn], noise: &[u8]) -> Wal {
     let (mut records, mut noise) = (Vec::new(), noise.iter().cycle());
     for (gid, turn) in (1..).map(Gid).zip(turns) {

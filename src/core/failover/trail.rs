@@ -1,16 +1,16 @@
-//! What a process has decoded and its consumer has not confirmed: it translates between the
-//! consumer's positions and this member's LSNs.
+//! The trail of a decoding process: the GIDs that it has decoded and its consumer has not confirmed
+//! yet, with their LSNs. It translates between the consumer's positions and this member's LSNs.
 
 use super::position::{self, Lsn, Output};
 use super::wal::{Event, Labels, Place, Record};
 use crate::ids::Gid;
 use std::collections::VecDeque;
 
-/// A trail with so many steps forgets every other one. That only makes confirmations count for
-/// less.
+/// A trail that reaches this many steps forgets every second one. The only effect is that a
+/// confirmation may move the slot less far than it could.
 pub(super) const STEPS_MAX: usize = if cfg!(test) { 16 } else { 1 << 20 };
 
-/// The part of WAL in which a GID is the last one.
+/// The stretch of WAL from the record of one GID to that of the next.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     gid: Gid,
@@ -27,12 +27,12 @@ pub struct Trail {
     labels: Labels,
     /// In the order of WAL; never empty.
     steps: VecDeque<Step>,
-    /// The end of the last record, or where output starts.
+    /// The end of the last record that was read. At first, the LSN at which output starts.
     read: Lsn,
 }
 
 impl Trail {
-    /// For a consumer whose output starts at this place.
+    /// Creates the trail for a consumer whose output starts at this place.
     #[must_use]
     pub fn new(start: Place) -> Trail {
         Trail {
@@ -51,7 +51,8 @@ impl Trail {
         let event = self.labels.read(record);
         let last = self.steps.back_mut().expect("a trail has a step");
         let passed = last.gid;
-        // Decoding begins earlier than its output.
+        // Decoding begins at the slot's `restart_lsn`. The records before the start of the output
+        // add no steps.
         if end > self.read {
             match event.gid() {
                 Some(gid) if gid <= passed => last.until = None,
@@ -97,8 +98,9 @@ impl Trail {
         (self.steps.partition_point(|step| step.gid <= gid)).checked_sub(1)
     }
 
-    /// How far a consumer has come that reports a GID, for statistics and for a shutdown. That is
-    /// `sent` if it has all GIDs before. `None` if it is behind what it has confirmed.
+    /// The LSN that a consumer has reached if it reports `gid`, for statistics and for the wait at
+    /// shutdown. That is `sent` if the consumer has all GIDs before `sent`. `None` if `gid` is
+    /// lower than what it has confirmed before.
     #[must_use]
     pub fn reached(&self, gid: Gid, sent: Lsn) -> Option<Lsn> {
         let step = self.steps[self.index(gid)?];

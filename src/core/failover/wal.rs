@@ -1,7 +1,8 @@
 //! Finds GIDs in a member's WAL.
 //!
-//! Commit records have their GID. The records of PREPARE and ROLLBACK PREPARED have none, so a
-//! label is written before them, and an empty transaction with the same GID follows them.
+//! A commit record carries its GID. The records of PREPARE and ROLLBACK PREPARED don't, so each is
+//! preceded by a label, a record that only names the GID. It is followed by the commit of an empty
+//! transaction with the same GID.
 
 use super::position::Lsn;
 use crate::ids::Gid;
@@ -10,15 +11,16 @@ use std::collections::HashMap;
 /// A record of WAL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Record {
-    /// The commit of the transaction with this GID. It has an XID if it was prepared.
+    /// The commit of the transaction with this GID. The XID is given for COMMIT PREPARED.
     Commit(Gid, Option<u32>),
     /// The next PREPARE or ROLLBACK PREPARED of this XID has this GID.
     Label(u32, Gid),
-    /// PREPARE of this XID, and whether that is in the slot's database.
+    /// PREPARE of this XID. The flag says whether the transaction is in the slot's database.
     Prepare(u32, bool),
-    /// ROLLBACK PREPARED, likewise.
+    /// ROLLBACK PREPARED of this XID. The flag says whether the transaction is in the slot's
+    /// database.
     Rollback(u32, bool),
-    /// A message in the slot's database that belongs to no transaction.
+    /// A non-transactional logical decoding message in the slot's database.
     Message,
     /// Anything else.
     Other,
@@ -27,16 +29,18 @@ pub enum Record {
 /// What a record means to a consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// It commits a transaction at the first GID, which may have been prepared at the second one.
+    /// The record commits a transaction at the first GID. The second is the GID of its PREPARE, if
+    /// the reader has seen one.
     Commit(Gid, Option<Gid>),
-    /// It prepares a transaction at this GID.
+    /// The record prepares a transaction at this GID.
     Prepare(Gid),
-    /// It rolls one back, likewise.
+    /// The record rolls a prepared transaction back at the first GID. The second is the GID of its
+    /// PREPARE, if the reader has seen that.
     Rollback(Gid, Option<Gid>),
-    /// It may have output that no position stands for. So no slot may pass it before a later GID is
-    /// confirmed.
+    /// The record has no GID, but may have output, which no position stands for. So no slot may
+    /// move past the record before a later GID is confirmed.
     Local,
-    /// It has no output of its own.
+    /// The record has no output of its own.
     Silent,
 }
 
@@ -54,7 +58,8 @@ impl Event {
 /// Turns consecutive records into events.
 #[derive(Debug, Default)]
 pub struct Labels {
-    /// Only the process that has the turn writes a label, so there is one at a time.
+    /// The XID and GID of the last label, until its record comes. Only the process whose turn it is
+    /// in the commit order writes a label, so at most one is pending.
     last: Option<(u32, Gid)>,
     prepared: HashMap<u32, Gid>,
 }
@@ -63,7 +68,8 @@ impl Labels {
     /// The event of the next record.
     pub fn read(&mut self, record: Record) -> Event {
         let mut label = |xid| self.last.take_if(|(of, _)| *of == xid).map(|(_, gid)| gid);
-        // A reader that begins between a label and its record can't tell that from a local one.
+        // A reader that begins between a label and its record misses the label. It can't tell that
+        // record from one of a transaction that is not replicated.
         let unlabelled = |is_ours| if is_ours { Event::Local } else { Event::Silent };
         match record {
             Record::Commit(gid, xid) => {
@@ -91,7 +97,7 @@ impl Labels {
 pub struct Place {
     /// The end of a record.
     pub lsn: Lsn,
-    /// The GID.
+    /// The last GID before `lsn`.
     pub gid: Gid,
 }
 
@@ -103,13 +109,14 @@ pub struct Search {
     confirmed: Gid,
     not_before: Lsn,
     found: Place,
-    /// Whether local output lies behind that place.
+    /// Whether an `Event::Local` that the consumer still needs follows `found`, which must then
+    /// stay where it is.
     is_pinned: bool,
 }
 
 impl Search {
-    /// For a consumer that has everything up to `consumed`, and everything before `not_before`. The
-    /// GIDs from there to `confirmed` have no output.
+    /// Begins a search for a consumer that has all transactions up to `consumed`, and all WAL
+    /// before `not_before`. The GIDs after `consumed`, up to `confirmed`, have no output.
     #[must_use]
     pub fn new(consumed: Gid, confirmed: Gid, not_before: Lsn) -> Search {
         let confirmed = confirmed.max(consumed);
@@ -126,7 +133,8 @@ impl Search {
         }
     }
 
-    /// Takes the next record, which ends at `end`. Returns the place if it lies before that.
+    /// Takes the next record, which ends at `end`. Returns the result of the search once it is
+    /// known to lie before this record.
     pub fn read(&mut self, record: Record, end: Lsn) -> Option<Place> {
         let event = self.labels.read(record);
         match event.gid() {
@@ -149,8 +157,8 @@ impl Search {
         None
     }
 
-    /// The place if no record is left. The commit record of `logged` was written before the first
-    /// one was read.
+    /// The result of the search if the WAL has ended before `read` returned one. `logged` is a GID
+    /// whose commit record was written before the search began.
     #[must_use]
     pub fn at_end(self, logged: Gid) -> Place {
         Place {

@@ -24,7 +24,7 @@ use std::mem::ManuallyDrop;
 
 /// The failover slot that this process has acquired for a consumer.
 struct Open {
-    /// As it was when the output started.
+    /// The slot's entry in the group's list, as it was when the output started.
     slot: Slot,
     group: GroupId,
     database: u32,
@@ -32,7 +32,8 @@ struct Open {
     trail: Trail,
     /// The last confirmation.
     confirmed: Place,
-    /// If it streams, the version of the group's list in which it last had its hold.
+    /// For a WAL sender, the version of the group's list of slots at which it last checked that it
+    /// still has the hold. `None` for the SQL functions, which take no hold.
     checked: Option<u64>,
 }
 
@@ -40,12 +41,13 @@ thread_local! {
     static OPEN: ManuallyDrop<RefCell<Option<Open>>> = const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
-/// `work` must call nothing that may end the process, which closes the slot.
+/// Runs `work` on the open slot. It must call nothing that may end the process, because the exit
+/// closes the slot, which is borrowed here.
 fn with<T>(work: impl FnOnce(&mut Open) -> T) -> T {
     OPEN.with(|open| work(open.borrow_mut().as_mut().expect("a slot is open")))
 }
 
-/// Returns whether a slot was open.
+/// Stops translating between positions and LSNs. Returns whether a slot was open.
 pub(super) fn close() -> bool {
     decoding::set_translates(false);
     OPEN.with(|open| open.take().is_some())
@@ -56,7 +58,8 @@ pub fn wanted(name: &[u8]) -> Result<()> {
     if !failover::is_member() {
         return Ok(());
     }
-    // What the statement takes from the slot would be gone at its second run.
+    // The statement must not be retried: the changes that its first run has consumed would be
+    // missing from the second.
     query::set_may_retry(false);
     let is_own = slots::find(name).is_some_and(|local| !local.failover);
     if copy_id(name).is_some() || !is_own && has_slots() {
@@ -67,7 +70,7 @@ pub fn wanted(name: &[u8]) -> Result<()> {
         };
         let lacks_copy = || failover::by_name(name).is_some_and(|slot| !has_copy(&slot));
         if !await_keeper(|| Ok(!lacks_copy() && !has_stale_copy(name)))? && lacks_copy() {
-            // The error of a mark that can't be read says more.
+            // If the copy's mark can't be read, report that error, which names the cause.
             slots::find(name).as_ref().map(failover::mark).transpose()?;
             return Err(not_ready(name).detail(
                 "This member has no copy of it yet. If it can't make one, its log says why.",
@@ -98,7 +101,9 @@ struct Acquired {
     slot: Slot,
 }
 
-/// `None` if the acquired slot is this server's own. `value` is what the consumer has given.
+/// Looks up the failover slot of which the acquired slot is a copy, and waits until no other member
+/// uses it. `None` if the acquired slot belongs to this server alone. `value` is the LSN or
+/// position that the consumer has passed.
 fn acquired(value: u64) -> Result<Option<Acquired>> {
     let local = slots::acquired();
     let name = local.name.as_bytes();
@@ -127,8 +132,9 @@ fn acquired(value: u64) -> Result<Option<Acquired>> {
     Ok(Some(Acquired { local, mark, slot }))
 }
 
-/// Whether a slot has had `failover` since before the group had such slots. It stays as it is while
-/// a subscriber copies tables with LSNs (`failover/table_sync.rs`).
+/// Whether a slot of this member should now become a slot of the group, because it has had the
+/// option `failover` since before the group supported that. The change is put off while a
+/// subscriber copies tables with slots that show LSNs (`failover/table_sync.rs`).
 fn is_due_to_be_shared(local: &LocalSlot) -> bool {
     let copies_tables = |other: &LocalSlot| {
         let name = other.name.as_bytes();
@@ -140,7 +146,7 @@ fn is_due_to_be_shared(local: &LocalSlot) -> bool {
         && !slots::all().iter().any(copies_tables)
 }
 
-/// What a member's LSN stands for, as far as this member shows those GIDs.
+/// The GIDs that an LSN of some member stands for, capped at the last GID that is visible here.
 fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
     let shown = shmem::order().shown();
     let (seen, passed) = (shown, shown);
@@ -148,7 +154,7 @@ fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
 }
 
 impl Acquired {
-    /// The GID up to which a consumer wants to go.
+    /// The GID up to which a consumer wants to read or advance, given its position or LSN.
     fn bound(&self, value: u64) -> Result<Gid> {
         let shown = shmem::order().shown();
         match position::gid(value) {
@@ -160,14 +166,16 @@ impl Acquired {
         }
     }
 
-    /// The GID after which a consumer has asked to start by a member's LSN. If nobody knows that
-    /// LSN, the consumer may get changes again, and misses none.
+    /// The GID after which the output starts, for a consumer that has passed an LSN instead of a
+    /// position. If no member knows that LSN, the result is 0, and the output starts at what is
+    /// confirmed. The consumer may then get changes again, but misses none.
     fn start_of(&self, lsn: Lsn) -> Result<Gid> {
         if let Some(reading) = meaning(lsn)? {
             return Ok(reading.seen);
         }
-        // The slot is past these, whichever member they are from: it has passed the time at which
-        // it became one of the group, or they would change nothing here.
+        // A lower LSN needs no warning, whichever member it is from. Either it dates from before
+        // the slot became a failover slot, or the copy here has confirmed it, so that PostgreSQL
+        // would ignore it, too.
         if lsn > self.slot.former_lsn.max(self.local.confirmed_lsn) {
             let (lsn, title) = (position::text(lsn), title(&self.slot.name));
             let warning = format!(
@@ -178,7 +186,8 @@ impl Acquired {
         Ok(Gid::ZERO)
     }
 
-    /// Fails if the copy lacks a transaction that a consumer needs who has all up to `known`.
+    /// Fails if this member's copy begins too late for a consumer that has everything up to
+    /// `known`.
     fn check_ready(&self, known: Gid) -> Result<()> {
         let needed = (failover::consumed(&self.slot).max(self.slot.confirmed)).max(known);
         if self.mark.since <= needed {
@@ -189,7 +198,8 @@ impl Acquired {
         Err(not_ready(&self.slot.name).detail(detail))
     }
 
-    /// Starts the output after `known`, `not_before`, and all that is confirmed.
+    /// Opens the slot, and returns the LSN at which the output starts: after the GID `known`, after
+    /// all that is confirmed, and not before the LSN `not_before`.
     fn open(self, known: Gid, not_before: Lsn, checked: Option<u64>) -> Result<Lsn> {
         let Acquired { local, mark, slot } = self;
         failover::follow_two_phase(&local, mark, &slot)?;
@@ -213,7 +223,8 @@ impl Acquired {
     }
 }
 
-/// START_REPLICATION with the acquired slot. Returns the LSN at which the output starts.
+/// Called for `START_REPLICATION` with the acquired slot. Returns the LSN at which the output
+/// starts.
 pub fn streams(start: u64) -> Result<Lsn> {
     let Some(mut acquired) = acquired(start)? else {
         return Ok(start);
@@ -244,7 +255,9 @@ pub fn streams(start: u64) -> Result<Lsn> {
     }
 }
 
-/// The same for the SQL functions, which stop at `upto` unless it is 0. Turns that into an LSN.
+/// Called when an SQL function is about to read changes from the acquired slot. The function stops
+/// at `upto` unless that is 0, and `upto` is translated to an LSN of this member here. Returns the
+/// LSN at which the output starts, or 0 if the slot is not a failover slot.
 pub fn reads(upto: &mut u64) -> Result<Lsn> {
     let Some(acquired) = acquired(*upto)? else {
         return Ok(0);
@@ -252,14 +265,16 @@ pub fn reads(upto: &mut u64) -> Result<Lsn> {
     acquired.check_ready(Gid::ZERO)?;
     if *upto != 0 {
         let gid = acquired.bound(*upto)?;
-        // Messages that belong to no transaction may lie between that GID and this member's LSN.
+        // If `upto` is an LSN of this member, read all the way to it. Non-transactional messages
+        // may lie between the commit of `gid` and that LSN.
         let own = if lsns::is_own(*upto, gid) { *upto } else { 0 };
         *upto = failover::locate(&acquired.local, gid, gid, 0)?.lsn.max(own);
     }
     acquired.open(Gid::ZERO, 0, None)
 }
 
-/// `pg_replication_slot_advance`, for which PostgreSQL has made `lsn` of `wanted`. Returns the LSN.
+/// Called by `pg_replication_slot_advance`. `wanted` is its argument, and `lsn` is that argument as
+/// PostgreSQL has clamped it to the end of WAL. Returns the LSN to which the slot moves.
 pub fn advances(wanted: u64, lsn: Lsn) -> Result<Lsn> {
     let Some(acquired) = acquired(wanted)? else {
         return Ok(lsn);
@@ -278,8 +293,8 @@ pub fn advances(wanted: u64, lsn: Lsn) -> Result<Lsn> {
     acquired.open(gid, 0, None)
 }
 
-/// Called when decoding is set up. The consumer may have asked for transactions at PREPARE, which
-/// holds for the slot from now on.
+/// Called when decoding is set up. If the consumer has just turned `two_phase` on, this tells the
+/// group, so that the copies on all members decode at PREPARE from now on.
 pub fn decodes() -> Result<()> {
     let local = slots::acquired();
     let (id, was, from) = with(|open| (open.slot.id, open.slot.two_phase, open.start.gid));
@@ -315,14 +330,14 @@ fn check_hold() -> Result<()> {
     }
 }
 
-/// What the consumer is told when everything before this LSN is decoded.
+/// The position that the consumer is told when everything before this LSN is decoded.
 #[must_use]
 pub fn position(lsn: Lsn) -> u64 {
     with(|open| position::after(open.trail.passed(lsn)))
 }
 
-/// Turns the values of a reply into LSNs, or into 0 if they tell nothing. Everything before `sent`
-/// is decoded.
+/// Translates the positions in a consumer's status update to LSNs, and notes what it confirms. A
+/// value that can't be translated becomes 0. Everything before `sent` is decoded.
 pub fn replied([write, flush, apply]: [&mut u64; 3], sent: Lsn) {
     let news = with(|open| {
         let confirmed = position::gid(*flush).and_then(|gid| open.trail.confirm(gid, sent));
@@ -338,14 +353,15 @@ pub fn replied([write, flush, apply]: [&mut u64; 3], sent: Lsn) {
     }
 }
 
-/// How far the slot moves for the last reply.
+/// The LSN to which the slot may move after the consumer's last status update.
 #[must_use]
 pub fn confirms() -> Lsn {
     with(|open| open.confirmed.lsn)
 }
 
-/// Called when an SQL function has taken everything before this LSN from the slot. An error would
-/// lose its result, so without the group it only warns.
+/// Called when an SQL function has consumed everything before this LSN. If the group can't be told,
+/// this only warns: an error would discard the function's result, and the consumer would never get
+/// those changes.
 pub fn consumed(lsn: Lsn) {
     let (slot, gid) = with(|open| (open.slot.clone(), open.trail.passed(lsn)));
     if gid <= slot.confirmed {

@@ -1,7 +1,7 @@
 //! LSNs of members, which consumers read and then give to a failover slot.
 //!
-//! An LSN does not say whose it is. So it counts only if the consumer's role has read exactly this
-//! one on some member, which has noted the GID that it stood for.
+//! An LSN does not say which member's WAL it refers to. So it is accepted only if the consumer's
+//! role has read exactly this LSN on some member, which has then noted the GID that it stood for.
 
 use crate::pg::guard::Result;
 use crate::pg::{decoding, group_locks, shmem, transaction};
@@ -31,7 +31,7 @@ pub fn before_snapshot() {
     }
 }
 
-/// Flushes the commits of the group, which don't wait for WAL.
+/// Flushes WAL up to the last replicated commit. Such commits don't wait for that flush themselves.
 pub fn flush_commits() -> Result<()> {
     failover::is_member()
         .then(failover::flush)
@@ -39,14 +39,16 @@ pub fn flush_commits() -> Result<()> {
         .map(drop)
 }
 
-/// Called with the LSN that a session is about to get. Returns one that lies after all commits that
-/// it can have seen: those of a group don't wait for WAL.
+/// Called with the LSN that a session is about to get. Returns an LSN that lies after all commits
+/// which the session can have seen. The given one may not, because replicated commits become
+/// visible before their WAL is flushed.
 pub fn reads(lsn: Lsn) -> Result<Lsn> {
     if !failover::is_member() {
         return Ok(lsn);
     }
     if failover::shared().is_empty() {
-        // The insert position lies after them already, and costs no flush.
+        // Flush only if the LSN is before the last commit record. The insert position never is, so
+        // reading it costs no flush.
         let is_behind = lsn < shmem::server().logged_lsn.load(Relaxed);
         is_behind.then(flush_commits).transpose()?;
         return Ok(lsn.max(decoding::flushed()));
@@ -58,7 +60,8 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
     Ok(lsn)
 }
 
-/// Called with the LSN of a message that belongs to no transaction. Consumers use one as a mark.
+/// Called with the LSN of a non-transactional logical decoding message. Consumers emit such a
+/// message to mark a place in the stream.
 pub fn emitted(lsn: Lsn) {
     if failover::is_member() && !failover::shared().is_empty() {
         failover::note_message(role(), lsn, reading(shmem::order().shown()));
@@ -78,7 +81,8 @@ pub(super) fn is_own(lsn: Lsn, passed: Gid) -> bool {
     failover::reading(role(), lsn).is_some_and(|reading| reading.passed == passed)
 }
 
-/// What an LSN stands for. If several members know it, the earliest meaning loses nothing.
+/// Asks all members which GIDs an LSN stands for. If several know it, the earliest GIDs count, so
+/// that the consumer misses nothing.
 pub(super) fn meaning(lsn: Lsn) -> Result<Option<Reading>> {
     let role = role();
     let may_ask = shmem::lock_state().is_on() && shmem::group().all_run(Release::V0_4);

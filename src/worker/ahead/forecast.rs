@@ -20,11 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
-/// Cascading deletes are followed through so many tables.
+/// Cascading deletes are followed to this depth.
 const CASCADES_MAX: usize = 8;
 
 thread_local! {
-    /// For the rows that are looked at. It is never dropped, because an error may lie in it.
+    /// The memory context for the rows that are looked at. It is never deleted, because the data of
+    /// an error may be allocated in it.
     static MEMORY: Cell<Option<ManuallyDrop<Context>>> = const { Cell::new(None) };
 }
 
@@ -39,7 +40,8 @@ fn in_memory(body: impl FnOnce() -> Result<()>) -> Result<()> {
     result
 }
 
-/// A reference that can be followed.
+/// A way from a row to related rows, such as a foreign key, with the open table and index in which
+/// to look them up.
 struct Path {
     reference: Reference,
     table: Handle,
@@ -56,7 +58,7 @@ pub(super) fn guessable(rel: Handle) -> Result<Option<Rc<Relation>>> {
 pub(super) struct Foreseen {
     /// The locks that the rows take, one after the other.
     pub locks: Vec<Lock>,
-    /// Where those of each row end.
+    /// For each row, the index in `locks` at which its locks end.
     ends: Vec<usize>,
     /// The locks of the rows that have changed since the statement's snapshot.
     pub changed: BTreeSet<Lock>,
@@ -99,7 +101,7 @@ impl Foreseen {
 pub(super) struct Forecast {
     command: u32,
     found: Foreseen,
-    /// By table, and by the command that follows them.
+    /// The paths that were looked up so far, by table and by the kind of command that follows them.
     paths: BTreeMap<(u32, sys::CmdType), Rc<[Path]>>,
     table_locks: Tentative,
     opened: Vec<Handle>,
@@ -160,7 +162,8 @@ impl Forecast {
         Ok(())
     }
 
-    /// Adds nothing if the target's version is not current.
+    /// Adds the locks for updating, deleting or locking an existing row. Adds nothing if the
+    /// target's version of the row is not current.
     fn existing(&mut self, rows: &Rows, target: &Target, relation: &Relation) -> Result<()> {
         match target.command {
             sys::CMD_UPDATE => self.update(rows, target, relation),
@@ -214,7 +217,8 @@ impl Forecast {
         self.version(rel, relation, Some(old), new)
     }
 
-    /// Adds the keys and the parents of a new version.
+    /// Adds the locks for a new row version: those of its keys, and those of the rows that its
+    /// foreign keys refer to.
     fn version(
         &mut self,
         rel: Handle,
@@ -333,7 +337,8 @@ impl Forecast {
         Ok(Rc::clone(self.paths.entry(name).or_insert(paths.into())))
     }
 
-    /// `None` if that would have to wait. The statement itself may never need the relation.
+    /// Locks and opens a relation. `None` if the lock is not free: a guess must not wait, since the
+    /// statement itself may never need the relation.
     fn open(&mut self, oid: u32) -> Result<Option<Handle>> {
         if !self.table_locks.add(oid, sys::AccessShareLock as i32)? {
             return Ok(None);

@@ -31,7 +31,8 @@ use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
-/// COPY asks for so many values of a sequence, and then for so many times as many as it has taken.
+/// COPY first asks for this many values of a sequence. Each further request is larger than the last
+/// by this factor, up to `PREFETCH_MAX`.
 const COPY_VALUES: u32 = 16;
 
 /// A statement that may ask ahead.
@@ -49,7 +50,7 @@ enum Kind {
         nodes: Option<Vec<NodeGuess>>,
     },
     Copy {
-        /// The values that it has asked for, by sequence.
+        /// The OID of each sequence, and the number of values in the last request for it.
         drawn: Vec<(u32, u32)>,
     },
 }
@@ -77,7 +78,7 @@ fn remove(query: Query) -> Option<Rc<Statement>> {
 }
 
 fn begin(query: Query, kind: Kind) -> Result<()> {
-    // After an error, PostgreSQL frees the copies together with their query.
+    // After an error, PostgreSQL frees the copies of the plan together with their query.
     extern "C" fn ended(query: Query) {
         remove(query);
     }
@@ -97,7 +98,8 @@ fn begin(query: Query, kind: Kind) -> Result<()> {
 /// Called before a query runs that changes or locks rows. It stops after `count` rows unless that
 /// is 0.
 pub fn query_runs(query: &sys::QueryDesc, count: u64) -> Result<()> {
-    // A cursor, or the check of a foreign key, would give back most of what it gets.
+    // A SELECT that fetches a limited number of rows, as for a cursor or the check of a foreign
+    // key, would give back most of what it prefetched.
     let is_fetch = count != 0 && query.operation == sys::CMD_SELECT;
     if is_fetch || query.already_executed {
         return Ok(());
@@ -111,7 +113,7 @@ pub fn copy_runs(query: Query) -> Result<()> {
     begin(query, Kind::Copy { drawn: Vec::new() })
 }
 
-/// Called when either needs no more locks.
+/// Called when a query or a COPY FROM needs no more locks.
 pub fn query_done(query: Query) -> Result<()> {
     if let Some(statement) = remove(query)
         && let Kind::Query { nodes, .. } = &mut *statement.kind.borrow_mut()
@@ -122,8 +124,9 @@ pub fn query_done(query: Query) -> Result<()> {
     Ok(())
 }
 
-/// Forgets the statements that have failed in a subtransaction. PostgreSQL releases what their
-/// copies hold, but frees a cursor of an outer level only when that is closed.
+/// Forgets the statements that have failed in a subtransaction. PostgreSQL releases what the copies
+/// of their plans hold. But it frees the query of a cursor from an outer level only when the cursor
+/// is closed, so the callback in `begin` would come too late.
 pub fn subtransaction_aborted(ended: u32) {
     with_all(|all| {
         all.retain(|statement| statement.subtransaction < ended);
@@ -157,14 +160,15 @@ enum Intent {
     LockOrSkip,
 }
 
-/// What a guess has brought for that row.
+/// What prefetching has brought for the row that the heap is about to change or lock.
 #[derive(Default)]
 struct News {
     has_asked: bool,
     is_busy: bool,
 }
 
-/// Lets the nodes ask ahead that may be working on a row with these locks.
+/// Called before the heap works on a row that needs these locks. Lets the plan nodes prefetch that
+/// may be working on the row.
 fn before_row(
     rel: Handle,
     intent: Intent,
@@ -208,8 +212,8 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
     Ok(!before_row(rel, intent, locks)?.is_busy)
 }
 
-/// Called before the keys of a new row are locked. Returns whether the session has asked ahead, and
-/// sees newer rows since.
+/// Called before the keys of a new row are locked. Returns whether the session has prefetched
+/// locks, and further commits have become visible meanwhile.
 pub fn before_new(rel: Handle, new: Tuple) -> Result<bool> {
     let locks = |relation: &Relation| row_locks::of_new_version(rel, relation, None, new);
     let seen = shmem::order().shown();

@@ -16,17 +16,20 @@ use pgr_core::locks::key::{Lock, Space};
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 
-/// After a lock that was not free, the next request is for at least so many rows.
+/// After a lock that was not free, requests get smaller, but are still for at least this many rows.
 const WINDOW_MIN: usize = 8;
-/// SKIP LOCKED offers so many candidates beyond its LIMIT at first, and then so many times as many.
+/// The first request for SKIP LOCKED offers this many candidate rows beyond the LIMIT. Each further
+/// request multiplies that number by `SPARE_GROWTH`.
 const SPARE_CANDIDATES: usize = 64;
 const SPARE_GROWTH: usize = 8;
-/// The copy repeats the work of the plan. It starts when the node has needed one round trip for
-/// each so many units of the planner's cost, so a long search for a few rows runs only once.
+/// The copy repeats the work of the plan, which must pay off. So it starts only when the node has
+/// needed one round trip for every this many units of the planner's cost. A long search for a few
+/// rows thus runs only once.
 const COST_PER_TRIP: f64 = 10_000.0;
 
-/// The volatile functions that return at once, and wait for nobody, by their names in C. With any
-/// other one, a statement could keep the locks of later rows for long, where one server has none.
+/// The volatile functions that return at once and wait for nobody, by their names in C. A statement
+/// that calls any other volatile function does not prefetch. It could keep the locks of later rows
+/// for a long time, during which a single server would not hold them yet.
 const BRIEF: [&CStr; 21] = [
     c"clock_timestamp",
     c"currval_oid",
@@ -52,10 +55,12 @@ const BRIEF: [&CStr; 21] = [
 ];
 
 enum Stage {
-    /// There is no copy yet. The node has needed so many round trips.
+    /// There is no copy of the plan yet. The number counts the round trips that the node has
+    /// needed.
     Waiting(u32),
     Running(Box<Window>),
-    /// The plan is not plain, or its copy has failed.
+    /// The node prefetches no more: its plan is not known to be free of effects, or the copy has
+    /// failed.
     Over,
 }
 
@@ -65,18 +70,20 @@ pub(super) struct NodeGuess {
     node: Node,
     tables: BTreeSet<u32>,
     stage: Stage,
-    /// The rows that the heap has reported. One row may be reported several times.
+    /// The number of rows that the heap's hooks have reported. One row may be reported several
+    /// times.
     reported: usize,
-    /// The values that each serial column has taken.
+    /// The number of values that each serial column has taken.
     taken: Vec<usize>,
-    /// The generation of prefetched locks in which it has last asked.
+    /// The value of `prefetch::generation` at the node's last request.
     generation: u64,
-    /// Whether a home has answered that request, and the first lock that it has not granted.
+    /// Whether a home has answered the node's last request. `refused` is the first lock of that
+    /// request which was not granted.
     is_answered: bool,
     refused: Option<Lock>,
     /// The candidates of SKIP LOCKED that others have locked.
     busy: BTreeSet<Lock>,
-    /// Most rows of the next request.
+    /// The maximum number of rows in the next request.
     window: usize,
     spare: usize,
 }
@@ -105,8 +112,9 @@ impl NodeGuess {
         !is_over && self.tables.contains(&table) && (only_locks || !self.node.locks_only)
     }
 
-    /// Whether a home has said that another transaction has one of these locks. That was so at a
-    /// moment of this statement, which has not waited for anybody since.
+    /// Whether a home has said that another transaction holds one of these locks. SKIP LOCKED may
+    /// rely on that: it was true at some moment of this statement, and the statement has not waited
+    /// for anybody since.
     pub fn is_busy(&self, locks: &[Lock]) -> bool {
         !self.has_given_back() && locks.iter().any(|lock| self.busy.contains(lock))
     }
@@ -167,7 +175,7 @@ impl NodeGuess {
         }
     }
 
-    /// Frees the copy.
+    /// Frees the copy of the plan, and ends prefetching for this node.
     pub fn end(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.stage, Stage::Over) {
             Stage::Running(window) => window.rows.end(),
@@ -207,7 +215,7 @@ impl NodeGuess {
         }
     }
 
-    /// The rows that the node is still going to lock, at most.
+    /// The number of rows that the node is still going to lock, at most.
     fn needed(&self) -> usize {
         self.node
             .rows_needed()
@@ -215,7 +223,7 @@ impl NodeGuess {
             .min(PREFETCH_MAX)
     }
 
-    /// The rows that the next request is for.
+    /// The number of rows that the next request is for.
     fn count(&self) -> usize {
         match self.node.skips {
             true => PREFETCH_MAX.min(self.needed() + self.spare),
@@ -223,8 +231,9 @@ impl NodeGuess {
         }
     }
 
-    /// The same for a request at about this row. A statement that waits at every row gives back
-    /// what it has got each time, so it must not get much more than it has used.
+    /// The number of rows for a request at about this row. It shrinks if the session has given back
+    /// its locks since the last request. A statement that waits at every row gives everything back
+    /// each time, so it must not ask for much more than it has used.
     fn resized(&mut self, row: usize) -> usize {
         if let Stage::Running(window) = &self.stage
             && self.has_given_back()
@@ -235,8 +244,8 @@ impl NodeGuess {
         self.count()
     }
 
-    /// Runs `body` as a guess, on a copy that is made first if the time has come. After an error,
-    /// there is no further guess for this node.
+    /// Runs `body` within `guess::attempt` on the copy of the plan. The copy is made first if the
+    /// node has needed enough round trips. After an error, there is no further guess for this node.
     fn attempt<T>(&mut self, body: impl FnOnce(&mut Window) -> Result<T>) -> Result<Option<T>> {
         let is_new = matches!(self.stage, Stage::Waiting(_));
         if let Stage::Waiting(trips) = self.stage {
@@ -303,7 +312,8 @@ impl NodeGuess {
         };
         let is_answered = prefetch::ask(self.asker(), request)?.is_some();
         self.note_answer(is_answered);
-        // The executor must get to wait for such a lock, and not ask ahead for it again.
+        // If a lock that the executor needs now was not granted, the executor must go on to wait
+        // for it. Remember the lock, so that it is not prefetched again.
         let mut missing = Locks::from_slice(missing);
         prefetch::keep_missing(&mut missing);
         self.refused = missing.first().copied().or(self.refused);
@@ -319,7 +329,8 @@ impl NodeGuess {
             ..Ahead::default()
         };
         let is_answered = values::ask(asker, request, sequences, count)?.is_some();
-        // Keys of several columns, and those with another home, need the values first.
+        // Some keys can be computed and locked only now that the values are known: those of several
+        // columns, and those whose table has another home than the sequence.
         if is_answered && !prefetch::missing(before.into_iter()).contains(&true) {
             self.attempt(|window| window.foresee(count))?;
             prefetch::ask_for_locks(asker, &self.foreseen().locks)?;
@@ -328,7 +339,8 @@ impl NodeGuess {
         Ok(())
     }
 
-    /// A home stops at the first lock that is not free. More of those are likely to follow then.
+    /// Notes how far the request has got, and sizes the next one by that. A home stops at the first
+    /// lock that is not free, and more such locks are likely to follow.
     fn note_answer(&mut self, is_answered: bool) {
         let foreseen = self.foreseen();
         let missing = prefetch::missing(foreseen.locks.iter().copied());
@@ -342,14 +354,16 @@ impl NodeGuess {
     }
 
     /// Asks for the first free candidates of SKIP LOCKED. As on one server, the executor also locks
-    /// a row that has changed since its snapshot. But that is unlikely to count for the LIMIT.
+    /// a row that has changed since its snapshot. Such a row is unlikely to pass the recheck, so it
+    /// is not counted towards the LIMIT.
     fn choose(&mut self) -> Result<()> {
         if self.has_given_back() {
             self.busy.clear();
         }
         let foreseen = self.foreseen();
         let mut locks = foreseen.locks.clone();
-        // A row of a join may be skipped when some of its locks are taken already.
+        // Offer no candidates if a row takes several locks, as in a join. The executor may skip
+        // such a row when it has taken only some of them.
         locks.retain(|lock| foreseen.has_one_lock_a_row() && !self.busy.contains(lock));
         let (mut left, mut limit) = (self.needed(), 0);
         for (lock, is_missing) in locks.iter().zip(prefetch::missing(locks.iter().copied())) {
@@ -375,8 +389,8 @@ impl NodeGuess {
     }
 }
 
-/// The sequences of the open columns, each with the key that its values are. There are none if no
-/// row is waiting.
+/// The sequences of the serial columns in `window.open`, each with the key that its values form by
+/// themselves, if they do. Empty if no row is waiting.
 fn keyed(window: &Window) -> Result<Vec<(u32, Option<SerialKey>)>> {
     let Some(first) = window.first() else {
         return Ok(Vec::new());

@@ -15,18 +15,20 @@ pub(super) fn space(sequence: u32) -> Space {
     Space(sequence, membership::number())
 }
 
-/// Sends a request, so that the session has `count` values of each of these sequences. A home that
-/// has too few gets more, and is asked once again.
+/// Sends a request, extended so that the session then has `count` values of each sequence in
+/// `wanted`. If a home has too few, its stock is refilled, and it is asked once more.
 pub(super) fn ask(
     asker: Asker,
     mut request: Ahead,
     wanted: &[(u32, Option<SerialKey>)],
     count: usize,
 ) -> Result<Option<Grant>> {
-    // The lock of nextval keeps a restart away. If that is not free, nextval waits for it.
+    // Take the lock that nextval takes, which keeps a restart of the sequence away. If it is not
+    // free, draw no values here, and let nextval wait for it.
     let mut sequences = Vec::new();
     for sequence in wanted {
-        // A long statement may have come near the end. Its privileges are checked.
+        // Check the sequence again, because a long statement may have come near its end. The
+        // privileges were checked before, so `true` skips that part.
         if locks::take_if_free(sequence.0, sys::RowExclusiveLock as i32)?
             && sequence::may_draw_ahead(sequence.0, true)?
         {

@@ -1,8 +1,9 @@
 //! The next rows of one node, as a private copy of its plan yields them, and their locks.
 //!
-//! Nothing tells the library which row the executor is working on. It finds that out when a lock is
-//! missing, by looking for its key among those that it has foreseen. If the key is not there, it
-//! goes by the number of rows that the heap has reported.
+//! Nothing tells the library which row the executor is working on. It finds that out when the
+//! executor needs a lock that the session lacks, by looking for that lock's key among the foreseen
+//! ones. If the key is not there, it goes by the number of rows that the heap's hooks have
+//! reported.
 
 use super::forecast::{Forecast, Foreseen};
 use super::values;
@@ -18,12 +19,12 @@ pub(super) struct Window {
     pub rows: Rows,
     /// The serial columns whose values are asked for together with the locks.
     pub open: Vec<Serial>,
-    /// So many further rows the executor is sure to look for. The copy searches for others only
-    /// briefly.
+    /// The number of further rows that the executor is sure to look for. The copy of the plan
+    /// searches only briefly for rows beyond these.
     pub needed: usize,
     waiting: VecDeque<Tuple>,
     is_drained: bool,
-    /// The rows of the copy before the first waiting one.
+    /// The number of rows that the copy has yielded before the first one in `waiting`.
     passed: usize,
     /// The locks of the first waiting rows.
     pub foreseen: Foreseen,
@@ -54,8 +55,8 @@ impl Window {
         row >= self.passed + foreseen && !(self.is_drained && foreseen == self.waiting.len())
     }
 
-    /// Moves on to the row with this number, and foresees the locks of up to `count` rows. Like all
-    /// that follows, it must run within a guess.
+    /// Moves on to the row with this number, and foresees the locks of up to `count` rows. Like
+    /// `seek` and `foresee`, it must run within `guess::attempt`.
     pub fn move_to(&mut self, row: usize, count: usize) -> Result<()> {
         loop {
             let past = self.waiting.len().min(row.saturating_sub(self.passed));
@@ -106,7 +107,8 @@ impl Window {
         for (nth, row) in self.waiting.iter().take(count).enumerate() {
             let values: Vec<i64> = columns.iter().map_while(|c| c.get(nth).copied()).collect();
             forecast.add(&self.rows, *row, (&self.open, &values))?;
-            // A value that is still to come may be a key.
+            // Leave room in the request for the sequence values that are not drawn yet. Each may be
+            // a key, and need a lock.
             if forecast.room() <= (self.open.len() - values.len()) * (nth + 1) {
                 break;
             }

@@ -39,7 +39,7 @@ extern "C" fn look() {
 /// Notes that the session has no advisory lock of the group any more.
 pub(super) fn forget() {
     if FENCING_TOKEN.swap(0, Ordering::Relaxed) != 0 {
-        // A timer that stays finds nothing to do.
+        // An error does no harm: if the timer keeps running, it finds nothing to do.
         let _ = group_locks::call_every(look, None);
     }
 }

@@ -1,4 +1,5 @@
-//! Questions of a session to the lock manager, and the waits for their answers.
+//! Questions of a session to the group's lock manager, which runs in the coordinator, and the waits
+//! for their answers.
 
 use super::loans;
 use super::session::{Session, is_away, me, with};
@@ -22,14 +23,17 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Longest wait until a silent home knows of a release. It learns of it later in any case.
+/// Longest wait for a home to confirm a release. A home that stays silent learns of the release
+/// later in any case.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for a survey. The manager itself waits less for other members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
-/// As on one server, the wait that closes a cycle finds it. But a search can get lost with a
-/// member.
+/// The least time after which a waiter repeats its search for a deadlock. One search per wait would
+/// do, as on a single server, because the wait that closes a cycle finds it. But a search can get
+/// lost when a member fails.
 const SEARCH_AGAIN: Duration = Duration::from_secs(5);
-/// A statement with so many round trips fetches the home, and then again with every sixteenth.
+/// A statement that has made this many round trips asks for the home to move to its member. It asks
+/// again every `FETCH_AGAIN_TRIPS` round trips.
 const FETCH_TRIPS: usize = 64;
 const FETCH_AGAIN_TRIPS: usize = 16;
 
@@ -45,7 +49,7 @@ impl StatementCount {
         StatementCount(Cell::new((0, 0)))
     }
 
-    /// Returns the sum.
+    /// Adds to the count, and returns the current statement's total.
     pub fn add(&self, more: usize) -> usize {
         let (statement, (last, before)) = (backend::statement_start(), self.0.get());
         let sum = more + if statement == last { before } else { 0 };
@@ -54,7 +58,8 @@ impl StatementCount {
     }
 }
 
-/// Counts a round trip. Returns whether it should fetch the home.
+/// Counts a round trip of the statement. Returns whether this request should also ask for the home
+/// to move to this member.
 pub fn fetches() -> bool {
     let trips = TRIPS.with(|trips| trips.add(1));
     trips >= FETCH_TRIPS && trips.is_multiple_of(FETCH_AGAIN_TRIPS)
@@ -64,7 +69,7 @@ fn next_number() -> u64 {
     slot().questions.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-/// Returns false if the queue is full.
+/// Sends a question. Returns false if the queue to the coordinator is full.
 pub(super) fn send(number: u64, question: Question) -> bool {
     channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
@@ -88,7 +93,8 @@ pub fn wake_manager() {
 }
 
 /// Tells the manager what the session has released, and waits until other members know. Otherwise
-/// the client's next NOWAIT on one of them could overtake that. Raises nothing.
+/// the client's next NOWAIT request on another member could arrive before the release, and fail.
+/// Raises no error.
 pub(super) fn flush() {
     let released = with(|s| std::mem::take(&mut s.released));
     if released == Released::Elsewhere {
@@ -230,6 +236,7 @@ fn long_answer(wanted: u64) -> Option<std::result::Result<Vec<u8>, Answer>> {
     })
 }
 
+/// Records in the lock table which question the session waits for, so that it can be granted locks.
 /// Returns false if the fencing token has expired.
 fn begin_asking(number: u64, fencing_token: u64) -> bool {
     with_table(|t| (t.fencing_token() == fencing_token).then(|| t.set_asking(me(), number)))
@@ -245,9 +252,9 @@ fn give_up() {
 /// What came of a question for a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
-    /// The session has it, and must see this GID.
+    /// The session has the lock. It must see this GID before it goes on.
     Granted(Gid),
-    /// It is not free, and the session doesn't wait.
+    /// The lock is not free, and the session doesn't wait.
     Busy,
     /// The session must let go of what it has of this lock, and ask again.
     Again,
@@ -257,9 +264,9 @@ pub(super) enum Outcome {
     Closed,
 }
 
-/// Asks for a lock, and waits as in the lock manager. Unless it is granted, the question is
-/// withdrawn by the next [`flush`]. A grant may have come just before, so the caller must release
-/// the lock then.
+/// Asks for a lock, and waits with a search for deadlocks and a timeout, as in PostgreSQL's lock
+/// manager. Unless the lock is granted, the question is withdrawn by the next [`flush`]. A grant
+/// may have come just before the withdrawal, so the caller must release the lock in that case, too.
 pub(super) fn ask(
     question: Question,
     lock: Lock,
@@ -396,7 +403,8 @@ pub fn await_grant(gid: Gid) -> Result<()> {
     }
 }
 
-/// Asks all members that answer soon about their sessions. `None` if this member can't.
+/// Asks all members about their sessions, and returns what those have said that answer in time.
+/// `None` if this member can't ask.
 pub fn survey(scope: Scope) -> Result<Option<Findings>> {
     channel::attach(false);
     let (wanted, is_lost) = (next_number(), || shmem::lock_state().fencing_token() == 0);
@@ -447,8 +455,9 @@ pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
     })
 }
 
-/// Asks with this wait policy. A round trip is no wait for a lock, so with `lock_timeout` it tries
-/// first. So does a session with prefetched locks, which must give them back before it waits.
+/// Calls `ask` with this wait policy, in two cases after a first attempt that does not wait. One is
+/// that `lock_timeout` is set, which must not count the round trip for a lock that is free. The
+/// other is that the session has prefetched locks, which it must give back before it waits.
 pub(super) fn patiently(
     wait_policy: WaitPolicy,
     ask: impl Fn(WaitPolicy, Option<Duration>) -> Result<Outcome>,

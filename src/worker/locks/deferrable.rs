@@ -1,9 +1,12 @@
 //! Values of deferrable unique indexes.
 //!
-//! Helpers don't check such an index. So a new value has a key whose window begins when the group
-//! has granted its lock, before PostgreSQL looks for duplicates. A transaction that has removed a
-//! value as often as it has added it makes no duplicate, and its key could only fail others. So the
-//! keys wait for COMMIT, as far as there is room.
+//! Helpers don't check such an index, so certification must find duplicates between members. Each
+//! new value gets a key, which is checked against all commits since the group granted the value's
+//! lock. That grant comes before PostgreSQL looks for duplicates.
+//!
+//! A transaction that has removed a value as often as it has added it makes no duplicate, and a key
+//! for that value could only fail other transactions. So the keys are added only at COMMIT, when
+//! the balance is known, unless there are too many changes to remember.
 
 use crate::capture::row_locks::DEFERRABLE;
 use pgr_core::changeset::Key;
@@ -12,16 +15,16 @@ use pgr_core::locks::key;
 use pgr_core::session::savepoints::Savepoints;
 use std::collections::BTreeMap;
 
-/// Further values get their keys at once.
+/// A transaction remembers at most this many changes. Further values get their keys at once.
 const CHANGES_MAX: usize = 4096;
 
 /// What has happened to a value.
 #[derive(Clone, Copy)]
 pub(super) struct Change {
     pub value: key::Key,
-    /// How many more rows have it.
+    /// By how much the number of rows with this value has changed.
     pub rows: i32,
-    /// When the transaction got its lock, if it did so now.
+    /// The lock GID of the value, if the transaction has got the value's lock with this change.
     pub lock_gid: Option<Gid>,
 }
 
@@ -42,7 +45,8 @@ impl Values {
         }
     }
 
-    /// Returns the key that the writeset must get at once, if there is no room.
+    /// Remembers a change. If there is no room for it, returns the key that the writeset must get
+    /// at once.
     pub fn note(&mut self, subtransaction: u32, change: Change) -> Option<Key> {
         let count = self.changes.len();
         self.marks.before_capture(subtransaction, || count);

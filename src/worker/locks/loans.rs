@@ -15,7 +15,8 @@ pub fn is_slow(space: Space) -> bool {
     with_table(|table| !table.serves(space) || table.is_lent(space))
 }
 
-/// Called before such a question for a lock, or for a value of a sequence.
+/// Called before a question for a lock, or for a value of a sequence, that `is_slow`. Counts the
+/// round trip, and asks for loans if the session has made enough of them.
 pub fn before_question(space: Space, is_sequence: bool) {
     before_trip(1, [(space, is_sequence)].into_iter());
 }

@@ -14,15 +14,18 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The builder may miss a cancel between two of its transactions.
+/// How often the cancel of the index builder is repeated. The builder may miss one between two of
+/// its transactions.
 const CANCEL_AGAIN: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// The start of the current wait, and the time of its next search.
+    /// The start of the current wait, which also serves as the number of its question, and the time
+    /// of its next search for a deadlock.
     static WAIT: Cell<Option<(u64, Instant)>> = const { Cell::new(None) };
 }
 
-/// Called before each sleep of such a wait.
+/// Called before each sleep of a wait in PostgreSQL's lock manager. Has the group search for a
+/// deadlock after `deadlock_timeout`, and cancels the index builder if that is in the way.
 pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     let is_brief = matches!(
         u32::from(tag.locktag_type),
@@ -39,7 +42,8 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
     let (number, now) = (group_locks::wait_start(), Instant::now());
     let mut next = match WAIT.get().filter(|(known, _)| *known == number) {
         Some((_, next)) => next,
-        // The timer of PostgreSQL's own search wakes the process.
+        // A new wait needs no timer here. That of PostgreSQL's own deadlock check wakes the process
+        // after `deadlock_timeout`.
         None => {
             WAIT.set(Some((number, now + victim::deadlock_timeout())));
             return cancel_builder(tag, mode);

@@ -24,10 +24,12 @@ use pgr_core::shmem::answers::Subject;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// Has the other members begin. The session must hold a strong lock on the table until the end.
+/// Has the other members begin a job. The session must hold a strong lock on the table until the
+/// job has ended.
 pub fn delegate(work: Work) -> Result<Job> {
     if shmem::group().all_run(Release::V0_5) {
-        // In the order, it also reaches the members that do the work later.
+        // The session's settings go through the total order, so that they also reach the members
+        // that do the work later.
         let (relation, settings) = (work.relation(), Settings::of_session(true)?);
         ask::await_grant(order(0, &Message::Context { relation, settings })?)?;
     }
@@ -68,7 +70,7 @@ pub fn collect(job: &Job) -> Result<Option<PgError>> {
     }
 }
 
-/// A member with data that has not done the job which was collected last.
+/// Finds a member with data that has not done the job for which `collect` has waited last.
 pub fn absentee() -> Result<Option<MemberId>> {
     let results = results()?;
     Ok(others()
@@ -82,7 +84,8 @@ pub fn conclude(id: u64, work: Work) -> Result<()> {
     let concerns_index = matches!(work, Work::Build { .. } | Work::Rebuild { .. });
     let flags = if concerns_index { FLAG_SCHEMA } else { 0 };
     let gid = order(flags, &Message::Due { id, work })?;
-    // Helpers need the lock of the table for it, so the release of that lock must cover it.
+    // Helpers lock the table to apply this message. So wait until it is visible here: the release
+    // of the session's lock then names a GID that covers it.
     if concerns_index {
         ask::await_grant(gid)?;
     }
@@ -100,8 +103,9 @@ fn order(flags: u16, message: &Message) -> Result<Gid> {
     )?)
 }
 
-/// Fails if another member could not build an index of this transaction ahead of its commit. Those
-/// members have applied all fragments, or have given up.
+/// Fails if another member could not build an index of this transaction ahead of its commit. By the
+/// time of this call, the members that stream the transaction have applied all its fragments, or
+/// have given up.
 pub fn check_builds() -> Result<()> {
     let built = schema::take_built_ahead();
     if built.is_empty() || !shmem::lock_state().mode().maintains_all_members() {
@@ -148,7 +152,8 @@ fn failed(work: Work, member: MemberId, failure: &Failure) -> PgError {
         guard::unpack_sqlstate(failure.sqlstate),
         String::from_utf8_lossy(&failure.message),
     );
-    // These mean the same as if the session had done the work itself.
+    // These errors mean the same as if the session had done the work itself, so they keep their
+    // SQLSTATE.
     if let Some(code) = ["55P03", "40P01", "57014", "23505"]
         .into_iter()
         .find(|same| *same == code)

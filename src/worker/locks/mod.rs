@@ -55,7 +55,8 @@ pub fn subtransaction_committed(ended: u32, parent: u32) {
 /// Releases the row locks of a subtransaction that was rolled back.
 pub fn subtransaction_aborted(ended: u32) {
     if TAKES_PART.get() == Some(true) {
-        // A statement may catch an error for each of its rows, and still needs the later ones.
+        // Keep the prefetched locks if only an outer level has asked for them. A statement may
+        // catch an error for each of its rows, and still needs the locks of the later rows.
         if with(|s| s.prefetch.subtransaction >= ended) {
             with(Session::give_back_prefetched);
         }

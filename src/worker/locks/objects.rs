@@ -1,4 +1,5 @@
-//! The locks of PostgreSQL's lock manager: those of relations and other objects, and advisory ones.
+//! The group's side of the locks in PostgreSQL's lock manager: those of relations and other
+//! objects, and advisory ones. In this file, "the lock manager" is PostgreSQL's.
 
 use super::advisory;
 use super::ask::{self, Outcome};
@@ -51,8 +52,8 @@ fn is_database(lock: Lock) -> bool {
     lock.key.space.is(Space::OBJECTS) && lock.key.is_database()
 }
 
-/// Called before the lock manager takes a lock. Returns false if the session doesn't wait, and one
-/// of another member is in the way.
+/// Called before the lock manager takes a lock. Returns false if the session doesn't wait, and a
+/// lock of another member is in the way.
 pub fn before_lock(tag: &sys::LOCKTAG, mode: c_int, is_session: bool, waits: bool) -> Result<bool> {
     let Some(lock) = lock_of(tag, mode).filter(|_| channel::phase() == Phase::Open) else {
         return Ok(true);
@@ -107,8 +108,9 @@ fn passes_prepared(lock: Lock, waits: bool) -> Result<bool> {
     }
 }
 
-/// Whether a lock that the session would not wait for is taken, and only by helpers that stream.
-/// Those give way to whoever waits, and no session of one server would have the lock.
+/// Whether a lock that the session would not wait for, as with NOWAIT, is held only by helpers that
+/// stream a large transaction. The session should wait after all then: such helpers give way to any
+/// waiter, and on a single server nobody would hold the lock.
 pub fn meets_only_streams(tag: &sys::LOCKTAG, mode: c_int) -> Result<bool> {
     let streams = |slot: &ProcSlot| slot.streams.load(SeqCst) != 0;
     let is_session = slot().part() == Some(Part::Session) && !is_maintenance();
@@ -136,19 +138,22 @@ pub(super) fn can_ask() -> bool {
     shmem::lock_state().fencing_token() != 0 && RequiredState::Granting.holds()
 }
 
-/// Takes the lock for work on this member's own files, which goes on without the group if it must.
+/// Takes the group's lock for work on this member's own files, such as VACUUM. If the group can't
+/// be asked, the work goes on without that lock.
 fn maintain(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     match shmem::lock_state().mode().waits_at_origin() {
         _ if !can_ask() => Ok(true),
         true => strong(lock, wait_policy),
-        // It raises no remote strong locks. So under its first lock, it could block the helper that
-        // it waits for.
+        // Under the old defaults, maintenance raises no remote strong locks, so other members go on
+        // writing. It therefore asks only for its first lock. While it waited for a further one,
+        // its first lock could block the helper that it waits for.
         false if !is_maintenance() || with(|s| s.has_locks()) => Ok(true),
         false => acquire(lock, wait_policy, false),
     }
 }
 
-/// [`before_lock`] for a process that is no session.
+/// Does the work of [`before_lock`] for a process that is not a session, such as a parallel worker,
+/// autovacuum or the index builder.
 fn beside_sessions(
     part: Part,
     tag: &sys::LOCKTAG,
@@ -177,7 +182,8 @@ fn beside_sessions(
 
 /// Whether sessions of other members can be in the way of a strong lock.
 fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    // The creator of an object has this mode from the beginning.
+    // A session that already has ACCESS EXCLUSIVE needs nothing more. That includes the creator of
+    // an object, which has this mode from the beginning.
     if is_held(tag, sys::AccessExclusiveLock as c_int) {
         return Ok(false);
     }
@@ -192,8 +198,9 @@ fn concerns_others(tag: &sys::LOCKTAG, lock: Lock, wait_policy: WaitPolicy) -> R
     Ok(matches!(persistence, b'p' | b'u') && !is_brief)
 }
 
-/// Passes the remote strong locks for a weak lock, unless the session `has_it`. Reads go on without
-/// the group if they must.
+/// Waits until no remote strong lock keeps out a weak lock, unless the session already `has_it`.
+/// Returns false if one does, and `wait_policy` doesn't wait. Reads go on without the group if it
+/// can't be asked.
 pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> bool) -> Result<bool> {
     let writes = lock.mode != Mode::AccessShare;
     loop {
@@ -219,7 +226,8 @@ pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> boo
         };
         match outcome {
             Outcome::Granted(gid) if RequiredState::Granting.holds() => {
-                // Helpers apply the change that the strong lock was for. They would abort a reader.
+                // Wait until helpers have applied the change that the strong lock was for. If the
+                // session took its local lock first, they would abort it.
                 return ask::await_grant(gid).map(|()| true);
             }
             Outcome::Busy => return Ok(false),
@@ -232,15 +240,16 @@ pub(super) fn weak(lock: Lock, wait_policy: WaitPolicy, has_it: impl Fn() -> boo
     }
 }
 
-/// Gets a lock from its home. If it conflicts with weak ones, raises its remote strong locks on the
-/// other members.
+/// Gets a strong lock from its home, and raises its remote strong locks on the other members if it
+/// needs any. Returns false if the lock is not free, and `wait_policy` doesn't wait.
 pub(super) fn strong(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     acquire(lock, wait_policy, has_remote_locks(lock))
 }
 
 fn acquire(lock: Lock, wait_policy: WaitPolicy, remote_locks: bool) -> Result<bool> {
     while let Some(fencing_token) = begin()? {
-        // A subtransaction may have failed between the two locks.
+        // The session may have the group's lock already, if a subtransaction has failed between
+        // getting that and getting the lock manager's.
         let is_new = with(|s| !s.objects.contains(&lock));
         if !is_new {
             return Ok(true);
@@ -271,7 +280,7 @@ fn acquire(lock: Lock, wait_policy: WaitPolicy, remote_locks: bool) -> Result<bo
     Ok(true)
 }
 
-/// Whether a lock keeps out weak ones, or autovacuum.
+/// Whether a lock needs remote strong locks, because it keeps out weak locks or autovacuum.
 #[must_use]
 pub fn has_remote_locks(lock: Lock) -> bool {
     let is_relation = lock.key.id >> 32 == u64::from(sys::RelationRelationId);
@@ -286,7 +295,7 @@ fn ask_for(
     remote_locks: bool,
     fencing_token: u64,
 ) -> Result<Outcome> {
-    // One request for both, if nobody is in the way.
+    // If nobody is in the way, one request gets both the lock and its remote strong locks.
     if remote_locks && wait_policy == (WaitPolicy::Wait {}) && !lock.key.keeps_out_own_member() {
         prefetch::ask_for_locks(Asker::Request, &[lock, lock.as_remote_lock()])?;
     }
@@ -369,7 +378,8 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     if lock.key.space.is_advisory() || !lock.mode.is_weak() && !outlasts_checks(lock) {
         release(lock);
     }
-    // A certified transaction must not read its queue. It tells the manager at its end.
+    // `flush` may wait for an answer, and a certified transaction must not read its queue of
+    // messages. It tells the group's lock manager of the release when it ends.
     if channel::phase() == Phase::Open {
         if !UNLOCKS_ALL.get() {
             ask::flush();
@@ -379,8 +389,8 @@ pub fn unlocked(tag: &sys::LOCKTAG, mode: c_int) {
     }
 }
 
-/// Called before and after the session releases all its advisory locks, one by one. One message
-/// tells of them all.
+/// Called before and after the session releases all its advisory locks, one by one. A single
+/// message at the end tells the group of all these releases.
 pub fn unlocks_all(begins: bool) {
     UNLOCKS_ALL.set(begins);
     if !begins && takes_part() {
@@ -388,8 +398,9 @@ pub fn unlocks_all(begins: bool) {
     }
 }
 
-/// Whether the lock stays until the transaction ends. A statement about a database rolls its checks
-/// back, because a helper needs this server's lock to carry it out.
+/// Whether the group's lock stays until the transaction ends, although the local one is released. A
+/// statement about a database runs its checks and then rolls them back, because the helper that
+/// carries the statement out needs the local lock.
 fn outlasts_checks(lock: Lock) -> bool {
     is_database(lock) && scope::current() == Scope::Local
 }
@@ -410,7 +421,8 @@ pub fn unlocked_all() {
     ask::flush();
 }
 
-/// Releases a lock for which the subtransaction was waiting in the lock manager.
+/// Called when a subtransaction was rolled back. If it had got the group's lock and was still
+/// waiting for the lock manager's, releases the group's.
 pub(super) fn subtransaction_aborted() {
     if let Some(lock) = with(|s| s.newest.take())
         .filter(|lock| !is_in_lock_manager(*lock) && !outlasts_checks(*lock))
@@ -423,7 +435,8 @@ pub(super) fn subtransaction_aborted() {
 
 /// Waits for the transactions of other members whose weak locks conflict with this lock now.
 pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
-    // A concurrent statement does its local work under a lock of the group.
+    // Local work concerns no other member. The exception is that of a CONCURRENTLY statement, which
+    // runs under a lock of the group.
     let is_own = scope::current() == Scope::Local && !(can_ask() && with(|s| s.has_locks()));
     let Some(lock) = lock_of(tag, mode).filter(|_| shmem::lock_state().is_on() && !is_own) else {
         return Ok(());
@@ -441,7 +454,8 @@ pub fn wait_for_lockers(tag: &sys::LOCKTAG, mode: c_int) -> Result<()> {
 /// Gets an advisory lock from the group. Returns false if it is not free and `wait_policy` doesn't
 /// wait.
 fn acquire_advisory(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
-    // A member that is cut off would grant the lock, only to end the session.
+    // Wait until the member's fencing token is confirmed. A member that is cut off would otherwise
+    // grant the lock, only to end the session for having lost it.
     let is_confirmed = || {
         Ok(await_fencing_token()?.is_none()
             || shmem::lock_state().is_confirmed(since_boot(), READ_LEASE))
@@ -453,7 +467,7 @@ fn acquire_advisory(lock: Lock, wait_policy: WaitPolicy) -> Result<bool> {
     if let Some(fencing_token) = with(|s| s.objects.contains(&lock).then_some(s.fencing_token)) {
         advisory::guard(fencing_token)?;
     } else {
-        // The server may have left meanwhile.
+        // The lock is not the group's. The server may have left its group meanwhile.
         check_alone()?;
     }
     Ok(is_granted)

@@ -1,8 +1,8 @@
 //! The locks and sequence values that a session has got ahead of their use
 //! (`src/core/locks/ahead.rs`).
 //!
-//! They rest on guesses. So the session gives back what it has not used before it waits for any
-//! lock, and when the statement ends that has asked first.
+//! Prefetching rests on guesses. So the session gives back what it has not used before it waits for
+//! any lock, and at the end of the outermost statement that has prefetched.
 
 use super::ask::{self, StatementCount};
 use super::loans;
@@ -21,11 +21,11 @@ use pgr_core::session::phase::Phase;
 use std::collections::BTreeSet;
 
 thread_local! {
-    /// The locks that the statement has asked for ahead.
+    /// The number of locks that the statement has asked to prefetch.
     static ASKED: StatementCount = const { StatementCount::new() };
 }
 
-/// Whether the session can ask ahead, and other members are there to be asked.
+/// Whether the session can prefetch, and there are other members to ask.
 #[must_use]
 pub fn is_on() -> bool {
     let lock_state = shmem::lock_state();
@@ -49,12 +49,13 @@ pub fn missing(locks: impl Iterator<Item = Lock>) -> Vec<bool> {
     with_table(|table| locks.map(|lock| is_missing(table, lock)).collect())
 }
 
-/// Removes the locks that would cost none.
+/// Keeps only the locks that would still cost a round trip.
 pub fn keep_missing(locks: &mut Locks) {
     with_table(|table| locks.retain(|lock| is_missing(table, *lock)));
 }
 
-/// Asks for those of some locks that would cost a round trip. Returns the GID of the answer, or 0.
+/// Prefetches those of the given locks that would cost a round trip. Returns the GID of the answer,
+/// or 0 if there is none.
 pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     let request = Ahead {
         locks: locks[..locks.len().min(PREFETCH_MAX)].to_vec(),
@@ -63,8 +64,8 @@ pub fn ask_for_locks(asker: Asker, locks: &[Lock]) -> Result<Gid> {
     Ok(ask(asker, request)?.map_or(Gid::ZERO, |grant| grant.gid))
 }
 
-/// Prefetches locks and values of sequences. [`next_value`] then returns these values. The session
-/// sees the GID of the answer afterwards. `None` if nobody was asked, or has answered.
+/// Prefetches locks and values of sequences. [`next_value`] then returns these values. The GID of
+/// the answer is visible when this returns. `None` if no request was sent, or no answer came.
 pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     if !is_on() {
         return Ok(None);
@@ -82,7 +83,7 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
         room -= draw.key.map_or(0, |_| draw.count as usize);
     }
     request.locks.truncate(room);
-    // One lock is no cheaper this way.
+    // Prefetching a single lock saves no round trip.
     if request.locks.len() < 2 && request.draws.is_empty() {
         return Ok(None);
     }
@@ -101,7 +102,8 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     });
     loans::before_request(&request);
     let Some(grant) = ask::ask_ahead(&request, fetched(&request), fencing_token)? else {
-        // The table may have locks whose GID the session doesn't know.
+        // Some locks may have been granted all the same, and the session doesn't know which GID it
+        // must see for them.
         give_back();
         return Ok(None);
     };
@@ -110,7 +112,8 @@ pub fn ask(asker: Asker, mut request: Ahead) -> Result<Option<Grant>> {
     Ok(Some(grant))
 }
 
-/// The table whose home a statement fetches, from its second full request on.
+/// The table whose home should move to this member, if any. That is the first table of the request,
+/// once the statement has asked for as many locks as two full requests hold.
 fn fetched(request: &Ahead) -> Option<Space> {
     let serials = request
         .draws
@@ -135,7 +138,8 @@ pub fn expect_at_commit(locks: impl Iterator<Item = Lock>) {
     });
 }
 
-/// Called before a row is locked. The first check of a COMMIT asks for those of all.
+/// Called before a row is locked. The first deferred check of a COMMIT prefetches the locks that
+/// all deferred checks are expected to take.
 pub(super) fn before_row() -> Result<()> {
     if plan_rows::has_statement() {
         return Ok(());
@@ -147,8 +151,8 @@ pub(super) fn before_row() -> Result<()> {
     Ok(())
 }
 
-/// Begins to use a prefetched lock of this fencing token that is not that of a row. Returns false
-/// if the session has none.
+/// Turns a prefetched lock into one that the session uses. This is not for row locks. Returns false
+/// if the session has not prefetched the lock under this fencing token.
 pub(super) fn adopt(lock: Lock, fencing_token: u64) -> bool {
     with(|s| s.prefetch.is_asked())
         && with_table(|t| t.fencing_token() == fencing_token && t.adopt(me(), lock))
@@ -176,7 +180,7 @@ pub fn forget_if_set(sequence: Space) {
     }
 }
 
-/// Whether there is one.
+/// Whether the session has a prefetched value of a sequence.
 #[must_use]
 pub fn has_value(sequence: Space) -> bool {
     with(|s| (s.prefetch.values.iter()).any(|v| v.sequence == sequence && v.count > 0))
@@ -191,7 +195,7 @@ pub fn values(sequence: Space) -> Vec<i64> {
     })
 }
 
-/// Forgets them, because the sequence is being set.
+/// Forgets the prefetched values of a sequence, because it is being set.
 pub fn drop_values(sequence: Space) {
     with(|s| {
         s.prefetch
@@ -200,13 +204,13 @@ pub fn drop_values(sequence: Space) {
     });
 }
 
-/// Changes whenever the session gives back what it has.
+/// A counter that changes whenever the session gives back what it has prefetched.
 #[must_use]
 pub fn generation() -> u64 {
     with(|s| s.prefetch.generation)
 }
 
-/// Gives everything back, and waits for nobody.
+/// Gives back all prefetched locks and values, without waiting until their homes know.
 pub fn give_back() {
     if with(|s| s.prefetch.is_asked()) {
         with(Session::give_back_prefetched);
@@ -214,12 +218,15 @@ pub fn give_back() {
     }
 }
 
-/// Called when a statement needs no more locks. If it has asked first, gives everything back.
+/// Called when a statement needs no more locks. If it is the outermost one that has prefetched,
+/// gives back all prefetched locks and values.
 pub fn done(asker: Asker) {
     if with(|s| s.prefetch.asker != Some(asker)) {
         return;
     }
-    // No NOWAIT can meet the lock of a name or of a catalog's row.
+    // The session waits for a release only so that a later NOWAIT does not fail (`ask::flush`). No
+    // NOWAIT can meet the lock of a name or of a catalog's row, so a schema change that has only
+    // such locks left need not wait.
     let is_seen = asker != Asker::Schema
         || with_table(|table| {
             table

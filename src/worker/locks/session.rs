@@ -31,11 +31,12 @@ use std::sync::atomic::Ordering;
 /// Whether the group knows of all locks under which the transaction writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cover {
-    /// It has none yet.
+    /// The transaction has taken no such lock yet.
     Unused,
-    /// It took the first under this fencing token, when this GID was visible.
+    /// The transaction took its first lock under this fencing token, when this GID was visible.
     Since(u64, Gid),
-    /// It took some without the group.
+    /// The group may not know all of them, as when the transaction has taken some without the
+    /// group, or under another fencing token.
     Broken,
 }
 
@@ -43,27 +44,31 @@ pub(super) enum Cover {
 pub(super) struct Session {
     /// The fencing token of its locks. It counts only while there are any.
     pub(super) fencing_token: u64,
-    /// Advisory locks and strong locks. The lock manager says how long they last.
+    /// Advisory locks and strong locks. Each lasts as long as its counterpart in PostgreSQL's lock
+    /// manager.
     pub(super) objects: BTreeSet<Lock>,
-    /// The last of them, which the lock manager may not have granted.
+    /// The lock that was added to `objects` last. PostgreSQL's lock manager may not have granted
+    /// its counterpart.
     pub(super) newest: Option<Lock>,
-    /// What the manager must be told.
+    /// Whom the session still has to tell of the locks that it has released (`ask::flush`).
     pub(super) released: Released,
     pub(super) transaction: Transaction,
     pub(super) prefetch: Prefetched,
     pub(super) wishes: Wishes,
 }
 
-/// What the session has got ahead of its use (`prefetch.rs`). The locks are in the table.
+/// The locks and sequence values that the session has prefetched (`prefetch.rs`). The locks
+/// themselves are in the lock table in shared memory.
 pub(super) struct Prefetched {
     pub(super) values: Vec<Values>,
-    /// The last setval of any sequence that this member had applied before they were drawn.
+    /// GID of the last setval of any sequence that this member had applied before `values` were
+    /// drawn.
     pub(super) last_set: Gid,
-    /// The outermost statement that has asked for some of that.
+    /// The outermost statement that has prefetched locks or values.
     pub(super) asker: Option<Asker>,
-    /// The innermost subtransaction in which one has.
+    /// The innermost subtransaction in which a statement has prefetched locks or values.
     pub(super) subtransaction: u32,
-    /// How often all was given back.
+    /// How many times the session has given back all that it had prefetched.
     pub(super) generation: u64,
 }
 
@@ -74,7 +79,7 @@ impl Prefetched {
     }
 }
 
-/// A statement that asks ahead.
+/// A statement that prefetches locks or sequence values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asker {
     /// A query, or COPY.
@@ -89,11 +94,13 @@ pub enum Asker {
 
 /// A turn to write a relation (`turns.rs`).
 pub(super) struct Turn {
-    /// The key with the whole window.
+    /// The key for certification. Its lock GID is that of the turn's beginning, so that it can be
+    /// checked against all commits since.
     pub key: Key,
-    /// Where the writeset has the key without that window.
+    /// How far the writeset reached when the turn began. It tells whether a rollback has removed
+    /// the turn's key.
     pub place: Place,
-    /// The helpers' count for the table when the turn began.
+    /// The count of helpers' changes to the table when the turn began.
     pub changes: u64,
 }
 
@@ -103,21 +110,24 @@ pub(super) struct Transaction {
     /// The number that tells its row locks from those of the session's other transactions, once it
     /// has asked for a row.
     pub(super) round: Option<u32>,
-    /// Number of its row locks, also at the beginning of subtransactions.
+    /// Number of the transaction's row locks. `marks` has that number as of the beginning of each
+    /// subtransaction.
     pub(super) rows: u32,
     pub(super) marks: Savepoints<u32>,
-    /// The number of its row locks before those of the row that the heap is working on.
+    /// The value of `rows` before the locks of the row that the heap is working on. The later locks
+    /// are released if the heap does not lock that row after all.
     pub(super) tried: Option<u32>,
-    /// Whether it has stopped to record the rows of some relation.
+    /// Whether the transaction has too many row locks for the lock table, so that those of some
+    /// relation are no longer recorded one by one.
     pub(super) has_overflowed: bool,
-    /// Row locks that it asks for at COMMIT.
+    /// The row locks that an optimistic transaction asks for only at COMMIT.
     pub(super) claims: Vec<Lock>,
     /// The row locks that its deferred foreign keys are going to need. They are guesses.
     pub(super) deferred: BTreeSet<Lock>,
     /// Its turns to write relations whose writers commit one at a time, by their locks and the
     /// flags of their keys. FOR UPDATE has the same lock as a write, but not its check.
     pub(super) turns: BTreeMap<(Lock, u8), Turn>,
-    /// Whether it has keys that equal rows share.
+    /// Whether the transaction has keys of rows without an identity. Equal rows share such a key.
     pub(super) has_twins: bool,
     /// Its values of deferrable unique indexes.
     pub(super) deferrable: deferrable::Values,
@@ -143,7 +153,8 @@ impl Transaction {
         }
     }
 
-    /// Notes that it takes a lock under this fencing token; 0 for one without the group.
+    /// Notes that the transaction takes a lock under this fencing token; 0 for a lock that it takes
+    /// without the group.
     pub(super) fn locks_in(&mut self, fencing_token: u64) {
         self.cover = match self.cover {
             Cover::Unused if fencing_token != 0 => {
@@ -181,7 +192,8 @@ impl Session {
         self.prefetch.generation += 1;
     }
 
-    /// Runs `body` on the table, if that still has the session's locks and they may be released.
+    /// Runs `body`, which releases locks, on the lock table. Does nothing if the session's fencing
+    /// token has ended or was given up, because its locks then end with the token.
     pub(super) fn release(&mut self, body: impl FnOnce(&mut Table<'_>, u32, Gid) -> Released) {
         let (fencing_token, gid) = (
             self.fencing_token,
@@ -260,18 +272,20 @@ fn natural_part() -> Option<Part> {
     (leader.part() == Some(Part::Session)).then_some(Part::Parallel)
 }
 
-/// Called before a session takes a lock without the group. Fails if sessions of other servers may
-/// hold that lock from a group of which this one knows nothing now.
+/// Called before a session takes a lock without the group. Fails if this server has left its group,
+/// or if the session has begun while the member was closed and it still is. Sessions of the other
+/// members may then hold the same lock, and this server would not know.
 pub(super) fn check_alone() -> Result<()> {
-    // A server notes that it has left before its state ends.
+    // A server records that it has left (`process/left.rs`) before its state ceases to be `Left`.
+    // So one of the two checks sees it.
     if shmem::group().state() == GroupState::Left || membership::is_repairing() {
         return Err(unavailable());
     }
     left::check_locks()
 }
 
-/// The member's fencing token, for which this waits. `None` if the group doesn't lock across
-/// members, or if this member grants nothing.
+/// Returns the member's fencing token, and waits for it if there is none yet. `None` if the group
+/// doesn't lock across members, or if this member is in no state to grant locks.
 pub fn await_fencing_token() -> Result<Option<u64>> {
     let lock_state = shmem::lock_state();
     let look = || match (lock_state.is_on(), lock_state.fencing_token()) {
@@ -286,7 +300,8 @@ pub(super) const FENCING_TOKEN_WAIT: Wait = Wait::on(sys::WAIT_EVENT_REPLICATION
     .woken_by(Topic::Group)
     .while_member(RequiredState::Granting);
 
-/// Fails if the session's locks may be given to others. Forgets them if nobody needs them any more.
+/// Fails if the session's locks may be given to others, because their fencing token has expired. If
+/// the token has ended because no other member needs locks any more, this only forgets the locks.
 pub fn check() -> Result<()> {
     let fencing_token = with(|s| s.has_locks().then_some(s.fencing_token));
     match fencing_token
@@ -329,8 +344,9 @@ pub(super) fn begin() -> Result<Option<u64>> {
     Ok(fencing_token)
 }
 
-/// Has all of the member's locks end in the total order. The session can't wait for its verdict,
-/// and nobody may get its locks before that.
+/// Gives up the member's fencing token, so that all its locks end at one point of the total order.
+/// Called when the session stops waiting for its verdict. Its changeset may still pass, so its
+/// locks must not go to others before that is decided.
 pub fn resign() {
     if let Some(fencing_token) = with(|s| s.has_locks().then_some(s.fencing_token)) {
         shmem::lock_state().resign(fencing_token);
