@@ -87,7 +87,7 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
         return Err(in_use());
     }
     let (user, listed) = (two_phase::user(), prepare::list_locks()?);
-    locks::turns::add_for_table_locks(&captured::relations())?;
+    locks::commit::take_last_turns(&captured::relations())?;
     let listed = [listed, advisory, locks::turns::locks()].concat();
     // Its id must stay open after its turn.
     if group_xid::is_on() {

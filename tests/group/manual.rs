@@ -177,13 +177,20 @@ fn only_a_plain_search_asks_for_its_rows_at_once() {
         CREATE FUNCTION my_stable_function(int4) RETURNS text STABLE LANGUAGE plpgsql AS 'BEGIN RETURN ''late''; END'";
     let group = group("manual-trips", 3, init);
     group.keep_locks_on(1);
-    let trips = |sql| {
+    let trips = |sql: &str| {
         let before = group.row_trips(2);
         group.execute(2, sql);
         group.row_trips(2) - before
     };
     let statements = recipe("round-trips: One request for many rows");
-    assert_eq!(Vec::from_iter(statements.lines().map(trips)), [1, 5]);
+    assert_eq!(Vec::from_iter(statements.lines().map(trips)), [1, 3]);
+    let accounts = "CREATE TABLE accounts (id int4 PRIMARY KEY, balance int4);
+        INSERT INTO accounts SELECT generate_series(1, 1000), 0";
+    group.execute(1, accounts);
+    // On a slow machine, a loan may end by its age.
+    let job = recipe("round-trips: Batches, functions and triggers");
+    let of_loop = trips(&job);
+    assert!((3..=20).contains(&of_loop), "{of_loop}");
 }
 
 #[test]

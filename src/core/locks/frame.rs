@@ -4,7 +4,7 @@
 
 use super::ahead::{Ahead, Grant, Values};
 use super::job::Job;
-use super::key::{Lock, Mode, Space};
+use super::key::{Held, Lock, Mode, Space};
 use super::loan::{Loan, Return, Wish};
 use super::request::{Acquire, Answer, WaitPolicy};
 use super::stock::Cursor;
@@ -22,17 +22,6 @@ pub struct Ticket {
     pub slot: u32,
     /// Number of the question.
     pub number: u64,
-}
-
-/// A lock that a session of the sender holds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Held {
-    /// Process slot of the session.
-    pub slot: u32,
-    /// Its round.
-    pub round: u32,
-    /// The lock.
-    pub lock: Lock,
 }
 
 /// What one manager tells another.
@@ -164,7 +153,6 @@ pub struct Frame {
 }
 
 fields!(Ticket { slot, number });
-fields!(Held { slot, round, lock });
 fields!(Frame {
     from,
     to,

@@ -344,6 +344,18 @@ pub struct Owner {
     pub slot: u32,
 }
 
+/// A lock that a session holds, as its member reports it to a home.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Held {
+    /// Process slot of the session.
+    pub slot: u32,
+    /// Its round.
+    pub round: u32,
+    /// The lock.
+    pub lock: Lock,
+}
+
+fields!(Held { slot, round, lock });
 fields!(Key { space, id });
 fields!(Lock { key, mode });
 fields!(Owner { member, slot });

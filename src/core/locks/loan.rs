@@ -12,8 +12,7 @@
 //! borrower hands them out only under its lease, which the home outlasts if the borrower is lost.
 
 use super::ahead::Values;
-use super::frame::Held;
-use super::key::{Lock, Mode, Space};
+use super::key::{Held, Lock, Mode, Space};
 use crate::codec::fields;
 use crate::ids::Gid;
 use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};

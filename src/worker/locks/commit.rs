@@ -46,7 +46,7 @@ pub fn before_multicast(
         )));
     }
     prefetch::give_back();
-    turns::add_for_table_locks(relations)?;
+    take_last_turns(relations)?;
     loans::end();
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
@@ -107,6 +107,11 @@ pub fn before_multicast(
             is_awaited,
         }
     })))
+}
+
+/// Takes the turns for those of these relations that the transaction has locked and not written.
+pub fn take_last_turns(relations: &[u32]) -> Result<()> {
+    turns::add_for_table_locks(relations, rows::await_lock)
 }
 
 fn gate(mode: Mode) -> Lock {

@@ -1,14 +1,15 @@
 //! A session that keeps asking for locks or values has its member borrow their tables and sequences
 //! (`src/core/locks/loan.rs`). It then takes them in shared memory, as on their home.
 
-use super::ask;
 use super::session::with;
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::{guc, shmem};
+use crate::process::channel;
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use pgr_core::locks::request::Question;
 use pgr_core::session::wishes::Lendable;
+use pgr_core::shmem::imsg::message::ToCoordinator;
 
 /// Whether a question about a space costs a round trip, or waits for the end of a loan.
 pub fn is_slow(space: Space) -> bool {
@@ -40,8 +41,14 @@ fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
     group_locks::set_counts_trips(true);
     for (space, is_sequence) in with(|s| s.wishes.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
-        ask::send(0, Question::Borrow { space, is_sequence });
+        tell(Question::Borrow { space, is_sequence });
     }
+}
+
+/// Returns false if the queue is full.
+fn tell(question: Question) -> bool {
+    let number = 0;
+    channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
 
 /// Whether the session asks for loans.
@@ -66,7 +73,7 @@ pub fn has_value(sequence: Space) -> bool {
 /// its client's request is done.
 pub fn end() {
     // If the queue is full, the next call tries again.
-    if !is_borrowing() || ask::send(0, Question::Return {}) {
+    if !is_borrowing() || tell(Question::Return {}) {
         with(|s| s.wishes = Default::default());
         group_locks::set_counts_trips(false);
     }

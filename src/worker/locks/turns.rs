@@ -10,8 +10,8 @@
 //! mode, or has locked a row whose identity has no hash function. So these take a turn as well, in
 //! the mode of their own key.
 
+use super::prepared;
 use super::session::{Turn, with};
-use super::{prepared, rows};
 use crate::capture::transaction::{self as captured, KeyUse};
 use crate::capture::{prepare, row_locks, table_lock};
 use crate::pg::guard::Result;
@@ -34,7 +34,10 @@ pub(super) fn begin(lock: Lock, usage: KeyUse) -> Result<()> {
 
 /// Takes the turns for those of these `relations` that the transaction has locked in ROW EXCLUSIVE
 /// mode, and not written. Called at its end, so that the writers wait for it only from then on.
-pub fn add_for_table_locks(relations: &[u32]) -> Result<()> {
+pub(super) fn add_for_table_locks(
+    relations: &[u32],
+    await_lock: fn(Lock) -> Result<()>,
+) -> Result<()> {
     let (_, mode, flags) = WRITER;
     for table in table_lock::locked_as_writer() {
         if relations.contains(&table)
@@ -42,7 +45,7 @@ pub fn add_for_table_locks(relations: &[u32]) -> Result<()> {
             && !locks().contains(&turn)
         {
             let lock = Lock::new(turn.key.space, turn.key.id, Mode::of_row(mode));
-            rows::await_lock(lock)?;
+            await_lock(lock)?;
             keep(lock, turn_from_now(lock, KeyUse { mode, flags }));
         }
     }

@@ -15,7 +15,7 @@ use pgr_core::ids::{Gid, GroupId, Incarnation, MemberId, MessageId};
 use pgr_core::locks::ahead::{Ahead, Choice, Draw, Grant};
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame as locks;
-use pgr_core::locks::key::{Lock, Mode, Space};
+use pgr_core::locks::key::{Held, Lock, Mode, Space};
 use pgr_core::locks::loan::{Loan, Return};
 use pgr_core::locks::survey::Findings;
 use raft::eraftpb::{Message, MessageType};
@@ -165,7 +165,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let (slot, round) = (1, 3);
     let returned = Return {
-        held: vec![locks::Held { slot, round, lock }],
+        held: vec![Held { slot, round, lock }],
         ..Return::default()
     };
     let messages = vec![

@@ -10,9 +10,9 @@
 use super::Manager;
 use crate::ids::{Gid, MemberId};
 use crate::limits::READ_LEASE;
-use crate::locks::frame::{Held, Message, Ticket};
+use crate::locks::frame::{Message, Ticket};
 use crate::locks::home::{Answers, Waiter};
-use crate::locks::key::{Key, Lock, Owner, Space};
+use crate::locks::key::{Held, Key, Lock, Owner, Space};
 use crate::locks::link::Slice;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;

@@ -7,8 +7,8 @@
 use super::Manager;
 use crate::ids::MemberId;
 use crate::limits::{LISTED_KEYS_MAX, LOANS_MAX, LOCKS_IN_SLICE};
-use crate::locks::frame::{Held, Message};
-use crate::locks::key::{Key, Owner, Space};
+use crate::locks::frame::Message;
+use crate::locks::key::{Held, Key, Owner, Space};
 use crate::locks::loan::{Loan, Return, Wish};
 use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,7 @@
 use super::{NONE, Table, bit_of};
 use crate::ids::Gid;
 use crate::locks::ahead::Values;
-use crate::locks::frame::Held;
-use crate::locks::key::{Lock, Space};
+use crate::locks::key::{Held, Lock, Space};
 use crate::locks::loan::{Loan, Loans, Return};
 
 impl Table<'_> {
