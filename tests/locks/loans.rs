@@ -7,7 +7,7 @@ use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::directory::Order;
 use pgr_core::locks::frame::Ticket;
 use pgr_core::locks::key::{Lock, Mode, Space};
-use pgr_core::locks::request::Question;
+use pgr_core::locks::request::{Answer, Question};
 use pgr_core::locks::server::Server;
 use std::time::Duration;
 
@@ -181,6 +181,18 @@ fn a_request_for_the_tables_of_two_borrowers_gets_both() {
                 .0
                 .with_table(|t| t.has_prefetched(1, in_second(2)))
         );
+    });
+}
+
+#[test]
+fn the_next_holder_sees_what_was_done_under_a_loan() {
+    Group::run("GID of a return", |group| {
+        group.borrow();
+        assert!(group.takes(BORROWER, row(2)));
+        let (machine, _) = &group.members[BORROWER.0];
+        machine.with_table(|table| table.release_rows(BORROWER.1, 1, Gid(9)));
+        assert!(group.acquire(OTHER, &[row(2)]));
+        assert_eq!(group.asked[&OTHER].1, Some(Answer::Granted { gid: Gid(9) }));
     });
 }
 

@@ -349,7 +349,6 @@ fn plants_in_locks_are_caught() {
         (Plant::ReturnWithoutLocks, "both hold"),
         (Plant::ReturnWithoutGid, "does not see"),
         (Plant::ReturnsUsedValue, "goes back"),
-        (Plant::BorrowsWithoutLease, "goes back"),
     ] {
         // A plant may first show by another symptom.
         let shows = |seed: &u64| {

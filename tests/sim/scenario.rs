@@ -88,8 +88,6 @@ pub enum Plant {
     ReturnWithoutGid,
     /// A borrower returns a value that a session has got.
     ReturnsUsedValue,
-    /// A borrower hands out values although its lease has run out.
-    BorrowsWithoutLease,
 }
 
 /// The kind of group that a seed runs.

@@ -68,10 +68,22 @@ impl Habits {
                 stock: 5000,
                 ..any
             },
-            Plant::BorrowsWithoutLease => Habits {
-                drawing: 1000,
-                stock: 5000,
+            Plant::LoanWithoutList
+            | Plant::LoanWithoutGid
+            | Plant::ReturnWithoutLocks
+            | Plant::ReturnWithoutGid
+            | Plant::ReturnsUsedValue => Habits {
+                edition: CURRENT_EDITION,
                 borrowing: 1000,
+                guessing: 0,
+                drawing: 250,
+                dawdling: any.dawdling.min(900),
+                ..any
+            },
+            Plant::NoTimer => Habits {
+                dawdling: 995,
+                drawing: 0,
+                cancelling: 0,
                 ..any
             },
             Plant::KeepsPrefetched => Habits {

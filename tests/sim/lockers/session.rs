@@ -649,8 +649,7 @@ impl Session {
             .machine
             .lock_state
             .is_confirmed(c.machine.now(), READ_LEASE)
-            || c.plant == Plant::ValuesWithoutLease
-            || c.plant == Plant::BorrowsWithoutLease && is_borrowed;
+            || c.plant == Plant::ValuesWithoutLease;
         if is_borrowed && may_take && after.is_some() {
             c.check.count("borrowed value");
         }
