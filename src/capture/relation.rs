@@ -557,25 +557,6 @@ fn key_hashes(columns: &[Column], index: Handle, keys: &[i16]) -> Result<Vec<(Ha
     Ok(hashes)
 }
 
-/// Whether a table is [`Relation::exclusive`]. Unlike [`lookup`], this evaluates no expression of
-/// an index, so it needs no snapshot and runs no user's code.
-pub fn is_exclusive(rel: Handle) -> Result<bool> {
-    let (columns, mut is_exclusive) = (relation::columns(rel), false);
-    for index in relation::indexes(rel)? {
-        let Some(index) = relation::open(index, sys::AccessShareLock as i32)? else {
-            continue;
-        };
-        let (form, heap_columns) = (relation::index_form(index), relation::index_columns(index));
-        let keys = &heap_columns[..form.indnkeyatts as usize];
-        is_exclusive |= form.indisexclusion
-            || form.indislive
-                && form.indisunique
-                && key_hashes(&columns, index, keys)?.len() < keys.len();
-        relation::close(index, sys::AccessShareLock as i32)?;
-    }
-    Ok(is_exclusive)
-}
-
 /// Adds what matters of an index to the relation.
 fn add_index(
     rel: &mut Relation,

@@ -23,7 +23,6 @@ use pgr_core::mode::Release;
 use pgr_core::writeset::database::is_of_server;
 use pgr_core::writeset::hash::{KeyHash, VALUE_SEED, What};
 use pgr_core::writeset::key::{KEY_CHECK_FROM_LOCK, KEY_NEW, KEY_RELATION, KEY_UNIQUE};
-use pgr_core::writeset::table_mode::ACCESS_SHARE;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -170,24 +169,6 @@ fn want(wanted: Wanted) -> bool {
 
 fn turn_of(relation: &Relation) -> Lock {
     Lock::new(space(relation), relation.own_key(), Mode::Update)
-}
-
-/// The lock of the turn to write a table, if its writers take turns. It is called at COMMIT, where
-/// there is no snapshot.
-pub fn turn_of_table(oid: u32) -> Result<Option<Lock>> {
-    if pg::relation::persistence_and_kind(oid)? != (b'p', b'r') {
-        return Ok(None);
-    }
-    // LOCK TABLE ONLY has the keys of partitions, but not their locks.
-    pg::relation::lock(oid, ACCESS_SHARE)?;
-    let Some(rel) = pg::relation::open_unlocked(oid)? else {
-        return Ok(None);
-    };
-    let has_turns =
-        !relation::is_catalog(oid) && !sequence::is_new(rel) && relation::is_exclusive(rel)?;
-    pg::relation::close(rel, 0)?;
-    let key = KeyHash::new(oid, What::Relation).finish();
-    Ok(has_turns.then(|| Lock::new(Space(oid, membership::number()), key, Mode::Update)))
 }
 
 /// What is about to happen to an existing row.

@@ -7,11 +7,12 @@ use crate::pg::transaction::{in_vacuum, local_id};
 use crate::pg::{backend, shmem};
 use crate::process::{channel, left};
 use pgr_core::ids::{FIRST_NORMAL_OID, Gid};
+use pgr_core::mode::Release;
 use pgr_core::writeset::hash::KeyHash;
 use pgr_core::writeset::table_mode::{self, ROW_EXCLUSIVE, ROW_SHARE, TableKey};
 use rapidhash::fast::SeedableState;
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::mem::ManuallyDrop;
 
 /// When the current transaction was granted its table locks. Each lock has the `last_committed_gid`
@@ -21,8 +22,6 @@ struct Granted {
     /// Local id of that transaction. Locks of an earlier one are void.
     transaction: u32,
     at: HashMap<(u32, i32), Gid, SeedableState<'static>>,
-    /// The relations that have got the key of a writer for a lock, and not for a row.
-    as_writer: BTreeSet<u32>,
 }
 
 thread_local! {
@@ -56,16 +55,9 @@ fn with_granted<T>(body: impl FnOnce(&mut Granted) -> T) -> T {
         if granted.transaction != transaction {
             granted.transaction = transaction;
             granted.at.clear();
-            granted.as_writer.clear();
         }
         body(granted)
     })
-}
-
-/// The relations that have got the key of a writer for a lock, in ascending order. A rollback to a
-/// savepoint takes none from this list.
-pub fn locked_as_writer() -> Vec<u32> {
-    with_granted(|granted| granted.as_writer.iter().copied().collect())
 }
 
 /// Visits the relations, and their indexes, that the transaction has locked to change rows.
@@ -148,9 +140,10 @@ pub fn held(relation: u32, mode: i32) -> Result<()> {
 }
 
 fn append(relation: u32, mode: i32, keys: &[TableKey]) -> Result<()> {
-    if mode == ROW_EXCLUSIVE {
-        with_granted(|granted| granted.as_writer.insert(relation));
-    }
+    let keys = match keys {
+        [table_mode::INTENT] if !shmem::group().all_run(Release::V0_5) => &[table_mode::WRITER],
+        keys => keys,
+    };
     let lock_gid = lock_gid(relation, mode);
     keys.iter().try_for_each(|k| key(relation, *k, lock_gid))
 }

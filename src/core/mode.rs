@@ -26,7 +26,8 @@ pub enum Release {
     /// the sessions of notifications, and group ids.
     V0_4 = 24,
     /// Added rising commit times, frozen rows, all settings for maintenance, the consumers of
-    /// slots, exclusive updates, and keys that say that they are new.
+    /// slots, exclusive updates, keys that say that they are new, and the key of a mere ROW
+    /// EXCLUSIVE lock.
     V0_5 = 25,
 }
 

@@ -230,6 +230,12 @@ pub fn lock_commits(relation: u32, mode: i32) -> Result<()> {
     guard::call0(|e| unsafe { sys::pgr_shim_lock_commits(relation, mode, e) })
 }
 
+/// Takes back [`lock_commits`].
+pub fn unlock_commits(relation: u32, mode: i32) -> Result<()> {
+    // SAFETY: in a transaction.
+    guard::call0(|e| unsafe { sys::pgr_shim_unlock_commits(relation, mode, e) })
+}
+
 /// What the user lacks to signal a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lacks {

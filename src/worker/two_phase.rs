@@ -86,9 +86,8 @@ pub fn pre_prepare(name: &CStr) -> Result<Turn> {
     if two_phase::find(name).is_some_and(|found| found.database != backend::database()) {
         return Err(in_use());
     }
-    let (user, listed) = (two_phase::user(), prepare::list_locks()?);
-    locks::commit::take_last_turns(&captured::relations())?;
-    let listed = [listed, advisory, locks::turns::locks()].concat();
+    let user = two_phase::user();
+    let listed = [prepare::list_locks()?, advisory, locks::turns::locks()].concat();
     // Its id must stay open after its turn.
     if group_xid::is_on() {
         group_xid::number()?;

@@ -163,9 +163,14 @@ impl Interpreter {
         let lock_gid = words
             .next()
             .map_or(Ok(snapshot.0), |w| named(w, "lock_gid"))?;
-        for &(what, mode, flags) in table_mode::keys(mode) {
+        let of_lock = match mode {
+            table_mode::ROW_EXCLUSIVE => &[table_mode::WRITER],
+            mode => table_mode::keys(mode),
+        };
+        for &(what, mode, flags) in of_lock {
             let hash = match what {
                 What::Relation => self.hash(relation),
+                What::Intent => self.hash(&format!("intent of {relation}")),
                 _ => self.hash(&format!("locks of {relation}")),
             };
             keys.push(Key {

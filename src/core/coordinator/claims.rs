@@ -47,7 +47,9 @@ fn stands_for_rows(key: &Key, database: u32) -> bool {
         )
     };
     key.flags & (KEY_RELATION | KEY_WRITES_ONLY) == KEY_RELATION
-        && [What::Relation, What::Locks].map(hash).contains(&key.hash)
+        && [What::Relation, What::Locks, What::Intent]
+            .map(hash)
+            .contains(&key.hash)
 }
 
 /// The keys of a changeset that others may have used without waiting for it.

@@ -354,6 +354,11 @@ impl Table<'_> {
         Some(gid)
     }
 
+    /// Takes back [`Table::begin_commit`], so that others may commit first.
+    pub fn suspend_commit(&mut self, slot: u32) {
+        self.lists[slot as usize].commits = false;
+    }
+
     /// The records of a list, from the newest one.
     fn listed(&self, newest: u32) -> impl Iterator<Item = &Record> {
         let some = |at: u32| (at != NONE).then(|| &self.records[at as usize]);

@@ -17,6 +17,8 @@ pub enum What {
     Relation,
     /// Locks of the whole relation or of any of its rows.
     Locks,
+    /// Locks of the relation that allow or forbid writes, whether or not any row is written.
+    Intent,
     /// The definition of the relation, which a schema change may rely on.
     Definition,
     /// A row, named by its replica identity.
@@ -60,6 +62,7 @@ impl KeyHash {
             What::Sequence => (9, 0),
             What::Object => (10, 0),
             What::Definition => (11, 0),
+            What::Intent => (12, 0),
         };
         KeyHash(kind).add(relation as u64).add(digest)
     }
@@ -154,6 +157,8 @@ mod tests {
                 What::Image,
                 What::Sequence,
                 What::Object,
+                What::Definition,
+                What::Intent,
             ];
             for what in kinds {
                 for a in 0..20 {

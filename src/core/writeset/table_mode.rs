@@ -6,6 +6,9 @@
 //! A lock that excludes writers has the same key in a strong mode. This key is checked only against
 //! writers. Conflicts between locks use a second key. Row locks have it in a weak mode, SHARE in a
 //! mode that does not conflict with itself, and the others in modes that do.
+//!
+//! A transaction that has only locked a table in ROW EXCLUSIVE mode is no writer: it must not meet
+//! keys that stand for all rows. It has a third key, and so has each lock that excludes writers.
 
 use super::hash::{KeyHash, What};
 use super::key::LockMode::{KeyShare, NoKeyUpdate, Share, Update};
@@ -72,6 +75,8 @@ pub const UNRANGED: TableKey = (What::Unranged, ENTRY, KEY_RELATION);
 pub const ROW_LOCKER: TableKey = (What::Locks, KeyShare, LOCK);
 /// Key of a schema change that has ACCESS SHARE. Releases before 0.5.0 have no key against it.
 pub const REFERRER: TableKey = (What::Definition, KeyShare, LOCK);
+/// Key of a lock in ROW EXCLUSIVE mode. Releases before 0.5.0 have no key against it.
+pub const INTENT: TableKey = (What::Intent, KeyShare, KEY_RELATION);
 
 const LOCK: u8 = KEY_RELATION | KEY_LOCK_ONLY;
 /// Apply meets the lock only on the locked relation. With ONLY on a partitioned table, that is not
@@ -81,6 +86,7 @@ const NO_WRITER: TableKey = (
     Update,
     LOCK | KEY_WRITES_ONLY | KEY_CHECK_FROM_LOCK,
 );
+const NO_INTENT: TableKey = (What::Intent, NO_WRITER.1, NO_WRITER.2);
 
 /// The keys of a table lock. ACCESS SHARE has none, because a reader uses its snapshot on any
 /// member.
@@ -88,14 +94,15 @@ const NO_WRITER: TableKey = (
 pub const fn keys(mode: i32) -> &'static [TableKey] {
     match mode {
         ROW_SHARE => &[ROW_LOCKER],
-        ROW_EXCLUSIVE => &[WRITER],
+        ROW_EXCLUSIVE => &[INTENT],
         SHARE_UPDATE_EXCLUSIVE => &[(What::Locks, NoKeyUpdate, LOCK)],
-        SHARE => &[(What::Locks, Share, LOCK), NO_WRITER],
-        SHARE_ROW_EXCLUSIVE => &[(What::Locks, NoKeyUpdate, LOCK), NO_WRITER],
-        EXCLUSIVE => &[(What::Locks, Update, LOCK), NO_WRITER],
+        SHARE => &[(What::Locks, Share, LOCK), NO_WRITER, NO_INTENT],
+        SHARE_ROW_EXCLUSIVE => &[(What::Locks, NoKeyUpdate, LOCK), NO_WRITER, NO_INTENT],
+        EXCLUSIVE => &[(What::Locks, Update, LOCK), NO_WRITER, NO_INTENT],
         ACCESS_EXCLUSIVE => &[
             (What::Locks, Update, LOCK),
             NO_WRITER,
+            NO_INTENT,
             (What::Definition, Update, LOCK),
         ],
         _ => &[],
@@ -160,7 +167,11 @@ mod tests {
     }
 
     fn writeset(mode: i32, lock_gid: u64) -> impl Iterator<Item = Key> {
-        keys(mode).iter().map(move |&(what, mode, flags)| Key {
+        of_table(keys(mode), lock_gid)
+    }
+
+    fn of_table(keys: &[TableKey], lock_gid: u64) -> impl Iterator<Item = Key> {
+        keys.iter().map(move |&(what, mode, flags)| Key {
             hash: KeyHash::new(16384, what).finish(),
             lock_gid: Gid(lock_gid),
             relation: 16384,
@@ -193,6 +204,17 @@ mod tests {
     }
 
     #[test]
+    fn a_writer_meets_the_same_locks_as_a_mere_lock_of_its_mode() {
+        let writer = Vec::from_iter(of_table(&[WRITER], 0));
+        for (mode, conflicting) in CONFLICTS {
+            let lock = Vec::from_iter(writeset(mode, 0));
+            let conflicts = conflicting.contains(&ROW_EXCLUSIVE);
+            assert_eq!(excluded(&writer, &lock), conflicts, "{mode}");
+            assert_eq!(excluded(&lock, &writer), conflicts, "{mode}");
+        }
+    }
+
+    #[test]
     fn only_access_exclusive_keeps_out_a_referrer() {
         for (mode, _) in CONFLICTS {
             let meets = |key: &TableKey| key.0 == REFERRER.0 && key.1.conflicts(REFERRER.1);
@@ -220,7 +242,7 @@ mod tests {
             flags: KEY_RELATION | KEY_READ,
         };
         [
-            writeset(ROW_EXCLUSIVE, lock_gid).collect(),
+            of_table(&[WRITER], lock_gid).collect(),
             writeset(ROW_SHARE, lock_gid).collect(),
             vec![read],
         ]
@@ -251,6 +273,8 @@ mod tests {
             assert!(excluded(&written, other) && excluded(other, &written));
             assert!(excluded(&locked, other) && excluded(other, &locked));
         }
+        let intent = Vec::from_iter(writeset(ROW_EXCLUSIVE, 0));
+        assert!(!excluded(&written, &intent) && !excluded(&intent, &written));
         assert!(excluded(&written, &reader));
         assert!(!excluded(&locked, &reader) && !excluded(&reader, &written));
         assert!(excluded(&written, &locked) && excluded(&locked, &written));

@@ -774,6 +774,7 @@ extern int	pgr_shim_blocking_pids(int process, uint64 *since, int32 **pids, int 
 								   ErrorData **edata);
 extern int	pgr_shim_held_locks(PgrHeldLock **list, int *n, ErrorData **edata);
 extern int	pgr_shim_lock_commits(Oid relation, int mode, ErrorData **edata);
+extern int	pgr_shim_unlock_commits(Oid relation, int mode, ErrorData **edata);
 extern int	pgr_shim_may_signal(Oid role, int *out, ErrorData **edata);
 extern void pgr_shim_signal(int pid, bool terminates);
 extern int	pgr_shim_leader_of(int process);

@@ -248,6 +248,12 @@ pgr_shim_lock_commits(Oid relation, int mode, ErrorData **edata)
 	PGR_GUARD(edata, LockSharedObject(InvalidOid, relation, 0, mode));
 }
 
+int
+pgr_shim_unlock_commits(Oid relation, int mode, ErrorData **edata)
+{
+	PGR_GUARD(edata, UnlockSharedObject(InvalidOid, relation, 0, mode));
+}
+
 static int
 may_signal(Oid role)
 {

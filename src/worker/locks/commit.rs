@@ -8,7 +8,7 @@ use crate::pg::guard::Result;
 use crate::pg::{group_locks, latch, shmem, sys};
 use crate::process::channel::slot;
 use crate::process::membership;
-use crate::process::wait::{RequiredState, Topic, Wait};
+use crate::process::wait::{self, RequiredState, Topic, Wait};
 use crate::worker::errors::{serialization, unavailable};
 use crate::worker::{fairness, retry};
 use pgr_core::changeset::Key;
@@ -46,7 +46,6 @@ pub fn before_multicast(
         )));
     }
     prefetch::give_back();
-    take_last_turns(relations)?;
     loans::end();
     let (has_twins, has_overflowed) =
         with(|s| (s.transaction.has_twins, s.transaction.has_overflowed));
@@ -56,28 +55,29 @@ pub fn before_multicast(
         true => prepared::pass_twins(&keys, waits),
         false => Ok(true),
     };
-    let await_prepared = || {
+    loop {
+        // Others wait for this session once it has its turns. So it should not have to wait itself
+        // then, and nobody may wait for it from within the gate.
         while let Some(gid) = in_way()? {
             prepare::await_end(gid)?;
         }
-        pass_twins(true)
-    };
-    // Others wait for this session once it has its turns. So it should not have to wait itself
-    // then, and nobody may wait for it from within the gate.
-    await_prepared()?;
-    turns::await_others()?;
-    if has_twins {
-        await_twins()?;
-    }
-    loop {
+        pass_twins(true)?;
+        turns::await_others()?;
+        if has_twins {
+            await_twins()?;
+        }
         latch::fail_point(c"replication-commit-gate")?;
         pass_gate(is_alone)?;
         if in_way()?.is_none() && pass_twins(false)? {
             break;
         }
-        // One was prepared meanwhile. Other commits could queue behind a wait within the gate.
-        leave_gate(is_alone);
-        await_prepared()?;
+        // One was prepared meanwhile. No other commit must queue behind the wait for it.
+        leave_gate(is_alone)?;
+        turns::make_way()?;
+        if has_twins {
+            group_locks::with_table(|table| table.suspend_commit(me()));
+            wait::notify(Topic::Transactions);
+        }
     }
     check()?;
     Ok(Some(with(|s| {
@@ -109,11 +109,6 @@ pub fn before_multicast(
     })))
 }
 
-/// Takes the turns for those of these relations that the transaction has locked and not written.
-pub fn take_last_turns(relations: &[u32]) -> Result<()> {
-    turns::add_for_table_locks(relations, rows::await_lock)
-}
-
 fn gate(mode: Mode) -> Lock {
     Lock::new(Space::OBJECTS.of(membership::number()), COMMIT_GATE, mode)
 }
@@ -135,12 +130,14 @@ fn pass_gate(is_alone: bool) -> Result<()> {
     }
 }
 
-fn leave_gate(is_alone: bool) {
+fn leave_gate(is_alone: bool) -> Result<()> {
     if is_alone {
         objects::release(gate(Mode::AccessExclusive));
+        group_locks::unlock_commits(0, Mode::Exclusive.lock_number())?;
     }
     slot().backend_state.withdraw();
     ask::flush();
+    Ok(())
 }
 
 /// Waits for the commits of this member that have a key of this transaction, for an equal row.

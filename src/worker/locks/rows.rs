@@ -255,14 +255,6 @@ pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
     await_duplicate(rel, place)
 }
 
-/// Gets one lock of the group, if the session waits for such locks.
-pub(super) fn await_lock(lock: Lock) -> Result<()> {
-    if waits() {
-        acquire(&[lock], WaitPolicy::Wait {}, true)?;
-    }
-    Ok(())
-}
-
 fn begin_try() {
     with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
     group_locks::set_tries_row(true);

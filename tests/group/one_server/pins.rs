@@ -4,6 +4,7 @@ use super::{
     Waiting, await_any, connect, crash, fails, go_on, number, prepare, run, shop, stop_at,
 };
 use local_group::server::wait_for;
+use postgres::Client;
 use support::{TIMEOUT, TestGroup};
 
 const ROOM: &str = "max_prepared_transactions = 4\n";
@@ -276,24 +277,45 @@ fn sessions_of_one_member_each_take_one_of_equal_rows_beside_prepared_ones() {
     group.assert_identical();
 }
 
+/// Tables at which the commits of a member take turns: for equal rows, and for a constraint.
+const WITH_TURNS: &str = "CREATE TABLE queue AS SELECT 1 AS v FROM generate_series(1, 2);
+    CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&))";
+
+/// Changes both of them. `end` is `min` or `max`.
+fn with_turns(end: &str, day: i32) -> String {
+    format!(
+        "DELETE FROM queue WHERE ctid = (SELECT {end}(ctid) FROM queue);
+         INSERT INTO booking VALUES ('[{day},{day}]')"
+    )
+}
+
+fn commit_at_once(mut client: Client, work: String) {
+    let commit = std::thread::spawn(move || run(&mut client, &work));
+    wait_for(TIMEOUT, || commit.is_finished().then_some(())).expect("it waits for nobody");
+    commit.join().expect("it commits");
+}
+
 #[test]
 fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment() {
     const POINT: &str = "replication-commit-gate";
-    let init = "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (LIKE t INCLUDING ALL)";
-    let (group, [mut first, mut second, _]) = shop("pins-gate", ROOM, init);
+    let init = format!(
+        "CREATE TABLE t (id int4 PRIMARY KEY); CREATE TABLE other (LIKE t INCLUDING ALL); {WITH_TURNS}"
+    );
+    let (group, [mut first, mut second, _]) = shop("pins-gate", ROOM, &init);
     let mut late = None;
     stop_at(&group, 2, POINT, || {
-        late = Some(std::thread::spawn(move || {
-            run(&mut second, "INSERT INTO t VALUES (-1)")
-        }));
+        let work = format!("INSERT INTO t VALUES (-1); {}", with_turns("min", 1));
+        late = Some(std::thread::spawn(move || run(&mut second, &work)));
     });
     prepare(&mut first, "large", &load("t", 0));
     go_on(&group, 2, POINT);
+    let mut neighbour = connect(&group, 2, "shop");
     await_any(
-        &mut connect(&group, 2, "shop"),
+        &mut neighbour,
         "SELECT count(*) FROM pg_locks WHERE NOT granted",
     );
-    // This commit needs the gate for itself.
+    // The first commit needs the same turns, and the second needs the gate for itself.
+    commit_at_once(neighbour, with_turns("max", 2));
     run(&mut first, &load("other", 0));
     run(&mut first, "COMMIT PREPARED 'large'");
     late.expect("it has begun").join().expect("it commits");
@@ -302,22 +324,12 @@ fn a_commit_leaves_the_gate_to_wait_for_one_that_was_prepared_at_the_last_moment
 
 #[test]
 fn a_commit_that_waits_for_a_prepared_one_has_not_taken_its_turns() {
-    let init = "CREATE TABLE t (id int4 PRIMARY KEY);
-        CREATE TABLE queue AS SELECT 1 AS v FROM generate_series(1, 2);
-        CREATE TABLE booking (during int4range, EXCLUDE USING gist (during WITH &&))";
-    let (group, [mut first, mut second, _]) = shop("pins-turns", ROOM, init);
-    let work = |end, n| {
-        format!(
-            "DELETE FROM queue WHERE ctid = (SELECT {end}(ctid) FROM queue);
-             INSERT INTO booking VALUES ('[{n},{n}]')"
-        )
-    };
+    let init = format!("CREATE TABLE t (id int4 PRIMARY KEY); {WITH_TURNS}");
+    let (group, [mut first, second, _]) = shop("pins-turns", ROOM, &init);
     prepare(&mut first, "small", "INSERT INTO t VALUES (-1)");
-    let large = waiting(&group, 2, &format!("{}; {}", load("t", 0), work("min", 1)));
-    let other = work("max", 2);
-    let other = std::thread::spawn(move || run(&mut second, &other));
-    wait_for(TIMEOUT, || other.is_finished().then_some(())).expect("it waits for nobody");
-    other.join().expect("it commits");
+    let large = format!("{}; {}", load("t", 0), with_turns("min", 1));
+    let large = waiting(&group, 2, &large);
+    commit_at_once(second, with_turns("max", 2));
     run(&mut first, "COMMIT PREPARED 'small'");
     large.ends_with("00000");
     assert_eq!(number(&mut first, "SELECT count(*) FROM queue"), 0);
@@ -332,15 +344,24 @@ fn all_that_meet_the_turn_of_a_writer_take_turns_with_it() {
         CREATE TABLE parent (id bit(8) PRIMARY KEY, v int4); CREATE TABLE child (id bit(8) REFERENCES parent);
         INSERT INTO parent VALUES (77::bit(8), 0), (78::bit(8), 0)";
     let (group, [mut first, ..]) = shop("pins-lockers", ROOM, init);
+    // A mere lock is no turn. It waits for no writer, and no writer waits for it.
+    const LOCK: &str = "LOCK booking IN ROW EXCLUSIVE MODE; INSERT INTO other VALUES (0)";
     prepare(&mut first, "a", "DELETE FROM booking WHERE false");
+    prepare(&mut first, "b", LOCK);
     for member in [1, 2] {
-        let book = format!("INSERT INTO booking VALUES ('[-{member},-{member}]')");
-        let writer = waiting(&group, member, &book);
-        run(&mut first, "COMMIT PREPARED 'a'");
-        writer.ends_with("00000");
-        prepare(&mut first, "a", "LOCK booking IN ROW EXCLUSIVE MODE");
+        let mut writer = connect(&group, member, "shop");
+        let book = format!("BEGIN; INSERT INTO booking VALUES ('[-{member},-{member}]')");
+        run(&mut writer, &book);
+        for locker in [1, 2] {
+            let locks = format!("BEGIN; {LOCK}; COMMIT");
+            commit_at_once(connect(&group, locker, "shop"), locks);
+        }
+        commit_at_once(writer, "COMMIT".into());
     }
-    run(&mut first, "ROLLBACK PREPARED 'a'");
+    let sharer = waiting(&group, 2, "BEGIN; LOCK booking IN SHARE MODE; COMMIT");
+    run(&mut first, "COMMIT PREPARED 'a'");
+    run(&mut first, "COMMIT PREPARED 'b'");
+    sharer.ends_with("00000");
 
     // Each session has its member, and the statements that it repeats. `#` is a new number.
     let race = |sessions: &[(usize, &[&str])]| {
