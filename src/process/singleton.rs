@@ -6,8 +6,8 @@
 //! does (`launchers.rs`). Until they have ended, they can't commit (`worker/singleton.rs`).
 //!
 //! A scheduler often leaves its jobs to other processes: to background workers that it starts, or
-//! to sessions that it opens on its own server. These *followers* end with its turn, too. A
-//! session that it opens on another member goes on, but can't commit once a successor has begun.
+//! to sessions that it opens. These *followers* end with its turn, too. A follower on another member
+//! ends when that member applies the successor's takeover.
 
 use super::channel::{self, slot};
 use super::wait::{self, Topic, Wait};
@@ -38,8 +38,38 @@ pub struct Singleton {
 thread_local! {
     /// The singleton that this process is, or follows.
     static OWN: Cell<Option<Singleton>> = const { Cell::new(None) };
-    /// If that runs on another member: which one, and the GID at which this session has begun.
-    static REMOTE: Cell<Option<(MemberId, Gid)>> = const { Cell::new(None) };
+    /// If that runs on another member, the takeover by which it has begun.
+    static REMOTE: Cell<Option<Takeover>> = const { Cell::new(None) };
+}
+
+/// The member on which a singleton has taken over, and the GID at which it has.
+#[derive(Clone, Copy)]
+struct Takeover {
+    member: MemberId,
+    gid: Gid,
+}
+
+impl Takeover {
+    /// Has this process ended by the next takeover of another member. Either the helper that applies
+    /// that sees the mark, or [`Takeover::is_over`] is true after this call.
+    fn mark(self) {
+        let mark = &slot().takeover;
+        mark.gid.store(self.gid.0, SeqCst);
+        let member_and_pid = with_own_pid(self.member.0.into());
+        mark.member_and_pid.store(member_and_pid, SeqCst);
+    }
+
+    /// Whether a singleton has taken over on any other member since.
+    fn is_over(self) -> bool {
+        let known = &shmem::server().takeovers;
+        let last_elsewhere = shmem::with_state_lock(|| {
+            match known.last_member.load(SeqCst) == u32::from(self.member.0) {
+                true => known.elsewhere_gid.load(SeqCst),
+                false => known.last_gid.load(SeqCst),
+            }
+        });
+        last_elsewhere > self.gid.0
+    }
 }
 
 /// Whether the workers of a database may run on this member.
@@ -79,7 +109,7 @@ fn mark(singleton: Singleton) {
 
 /// Called when a background worker has connected. Returns when it may run, and `take_over` has kept
 /// its predecessor from committing.
-pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
+pub fn enter(take_over: fn(Singleton) -> Result<Gid>) -> Result<()> {
     // The workers for the jobs of pg_cron have the type by which the setting names its launcher.
     if let Some(pid) = pg::databases::worker_starter() {
         follow(pid)?;
@@ -94,12 +124,11 @@ pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
     transaction::before_exit(on_exit)?;
     launchers::note_own();
     slot().singleton_name.store(with_own_pid(name), SeqCst);
-    pg::databases::sign_connections(&remark(singleton))?;
     if !may_run(database) {
         if launchers::is_idle()? {
             // The extension may be about to be committed.
             mark(singleton);
-            return Ok(());
+            return pg::databases::sign_connections(&remark(singleton, shmem::order().shown()));
         }
         elog::log(
             sys::LOG,
@@ -128,10 +157,20 @@ pub fn enter(take_over: fn(Singleton) -> Result<()>) -> Result<()> {
     let wait = Wait::on(sys::WAIT_EVENT_REPLICATION_LEAD).woken_by(Topic::Lead);
     pg::databases::mortal(|| {
         wait.until(look)?;
+        let mut remarked = CString::default();
         if databases::is_replicated(database) {
             // Without the mark it counts as dismissed, and so it is started again.
-            take_over(singleton).inspect_err(|_| slot().singleton.store(0, SeqCst))?;
+            let gid = take_over(singleton).inspect_err(|_| slot().singleton.store(0, SeqCst))?;
+            let member = shmem::group().me();
+            let takeover = Takeover { member, gid };
+            takeover.mark();
+            if takeover.is_over() {
+                slot().singleton.store(0, SeqCst);
+                return Err(moved());
+            }
+            remarked = remark(singleton, gid);
         }
+        pg::databases::sign_connections(&remarked)?;
         guard::check_interrupts()
     })
 }
@@ -141,38 +180,46 @@ pub fn enter_session() -> Result<()> {
     match pg::databases::connection_signer() {
         Some(pid) if !follow(pid)? => Err(moved()),
         Some(_) => Ok(()),
-        None => {
-            if let Some((member, singleton)) = remote_signer() {
-                OWN.set(Some(singleton));
-                REMOTE.set(Some((member, shmem::order().shown())));
-            }
-            Ok(())
-        }
+        None => remote_signer().map_or(Ok(()), |(singleton, takeover)| {
+            follow_remote(singleton, takeover)
+        }),
     }
 }
 
-/// What other members must know to follow a singleton: its group, member, database and name.
-fn remark(Singleton { database, name }: Singleton) -> CString {
-    if !databases::is_replicated(database) {
-        return CString::default();
-    }
+fn follow_remote(singleton: Singleton, takeover: Takeover) -> Result<()> {
+    OWN.set(Some(singleton));
+    REMOTE.set(Some(takeover));
+    transaction::before_exit(on_exit)?;
+    takeover.mark();
+    check()
+}
+
+/// What other members must know to follow a singleton: its group, member, takeover, database and
+/// name.
+fn remark(Singleton { database, name }: Singleton, Gid(gid): Gid) -> CString {
     let (group, member) = (shmem::group().id().0, shmem::group().me().0);
     let number = databases::number(database);
-    CString::new(format!("{group}/{member}/{number}/{name}")).expect("digits")
+    CString::new(format!("{group}/{member}/{gid}/{number}/{name}")).expect("digits")
 }
 
 /// Reverses [`remark`], if this session has one of this group.
-fn remote_signer() -> Option<(MemberId, Singleton)> {
+fn remote_signer() -> Option<(Singleton, Takeover)> {
     let mut parts = pg::databases::connection_remark()?.split('/');
     let group: u64 = parts.next()?.parse().ok()?;
     let member = MemberId(parts.next()?.parse().ok()?);
+    let gid = Gid(parts.next()?.parse().ok()?);
     let mut next = || parts.next()?.parse::<u32>().ok();
     let (database, name) = (databases::oid(next()?), next()?);
-    (group == shmem::group().id().0).then_some((member, Singleton { database, name }))
+    let signer = (Singleton { database, name }, Takeover { member, gid });
+    (group == shmem::group().id().0).then_some(signer)
 }
 
 /// Notes that a singleton has taken over on this member at this GID, which is not visible yet. All
 /// singletons run on one member, so it does not matter which one it is.
+///
+/// The processes of earlier takeovers on other members end. That includes a singleton whose turn it
+/// still is, if the takeover of its predecessor was ordered late: it is started again, and takes
+/// over anew.
 pub fn note_takeover(member: MemberId, gid: Gid) {
     let known = &shmem::server().takeovers;
     let member = u32::from(member.0);
@@ -186,17 +233,18 @@ pub fn note_takeover(member: MemberId, gid: Gid) {
             }
         }
     });
-}
-
-/// The last GID at which a singleton has taken over on any other member than this one.
-fn last_takeover_beside(member: MemberId) -> Gid {
-    let known = &shmem::server().takeovers;
-    shmem::with_state_lock(
-        || match known.last_member.load(SeqCst) == u32::from(member.0) {
-            true => Gid(known.elsewhere_gid.load(SeqCst)),
-            false => Gid(known.last_gid.load(SeqCst)),
-        },
-    )
+    for slot in shmem::shared().slots() {
+        let marked = &slot.takeover.member_and_pid;
+        let mark = marked.load(SeqCst);
+        if mark != 0
+            && (mark >> 32) as u32 != member
+            && slot.takeover.gid.load(SeqCst) < gid.0
+            && marked.compare_exchange(mark, 0, SeqCst, SeqCst).is_ok()
+        {
+            slot.singleton.store(0, SeqCst);
+            group_locks::signal((mark as u32).cast_signed(), true);
+        }
+    }
 }
 
 /// Follows the singleton with this PID, if its database is replicated. Returns false if no
@@ -227,6 +275,7 @@ fn follow(pid: u32) -> Result<bool> {
 
 extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
     let (is_follower, was_dismissed) = guard::boundary_nofail(|| {
+        slot().takeover.member_and_pid.store(0, SeqCst);
         let was_unset = |field: &AtomicU64| field.swap(0, SeqCst) == 0;
         (
             was_unset(&slot().singleton_name),
@@ -246,9 +295,12 @@ extern "C" fn on_exit(code: c_int, _argument: sys::Datum) {
 
 /// Fails in a singleton and in its followers, if another member may be running it.
 pub fn check() -> Result<()> {
-    if let Some((member, began)) = REMOTE.get() {
-        let has_moved = last_takeover_beside(member) > began;
-        return if has_moved { Err(moved()) } else { Ok(()) };
+    if let Some(takeover) = REMOTE.get() {
+        return if takeover.is_over() {
+            Err(moved())
+        } else {
+            Ok(())
+        };
     }
     // One that was dismissed has had a successor, even if its member's turn has come again.
     if let Some(Singleton { database, .. }) = OWN.get()

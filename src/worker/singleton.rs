@@ -15,6 +15,7 @@ use crate::pg::{replorigin, shmem, sys};
 use crate::process::singleton::{self, Singleton};
 use crate::process::{channel, databases};
 use pgr_core::changeset::{Key, LockMode};
+use pgr_core::ids::Gid;
 use pgr_core::mode::Release;
 use pgr_core::shmem::ranges::Ranges;
 use pgr_core::writeset::hash::{KeyHash, What};
@@ -35,8 +36,9 @@ fn key(Singleton { database, name }: Singleton, mode: LockMode, flags: u8) -> Ke
     }
 }
 
-/// Returns when this member shows all that the former process will ever commit.
-pub fn take_over(singleton: Singleton) -> Result<()> {
+/// Returns the GID of the takeover, when this member shows all that the former process will ever
+/// commit.
+pub fn take_over(singleton: Singleton) -> Result<Gid> {
     channel::attach(false);
     let ticket = with_ranges(Ranges::ticket);
     let sent = detached::send(0, ticket, |builder, _| {
@@ -47,8 +49,9 @@ pub fn take_over(singleton: Singleton) -> Result<()> {
         }
     })?;
     let gid = sent.await_order(sys::WAIT_EVENT_REPLICATION_LEAD)?;
-    match barrier::await_visible(gid.ok_or_else(errors::closed)?)? {
-        true => Ok(()),
+    let gid = gid.ok_or_else(errors::closed)?;
+    match barrier::await_visible(gid)? {
+        true => Ok(gid),
         false => Err(errors::closed()),
     }
 }

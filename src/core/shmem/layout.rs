@@ -45,6 +45,17 @@ pub mod role {
     pub const COORDINATOR: u32 = 3;
 }
 
+/// Tells helpers which processes to end when a background worker has a successor on another member.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub struct TakeoverMark {
+    /// The GID at which the worker has taken over. Written by the process, before the next field.
+    pub gid: AtomicU64,
+    /// The worker's member in the high half, and the PID of the process in the low one. It is 0 for
+    /// any other process, and once a helper has told the process to end.
+    pub member_and_pid: AtomicU64,
+}
+
 /// Shared state of one process of the server.
 #[repr(C, align(64))]
 #[derive(Debug, Default)]
@@ -94,6 +105,8 @@ pub struct ProcSlot {
     /// For such a worker, a digest of its name in the high half and its PID in the low one, until
     /// it ends; otherwise 0. Written by the process.
     pub singleton_name: AtomicU64,
+    /// For such a worker, and for a session that one of another member has opened.
+    pub takeover: TakeoverMark,
     /// The [`Hold`](crate::xact_log::orphans::Hold) of its transaction. Written by the process.
     pub group_xid: AtomicU64,
     /// The [`Upkeep`](crate::shmem::part::Upkeep) that the process runs. Written by the process.

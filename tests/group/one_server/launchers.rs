@@ -187,12 +187,13 @@ fn the_jobs_of_a_dismissed_scheduler_cannot_commit_and_other_sessions_can() {
 
     drain(&group, first.number, "on");
     next_place(&group, &mut client, port);
+    // These jobs end, although they still wait for their lock.
+    await_elsewhere(0);
     drop((gate, other_gate));
     bystander.ends_with("00000");
     let left = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = ANY ('{pids}')");
     let mut here = connect(&group, first.number, "postgres");
     await_any(&mut here, &format!("(({left}) = 0)::int4"));
-    await_elsewhere(0);
     let done = "SELECT count(*) FROM done";
     assert_eq!(number(&mut client, done), 1);
     assert_eq!(number(&mut group.client(2), done), 0);
