@@ -150,16 +150,15 @@ fn from_home(rel: Handle) -> Result<Option<i64>> {
     let (space, mut after, mut was_ended) = (Space(oid, membership::number()), Gid::ZERO, false);
     while let Some(fencing_token) = session::await_fencing_token()? {
         let is_confirmed = shmem::lock_state().is_confirmed(since_boot(), READ_LEASE);
-        let (own, last_set) = with_table(|table| {
-            (
-                is_confirmed.then(|| table.next_value(space)).flatten(),
-                table.head.stocks.last_set(),
-            )
+        let (own, last_set, is_slow) = with_table(|table| {
+            let own = is_confirmed.then(|| table.next_value(space)).flatten();
+            let is_slow = own.is_none() && table.is_slow(space);
+            (own, table.head.stocks.last_set(), is_slow)
         });
         let answer = match own {
             Some(value) => Answer::Value { value },
             None => {
-                if loans::is_slow(space) && is_far_from_end(rel, rule)? {
+                if is_slow && loans::is_on() && is_far_from_end(rel, rule)? {
                     loans::before_question(space, true);
                 }
                 let (after, fetches) = (after.max(last_set), ask::fetches());

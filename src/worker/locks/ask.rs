@@ -2,7 +2,7 @@
 //! for their answers.
 
 use super::loans;
-use super::session::{Session, is_away, me, with};
+use super::session::{Session, is_away, me, send, with};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::guard::{PgError, Result};
 use crate::pg::{backend, shmem, sys, transaction, victim};
@@ -67,11 +67,6 @@ pub fn fetches() -> bool {
 
 fn next_number() -> u64 {
     slot().questions.fetch_add(1, Ordering::Relaxed) + 1
-}
-
-/// Sends a question. Returns false if the queue to the coordinator is full.
-pub(super) fn send(number: u64, question: Question) -> bool {
-    channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
 
 /// Sends a question that has no answer.
@@ -425,20 +420,22 @@ pub fn survey(scope: Scope) -> Result<Option<Findings>> {
 /// Asks for locks at their home, unless the session can take them by itself. `lock_timeout` counts
 /// only if they are not free.
 pub(super) fn acquire(request: Acquire, fencing_token: u64) -> Result<Outcome> {
-    let taken = with_table(
-        |table| match (table.fencing_token() == fencing_token, table.room()) {
+    let space = request.locks.space();
+    let (taken, is_slow) = with_table(|table| {
+        let taken = match (table.fencing_token() == fencing_token, table.room()) {
             (false, _) => Ok(Some(Outcome::Lost)),
             (true, 0) if request.keeps => Err(()),
             (true, _) => Ok(table
                 .take(me(), &request.locks, request.keeps)
                 .map(Outcome::Granted)),
-        },
-    );
+        };
+        (taken, taken == Ok(None) && table.is_slow(space))
+    });
     if let Some(outcome) = taken.map_err(|()| no_room())? {
         return Ok(outcome);
     }
-    let (space, fetches) = (request.locks.space(), fetches());
-    if loans::is_slow(space) {
+    let fetches = fetches();
+    if is_slow {
         loans::before_question(space, false);
     }
     patiently(request.wait_policy, |wait_policy, timeout| {

@@ -1,23 +1,22 @@
 //! A session that keeps asking for locks or values has its member borrow their tables and sequences
 //! (`src/core/locks/loan.rs`). It then takes them in shared memory, as on their home.
 
-use super::session::with;
+use super::session::{send, with};
 use crate::pg::group_locks::{self, with_table};
 use crate::pg::{guc, shmem};
-use crate::process::channel;
 use pgr_core::locks::ahead::Ahead;
 use pgr_core::locks::key::Space;
 use pgr_core::locks::request::Question;
 use pgr_core::session::wishes::Lendable;
-use pgr_core::shmem::imsg::message::ToCoordinator;
 
-/// Whether a question about a space costs a round trip, or waits for the end of a loan.
-pub fn is_slow(space: Space) -> bool {
-    with_table(|table| !table.serves(space) || table.is_lent(space))
+/// Whether sessions ask for loans.
+#[must_use]
+pub fn is_on() -> bool {
+    shmem::lock_state().mode().lends_tables() && guc::enable_loans()
 }
 
-/// Called before a question for a lock, or for a value of a sequence, that `is_slow`. Counts the
-/// round trip, and asks for loans if the session has made enough of them.
+/// Called before a question for a lock, or for a value of a sequence, that costs a round trip or
+/// waits for the end of a loan. Counts the trip, and asks for loans if the session has made enough of them.
 pub fn before_question(space: Space, is_sequence: bool) {
     before_trip(1, [(space, is_sequence)].into_iter());
 }
@@ -35,20 +34,14 @@ pub(super) fn before_request(request: &Ahead) {
 }
 
 fn before_trip(keys: usize, spaces: impl Iterator<Item = Lendable>) {
-    if !shmem::lock_state().mode().lends_tables() || !guc::enable_loans() {
+    if !is_on() {
         return;
     }
     group_locks::set_counts_trips(true);
     for (space, is_sequence) in with(|s| s.wishes.before_trip(keys, spaces)) {
         // If the queue is full, the session goes on without that loan.
-        tell(Question::Borrow { space, is_sequence });
+        send(0, Question::Borrow { space, is_sequence });
     }
-}
-
-/// Returns false if the queue is full.
-fn tell(question: Question) -> bool {
-    let number = 0;
-    channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
 
 /// Whether the session asks for loans.
@@ -73,7 +66,7 @@ pub fn has_value(sequence: Space) -> bool {
 /// its client's request is done.
 pub fn end() {
     // If the queue is full, the next call tries again.
-    if !is_borrowing() || tell(Question::Return {}) {
+    if !is_borrowing() || send(0, Question::Return {}) {
         with(|s| s.wishes = Default::default());
         group_locks::set_counts_trips(false);
     }

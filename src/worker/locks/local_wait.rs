@@ -1,6 +1,6 @@
 //! A wait in PostgreSQL's lock manager can close a cycle that leads through other members.
 
-use super::session::TAKES_PART;
+use super::session::{self, TAKES_PART};
 use super::{ask, prefetch};
 use crate::pg::guard::Result;
 use crate::pg::{backend, group_locks, shmem, sys, victim};
@@ -54,7 +54,7 @@ pub fn look(tag: &sys::LOCKTAG, mode: i32) -> Result<()> {
         return Err(ask::deadlock(Mode::of_lock(mode), Some(*tag), member, pid));
     }
     if now >= next {
-        ask::send(number, Question::Search {});
+        session::send(number, Question::Search {});
         next = now + ask::search_again();
         WAIT.set(Some((number, next)));
     }

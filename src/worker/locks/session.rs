@@ -182,11 +182,7 @@ impl Session {
                 continue;
             }
             // If the queue is full, they leave a gap.
-            let question = Question::PutBack { values };
-            let _ = channel::request(ToCoordinator::Locks {
-                number: 0,
-                question,
-            });
+            send(0, Question::PutBack { values });
         }
         self.prefetch.subtransaction = 0;
         self.prefetch.generation += 1;
@@ -235,6 +231,11 @@ pub(super) fn with<T>(body: impl FnOnce(&mut Session) -> T) -> T {
 
 pub(super) fn me() -> u32 {
     shmem::my_slot().0
+}
+
+/// Sends a question to the manager. Returns false if the queue to the coordinator is full.
+pub(super) fn send(number: u64, question: Question) -> bool {
+    channel::request(ToCoordinator::Locks { number, question }).is_ok()
 }
 
 /// Makes this process known to the manager, and to the views and signals of other members.

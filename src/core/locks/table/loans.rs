@@ -13,6 +13,12 @@ impl Table<'_> {
         self.head.loans.is_lent(space)
     }
 
+    /// Whether a question about a space costs a round trip, or waits for the end of a loan.
+    #[must_use]
+    pub fn is_slow(&self, space: Space) -> bool {
+        !self.serves(space) || self.is_lent(space)
+    }
+
     /// Whether this member has borrowed a table or sequence.
     #[must_use]
     pub fn is_borrowed(&self, space: Space) -> bool {
