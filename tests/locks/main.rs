@@ -23,7 +23,7 @@ type Who = (usize, u32);
 const LARGE: Who = (1, 0);
 const OTHER: Who = (2, 0);
 
-/// The row locks of a transaction with the default `replication_lock_buffers`.
+/// The row locks of a large transaction. The default `replication_lock_buffers` allows 3,300,000.
 fn rows() -> u64 {
     std::env::var("LOCKS").map_or(210_000, |n| n.parse().expect("LOCKS is a number"))
 }
@@ -46,6 +46,8 @@ struct Group {
     /// The last question of each session, and its answer.
     asked: BTreeMap<Who, (u64, Option<Answer>)>,
     longest: Duration,
+    /// Bytes of the largest frame.
+    largest: usize,
 }
 
 impl Group {
@@ -62,6 +64,11 @@ impl Group {
         (0..3).for_each(|at| group.order(at, Order::Enter {}));
         group.settle();
         test(&mut group);
+        assert!(
+            group.largest < 1 << 20,
+            "a frame of {} bytes",
+            group.largest
+        );
         println!("{name}: the longest turn took {:.0?}", group.longest);
     }
 
@@ -74,6 +81,7 @@ impl Group {
         for output in outputs {
             match output {
                 Output::Frame(to, bytes) => {
+                    self.largest = self.largest.max(bytes.len());
                     self.frames.push((usize::from(to.0) - 1, id(at), bytes))
                 }
                 Output::Answer(ticket, answer) => {

@@ -104,6 +104,12 @@ pub enum Message {
     Extend {},
     /// Ends loans.
     Return { loan: Return },
+    /// Some locks of a large `Report`, which follows with the rest.
+    ReportPart {
+        shard: Space,
+        gid: Gid,
+        held: Vec<Held>,
+    },
 }
 
 variants!(Message {
@@ -129,6 +135,7 @@ variants!(Message {
     20 => Recall {},
     21 => Extend {},
     22 => Return { loan },
+    23 => ReportPart { shard, gid, held },
 });
 
 /// What a manager sends another in one go.

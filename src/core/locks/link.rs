@@ -1,7 +1,7 @@
 //! A channel between the lock managers of two members. Its messages arrive once each and in order,
 //! whatever happens to connections. It ends when either member loses its fencing token.
 
-use super::frame::{Frame, Message};
+use super::frame::{Frame, Message, Ticket};
 use crate::limits::LOCKS_IN_SLICE;
 use std::collections::VecDeque;
 
@@ -10,6 +10,9 @@ const RESEND_TICKS: u32 = 3;
 const RESEND_TICKS_MAX: u32 = 24;
 /// A frame takes no further message once it has so many locks.
 const FRAME_LOCKS: usize = 16 << 10;
+/// No further message is sent while so many locks are sent and not acknowledged. So the release of a
+/// large transaction neither fills the connection nor makes one turn long.
+const WINDOW_LOCKS: usize = 4 * FRAME_LOCKS;
 
 /// A message, or a part of its locks.
 pub(super) struct Slice {
@@ -24,13 +27,19 @@ pub(super) struct Slice {
 fn weight(message: &Message) -> usize {
     match message {
         Message::Release { locks, .. } => locks.len().max(1),
-        Message::Report { held, .. } => held.len().max(1),
+        Message::Report { held, .. } | Message::ReportPart { held, .. } => held.len().max(1),
         Message::Ahead { request, .. } => request.locks.len().max(1),
         Message::Grant { grant, .. } => grant.locks.len().max(1),
         Message::Loan { loan } => loan.listed.len().max(1),
         Message::Return { loan } => loan.held.len().max(1),
         _ => 1,
     }
+}
+
+/// Whether the sender of a frame may wait for its acknowledgement before it sends more.
+pub(super) fn is_full(frame: &Frame) -> bool {
+    let weights = frame.messages.iter().map(|(_, message)| weight(message));
+    weights.sum::<usize>() >= FRAME_LOCKS
 }
 
 /// Takes so many locks out of a message, if it has more.
@@ -67,6 +76,8 @@ pub(super) struct Link {
     unacknowledged: VecDeque<(u64, Message)>,
     acknowledged: u64,
     sent: usize,
+    /// The weight of those that were sent.
+    in_flight: usize,
     stalled: u32,
     timeout: u32,
     received: u64,
@@ -84,6 +95,7 @@ impl Link {
             unacknowledged: VecDeque::new(),
             acknowledged: 0,
             sent: 0,
+            in_flight: 0,
             stalled: 0,
             timeout: RESEND_TICKS,
             received: 0,
@@ -92,12 +104,34 @@ impl Link {
         }
     }
 
-    pub fn send(&mut self, version: u64, message: Message) {
+    /// Queues a message. A large release goes in parts, and so does a large report if the other end
+    /// `reads_parts`.
+    pub fn send(&mut self, version: u64, mut message: Message, reads_parts: bool) {
+        while (reads_parts || matches!(message, Message::Release { .. }))
+            && let Some(part) = split(&mut message, LOCKS_IN_SLICE)
+        {
+            let part = match part {
+                // Only the last part is answered.
+                Message::Release { ticket, locks, gid } => {
+                    let ticket = Ticket {
+                        number: 0,
+                        ..ticket
+                    };
+                    Message::Release { ticket, locks, gid }
+                }
+                Message::Report {
+                    shard, gid, held, ..
+                } => Message::ReportPart { shard, gid, held },
+                _ => unreachable!("no other message is split"),
+            };
+            self.unacknowledged.push_back((version, part));
+        }
         self.unacknowledged.push_back((version, message));
     }
 
+    /// Whether a message can be sent now.
     pub fn has_unsent(&self) -> bool {
-        self.sent < self.unacknowledged.len()
+        self.sent < self.unacknowledged.len() && self.in_flight < WINDOW_LOCKS
     }
 
     /// Adds this link's part to a frame.
@@ -105,12 +139,10 @@ impl Link {
         (frame.fencing_tokens, frame.received) = (self.fencing_tokens, self.received);
         frame.sent = self.acknowledged + self.sent as u64;
         let mut locks = 0;
-        while let Some(next) = self
-            .unacknowledged
-            .get(self.sent)
-            .filter(|_| locks < FRAME_LOCKS)
-        {
+        while locks < FRAME_LOCKS && self.has_unsent() {
+            let next = &self.unacknowledged[self.sent];
             locks += weight(&next.1);
+            self.in_flight += weight(&next.1);
             frame.messages.push(next.clone());
             self.sent += 1;
         }
@@ -121,7 +153,8 @@ impl Link {
         self.silence = 0;
         let count = frame.received.saturating_sub(self.acknowledged);
         if let count @ 1.. = (count as usize).min(self.unacknowledged.len()) {
-            self.unacknowledged.drain(..count);
+            let arrived = self.unacknowledged.drain(..count).take(self.sent);
+            self.in_flight -= arrived.map(|(_, message)| weight(&message)).sum::<usize>();
             self.acknowledged += count as u64;
             self.sent = self.sent.saturating_sub(count);
             (self.stalled, self.timeout) = (0, RESEND_TICKS);
@@ -146,8 +179,22 @@ impl Link {
         }
         let (version, first) = self.inbox.front_mut()?;
         let (version, part) = (*version, split(first, self.budget));
-        let is_last = part.is_none();
-        let message = part.or_else(|| Some(self.inbox.pop_front()?.1))?;
+        let is_whole = part.is_none();
+        let (message, is_last) = match part.or_else(|| Some(self.inbox.pop_front()?.1))? {
+            Message::ReportPart { shard, gid, held } => {
+                let cursors = Vec::new();
+                (
+                    Message::Report {
+                        shard,
+                        gid,
+                        held,
+                        cursors,
+                    },
+                    false,
+                )
+            }
+            message => (message, is_whole),
+        };
         self.budget = self.budget.saturating_sub(weight(&message));
         Some(Slice {
             version,
@@ -158,7 +205,7 @@ impl Link {
 
     /// Has all sent again that is not acknowledged.
     pub fn rewind(&mut self) {
-        (self.sent, self.stalled) = (0, 0);
+        (self.sent, self.in_flight, self.stalled) = (0, 0, 0);
     }
 
     pub fn begin_turn(&mut self) {

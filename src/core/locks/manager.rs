@@ -306,7 +306,7 @@ impl<S: Server> Manager<S> {
         if to == self.me {
             self.own.push_back((version, message));
         } else if let Some(link) = self.links.get_mut(&to) {
-            link.send(version, message);
+            link.send(version, message, self.directory.mode().reports_in_parts());
         }
     }
 

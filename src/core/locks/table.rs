@@ -19,6 +19,8 @@ const BUCKETS: usize = 16 << 10;
 const SPACE_BUCKETS: usize = 1024;
 /// Index of no record.
 const NONE: u32 = 0;
+/// A report of so many locks still fits one frame.
+const ONE_FRAME_RECORDS: usize = 2_000_000;
 
 /// A lock that a session holds, or has released.
 #[derive(Clone, Copy, Default, Debug)]
@@ -121,6 +123,8 @@ pub struct Head {
     used: u32,
     /// Records above this index were never used.
     touched: u32,
+    /// Whether more than [`ONE_FRAME_RECORDS`] may be used.
+    allows_all_records: bool,
     /// Locks of other members in [`Mode::Whole`].
     wholes: u32,
     /// Whether advisory locks may still be in use whose keys this member doesn't know.
@@ -151,6 +155,7 @@ impl Default for Head {
             free: NONE,
             used: 0,
             touched: 0,
+            allows_all_records: false,
             wholes: 0,
             withholds_advisory: false,
             floor: Gid::ZERO,
@@ -296,15 +301,23 @@ impl Table<'_> {
         self.room().saturating_sub(self.kept_room(slot)) / 2
     }
 
+    fn capacity(&self) -> usize {
+        match self.head.allows_all_records {
+            true => self.records.len(),
+            false => self.records.len().min(ONE_FRAME_RECORDS),
+        }
+    }
+
     fn kept_room(&self, slot: u32) -> usize {
-        (self.row_count(slot) as usize).max(self.records.len() / 8)
+        (self.row_count(slot) as usize).max(self.capacity() / 8)
     }
 
     /// Records that sessions may still ask for. Each may have one request under way.
     #[must_use]
     pub fn room(&self) -> usize {
         let reserved = 1 + self.lists.len() * KEYS_MAX;
-        (self.records.len()).saturating_sub(reserved + self.head.used as usize)
+        self.capacity()
+            .saturating_sub(reserved + self.head.used as usize)
     }
 
     /// Whether a transaction must stop to record its row locks: it has half of the room that it
@@ -667,6 +680,10 @@ impl Table<'_> {
                 self.head.home_count += 1;
             }
         }
+    }
+
+    pub(super) fn allow_all_records(&mut self, allows: bool) {
+        self.head.allows_all_records = allows;
     }
 
     pub(super) fn withhold_advisory(&mut self, withholds: bool) {

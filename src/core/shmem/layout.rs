@@ -184,8 +184,10 @@ impl Shape {
         }
     }
 
+    /// Only the records in use are ever touched, but all chains are. So there are few of them, and
+    /// they grow long only beside a very large transaction.
     fn lock_chains(self) -> usize {
-        (self.lock_records as usize / 8).next_power_of_two()
+        (self.lock_records as usize / 16).next_power_of_two()
     }
 
     fn offsets(self) -> Offsets {

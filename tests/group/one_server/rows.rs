@@ -426,6 +426,29 @@ fn a_transaction_with_more_rows_than_lock_memory_keeps_other_members_out_of_its_
 }
 
 #[test]
+fn a_large_load_keeps_out_only_its_own_keys() {
+    let rows = 120_000 * support::scale();
+    let group = three(
+        "load",
+        "CREATE TABLE t (id int4 PRIMARY KEY, u int4 UNIQUE)",
+    );
+    let load = format!("BEGIN; INSERT INTO t SELECT n, n FROM generate_series(1, {rows}) n");
+    let mut loader = session(&group, 2, &load);
+    for member in [1, 3] {
+        let mut other = group.client_with(member, "lock_timeout", "'1ms'");
+        let insert = |id, u| format!("INSERT INTO t VALUES ({id}, {u})");
+        let (own, last) = (-(member as i64), i64::from(rows));
+        run(&mut other, &insert(own, own));
+        for taken in [insert(last, 0), insert(0, last)] {
+            assert_eq!(code(&other.batch_execute(&taken)), "55P03", "{taken}");
+        }
+    }
+    run(&mut loader, "COMMIT");
+    let count = number(&mut group.client(1), "SELECT count(*) FROM t");
+    assert_eq!(count, i64::from(rows) + 2);
+}
+
+#[test]
 fn an_optimistic_session_does_not_wait_and_loses_to_a_lock() {
     let group = three("optimistic", TABLE);
     let increment = "BEGIN; UPDATE t SET v = v + 1 WHERE id = 1";

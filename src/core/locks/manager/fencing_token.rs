@@ -66,6 +66,8 @@ impl<S: Server> Manager<S> {
         let lock_state = self.server.lock_state();
         lock_state.edition.store(self.directory.edition, SeqCst);
         lock_state.is_on.store(self.directory.is_on, SeqCst);
+        let reports_in_parts = self.directory.mode().reports_in_parts();
+        (self.server).with_table(|table| table.allow_all_records(reports_in_parts));
         let has_peers = self.directory.fencing_tokens.keys().any(|m| *m != self.me);
         let serves_all = self.directory.shards().all(|(_, h)| h.member == self.me);
         lock_state.has_peers.store(has_peers, SeqCst);

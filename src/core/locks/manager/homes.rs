@@ -16,6 +16,9 @@ const QUIET_TICKS: u32 = 3;
 const LEAD_TICKS: u32 = 20;
 /// A relation moves only if it had so many transactions in a period.
 const USES_MIN: u64 = 8;
+/// A relation stays with a home whose own sessions hold so many of its keys. A new home would grant
+/// nothing until it had learned them all.
+const STAYING_KEYS: usize = 16 << 10;
 /// A full directory makes room for other relations once in so many periods.
 const FULL_PERIODS: u32 = 30;
 
@@ -91,7 +94,10 @@ impl<S: Server> Manager<S> {
                 None if own * 3 < all * 2 => self.directory.default.member,
                 None => self.me,
             };
-            if all >= USES_MIN && member != self.me && self.directory.home(space).member == self.me
+            if all >= USES_MIN
+                && member != self.me
+                && self.directory.home(space).member == self.me
+                && (self.server).with_table(|t| t.keys_in(space).nth(STAYING_KEYS).is_none())
             {
                 self.propose_move(space, member);
             }

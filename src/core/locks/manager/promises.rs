@@ -16,6 +16,7 @@ use crate::ids::{Gid, MemberId};
 use crate::limits::{READ_LEASE, REVOKE_TICKS, outlasting};
 use crate::locks::directory::{Directory, Order};
 use crate::locks::frame::{Frame, Ticket};
+use crate::locks::link;
 use crate::locks::request::Answer;
 use crate::locks::server::Server;
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,6 +209,7 @@ impl<S: Server> Manager<S> {
         if via == frame.from {
             peer.silence = 0;
         }
+        peer.is_due |= link::is_full(frame);
         peer.promised = peer.promised.max(frame.promised);
         if frame.wanted != Gid::ZERO {
             peer.owed.insert(frame.wanted);
