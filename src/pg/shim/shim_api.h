@@ -72,6 +72,7 @@ typedef struct PgrNode
 	bool		locks_only;
 	bool		skips;			/* SKIP LOCKED */
 	bool		has_triggers;	/* such as those of foreign keys */
+	bool		is_unordered;	/* an UPDATE or DELETE whose order of rows may be this member's own */
 	/* What the planner expects of its child. */
 	double		startup_cost;
 	double		total_cost;

@@ -212,6 +212,13 @@ serial_call(TargetEntry *entry)
 	return OidIsValid(named_sequence(node)) ? node : NULL;
 }
 
+/* Does a node return its rows in the order of a unique index? */
+static bool
+scans_unique_index(PlanState *state)
+{
+	return IsA(state, IndexScanState) && ((IndexScanState *) state)->iss_RelationDesc->rd_index->indisunique;
+}
+
 /* Can a node return more than one row? */
 static bool
 has_many_rows(PlanState *state)
@@ -220,7 +227,7 @@ has_many_rows(PlanState *state)
 
 	if (IsA(state, ResultState))
 		return outerPlanState(state) != NULL;
-	if (!IsA(state, IndexScanState) || !scan->iss_RelationDesc->rd_index->indisunique ||
+	if (!scans_unique_index(state) ||
 		scan->iss_NumScanKeys != IndexRelationGetNumberOfKeyAttributes(scan->iss_RelationDesc))
 		return true;
 	for (int i = 0; i < scan->iss_NumScanKeys; i++)
@@ -271,6 +278,8 @@ describe_modify_table(ModifyTableState *state, PgrNode *node)
 		node->tables = lappend_oid(node->tables, RelationGetRelid(table));
 		node->has_triggers |= table->trigdesc != NULL;
 	}
+	node->is_unordered = (state->operation == CMD_UPDATE || state->operation == CMD_DELETE) &&
+		!scans_unique_index(child);
 	if (state->operation == CMD_INSERT)
 		foreach_node(TargetEntry, entry, child->plan->targetlist)
 		{

@@ -1,6 +1,6 @@
 //! Locks of rows and unique keys.
 
-use super::ask::{self, Outcome};
+use super::ask::{self, Outcome, StatementCount};
 use super::deferrable::Change;
 use super::session::{Asker, Cover, begin, me, takes_part, with};
 use super::{prefetch, prepared, turns};
@@ -31,6 +31,8 @@ use std::rc::Rc;
 thread_local! {
     /// Memory for the keys of one capture, kept for the next one.
     static SPARE: Cell<Vec<Wanted>> = const { Cell::new(Vec::new()) };
+    /// The number of rows that the statement has changed or locked.
+    static LOCKED: StatementCount = const { StatementCount::new() };
 }
 
 /// What a session does if a row is locked.
@@ -82,7 +84,9 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         WaitPolicy::Try {}
     };
     begin_try();
-    if acquire(&locks, wait_policy, true)?.is_some()
+    if acquire(&locks, wait_policy, true)
+        .map_err(explain_order)?
+        .is_some()
         && prepared::before_row(&locks, policy == Policy::Wait)?
     {
         return Ok(true);
@@ -96,6 +100,23 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
         ));
     }
     Ok(false)
+}
+
+/// Tells the victim of a deadlock if its member's order of rows may be the cause.
+fn explain_order(error: PgError) -> PgError {
+    let cycle = match &error {
+        PgError::Raised(raised) if raised.sqlstate == "40P01" => raised.detail.clone(),
+        _ => None,
+    };
+    match cycle.filter(|_| LOCKED.with(|locked| locked.add(0)) > 0) {
+        Some(cycle) => error
+            .detail(format!(
+                "{cycle}\nThe statement had locked other rows before. Each member stores rows in its \
+                 own order, so equal statements on two members can lock them in opposite orders."
+            ))
+            .hint("Lock the rows in one order first, with SELECT ... ORDER BY key FOR UPDATE."),
+        None => error,
+    }
 }
 
 /// Called before a row of a catalog, or a page of a large object, is replaced or deleted. If
@@ -255,6 +276,17 @@ pub fn await_conflict(rel: Handle, place: Place, usage: Use) -> Result<bool> {
     await_duplicate(rel, place)
 }
 
+/// Waits until no session of another member holds a row against this lock, and does not keep it.
+pub fn await_free(lock: Lock) -> Result<()> {
+    acquire(&[lock], WaitPolicy::Wait {}, false).map(drop)
+}
+
+/// The number of the transaction's row locks.
+#[must_use]
+pub fn count() -> u32 {
+    with(|s| s.transaction.rows)
+}
+
 fn begin_try() {
     with(|s| s.transaction.tried = s.transaction.tried.or(Some(s.transaction.rows)));
     group_locks::set_tries_row(true);
@@ -263,6 +295,7 @@ fn begin_try() {
 /// Called with the heap's result. One server has no lock on a row that is gone or was skipped.
 pub fn done(is_locked: bool) {
     group_locks::set_tries_row(false);
+    LOCKED.with(|locked| locked.add(is_locked.into()));
     if let Some(kept) = with(|s| s.transaction.tried.take()).filter(|_| !is_locked) {
         release(kept);
         ask::flush();

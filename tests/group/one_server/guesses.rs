@@ -465,3 +465,41 @@ fn an_upsert_waits_for_a_key_although_a_trigger_has_changed_another() {
     let names = "SELECT string_agg(name, '' ORDER BY id) FROM k";
     assert_eq!(text(&mut waiting.ends_with("00000"), names), "XB");
 }
+
+#[test]
+fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
+    let init = "CREATE TABLE note (id int4 PRIMARY KEY, seen int4);
+        CREATE FUNCTION one() RETURNS int4 LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'";
+    let group = with_home("equal-statements", init);
+    let mut home = group.client(1);
+    // Each member stores its own open row before the others, so 2 and 3 have opposite orders.
+    let mut race = |statement: &str| {
+        run(&mut home, "TRUNCATE note");
+        let insert = |id| format!("BEGIN; INSERT INTO note VALUES ({id}, 0)");
+        let mut open = [2, 3].map(|member| session(&group, member, &insert(member)));
+        run(&mut home, &format!("{}; COMMIT", insert(1)));
+        open.iter_mut().for_each(|client| run(client, "TABLE note"));
+        open.iter_mut().for_each(|client| run(client, "COMMIT"));
+        let order = "SELECT string_agg(id::text, '') FROM note";
+        assert_eq!(open.each_mut().map(|c| text(c, order)), ["213", "312"]);
+        run(&mut home, "BEGIN; SELECT FROM note WHERE id = 1 FOR UPDATE");
+        let waiting = open.map(|client| Waiting::begin(&group, client, statement));
+        run(&mut home, "COMMIT");
+        waiting.map(|waiting| waiting.0.join().expect("a session").1.err())
+    };
+    let mut check = group.client(1);
+    for (statement, sum) in [
+        ("UPDATE note SET seen = seen + 1", 6),
+        ("DELETE FROM note WHERE seen = 0", 0),
+    ] {
+        let errors = race(statement);
+        assert!(errors.iter().all(Option::is_none), "{errors:?}");
+        let seen = "SELECT coalesce(sum(seen), count(*)) FROM note";
+        assert_eq!(number(&mut check, seen), sum);
+    }
+    let errors = race("UPDATE note SET seen = seen + one()");
+    let victim = errors.iter().flatten().next().and_then(|e| e.as_db_error());
+    let detail = victim.and_then(|e| e.detail()).expect("a deadlock");
+    assert!(detail.contains("in opposite orders"), "{detail}");
+    group.assert_identical();
+}
