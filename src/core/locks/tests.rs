@@ -185,7 +185,7 @@ proptest! {
         for (step, fate) in fates.iter().copied().chain([1; 100]).enumerate() {
             let (from, mut frame) = (step % 2, Frame::default());
             if from == 0 && step < fates.len() {
-                ends[0].send(0, release(step as u64));
+                ends[0].send(0, release(step as u64), true);
             }
             ends[from].tick();
             ends[from].fill(&mut frame);
@@ -198,4 +198,52 @@ proptest! {
         let sent: Vec<_> = (0..fates.len() as u64).step_by(2).map(release).collect();
         prop_assert_eq!(arrived, sent);
     }
+}
+
+#[test]
+fn a_link_sends_a_large_report_in_parts_and_waits_for_room_in_its_window() {
+    const LOCKS: u64 = 200_000;
+    let held = |id| super::key::Held {
+        slot: 0,
+        round: 0,
+        lock: Lock::new(Space::DEFAULT, id, Mode::Write),
+    };
+    let report = Message::Report {
+        shard: Space::DEFAULT,
+        gid: Gid::ZERO,
+        held: (0..LOCKS).map(held).collect(),
+        cursors: Vec::new(),
+    };
+    let (mut sender, mut receiver) = (Link::new((1, 2)), Link::new((2, 1)));
+    sender.send(0, report, true);
+    let (mut windows, mut ids, mut is_complete) = (0, Vec::new(), false);
+    while sender.has_unsent() {
+        // The first window is lost.
+        while sender.has_unsent() {
+            let mut frame = Frame::default();
+            sender.fill(&mut frame);
+            if windows > 0 {
+                receiver.receive(frame);
+            }
+        }
+        if windows == 0 {
+            sender.rewind();
+        }
+        windows += 1;
+        receiver.begin_turn();
+        while let Some(slice) = receiver.next(0) {
+            let Message::Report { held, .. } = slice.message else {
+                panic!("another message");
+            };
+            assert!(!std::mem::replace(&mut is_complete, slice.is_last));
+            ids.extend(held.iter().map(|held| held.lock.key.id));
+            receiver.begin_turn();
+        }
+        let mut acknowledgement = Frame::default();
+        receiver.fill(&mut acknowledgement);
+        sender.receive(acknowledgement);
+    }
+    ids.sort_unstable();
+    assert!(is_complete && ids.into_iter().eq(0..LOCKS));
+    assert_eq!(windows, 5);
 }

@@ -126,14 +126,14 @@ impl NodeGuess {
     }
 
     /// Called before the heap works on a row, with those of its locks that would cost a round trip.
-    /// Returns whether the session has asked ahead.
-    pub fn before_row(&mut self, missing: &[Lock]) -> Result<bool> {
+    /// `waits` says that the heap would wait for them. Returns whether the session has asked ahead.
+    pub fn before_row(&mut self, missing: &[Lock], waits: bool) -> Result<bool> {
         let row = self.reported;
         self.reported += 1;
         if !self.is_due(missing, row) {
             return Ok(false);
         }
-        let takes_all = self.node.is_unordered && rows::count() == self.held_before;
+        let takes_all = waits && self.node.takes_all && rows::count() == self.held_before;
         let count = if takes_all {
             PREFETCH_MAX
         } else {
@@ -153,7 +153,7 @@ impl NodeGuess {
             true => self.choose(),
             false => self.ask(missing),
         }?;
-        if takes_all {
+        if takes_all && is_found {
             self.await_all()?;
         }
         Ok(self.is_answered)
@@ -165,12 +165,21 @@ impl NodeGuess {
     /// the rows before the busy one could deadlock, which they never do on one server. The session
     /// waits only for holders that the executor would come to as well.
     fn await_all(&mut self) -> Result<()> {
+        let mut doubted = None;
         for _ in 0..HOLDERS_MAX {
             let is_due = self.is_answered && self.foreseen().rows() > 1;
             let Some(busy) = self.refused.filter(|l| is_due && l.mode != Mode::Insert) else {
                 break;
             };
-            rows::await_free(busy)?;
+            // The guess may be wrong that an UPDATE changes a key. If it does not, the executor
+            // passes those who only refer to the row.
+            let mode = match busy.mode {
+                Mode::Write if self.node.deletes => Mode::Write,
+                Mode::Write if doubted.replace(busy) == Some(busy) => break,
+                Mode::Write => Mode::NoKeyWrite,
+                mode => mode,
+            };
+            rows::await_free(Lock { mode, ..busy })?;
             // Under a loan, the session would take its rows one by one.
             loans::end();
             self.attempt(|window| window.foresee(PREFETCH_MAX))?;

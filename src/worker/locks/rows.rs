@@ -31,7 +31,7 @@ use std::rc::Rc;
 thread_local! {
     /// Memory for the keys of one capture, kept for the next one.
     static SPARE: Cell<Vec<Wanted>> = const { Cell::new(Vec::new()) };
-    /// The number of rows that the statement has changed or locked.
+    /// The number of rows that the client's request has changed or locked.
     static LOCKED: StatementCount = const { StatementCount::new() };
 }
 
@@ -104,17 +104,15 @@ pub fn before_old(rel: Handle, place: Place, usage: Use, policy: Policy) -> Resu
 
 /// Tells the victim of a deadlock if its member's order of rows may be the cause.
 fn explain_order(error: PgError) -> PgError {
-    let cycle = match &error {
+    let detail = match &error {
         PgError::Raised(raised) if raised.sqlstate == "40P01" => raised.detail.clone(),
         _ => None,
     };
-    match cycle.filter(|_| LOCKED.with(|locked| locked.add(0)) > 0) {
-        Some(cycle) => error
-            .detail(format!(
-                "{cycle}\nThe statement had locked other rows before. Each member stores rows in its \
-                 own order, so equal statements on two members can lock them in opposite orders."
-            ))
-            .hint("Lock the rows in one order first, with SELECT ... ORDER BY key FOR UPDATE."),
+    match detail.filter(|_| LOCKED.with(|locked| locked.add(0)) > 0) {
+        Some(detail) => error.detail(format!(
+            "{detail}\nEach member stores rows in its own order, so equal statements on many rows \
+             may lock them in opposite orders. SELECT ... ORDER BY ... FOR UPDATE locks them in one."
+        )),
         None => error,
     }
 }

@@ -501,5 +501,21 @@ fn equal_statements_wait_for_each_other_in_any_order_of_rows() {
     let victim = errors.iter().flatten().next().and_then(|e| e.as_db_error());
     let detail = victim.and_then(|e| e.detail()).expect("a deadlock");
     assert!(detail.contains("in opposite orders"), "{detail}");
+
+    // A statement waits for no holder that it would pass on one server.
+    run(
+        &mut check,
+        "CREATE UNIQUE INDEX ON note (id, seen); CREATE FUNCTION same(n int4) RETURNS int4
+        IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END'",
+    );
+    run(
+        &mut check,
+        "BEGIN; SELECT FROM note WHERE id = 1 FOR KEY SHARE",
+    );
+    let mut away = group.client_with(AWAY, "lock_timeout", "'1min'");
+    run(&mut away, "UPDATE note SET seen = same(seen)");
+    let free = "SELECT id FROM note FOR UPDATE SKIP LOCKED";
+    run(&mut away, &format!("DELETE FROM note WHERE id IN ({free})"));
+    run(&mut check, "COMMIT");
     group.assert_identical();
 }
