@@ -34,6 +34,7 @@ pub fn begin_at(group: GroupId, name: &str, gid: Gid, list: &List) {
     shmem::reports().login_gid.store(0, Ordering::SeqCst);
     shmem::shared().answers().clear();
     shmem::order().row_hashes.clear();
+    crate::process::singleton::forget_takeovers();
 }
 
 /// Makes this server one that has a copy of a group's database, and has not joined yet. The

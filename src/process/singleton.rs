@@ -247,6 +247,19 @@ pub fn note_takeover(member: MemberId, gid: Gid) {
     }
 }
 
+/// Called when the server enters a group, whose GIDs may be lower than those of its last one.
+pub fn forget_takeovers() {
+    let known = &shmem::server().takeovers;
+    shmem::with_state_lock(|| {
+        known.last_gid.store(0, SeqCst);
+        known.last_member.store(0, SeqCst);
+        known.elsewhere_gid.store(0, SeqCst);
+    });
+    for slot in shmem::shared().slots() {
+        slot.takeover.member_and_pid.store(0, SeqCst);
+    }
+}
+
 /// Follows the singleton with this PID, if its database is replicated. Returns false if no
 /// singleton has the PID, and fails if it is dismissed.
 fn follow(pid: u32) -> Result<bool> {
