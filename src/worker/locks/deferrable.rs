@@ -16,7 +16,7 @@ use pgr_core::session::savepoints::Savepoints;
 use std::collections::BTreeMap;
 
 /// A transaction remembers at most this many changes. Further values get their keys at once.
-const CHANGES_MAX: usize = 4096;
+const CHANGES_MAX: usize = pgr_core::limits::KEYS_EXACT_MAX;
 
 /// What has happened to a value.
 #[derive(Clone, Copy)]

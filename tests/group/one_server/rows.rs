@@ -152,8 +152,9 @@ fn a_deadlock_is_found_behind_the_queue_of_another_key_of_the_same_row() {
 fn a_deferrable_value_that_a_transaction_has_given_up_fails_nobody() {
     let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE)";
     let group = three("deferrable-given-up", init);
-    for adds in ["", "ON CONFLICT (id) DO NOTHING"] {
-        for removes in ["UPDATE d SET u = 6", "DELETE FROM d"] {
+    let many = "; INSERT INTO d SELECT -i, -i FROM generate_series(1, 5000) i";
+    for adds in ["", "ON CONFLICT (id) DO NOTHING", many] {
+        for removes in ["UPDATE d SET u = 6 WHERE id = 1", "DELETE FROM d"] {
             let begin = format!(
                 "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d VALUES (1, 5) {adds}; {removes}"
             );
@@ -172,7 +173,7 @@ fn a_deferrable_value_counts_again_when_its_removal_is_rolled_back() {
     let init = "CREATE TABLE d (id int4 PRIMARY KEY, u int4 UNIQUE DEFERRABLE INITIALLY DEFERRED)";
     let group = three("deferrable-savepoint", init);
     // With the further rows, the transaction has more values than it remembers.
-    for further in [0, 5000] {
+    for further in [0, 66_000] {
         let begin = format!(
             "DELETE FROM d; COMMIT; BEGIN; INSERT INTO d SELECT -i, -i FROM generate_series(1, {further}) i;
             INSERT INTO d VALUES (1, 5); SAVEPOINT s; DELETE FROM d WHERE id = 1; ROLLBACK TO s; SET CONSTRAINTS ALL IMMEDIATE"
