@@ -437,6 +437,7 @@ impl Coordinator {
         self.waiting.engine_refuses(false);
         self.dispatch.tick(out);
         self.pace_tick(out);
+        self.dispatch.make_way_for_schema_changes(out);
         for (first, applied) in self.dispatch.streams_to_report() {
             self.say_applied(first, applied, out);
         }

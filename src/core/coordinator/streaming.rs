@@ -11,7 +11,8 @@
 //! it.
 //!
 //! A schema change is one transaction that all later ones wait for. So it may take any helper, and
-//! the next one that is free if all are busy.
+//! the next one that is free if all are busy. If none becomes free soon, another streamed
+//! transaction gives way: the origin must learn whether this member can build its indexes.
 //!
 //! The position of its first fragment identifies a transaction.
 
@@ -23,7 +24,7 @@ use crate::ids::{Gid, MemberId};
 use crate::limits::{STREAM_KEPT_MAX, STREAM_REPORT_TICKS};
 use crate::shmem::imsg::message::ToHelper;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A fragment that was ordered.
 #[derive(Debug)]
@@ -100,6 +101,8 @@ pub struct StreamedApplies {
     applies: BTreeMap<u64, StreamedApply>,
     awaited: BTreeMap<u64, Awaited>,
     given_up: BTreeMap<u64, GivenUp>,
+    /// The open transactions that were seen to change the schema.
+    schema_changes: BTreeSet<u64>,
     /// Log positions of the fragments that are being read. Each has its transaction, its index for
     /// the helper, and how much of it counts.
     reading: BTreeMap<u64, (u64, u32, Counted)>,
@@ -151,6 +154,9 @@ impl Dispatch {
         let counted = &fragments.counted;
         let ordered = fragments.places.len() as u32;
         let number = ordered - 1;
+        if self.streamed.insists && begins_schema_change(&bytes) {
+            self.streamed.schema_changes.insert(first);
+        }
         if let Some(awaited) = self.streamed.awaited.get_mut(&first) {
             (awaited.ordered, awaited.ticks) = (ordered, 0);
             return;
@@ -235,7 +241,9 @@ impl Dispatch {
 
     /// Gives free helpers to the transactions that wait for one.
     pub(super) fn begin_awaited(&mut self, out: &mut Vec<Effect>) {
-        for (first, awaited) in std::mem::take(&mut self.streamed.awaited) {
+        let mut all = Vec::from_iter(std::mem::take(&mut self.streamed.awaited));
+        all.sort_by_key(|(first, _)| !self.streamed.schema_changes.contains(first));
+        for (first, awaited) in all {
             let Awaited {
                 origin,
                 database,
@@ -247,6 +255,33 @@ impl Dispatch {
             } else {
                 self.summon_for_stream(database, out);
                 self.streamed.awaited.insert(first, awaited);
+            }
+        }
+    }
+
+    /// Called at each tick. Stops the shortest streamed transaction of rows for each schema change
+    /// that has waited a while for a helper of its database.
+    pub fn make_way_for_schema_changes(&mut self, out: &mut Vec<Effect>) {
+        let StreamedApplies {
+            applies,
+            awaited,
+            schema_changes,
+            ..
+        } = &mut self.streamed;
+        let is_due = |awaited: &&Awaited| awaited.ticks == STREAM_REPORT_TICKS / 2;
+        let waiting = schema_changes.iter().filter_map(|first| awaited.get(first));
+        for Awaited { database, .. } in waiting.filter(is_due) {
+            let may_stop = |(first, apply): &(&u64, &mut StreamedApply)| {
+                let is_of_database = self.pool.of(*database).any(|h| h as u32 == apply.helper);
+                is_of_database
+                    && !apply.ended
+                    && apply.gid.is_none()
+                    && !schema_changes.contains(first)
+            };
+            let candidates = applies.iter_mut().filter(may_stop);
+            if let Some((first, apply)) = candidates.min_by_key(|(_, apply)| apply.given.len()) {
+                apply.ended = true;
+                out.push(end(apply.helper, *first));
             }
         }
     }
@@ -451,6 +486,7 @@ impl Dispatch {
         }
         self.streamed.given_up.retain(|first, _| is_open(*first));
         self.streamed.awaited.retain(|first, _| is_open(*first));
+        self.streamed.schema_changes.retain(|first| is_open(*first));
     }
 
     fn is_streaming(&self, helper: u32, first: u64) -> bool {

@@ -89,11 +89,18 @@ fn pgr(group: &TestGroup, arguments: &[&str]) -> (bool, String) {
 
 #[test]
 fn a_statement_fails_if_a_healthy_member_cannot_build_its_index() {
-    let group = three("contexts-failure", OBJECTS);
+    let mut options = support::options(3);
+    options.configuration += "replication_max_helpers = 2\n";
+    let group = support::group_with("contexts-failure", options, OBJECTS);
     let third = group.member(3).expect("member");
     let mut client = session(&group, 2, &format!("SET test.port = {}", third.port));
     let create = "CREATE INDEX i ON t (fussy(id))";
     let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass('i')";
+    // Idle large transactions have all helpers of the other members.
+    group.execute(1, "CREATE TABLE bulk (v int4)");
+    let large = "SET replication_changeset_memory = '64kB'; BEGIN;
+        INSERT INTO bulk SELECT generate_series(1, 20000)";
+    let idle = [1, 1].map(|member| session(&group, member, large));
     let mut fails = |sql| {
         let outcome = client.batch_execute(sql);
         assert_eq!(code(&outcome), "55000", "{sql}");
@@ -101,6 +108,7 @@ fn a_statement_fails_if_a_healthy_member_cannot_build_its_index() {
         assert!(error.contains("member 3 could not build index") && error.contains("not here"));
     };
     fails(create);
+    drop(idle);
     assert_eq!(on_each(&group, is_valid), [""; 3]);
     group.execute(1, create);
     fails("REINDEX INDEX i");
