@@ -35,8 +35,8 @@ extern "C" fn pgr_do_reads_lsn(lsn: u64) -> u64 {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pgr_do_emitted_message(lsn: u64) {
-    boundary_nofail(|| lsns::emitted(lsn));
+extern "C" fn pgr_do_emitted_message(lsn: u64, is_transactional: bool) {
+    boundary_nofail(|| lsns::emitted(lsn, is_transactional));
 }
 
 #[unsafe(no_mangle)]

@@ -78,14 +78,16 @@ pub fn note_reading(role: u32, lsn: Lsn, reading: Reading) {
 }
 
 /// Notes that a role has got the LSN of its message.
-pub fn note_message(role: u32, lsn: Lsn, reading: Reading) {
-    shmem::with_state_lock(|| shmem::server().message_lsns.add(role, lsn, reading));
+pub fn note_message(role: u32, lsn: Lsn, reading: Reading, is_transactional: bool) {
+    let ring = &shmem::server().message_lsns[usize::from(is_transactional)];
+    shmem::with_state_lock(|| ring.add(role, lsn, reading));
 }
 
 /// What an LSN stands for, if a role has lately read it here.
 #[must_use]
 pub fn reading(role: u32, lsn: Lsn) -> Option<Reading> {
-    let rings = [&shared().readings, &shmem::server().message_lsns];
+    let [plain, transactional] = &shmem::server().message_lsns;
+    let rings = [&shared().readings, plain, transactional];
     let found = shmem::with_state_lock(|| rings.map(|ring| ring.find(role, lsn)));
     found.into_iter().flatten().reduce(Reading::earliest)
 }

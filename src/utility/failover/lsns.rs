@@ -60,11 +60,12 @@ pub fn reads(lsn: Lsn) -> Result<Lsn> {
     Ok(lsn)
 }
 
-/// Called with the LSN of a non-transactional logical decoding message. Consumers emit such a
-/// message to mark a place in the stream.
-pub fn emitted(lsn: Lsn) {
+/// Called with the LSN of a logical decoding message. Consumers emit one to mark a place in the
+/// stream. As on one server, that place is before the commit of the message's own transaction.
+pub fn emitted(lsn: Lsn, is_transactional: bool) {
     if failover::is_member() && !failover::shared().is_empty() {
-        failover::note_message(role(), lsn, reading(shmem::order().shown()));
+        let reading = reading(shmem::order().shown());
+        failover::note_message(role(), lsn, reading, is_transactional);
     }
 }
 

@@ -332,6 +332,8 @@ fn pg_recvlogical_goes_on_at_any_member() {
         ))
     };
     let ends: Vec<String> = (0..8).map(&mut insert).collect();
+    let refusal = receive(&group, 2, &["-E", "0/1000000"]).expect_err("no position");
+    assert!(refusal.contains("is the LSN of one member"), "{refusal}");
     for (id, end) in ends[..5].iter().enumerate() {
         assert_eq!(receive(&group, id % 3 + 1, &["-E", end]), wanted(id));
     }

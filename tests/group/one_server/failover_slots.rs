@@ -130,12 +130,17 @@ fn every_member_has_it_at_the_same_place_and_returns_each_change_once() {
     let seen = [2, 3].map(|member| ids(&mut group.client(member), &up_to_mark));
     assert_eq!(seen, ["41 78", "41"]);
 
+    // That of a transactional message lies before its own commit.
+    let within = text(&mut two, &mark.replace("false", "true").replace("78", "79"));
+    let up_to_within = format!("peek_changes('s', '{within}', NULL)");
+    assert_eq!(ids(&mut group.client(3), &up_to_within), "41 42");
+
     // Many messages don't displace an LSN that was read.
     let read = text(&mut two, "SELECT pg_current_wal_lsn()");
     let many = "SELECT pg_logical_emit_message(false, 'p', '') FROM generate_series(1, 1100)";
     run(&mut two, many);
     let up_to_read = format!("peek_changes('s', '{read}', NULL)");
-    assert_eq!(ids(&mut two, &up_to_read), "41 78 42");
+    assert_eq!(ids(&mut two, &up_to_read), "41 78 42 79");
 
     run(&mut connect(&group, 3, "postgres"), DROP);
     fails(&mut two, PEEK, "42704");

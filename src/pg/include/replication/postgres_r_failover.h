@@ -26,7 +26,7 @@ extern PGDLLIMPORT bool pgr_translates;
 
 extern bool pgr_do_slot_is_shared(const char *name);
 extern XLogRecPtr pgr_do_reads_lsn(XLogRecPtr lsn);
-extern void pgr_do_emitted_message(XLogRecPtr lsn);
+extern void pgr_do_emitted_message(XLogRecPtr lsn, bool transactional);
 extern bool pgr_do_slot_creates(const char *name, bool is_lasting, bool failover);
 extern void pgr_do_slot_announce(void);
 extern XLogRecPtr pgr_do_slot_created(XLogRecPtr lsn);
@@ -130,12 +130,12 @@ pgr_reads_lsn(XLogRecPtr lsn)
 	return pgr_helper_slots() != 0 ? pgr_do_reads_lsn(lsn) : lsn;
 }
 
-/* The same for the LSN of a message that belongs to no transaction. */
+/* The same for the LSN of a logical decoding message. */
 static inline void
-pgr_emitted_message(XLogRecPtr lsn)
+pgr_emitted_message(XLogRecPtr lsn, bool transactional)
 {
 	if (pgr_helper_slots() != 0)
-		pgr_do_emitted_message(lsn);
+		pgr_do_emitted_message(lsn, transactional);
 }
 
 extern void pgr_flush_commits(void);
