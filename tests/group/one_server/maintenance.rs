@@ -137,6 +137,12 @@ fn a_member_that_was_away_catches_up_on_it() {
         ] {
             run(&mut client, sql);
         }
+        let unique = client.batch_execute("CREATE UNIQUE INDEX CONCURRENTLY ON t (id)");
+        let refusal = format!("{unique:?}");
+        assert!(
+            refusal.contains("E55000") && refusal.contains("CONCURRENTLY"),
+            "{refusal}"
+        );
         group.start(3);
         assert_eq!(
             [1, 2, 3].map(|member| finds(&group, member, offset + 1)),
