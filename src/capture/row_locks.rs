@@ -14,7 +14,7 @@ use crate::pg::group_locks::{self, Place};
 use crate::pg::guard::Result;
 use crate::pg::names::Name;
 use crate::pg::relation::{Handle, Tuple};
-use crate::pg::{self, heap, sequence, shmem, sys};
+use crate::pg::{heap, sequence, shmem, sys};
 use crate::process::membership;
 use pgr_core::changeset::LockMode;
 use pgr_core::locks::ahead::SerialKey;

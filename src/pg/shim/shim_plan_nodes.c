@@ -280,12 +280,14 @@ may_vary(PlanState *state, void *unused)
 		case T_BitmapHeapScanState:
 		case T_BitmapIndexScanState:
 		case T_BitmapOrState:
+		case T_FunctionScanState:
 		case T_HashJoinState:
 		case T_HashState:
 		case T_IndexOnlyScanState:
 		case T_IndexScanState:
 		case T_MaterialState:
 		case T_MemoizeState:
+		case T_MergeAppendState:
 		case T_MergeJoinState:
 		case T_NestLoopState:
 		case T_ResultState:

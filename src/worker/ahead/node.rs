@@ -165,7 +165,6 @@ impl NodeGuess {
     /// the rows before the busy one could deadlock, which they never do on one server. The session
     /// waits only for holders that the executor would come to as well.
     fn await_all(&mut self) -> Result<()> {
-        let mut doubted = None;
         for _ in 0..HOLDERS_MAX {
             let is_due = self.is_answered && self.foreseen().rows() > 1;
             let Some(busy) = self.refused.filter(|l| is_due && l.mode != Mode::Insert) else {
@@ -174,9 +173,7 @@ impl NodeGuess {
             // The guess may be wrong that an UPDATE changes a key. If it does not, the executor
             // passes those who only refer to the row.
             let mode = match busy.mode {
-                Mode::Write if self.node.deletes => Mode::Write,
-                Mode::Write if doubted.replace(busy) == Some(busy) => break,
-                Mode::Write => Mode::NoKeyWrite,
+                Mode::Write if !self.node.deletes => Mode::NoKeyWrite,
                 mode => mode,
             };
             rows::await_free(Lock { mode, ..busy })?;
